@@ -1,7 +1,7 @@
 //! Code that the benchmarks of running servers share.
 //!
 //! - [`servers`]: servers as child processes, their processor time and memory;
-//! - [`load`]: `ringdove bench` as the load;
+//! - [`load`]: `ringdove bench` as the load; [`client`], [`kinds`]: other commands;
 //! - [`results`]: figures, printed and stored for the chart;
 //! - [`chart`]: drawing of the chart.
 //!
@@ -10,8 +10,12 @@
 
 #[path = "../../src/cli/bench/compare/chart.rs"]
 pub mod chart;
+#[path = "../../src/cli/bench/compare/client.rs"]
+pub mod client;
 #[path = "../../src/cli/http.rs"]
 mod http;
+#[path = "../../src/cli/bench/compare/kinds.rs"]
+pub mod kinds;
 #[path = "../../src/cli/bench/compare/load.rs"]
 pub mod load;
 #[path = "../../src/cli/ready.rs"]

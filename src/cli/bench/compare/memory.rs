@@ -16,7 +16,7 @@ const TTL_S: u64 = 86_400;
 const ENTRIES: [(&str, Option<u64>, f64); 2] =
     [("entry without TTL", None, 0.75), ("entry with TTL", Some(TTL_S), 0.63)];
 /// Maximum time until the memory of a server that just started no longer grows by itself.
-const REST: Duration = Duration::from_secs(2);
+pub const REST: Duration = Duration::from_secs(2);
 
 /// The figures of each kind of entry.
 const FIGURES: [&str; 2] = ["growth", "process included"];

@@ -1,15 +1,18 @@
 //! `ringdove bench compare --redis`: ringdove compared with the Redis of this machine.
 //!
 //! - `servers`, `redis`: ringdove's nodes and Redis's servers as child processes;
-//! - `load`, `redis_benchmark`: the loads for both, sent by separate processes;
+//! - `load`, `redis_benchmark`: the loads for both, sent by separate processes; `client`, `kinds`: filling collections;
 //! - `cost`: the processor time of the servers; `measure`: alternating runs, and the rows of the
 //!   table;
-//! - `one_node`, `cluster`, `memory`, `latency`: the comparisons and their targets;
+//! - `one_node`, `collections`, `cluster`, `memory`, `latency`: the comparisons and their targets;
 //! - `rows`: the figures; `table`, `chart`: their output.
 
 mod chart;
+mod client;
 mod cluster;
+mod collections;
 mod cost;
+mod kinds;
 mod latency;
 mod load;
 mod measure;
@@ -83,6 +86,8 @@ enum Part {
     OneNode,
     /// CPU of SET with a data folder, and with Redis's append-only file
     Disk,
+    /// CPU and memory of hashes, lists, sets and sorted sets
+    Collections,
     /// Three nodes beside a Redis Cluster, and forwarding
     Cluster,
     /// Bytes an entry
@@ -125,6 +130,9 @@ async fn compare(args: &CompareArgs) -> Outcome {
     }
     if wanted(Part::Disk) {
         one_node::measure_on_disk(&mut comparison).await?;
+    }
+    if wanted(Part::Collections) {
+        collections::measure(&mut comparison).await?;
     }
     if wanted(Part::Cluster) {
         cluster::measure(&mut comparison).await?;

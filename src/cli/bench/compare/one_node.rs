@@ -32,15 +32,19 @@ const JOURNAL_BAR: f64 = 1.57;
 const CAPACITY_REQUESTS: u64 = 150_000;
 
 /// A server of each kind, filled with the same keys.
-struct Servers {
-    node: Node,
-    redis: Redis,
+pub struct Servers {
+    pub node: Node,
+    pub redis: Redis,
 }
 
 impl Servers {
-    async fn filled(comparison: &Comparison, value_bytes: u32) -> Result<Servers, Failure> {
+    pub async fn start(comparison: &Comparison) -> Result<Servers, Failure> {
         let redis = Redis::start(&comparison.folder, IN_MEMORY).await?;
-        Servers { node: Node::start(&[]).await?, redis }.fill(comparison, value_bytes).await
+        Ok(Servers { node: Node::start(&[]).await?, redis })
+    }
+
+    async fn filled(comparison: &Comparison, value_bytes: u32) -> Result<Servers, Failure> {
+        Servers::start(comparison).await?.fill(comparison, value_bytes).await
     }
 
     async fn fill(self, comparison: &Comparison, value_bytes: u32) -> Result<Servers, Failure> {
@@ -52,7 +56,7 @@ impl Servers {
         Ok(self)
     }
 
-    fn sides(&self, load: RedisBenchmark) -> Pair<(Side<'_>, RedisBenchmark)> {
+    pub fn sides(&self, load: RedisBenchmark) -> Pair<(Side<'_>, RedisBenchmark)> {
         let node = Side { at: self.node.resp, servers: vec![&self.node.server] };
         let redis = Side { at: self.redis.at, servers: vec![&self.redis.server] };
         [(node, load), (redis, load)]
@@ -106,7 +110,7 @@ pub async fn measure_on_disk(comparison: &mut Comparison) -> Result<(), Failure>
     comparison.cpu_row(what, Some("without --data"), JOURNAL_BAR, &sides).await
 }
 
-fn load(commands: Commands, pipeline: u32, requests: u64, value_bytes: u32) -> RedisBenchmark {
+pub fn load(commands: Commands, pipeline: u32, requests: u64, value_bytes: u32) -> RedisBenchmark {
     RedisBenchmark {
         commands,
         clients: CLIENTS,

@@ -17,6 +17,8 @@ pub enum Commands {
     /// Of ten keys each.
     Mset,
     Mget,
+    /// Words that are separated by spaces.
+    Other(&'static str),
 }
 
 #[derive(Clone, Copy)]
@@ -70,6 +72,7 @@ impl RedisBenchmark {
             Commands::Mset => command.args(["-t", "mset"]),
             // `redis-benchmark` has no test for MGET.
             Commands::Mget => command.arg("MGET").args(["key:__rand_int__"; 10]),
+            Commands::Other(words) => command.args(words.split(' ')),
         };
         command
     }

@@ -118,7 +118,7 @@ impl Node {
     pub async fn start(flags: &[&str]) -> io::Result<Node> {
         let mut command = Command::new(program()?);
         command.args(["node", "--exit-with-stdin", "--log", "error"]);
-        for listener in ["--resp", "--quic", "--admin"] {
+        for listener in ["--resp", "--quic", "--admin"].into_iter().filter(|flag| !flags.contains(flag)) {
             command.args([listener, "127.0.0.1:0"]);
         }
         forget_settings(&mut command);
@@ -147,7 +147,7 @@ impl Node {
     }
 
     /// Waits until every copy is complete and no partition is migrating.
-    async fn wait_for_copies(nodes: &[Node]) -> io::Result<()> {
+    pub async fn wait_for_copies(nodes: &[Node]) -> io::Result<()> {
         let start = Instant::now();
         let mut unsettled = start;
         while start.elapsed() < SYNC_TIMEOUT {

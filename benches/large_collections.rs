@@ -1,0 +1,130 @@
+//! The p99 of small GETs while a collection of 10 million elements grows, is copied, migrates, shrinks and goes.
+//!
+//! They go to its primary, to the node that it migrates to, and to a node of another cluster, whose figures are the usual ones
+//! for a machine that is as busy. GETs are due at even distances, and those that a slow reply has delayed count with their delay.
+//!
+//! `cargo bench --bench large_collections`; `-- hash`, `list`, `set` or `zset` for one kind.
+
+mod rig;
+
+use hdrhistogram::Histogram;
+use rig::client::Client;
+use rig::kinds::Kind;
+use rig::servers::Node;
+use rig::{Failure, block_on, results};
+use std::io;
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::time::{Duration, Instant};
+
+const ELEMENTS: u64 = 10_000_000;
+const PER_COMMAND: u64 = 10;
+const PIPELINE: u64 = 100;
+const GET_EVERY: Duration = Duration::from_micros(500);
+/// The least time for which a phase is watched: memory is freed after the reply.
+const PHASE: Duration = Duration::from_secs(2);
+
+/// Sets a key of which this node is the primary: it redirects others.
+fn own_key(client: &mut Client) -> io::Result<String> {
+    let mut keys = (0..100).map(|number| format!("{{{number}}}"));
+    let key = keys.find(|key| client.push(&format!("SET {key} value")).send().is_ok());
+    key.ok_or_else(|| io::Error::other("the node takes no key"))
+}
+
+/// Latencies of GETs in microseconds, until `is_over`.
+fn probe(at: SocketAddr, is_over: &AtomicBool) -> io::Result<Histogram<u64>> {
+    let (mut client, mut us) = (Client::connect(at)?, Histogram::new(2).map_err(io::Error::other)?);
+    let get = format!("GET {}", own_key(&mut client)?);
+    while !is_over.load(Relaxed) {
+        std::thread::sleep(GET_EVERY);
+        let start = Instant::now();
+        client.push(&get).send()?;
+        let (took, every) = (start.elapsed().as_micros() as u64, GET_EVERY.as_micros() as u64);
+        us.record_correct(took, every).map_err(io::Error::other)?;
+    }
+    Ok(us)
+}
+
+/// Does some work, and prints the latencies at the nodes meanwhile.
+async fn watch<T>(
+    phase: &str,
+    nodes: [SocketAddr; 3],
+    work: impl Future<Output = io::Result<T>>,
+) -> Result<T, Failure> {
+    let is_over = Arc::new(AtomicBool::new(false));
+    let probes = nodes.map(|at| {
+        let is_over = is_over.clone();
+        std::thread::spawn(move || probe(at, &is_over))
+    });
+    tokio::time::sleep(20 * GET_EVERY).await;
+    let start = Instant::now();
+    let result = work.await?;
+    print!("{phase:<12} {:>6.1}", start.elapsed().as_secs_f64());
+    tokio::time::sleep(PHASE.saturating_sub(start.elapsed())).await;
+    is_over.store(true, Relaxed);
+    for probe in probes {
+        let us = probe.join().map_err(|_| "a probe has panicked")??;
+        print!(" {:>9} {:>7} {:>7}", us.value_at_quantile(0.5), us.value_at_quantile(0.99), us.max());
+    }
+    println!();
+    Ok(result)
+}
+
+/// Sends commands for all elements.
+fn for_all(client: &mut Client, command: impl Fn(Range<u64>) -> String) -> io::Result<()> {
+    for number in 0..ELEMENTS / PER_COMMAND {
+        client.push(&command(number * PER_COMMAND..(number + 1) * PER_COMMAND));
+        if number % PIPELINE == 0 {
+            client.send()?;
+        }
+    }
+    client.send()
+}
+
+fn removal(kind: Kind, key: &str, numbers: Range<u64>) -> String {
+    match kind {
+        Kind::Hash => Kind::Set.add(key, numbers).replacen("SADD", "HDEL", 1),
+        Kind::List => format!("LPOP {key} {PER_COMMAND}"),
+        Kind::Set => format!("SPOP {key} {PER_COMMAND}"),
+        Kind::SortedSet => format!("ZPOPMIN {key} {PER_COMMAND}"),
+    }
+}
+
+async fn bench(kind: Kind) -> Result<(), Failure> {
+    let flags = ["--replicas", "1", "--resp-redirect"];
+    let (pair, other) = (Node::cluster(&[&flags, &flags]).await?, Node::start(&[]).await?);
+    let nodes = [pair[0].resp, pair[1].resp, other.resp];
+    let mut client = Client::connect(nodes[0])?;
+    let tag = own_key(&mut client)?;
+    let [key, copy] = ["large", "copy"].map(|name| format!("{tag}{name}"));
+    println!(
+        "{:<12} {:>6} {:>25} {:>25} {:>25}",
+        kind.name(),
+        "s",
+        "primary: p50, p99, most",
+        "target",
+        "other"
+    );
+    watch("idle", nodes, async { Ok(()) }).await?;
+    watch("grows", nodes, async { for_all(&mut client, |numbers| kind.add(&key, numbers)) }).await?;
+    watch("is copied", nodes, async { client.push(&format!("COPY {key} {copy}")).send() }).await?;
+    watch("shrinks", nodes, async { for_all(&mut client, |numbers| removal(kind, &copy, numbers)) }).await?;
+    let migrate = async {
+        client.push("CONFIG SET replicas 2").send()?;
+        Node::wait_for_copies(&pair).await
+    };
+    watch("migrates", nodes, migrate).await?;
+    let (phase, command) = match kind {
+        Kind::Hash | Kind::List => ("is deleted", format!("DEL {key}")),
+        Kind::Set | Kind::SortedSet => ("expires", format!("PEXPIRE {key} 1")),
+    };
+    watch(phase, nodes, async { client.push(&command).send() }).await
+}
+
+fn main() {
+    let named = Kind::ALL.into_iter().find(|kind| std::env::args().any(|word| word == kind.name()));
+    let mut kinds = Kind::ALL.into_iter().filter(|&kind| named.is_none_or(|named| named == kind));
+    results::run("large_collections", || kinds.try_for_each(|kind| block_on(bench(kind))));
+}

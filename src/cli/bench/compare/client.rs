@@ -1,0 +1,56 @@
+//! A blocking connection to a Redis port, for commands that the load programs don't send.
+//!
+//! The benchmarks in `benches/` use it, too.
+
+use std::io::{self, BufRead, BufReader, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
+
+/// Time limit of a reply.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct Client {
+    stream: BufReader<TcpStream>,
+    unsent: Vec<u8>,
+    unanswered: usize,
+}
+
+impl Client {
+    pub fn connect(at: SocketAddr) -> io::Result<Client> {
+        let stream = TcpStream::connect(at)?;
+        stream.set_nodelay(true)?;
+        stream.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        Ok(Client { stream: BufReader::new(stream), unsent: Vec::new(), unanswered: 0 })
+    }
+
+    /// Adds a command to the pipeline. Its words are separated by spaces.
+    pub fn push(&mut self, command: &str) -> &mut Client {
+        let mut number = itoa::Buffer::new();
+        let mut write = |parts: &[&str]| parts.iter().for_each(|part| self.unsent.extend(part.as_bytes()));
+        write(&["*", number.format(command.split(' ').count()), "\r\n"]);
+        for word in command.split(' ') {
+            write(&["$", number.format(word.len()), "\r\n", word, "\r\n"]);
+        }
+        self.unanswered += 1;
+        self
+    }
+
+    /// Sends the pipeline and reads its replies, which have no line breaks within strings. Fails if one is an error.
+    pub fn send(&mut self) -> io::Result<()> {
+        self.stream.get_mut().write_all(&self.unsent)?;
+        self.unsent.clear();
+        let (mut line, mut outcome) = (String::new(), Ok(()));
+        while self.unanswered > 0 {
+            self.unanswered -= 1;
+            line.clear();
+            self.stream.read_line(&mut line)?;
+            match line.trim_end().split_at_checked(1).ok_or(io::ErrorKind::UnexpectedEof)? {
+                ("-", error) => outcome = Err(io::Error::other(error.to_owned())),
+                ("*", count) => self.unanswered += count.parse().unwrap_or(0),
+                ("$", length) if length != "-1" => drop(self.stream.skip_until(b'\n')?),
+                _ => {}
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,49 @@
+//! The kinds of collections, and the commands that fill them.
+//!
+//! The benchmarks in `benches/` use them, too.
+
+use std::fmt::Write;
+use std::ops::Range;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    Hash,
+    List,
+    Set,
+    SortedSet,
+}
+
+impl Kind {
+    pub const ALL: [Kind; 4] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
+
+    /// As TYPE names it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Kind::Hash => "hash",
+            Kind::List => "list",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+        }
+    }
+
+    /// The command that adds the elements with these numbers. Names and values have 16 bytes, as `redis-benchmark` makes
+    /// them of `elt:__rand_int__`.
+    pub fn add(self, key: &str, numbers: Range<u64>) -> String {
+        let name = match self {
+            Kind::Hash => "HSET",
+            Kind::List => "RPUSH",
+            Kind::Set => "SADD",
+            Kind::SortedSet => "ZADD",
+        };
+        let mut command = format!("{name} {key}");
+        for number in numbers {
+            let _infallible = match self {
+                Kind::Hash => write!(command, " elt:{number:012} val:{number:012}"),
+                Kind::List | Kind::Set => write!(command, " elt:{number:012}"),
+                // Scores arrive in no order.
+                Kind::SortedSet => write!(command, " {} elt:{number:012}", number * 618_031 % 1_000_003),
+            };
+        }
+        command
+    }
+}
