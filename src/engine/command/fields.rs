@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::FAST);
-const H: Group = Group::new("hash", "@hash");
+const H: Group = Group::HASH;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[

@@ -18,7 +18,7 @@ use crate::engine::store::value::collection::Collection;
 const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
 const READ_FAST: Flags = READ.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
-const H: Group = Group::new("hash", "@hash");
+const H: Group = Group::HASH;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[

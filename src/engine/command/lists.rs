@@ -20,7 +20,7 @@ const PUSH: Flags = WRITE.and(Flags::FAST);
 const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS);
 const MOVE: Flags = WRITE.and(Flags::SHOWS);
 const WAIT: Flags = Flags::BLOCKING.and(Flags::SHOWS).and(Flags::WRITE);
-const L: Group = Group::new("list", "@list");
+const L: Group = Group::LIST;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[

@@ -20,7 +20,7 @@ const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
 const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const TAKE: Flags = Flags::WRITE.and(Flags::FAST);
-const S: Group = Group::new("set", "@set");
+const S: Group = Group::SET;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
@@ -63,7 +63,7 @@ fn sadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let set = collection_at(e.keys, key, Set)?;
     // Those that are there already are not written again: that would be replicated.
     let is_new = |member: &&&[u8]| set.is_none_or(|set| set.get(member).is_none());
-    let new: Vec<&[u8]> = e.args[2..].iter().filter(is_new).copied().collect();
+    let new: SmallVec<[&[u8]; 4]> = e.args[2..].iter().filter(is_new).copied().collect();
     let mut changes = Changes::default();
     for member in new {
         changes.put(e, Element::new(member, b""))?;

@@ -20,7 +20,7 @@ const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS);
 const WAIT: Flags = POP.and(Flags::BLOCKING);
-pub(super) const Z: Group = Group::new("sorted-set", "@sortedset");
+pub(super) const Z: Group = Group::SORTED_SET;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[

@@ -270,9 +270,31 @@ pub struct Group {
     pub name: &'static str,
     /// The category that ACL CAT has for it, if there is one.
     pub category: Option<&'static str>,
+    /// Where its commands usually name an element, if they work on collections.
+    pub element: Option<ElementArg>,
+}
+
+/// The argument that names an element of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ElementArg {
+    /// None does: elements are found by position.
+    Absent,
+    /// The one after the key.
+    AfterKey,
+    /// The last one.
+    Last,
 }
 
 impl Group {
+    /// Works on hashes.
+    pub const HASH: Group = Group { element: Some(ElementArg::AfterKey), ..Group::new("hash", "@hash") };
+    /// Works on lists.
+    pub const LIST: Group = Group { element: Some(ElementArg::Absent), ..Group::new("list", "@list") };
+    /// Works on sets.
+    pub const SET: Group = Group { element: Some(ElementArg::AfterKey), ..Group::new("set", "@set") };
+    /// Works on sorted sets.
+    pub const SORTED_SET: Group =
+        Group { element: Some(ElementArg::Last), ..Group::new("sorted-set", "@sortedset") };
     /// Works on strings.
     pub const STRING: Group = Group::new("string", "@string");
     /// Works on any key.
@@ -282,15 +304,15 @@ impl Group {
     /// About the connection.
     pub const CONNECTION: Group = Group::new("connection", "@connection");
     /// Publishes and subscribes.
-    pub const PUBSUB: Group = Group { name: "pubsub", category: None };
+    pub const PUBSUB: Group = Group { name: "pubsub", category: None, element: None };
     /// About the server.
-    pub const SERVER: Group = Group { name: "server", category: None };
+    pub const SERVER: Group = Group { name: "server", category: None, element: None };
     /// About the cluster.
-    pub const CLUSTER: Group = Group { name: "cluster", category: None };
+    pub const CLUSTER: Group = Group { name: "cluster", category: None, element: None };
 
     /// A group with a category.
     pub const fn new(name: &'static str, category: &'static str) -> Group {
-        Group { name, category: Some(category) }
+        Group { name, category: Some(category), element: None }
     }
 }
 
@@ -413,6 +435,21 @@ impl CommandSpec {
     #[inline(always)]
     pub fn is_write(&self) -> bool {
         self.flags.has(Flags::WRITE)
+    }
+
+    /// The least number of arguments, names included.
+    #[inline]
+    pub fn args_min(&self) -> usize {
+        self.arity.unsigned_abs().into()
+    }
+
+    /// The argument that probably names the element which the command looks up: a hint for prefetching.
+    pub fn element_in<'a>(&self, args: &[&'a [u8]]) -> Option<&'a [u8]> {
+        match self.group.element.filter(|_| self.flags.has(Flags::FAST))? {
+            ElementArg::Absent => None,
+            ElementArg::AfterKey => args.get(2).copied(),
+            ElementArg::Last => args.get(2..)?.last().copied(),
+        }
     }
 }
 

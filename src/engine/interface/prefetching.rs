@@ -7,6 +7,7 @@ use crate::engine::message::{Message, Records};
 use crate::engine::op::EncodedOp;
 use crate::engine::partition::{Copy, Partition};
 use crate::engine::record;
+use crate::engine::store::elements::Elements;
 use crate::engine::store::prefetch_entry;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
@@ -18,6 +19,15 @@ impl Engine {
     pub fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
         // Operations with another primary are sent there, whether there is a copy here or not.
         self.prefetch_where(keys, writes, Partition::is_primary);
+    }
+
+    /// As [`Engine::prefetch`], and after it, for elements of these names in the collections at the keys.
+    pub fn prefetch_elements(&self, names: &[(PartitionId, u64, &[u8])]) {
+        Elements::prefetch(names.iter().filter_map(|&(id, hash, name)| {
+            let copy =
+                self.lanes.get(id.index()).filter(|partition| partition.is_primary())?.copy.as_ref()?;
+            Some((copy.shard.elements_of(self.lanes.arena_of(id), hash)?, name))
+        }));
     }
 
     fn prefetch_where(&self, keys: &[(PartitionId, u64)], writes: bool, of: impl Fn(&Partition) -> bool) {

@@ -27,6 +27,8 @@ pub trait Backend {
     /// Prefetches the entries of `keys` (partition and hash), which the next commands use, so that their cache misses
     /// overlap. `writes`: some of them will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}
+    /// The same for elements of these names in the collections at the keys.
+    fn prefetch_elements(&self, _names: &[(PartitionId, u64, &[u8])]) {}
     /// The client is gone: its operations that wait for keys end.
     fn stop_waiting(&mut self) {}
     /// Random bits.
@@ -83,6 +85,10 @@ impl Backend for EngineSink<'_> {
 
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
         self.engine.prefetch(keys, writes);
+    }
+
+    fn prefetch_elements(&self, names: &[(PartitionId, u64, &[u8])]) {
+        self.engine.prefetch_elements(names);
     }
 
     fn stop_waiting(&mut self) {

@@ -50,6 +50,7 @@ pub(super) struct Batch<'a> {
     args: ArrayVec<&'a [u8], ARGS_ROOM>,
     keys: ArrayVec<Key, COMMANDS_MAX>,
     writes: bool,
+    has_collections: bool,
     /// The last command that was looked up. The next one is usually the same.
     pub last: Option<&'static CommandSpec>,
     /// Whether the command that was decoded last has exactly one key, its first argument.
@@ -64,6 +65,7 @@ impl<'a> Batch<'a> {
             args: ArrayVec::new(),
             keys: ArrayVec::new(),
             writes: false,
+            has_collections: false,
             last,
             has_one_key: false,
         }
@@ -145,6 +147,7 @@ impl<'a> Batch<'a> {
         };
         self.has_one_key = spec.is_some_and(|spec| spec.keys == KeySpec::FIRST && spec.route == Route::Key);
         self.writes |= spec.is_some_and(CommandSpec::is_write);
+        self.has_collections |= spec.is_some_and(|spec| spec.group.element.is_some());
         spec
     }
 
@@ -161,7 +164,20 @@ impl<'a> Batch<'a> {
     pub(super) fn prefetch(&self, backend: &impl Backend) {
         if self.keys.len() > 1 {
             backend.prefetch(&self.keys, self.writes);
+            if self.has_collections {
+                self.prefetch_elements(backend);
+            }
         }
+    }
+
+    #[inline(never)]
+    fn prefetch_elements(&self, backend: &impl Backend) {
+        let mut names = ArrayVec::<_, COMMANDS_MAX>::new();
+        names.extend(self.commands.iter().filter_map(|command| {
+            let (partition, hash) = self.key_of(command)?;
+            Some((partition, hash, command.spec?.element_in(self.args_of(command))?))
+        }));
+        backend.prefetch_elements(&names);
     }
 }
 

@@ -225,6 +225,7 @@ impl Default for Arena {
 }
 
 /// Bytes that the allocator uses for an allocation. It has 4 size classes per doubling, as most allocators do.
+#[inline]
 pub(super) fn heap_bytes(bytes: usize) -> u64 {
     if bytes <= 8 {
         return 8 * u64::from(bytes > 0);

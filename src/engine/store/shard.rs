@@ -3,6 +3,7 @@
 use super::arena::{Arena, EntryId};
 use super::digest::Digest;
 use super::due::{Expiring, NEVER_S, due_s};
+use super::elements::Elements;
 use super::entry::{self, EntryView, KeyRef};
 use super::index::{Index, IndexShape, Place};
 use super::keyspace::frequency_after_use;
@@ -433,6 +434,12 @@ impl Shard {
     #[inline]
     pub fn entry_of<'a>(&self, arena: &'a Arena, hash: u64) -> &'a [u8] {
         self.index.first_of((hash >> 32) as u32).map_or(&[], |id| arena.bytes(id))
+    }
+
+    /// The elements of the same entry, if it is a large collection.
+    #[inline]
+    pub fn elements_of<'a>(&self, arena: &'a Arena, hash: u64) -> Option<&'a Elements> {
+        arena.elements(self.index.first_of((hash >> 32) as u32)?)
     }
 
     pub(super) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(Place, EntryId)> {

@@ -6,6 +6,7 @@
 
 use super::{Order, Place};
 use crate::engine::store::due::{NEVER_S, due_s};
+use arrayvec::ArrayVec;
 use std::ops::Range;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -68,31 +69,30 @@ impl<'a> Change<'a> {
     }
 }
 
+/// The place of an element in the orders by hash. It has 8 bytes, although the last ones are 0: `is_before` is fast for these.
+#[inline]
+pub fn hashed_place(name: &[u8]) -> [u8; 8] {
+    (xxh3_64(name) & u64::MAX << (64 - ORDER_BITS)).to_be_bytes()
+}
+
 /// The place of the element of this name.
 pub fn place_of(order: Order, name: &[u8]) -> Place {
-    match order {
-        Order::Name => Place::from_slice(name),
-        Order::Hash | Order::Value => place_at(xxh3_64(name) >> (64 - ORDER_BITS)),
-    }
+    Place::from_slice(place_in(order, name, &mut [0; 8]))
 }
 
 /// As [`place_of`], without a copy if it is the name itself. Otherwise it is in `room`.
-pub fn place_in<'n>(order: Order, name: &'n [u8], room: &'n mut Place) -> &'n [u8] {
+#[inline]
+pub fn place_in<'n>(order: Order, name: &'n [u8], room: &'n mut [u8; 8]) -> &'n [u8] {
     if order == Order::Name {
         return name;
     }
-    *room = place_of(order, name);
+    *room = hashed_place(name);
     room
 }
 
 /// The place for a cursor of a scan; 0 is the start.
 pub fn place_at(cursor: u64) -> Place {
-    if cursor == 0 {
-        Place::new()
-    } else {
-        // All 8 bytes, although the last ones are 0: `is_before` is fast for these.
-        Place::from_slice(&(cursor << (64 - ORDER_BITS)).to_be_bytes())
-    }
+    if cursor == 0 { Place::new() } else { Place::from_slice(&(cursor << (64 - ORDER_BITS)).to_be_bytes()) }
 }
 
 /// The cursor for a place that follows from a hash.
@@ -121,7 +121,11 @@ pub fn position_of(order: Order, bytes: &[u8], new: &Element<'_>) -> usize {
     }
 }
 
-fn push_number(mut number: usize, out: &mut Vec<u8>) {
+/// The bytes of a change before its name.
+pub type Header = ArrayVec<u8, AROUND_BYTES_MAX>;
+
+#[inline]
+fn push_number(mut number: usize, out: &mut Header) {
     while number > 0x7f {
         out.push(number as u8 | 0x80);
         number >>= 7;
@@ -167,26 +171,35 @@ pub fn len_of(change: &Change<'_>) -> usize {
         }
 }
 
-/// Appends an element, or the mark of a removed one.
-pub fn push(change: &Change<'_>, out: &mut Vec<u8>) {
-    out.reserve(len_of(change));
+/// The bytes of a change: its header, which is written to an empty one, its name and its value.
+#[inline]
+pub fn encode<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] {
     match *change {
         Change::Put(Element { name, value, expire_at_ms }) => {
             let flags = if expire_at_ms == 0 { 0 } else { EXPIRES };
-            push_number(name.len() << FLAG_BITS | flags, out);
-            push_number(value.len(), out);
+            push_number(name.len() << FLAG_BITS | flags, header);
+            push_number(value.len(), header);
             if expire_at_ms != 0 {
                 debug_assert!(expire_at_ms >> (EXPIRY_BYTES * 8) == 0);
-                out.extend_from_slice(&expire_at_ms.to_le_bytes()[..EXPIRY_BYTES]);
+                header.extend(expire_at_ms.to_le_bytes().into_iter().take(EXPIRY_BYTES));
             }
-            out.extend_from_slice(name);
-            out.extend_from_slice(value);
+            [header, name, value]
         }
         Change::Remove(name) => {
-            push_number(name.len() << FLAG_BITS | REMOVED, out);
-            out.extend_from_slice(name);
+            push_number(name.len() << FLAG_BITS | REMOVED, header);
+            [header, name, &[]]
         }
     }
+}
+
+/// Appends an element, or the mark of a removed one.
+pub fn push(change: &Change<'_>, out: &mut Vec<u8>) {
+    let mut header = Header::new();
+    let [header, name, value] = encode(change, &mut header);
+    out.reserve(header.len() + name.len() + value.len());
+    header.iter().for_each(|&byte| out.push(byte));
+    out.extend_from_slice(name);
+    out.extend_from_slice(value);
 }
 
 /// Takes the next element; `None` at the end, or if the bytes are no element.
@@ -227,9 +240,35 @@ fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((rest.get(name_at..name_end)?, rest.get(name_end + value_len..)?))
 }
 
+/// The changes from the first one on whose name is not `skipped`.
+#[inline]
+fn skip_while(mut rest: &[u8], mut skipped: impl FnMut(&[u8]) -> bool) -> &[u8] {
+    // Short elements often have one length, as ids do. While they have, a step needn't wait for the bytes of the one before.
+    if let [head @ 0..0x80, value_len @ 0..0x80, ..] = *rest
+        && usize::from(head) & (EXPIRES | REMOVED) == 0
+    {
+        let name_end = 2 + usize::from(head >> FLAG_BITS);
+        while let Some((element, later)) = rest.split_at_checked(name_end + usize::from(value_len))
+            && element[..2] == [head, value_len]
+        {
+            if !skipped(&element[2..name_end]) {
+                return rest;
+            }
+            rest = later;
+        }
+    }
+    while let Some((name, later)) = step(rest)
+        && skipped(name)
+    {
+        rest = later;
+    }
+    rest
+}
+
 /// What follows the first `count` changes.
 pub fn after(bytes: &[u8], count: usize) -> &[u8] {
-    (0..count).try_fold(bytes, |rest, _| Some(step(rest)?.1)).unwrap_or_default()
+    let mut left = 0..count;
+    skip_while(bytes, |_| left.next().is_some())
 }
 
 /// Whether bytes consist of changes only.
@@ -266,27 +305,16 @@ pub fn find<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Element<'
 
 /// The element of this name with its place, or the place for a new one in a piece of a large collection.
 pub fn seek<'a>(order: Order, bytes: &'a [u8], name: &[u8]) -> (Range<usize>, Option<Element<'a>>) {
-    let mut rest = bytes;
-    if order == Order::Name {
-        while let Some((first, later)) = step(rest)
-            && is_before(first, name)
-        {
-            rest = later;
+    let mut rest = match order {
+        Order::Name => skip_while(bytes, |other| is_before(other, name)),
+        Order::Hash | Order::Value => skip_while(bytes, |other| !is_same(other, name)),
+    };
+    let start = bytes.len() - rest.len();
+    match take(&mut rest) {
+        Some(Change::Put(element)) if order != Order::Name || is_same(element.name, name) => {
+            (start..bytes.len() - rest.len(), Some(element))
         }
-    }
-    loop {
-        let start = bytes.len() - rest.len();
-        let element = match take(&mut rest) {
-            Some(Change::Put(element)) => element,
-            Some(Change::Remove(_)) => continue,
-            None => return (start..start, None),
-        };
-        if is_same(element.name, name) {
-            return (start..bytes.len() - rest.len(), Some(element));
-        }
-        if order == Order::Name {
-            return (start..start, None);
-        }
+        _ => (start..start, None),
     }
 }
 

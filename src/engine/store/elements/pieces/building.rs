@@ -1,7 +1,7 @@
 //! Builds a new collection from many elements at once: in their order, so that no piece is written twice.
 
 use super::expiry::Expiries;
-use super::{Elements, GROUP_LEN_MAX, Group, Piece, bound_between, ranked};
+use super::{Elements, GROUP_LEN_MAX, Group, OVERHEAD_BYTES, Piece, bound_between, hashed, ranked};
 use crate::engine::store::due::NEVER_S;
 use crate::engine::store::elements::packed::{self, Change, Element};
 use crate::engine::store::elements::{Order, PIECE_BYTES_MAX, Place};
@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// From this size on, building at once is faster.
 pub const BUILT_BYTES_MIN: usize = 8 * PIECE_BYTES_MAX;
 /// New pieces and groups have some room for later elements.
-const PIECE_BYTES: usize = PIECE_BYTES_MAX / 8 * 7;
+const PIECE_BYTES: usize = PIECE_BYTES_MAX / 8 * 7 - OVERHEAD_BYTES;
 const GROUP_LEN: usize = GROUP_LEN_MAX / 4 * 3;
 
 impl Elements {
@@ -20,8 +20,7 @@ impl Elements {
         let mut sorted: Vec<(u64, Element<'_>)> = match order {
             Order::Name => elements.into_iter().map(|element| (0, element)).collect(),
             Order::Hash | Order::Value => {
-                let place = |name| packed::cursor_at(&packed::place_of(order, name));
-                elements.into_iter().map(|element| (place(element.name), element)).collect()
+                elements.into_iter().map(|element| (hashed(element.name), element)).collect()
             }
         };
         // Stable: equal names keep their order.
@@ -34,7 +33,7 @@ impl Elements {
         let elements: Vec<Element<'_>> = sorted.into_iter().map(|(_, element)| element).collect();
 
         if let Some(ranking) = &mut self.ranking {
-            let names: Vec<Vec<u8>> = elements.iter().map(ranked).collect();
+            let names: Vec<_> = elements.iter().map(ranked).collect();
             ranking.build(names.iter().map(|name| Element::new(name, b"")).collect());
         }
         self.count = elements.len();
@@ -64,8 +63,7 @@ fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Piece> {
         let (change, place) = (Change::Put(*element), packed::place_of(order, element.name));
         // Elements at the same place are in the same piece.
         if !bytes.is_empty() && bytes.len() + packed::len_of(&change) > PIECE_BYTES && place != last {
-            // A copy has no spare capacity.
-            pieces.push(Piece::new(std::mem::take(&mut from), bytes.clone()));
+            pieces.push(Piece::new(std::mem::take(&mut from), &[&bytes]));
             bytes.clear();
             from = bound_between(&last, &place);
         }
@@ -73,7 +71,7 @@ fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Piece> {
         last = place;
     }
     if !bytes.is_empty() {
-        pieces.push(Piece::new(from, bytes));
+        pieces.push(Piece::new(from, &[&bytes]));
     }
     pieces
 }

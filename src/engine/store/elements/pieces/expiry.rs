@@ -146,8 +146,7 @@ impl Elements {
             self.digest = self.digest.wrapping_sub(element.hash());
             expired += usize::from(element.expire_at_ms != 0);
         }
-        kept.shrink_to_fit();
-        let changed = Piece::new(piece.from.clone(), kept);
+        let changed = Piece::new(piece.from.clone(), &[&kept]);
         let old = std::mem::replace(piece, changed);
         let removed = (old.count - piece.count) as usize;
         self.bytes = self.bytes + piece.size() - old.size();

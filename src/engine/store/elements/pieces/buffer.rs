@@ -1,0 +1,101 @@
+//! The bytes of a piece: changed in place, unless another copy of the collection shares them.
+
+use crate::engine::store::arena::heap_bytes;
+use std::ops::{Deref, Range};
+use std::sync::Arc;
+
+/// Bytes of an allocation that are no room for elements: two reference counts, and a word that the allocator adds.
+pub(super) const OVERHEAD_BYTES: usize = 3 * size_of::<usize>();
+/// The least difference between the sizes of two allocations.
+const STEP_BYTES: usize = 128;
+
+/// Bytes in an allocation whose size depends only on their number.
+#[derive(Clone, Debug)]
+pub(super) struct Buffer {
+    room: Arc<[u8]>,
+    len: usize,
+}
+
+/// The room of the allocation for `len` bytes.
+#[inline]
+fn room_for(len: usize) -> usize {
+    heap_bytes((len + OVERHEAD_BYTES).next_multiple_of(STEP_BYTES)) as usize - OVERHEAD_BYTES
+}
+
+impl Buffer {
+    /// These parts, end to end.
+    pub(super) fn of(parts: &[&[u8]]) -> Buffer {
+        let len = parts.iter().map(|part| part.len()).sum();
+        let mut room: Arc<[u8]> = std::iter::repeat_n(0, room_for(len)).collect();
+        fill(Arc::make_mut(&mut room), parts);
+        Buffer { room, len }
+    }
+
+    /// Bytes of memory that it takes.
+    pub(super) fn size(&self) -> u64 {
+        (self.room.len() + OVERHEAD_BYTES) as u64
+    }
+
+    /// Replaces a range by the parts of an element.
+    #[inline]
+    pub(super) fn replace(&mut self, range: Range<usize>, new: [&[u8]; 3]) {
+        let new_end = range.start + new.iter().map(|part| part.len()).sum::<usize>();
+        let len = new_end + self.len - range.end;
+        if room_for(len) == self.room.len()
+            && let Some(room) = Arc::get_mut(&mut self.room)
+        {
+            if new_end != range.end {
+                room.copy_within(range.end..self.len, new_end);
+            }
+            fill(&mut room[range.start..], &new);
+            self.len = len;
+        } else {
+            *self = Buffer::of(&[&self[..range.start], new[0], new[1], new[2], &self[range.end..]]);
+        }
+    }
+}
+
+#[inline]
+fn fill(room: &mut [u8], parts: &[&[u8]]) {
+    let mut at = 0;
+    for part in parts.iter().filter(|part| !part.is_empty()) {
+        room[at..at + part.len()].copy_from_slice(part);
+        at += part.len();
+    }
+}
+
+impl Deref for Buffer {
+    type Target = [u8];
+
+    #[inline]
+    fn deref(&self) -> &[u8] {
+        &self.room[..self.len]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn it_changes_as_a_vector_and_its_copies_stay(
+            steps in vec((0..2_000usize, 0..60usize, vec(any::<u8>(), 0..90), any::<bool>()), 0..80),
+        ) {
+            let (mut buffer, mut model) = (Buffer::of(&[]), Vec::new());
+            for (at, gone, new, is_shared) in steps {
+                let copy = is_shared.then(|| (buffer.clone(), model.clone()));
+                let start = at % (model.len() + 1);
+                let range = start..model.len().min(start + gone);
+                let (first, second) = new.split_at(new.len() / 3);
+                buffer.replace(range.clone(), [first, &[], second]);
+                model.splice(range, new);
+                prop_assert_eq!(&buffer[..], &model[..]);
+                prop_assert_eq!(buffer.size(), Buffer::of(&[&model]).size());
+                prop_assert!(copy.is_none_or(|(copy, bytes)| *copy == *bytes));
+            }
+        }
+    }
+}

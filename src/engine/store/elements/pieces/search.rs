@@ -1,0 +1,124 @@
+//! Finds the piece of a place, with few cache misses.
+//!
+//! Hashes and ordinals are spread evenly, and so are most scores within a group. So the search begins where the place would
+//! be if all pieces were alike.
+
+use super::{Elements, Group, Piece};
+use crate::engine::store::elements::{Order, packed};
+use crate::engine::store::entry;
+use arrayvec::ArrayVec;
+use std::ops::Range;
+
+/// Lookups whose cache misses overlap. The pieces of more would not stay in the fastest cache.
+const PREFETCHED_MAX: usize = 16;
+
+/// The first 8 bytes of a place as a number.
+#[inline]
+fn head(place: &[u8]) -> u64 {
+    place.first_chunk().map_or(0, |head| u64::from_be_bytes(*head))
+}
+
+/// The index that a place would have among `len` items that are spread evenly over these heads.
+#[inline]
+fn interpolated(place: &[u8], heads: Range<u64>, len: usize) -> usize {
+    let step = heads.end.saturating_sub(heads.start) / len.max(1) as u64;
+    let index = head(place).saturating_sub(heads.start) / step.max(1);
+    index.min(len.saturating_sub(1) as u64) as usize
+}
+
+/// The index of the last item that is not `above`; 0 if there is none. Looks around `guess`, in steps that double.
+#[inline]
+fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usize {
+    let (mut low, mut high, mut step) = (guess, guess + 1, 1);
+    while low > 0 && is_above(&items[low]) {
+        (low, high, step) = (low.saturating_sub(step), low, step * 2);
+    }
+    if low == guess {
+        while high < items.len() && !is_above(&items[high]) {
+            (low, high, step) = (high, items.len().min(high + step), step * 2);
+        }
+    }
+    low + items.get(low + 1..high).map_or(0, |between| between.partition_point(|item| !is_above(item)))
+}
+
+impl Group {
+    #[inline]
+    fn covering(&self, place: &[u8], guess: usize) -> usize {
+        covering(&self.pieces, guess, |piece| packed::is_before(place, &piece.from))
+    }
+}
+
+impl Elements {
+    /// The index of the group that covers a place, and a guess at the index of the piece.
+    #[inline]
+    fn approach(&self, place: &[u8]) -> Option<(usize, usize)> {
+        let (groups, is_hashed) = (&self.groups[..], self.order != Order::Name);
+        let is_above = |group: &Group| packed::is_before(place, &group.from);
+        let at = match groups {
+            _ if is_hashed => covering(groups, interpolated(place, 0..u64::MAX, groups.len()), is_above),
+            // Lists are used at their ends.
+            [_, second, ..] if is_above(second) => return Some((0, 0)),
+            [.., last] if !is_above(last) => return Some((groups.len() - 1, last.pieces.len() - 1)),
+            _ => groups.partition_point(|group| !is_above(group)).saturating_sub(1),
+        };
+        let (group, end) = (groups.get(at)?, groups.get(at + 1).map_or(u64::MAX, |next| head(&next.from)));
+        Some((at, interpolated(place, head(&group.from)..end, group.pieces.len())))
+    }
+
+    /// The indexes of the group and the piece that cover a place; `None` if there are no pieces.
+    pub(super) fn locate(&self, place: &[u8]) -> Option<(usize, usize)> {
+        let (at, guess) = self.approach(place)?;
+        Some((at, self.groups[at].covering(place, guess)))
+    }
+
+    /// Prefetches the pieces for elements of these names, so that the cache misses of several lookups overlap.
+    pub fn prefetch<'a>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8])>) {
+        // The pieces of one group are probably in a cache.
+        let far = lookups.filter(|(elements, _)| elements.groups.len() > 1 && elements.order != Order::Name);
+        let mut guesses = far.filter_map(|(elements, name)| {
+            let place = packed::hashed_place(name);
+            let (at, guess) = elements.approach(&place)?;
+            Some((&elements.groups[at], place, guess))
+        });
+        loop {
+            let next: ArrayVec<_, PREFETCHED_MAX> = guesses.by_ref().take(PREFETCHED_MAX).collect();
+            let mut read = 0;
+            for &(group, _, guess) in &next {
+                let near = group.pieces[guess.saturating_sub(2)..].iter().take(6);
+                read ^= near.fold(0, |read, piece| read ^ u64::from(piece.count));
+            }
+            let pieces =
+                next.iter().map(|(group, place, guess)| &group.pieces[group.covering(place, *guess)]);
+            let pieces: ArrayVec<&Piece, PREFETCHED_MAX> = pieces.collect();
+            // One byte of each first: the translation of its address takes longest.
+            read ^= pieces.iter().fold(0, |read, piece| read ^ head(&piece.bytes));
+            read ^= pieces.iter().fold(0, |read, piece| read ^ entry::prefetch(&piece.bytes));
+            std::hint::black_box(read);
+            if !next.is_full() {
+                return;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_guess_leads_to_the_same_item() {
+        for len in 0..40usize {
+            let bounds: Vec<usize> = (0..len).map(|at| 2 * at + 1).collect();
+            for place in 0..2 * len + 2 {
+                let expected = bounds.iter().rposition(|&bound| bound <= place).unwrap_or(0);
+                for guess in 0..len.max(1) {
+                    assert_eq!(
+                        covering(&bounds, guess, |&bound| bound > place),
+                        expected,
+                        "{len} {place} {guess}"
+                    );
+                }
+            }
+        }
+    }
+}

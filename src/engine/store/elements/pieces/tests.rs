@@ -1,0 +1,246 @@
+//! Large collections beside a model.
+
+use super::*;
+use std::collections::BTreeMap;
+
+type Model = BTreeMap<Vec<u8>, (Vec<u8>, u64)>;
+
+fn check(elements: &Elements, model: &Model) {
+    assert_eq!(elements.len(), model.len());
+    let mut read: Vec<_> = elements.iter().collect();
+    read.sort_unstable_by_key(|element| element.name);
+    let expected = model.iter().map(|(name, (value, expire_at_ms))| Element {
+        name,
+        value,
+        expire_at_ms: *expire_at_ms,
+    });
+    assert!(read.iter().copied().eq(expected));
+    let digest = read.iter().fold(0u64, |sum, element| sum.wrapping_add(element.hash()));
+    assert_eq!(elements.digest(), digest);
+    elements.check_expiries();
+    let pieces = || elements.groups.iter().flat_map(|group| group.pieces.iter());
+    assert_eq!(elements.bytes, pieces().map(Piece::size).sum::<u64>());
+    assert!(pieces().map(|piece| &piece.from).is_sorted_by(|a, b| a < b));
+    for (group, next) in elements.groups.iter().zip(elements.groups.iter().skip(1)) {
+        assert!(group.pieces.last().expect("a piece").from < next.from);
+    }
+    for group in &elements.groups {
+        assert_eq!(group.from, group.pieces[0].from);
+        assert_eq!(group.count, group.pieces.iter().map(|piece| piece.count as usize).sum::<usize>());
+    }
+}
+
+/// Long random histories, in which the collection grows and shrinks by turns.
+#[test]
+fn it_behaves_as_a_map() {
+    for seed in 0..6u64 {
+        let mut random = seed * 2 + 1;
+        let mut below = |bound: u64| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (random >> 33) % bound
+        };
+        let (mut elements, mut model) = (Elements::default(), Model::new());
+        let names = [50, 2_000, 60_000][seed as usize % 3];
+        for step in 0..60_000u64 {
+            let name = below(names).to_string().into_bytes();
+            if below(10) < 2 + step / 10_000 % 2 * 6 {
+                let is_there = model.remove(&name).is_some();
+                let changed = elements.change([Change::Remove(&name)].into_iter());
+                assert_eq!((changed.removed, changed.added), (usize::from(is_there), 0));
+            } else {
+                let bytes_max = if below(100) == 0 { 3_000 } else { 40 };
+                let value = vec![step as u8; below(bytes_max) as usize];
+                let expire_at_ms = if below(4) == 0 { step } else { 0 };
+                let element = Element { name: &name, value: &value, expire_at_ms };
+                let changed = elements.change([Change::Put(element)].into_iter());
+                let is_new = model.insert(name.clone(), (value, expire_at_ms)).is_none();
+                assert_eq!((changed.removed, changed.added), (0, usize::from(is_new)));
+            }
+            if below(300) == 0 {
+                // Neighbours, some of which stay, and others that may not be there.
+                let first = below(elements.len() as u64 + 1) as usize;
+                let near = elements.iter_from(first).take(120).map(|element| element.name.to_vec());
+                let mut gone: Vec<Vec<u8>> = near.filter(|_| below(5) > 0).collect();
+                gone.extend((0..below(4)).map(|_| below(names).to_string().into_bytes()));
+                let changed = elements.change(gone.iter().map(|name| Change::Remove(name)));
+                let removed = gone.iter().filter(|name| model.remove(*name).is_some()).count();
+                assert_eq!((changed.removed, changed.added), (removed, 0));
+            }
+            if let Some((name, (value, _))) = model.range(below(names).to_string().into_bytes()..).next() {
+                assert_eq!(elements.get(name).expect("it is there").value, value);
+            }
+            if step % 6_000 == 0 {
+                check(&elements, &model);
+            }
+        }
+        check(&elements, &model);
+        let at: Vec<_> = (0..=elements.len()).map(|position| elements.at(position)).collect();
+        assert!(at.iter().flatten().copied().eq(elements.iter()) && at[elements.len()].is_none());
+        let copy = elements.clone();
+        while !elements.free_some(7) {}
+        check(&copy, &model);
+    }
+}
+
+#[test]
+fn a_walk_visits_what_stays_exactly_once() {
+    let name = |number: u32| format!("name {number}").into_bytes();
+    let mut elements = Elements::default();
+    for number in 0..5_000 {
+        elements.change([Change::Put(Element::new(&name(number), b"value"))].into_iter());
+    }
+    let (mut visited, mut from, mut step) = (BTreeMap::<Vec<u8>, u32>::new(), Some(Place::new()), 0);
+    while let Some(at) = from {
+        let mut seen = 0;
+        let visit = |element: Element<'_>| *visited.entry(element.name.to_vec()).or_default() += 1;
+        from = elements.walk(&at, visit, || {
+            seen += 1;
+            seen < 3
+        });
+        // Meanwhile, half of them go and others come: pieces are merged and split.
+        for _ in 0..60 {
+            step += 1;
+            elements.change([Change::Remove(&name(step * 2 % 5_000))].into_iter());
+            elements.change([Change::Put(Element::new(&name(10_000 + step), &[7; 90]))].into_iter());
+        }
+    }
+    assert!((0..2_500).all(|number| visited.get(&name(number * 2 + 1)) == Some(&1)));
+    assert!(visited.values().all(|&times| times == 1));
+}
+
+#[test]
+fn elements_are_in_order_by_name_or_value() {
+    let mut random = 1u64;
+    let mut below = |bound: u64| {
+        random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (random >> 33) % bound
+    };
+    let (mut by_name, mut by_value) = (Elements::of(Order::Name, &[]), Elements::of(Order::Value, &[]));
+    let mut model = BTreeMap::new();
+    for step in 0..20_000 {
+        let (name, value) = (below(3_000).to_be_bytes(), below(100).to_be_bytes());
+        let change = match below(3 + step / 7_000) {
+            0..2 => Change::Put(Element::new(&name, &value)),
+            _ => Change::Remove(&name),
+        };
+        match change {
+            Change::Put(_) => drop(model.insert(name, value)),
+            Change::Remove(_) => drop(model.remove(&name)),
+        }
+        by_name.change([change].into_iter());
+        by_value.change([change].into_iter());
+        if step % 500 == 0 {
+            // Neighbours by value, and a name twice.
+            let near = by_value.ranked_from(model.len() / 3).take(step as usize / 100);
+            let mut gone: Vec<Vec<u8>> = near.map(|element| element.name.to_vec()).collect();
+            gone.extend(gone.first().cloned());
+            let there = gone.iter().filter(|name| model.remove(&name[..]).is_some()).count();
+            for elements in [&mut by_name, &mut by_value] {
+                let changed = elements.change(gone.iter().map(|name| Change::Remove(name)));
+                assert_eq!((changed.removed, changed.count), (there, model.len()));
+            }
+        }
+    }
+    let mut ranked: Vec<_> = model.iter().map(|(name, value)| (*value, *name)).collect();
+    ranked.sort_unstable();
+    for start in [0, 1, 700, model.len(), model.len() + 5] {
+        assert!(by_name.iter_from(start).map(|element| element.name).eq(model.keys().skip(start)));
+        let found = by_value.ranked_from(start).map(|element| (element.value, element.name));
+        assert!(found.eq(ranked.iter().skip(start).map(|(value, name)| (&value[..], &name[..]))));
+    }
+    for (rank, (value, name)) in ranked.iter().enumerate().step_by(37) {
+        assert_eq!(by_value.rank_of(value, name), rank);
+    }
+    assert_eq!(by_value.digest(), by_name.digest());
+    while !by_value.free_some(5) {}
+}
+
+#[test]
+fn many_elements_are_the_same_built_at_once_or_one_by_one() {
+    for (order, seed) in [Order::Hash, Order::Name, Order::Value].into_iter().zip(1u64..) {
+        let mut random = seed;
+        let mut below = |bound: u64| {
+            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+            (random >> 33) % bound
+        };
+        let (mut bytes, mut model) = (Vec::new(), Model::new());
+        for step in 0..30_000 {
+            let (name, value) = (below(20_000).to_string().into_bytes(), below(100).to_be_bytes());
+            let expire_at_ms = if order != Order::Value && below(9) == 0 { step } else { 0 };
+            let element = Element { name: &name, value: &value, expire_at_ms };
+            packed::push(&Change::Put(element), &mut bytes);
+            model.insert(name.clone(), (value.to_vec(), expire_at_ms));
+        }
+        let mut built = Elements::of(order, &bytes);
+        let mut grown = Elements::of(order, &[]);
+        grown.change(packed::changes(&bytes));
+        check(&built, &model);
+        assert_eq!((built.due_s, built.digest), (grown.due_s, grown.digest));
+        assert!(built.bytes() < grown.bytes(), "{} {}", built.bytes(), grown.bytes());
+        assert!(built.ranked_from(0).eq(grown.ranked_from(0)));
+        // It changes like any other.
+        for _ in 0..30_000 {
+            let (name, value) = (below(20_000).to_string().into_bytes(), below(100).to_be_bytes());
+            let change = match below(3) {
+                0 => Change::Put(Element::new(&name, &value)),
+                _ => Change::Remove(&name),
+            };
+            assert_eq!(built.change([change].into_iter()), grown.change([change].into_iter()));
+            match change {
+                Change::Put(_) => drop(model.insert(name.clone(), (value.to_vec(), 0))),
+                Change::Remove(_) => drop(model.remove(&name)),
+            }
+        }
+        check(&built, &model);
+        assert!(built.ranked_from(0).eq(grown.ranked_from(0)));
+    }
+}
+
+/// As lists do that are queues or logs.
+#[test]
+fn a_collection_grows_and_shrinks_at_its_ends() {
+    const MIDDLE: u64 = 1 << 40;
+    let (mut elements, mut model) = (Elements::of(Order::Name, &[]), Model::new());
+    let (mut first, mut last) = (MIDDLE, MIDDLE);
+    for step in 0..60_000u64 {
+        let value = vec![step as u8; if step % 1_000 == 0 { 2_000 } else { 16 }];
+        let is_left = step % 3 == 0;
+        let name = if is_left { first - 1 } else { last }.to_be_bytes();
+        (first, last) = if is_left { (first - 1, last) } else { (first, last + 1) };
+        elements.change([Change::Put(Element::new(&name, &value))].into_iter());
+        model.insert(name.to_vec(), (value, 0));
+    }
+    check(&elements, &model);
+    let per_element = elements.bytes() as f64 / 60_000.0;
+    assert!((26.0..31.0).contains(&per_element), "{per_element}");
+    while first < last {
+        // One from the left, several from the right.
+        let count = (last - first - 1).min(first % 90);
+        let gone: Vec<[u8; 8]> = (last - count..last).rev().map(u64::to_be_bytes).collect();
+        elements.change([Change::Remove(&first.to_be_bytes())].into_iter());
+        let changed = elements.change(gone.iter().map(|name| Change::Remove(name)));
+        (first, last) = (first + 1, last - count);
+        assert_eq!((changed.removed as u64, changed.count as u64), (count, last - first));
+        let ends = [0, (last - first).saturating_sub(1)].map(|at| elements.at(at as usize));
+        let expected = [first, last - 1].map(|name| name.to_be_bytes().to_vec());
+        assert!(
+            ends.iter().flatten().map(|element| element.name).eq(&expected[..2 * usize::from(first < last)])
+        );
+        if first % 100 == 0 {
+            model.retain(|name, _| (&expected[0]..=&expected[1]).contains(&name));
+            check(&elements, &model);
+        }
+    }
+    assert!(elements.is_empty());
+}
+
+#[test]
+fn a_short_field_takes_little_more_than_its_bytes() {
+    let mut elements = Elements::default();
+    for number in 0..100_000 {
+        let name = format!("{number:016}");
+        elements.change([Change::Put(Element::new(name.as_bytes(), &[7; 32]))].into_iter());
+    }
+    let per_element = elements.bytes() as f64 / 100_000.0;
+    assert!((50.0..66.0).contains(&per_element), "{per_element}");
+}
