@@ -344,6 +344,8 @@ impl Partition {
             self.unfinished.clear();
             self.copy.iter_mut().for_each(|copy| copy.former = true);
         }
+        // A copy from the disk is out of sync, too, if this node is already a learner in its first table.
+        self.copy.iter_mut().for_each(|copy| copy.former |= copy.is_back && !in_sync);
         if in_sync && self.copy.is_none() {
             if !is_news {
                 tracing::error!(

@@ -374,4 +374,24 @@ mod tests {
             assert_eq!((held.copy, held.current), (Some((Epoch(1), Sequence(4))), !is_back));
         }
     }
+
+    /// Regression: `partitions_recovered` missed it if the node was a learner in the first table that it saw.
+    #[test]
+    fn a_recovery_from_the_disk_of_a_learner_is_counted() {
+        use crate::engine::table::Assignment;
+        let (me, other) = (NodeId(1), NodeId(2));
+        let (mut lane, mut partition) =
+            (LaneState::new(me, EngineConfig::default(), 1), Partition::new(PartitionId(0)));
+        partition.copy = Some(Copy { is_back: true, ..Copy::empty(Epoch(1)) });
+        let led_by = |primary, epoch| Assignment {
+            epoch,
+            origin: Epoch(1),
+            primary,
+            isr: vec![primary],
+            ..Assignment::default()
+        };
+        partition.install(&mut lane, &Assignment { learners: vec![me], ..led_by(other, Epoch(1)) });
+        partition.install(&mut lane, &led_by(me, Epoch(2)));
+        assert_eq!(lane.stats.recovered, 1);
+    }
 }
