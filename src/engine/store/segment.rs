@@ -242,9 +242,19 @@ impl Segment {
         self.len -= 1;
         if self.len == 0 {
             *self = Segment::new(self.first, self.depth);
-        } else if self.slots.len() > SLOTS_MIN && self.len as usize * 3 < self.slots.len() {
+        } else if self.slots.len() > SLOTS_MIN
+            && self.len as usize * 3 < self.slots.len()
+            && self.is_sparse_from(at)
+        {
             self.rebuild(capacity_for(self.len as usize * 3 / 2 + 2));
         }
+    }
+
+    /// Whether few of the next slots are taken. Scans, expiry and learners remove entries in hash order, and leave the later
+    /// ones as dense as they were: in a smaller table those would be one run, which each removal moves.
+    fn is_sparse_from(&self, at: usize) -> bool {
+        const LOOKED_AT: usize = 96;
+        self.slots[at..].iter().take(LOOKED_AT).filter(|&&slot| slot != 0).count() <= LOOKED_AT / 3
     }
 
     pub(super) fn id(&self, at: usize) -> EntryId {
@@ -548,5 +558,20 @@ mod tests {
             assert!(capacity >= slots);
             assert_eq!(heap_bytes(capacity * 8 + 7), (capacity as u64 + 1) * 8);
         }
+    }
+
+    #[test]
+    fn removals_in_hash_order_leave_short_runs() {
+        let prefix = |number: u32| (crate::engine::store::keyspace::mix(0, number.into()) >> 32) as u32;
+        let mut segment = Segment::new(0, 0);
+        for number in 1..=3_000 {
+            segment.insert(prefix(number), EntryId(number), NEVER_S);
+        }
+        let mut moved = 0;
+        while let Some(at) = segment.slots.iter().position(|&slot| slot != 0) {
+            moved += segment.slots[at..].iter().take_while(|&&slot| slot != 0).count();
+            segment.remove(at);
+        }
+        assert!(moved < 3_000 * 30, "{moved}");
     }
 }
