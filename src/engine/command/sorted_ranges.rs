@@ -10,12 +10,14 @@ use super::size::stored_and_arguments;
 use super::sorted_sets::{READ, Z, array_len, parse_score, write_member};
 use super::spec::{CommandSpec, Flags};
 use crate::engine::store::EntryKind::SortedSet;
-use crate::engine::store::elements::Element;
+use crate::engine::store::elements::{Change, Element, packed};
 use crate::engine::store::value::collection::Collection;
 use crate::engine::store::value::sorted_set::Score;
 use std::ops::Range;
 
 const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
+/// If this many times as many members are removed as stay, a new set is made.
+const GONE_RATIO: usize = 32;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
@@ -227,6 +229,17 @@ fn remove(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
     let mut changes = Changes::default();
     if let Some(set) = collection_at(e.keys, key, SortedSet)? {
         let range = span(&set, min, max);
+        let kept = || set.ranked_from(0).take(range.start).chain(set.ranked_from(range.end));
+        // A new set of the few that stay takes less time. Its records must not be longer than those of the removals, which
+        // have at least a byte each.
+        if range.len() > GONE_RATIO * (set.len() - range.len() + 1)
+            && kept().map(|member| packed::len_of(&Change::Put(member))).sum::<usize>() < range.len()
+        {
+            kept().for_each(|member| changes.put_known(member));
+            changes.make_anew(e, key, SortedSet);
+            e.reply.count(range.len() as u64);
+            return Ok(());
+        }
         set.ranked_from(range.start).take(range.len()).for_each(|member| changes.remove(member.name));
     }
     let removed = changes.make(e, key, SortedSet)?.removed;
