@@ -20,7 +20,7 @@ const WRITERS: u32 = 4;
 const PIPELINE: u32 = 25;
 const AWAY: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(120);
-const ROUNDS: usize = 5;
+const ROUNDS: usize = 3;
 
 /// Writes that were sent so far.
 static WRITTEN: AtomicU64 = AtomicU64::new(0);

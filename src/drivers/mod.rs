@@ -20,6 +20,7 @@ pub mod quic;
 pub mod raft;
 pub mod tally;
 pub mod terminal;
+pub mod turn;
 pub mod wake;
 
 /// The runtime of a node: one thread, whose tasks share their state without locks.

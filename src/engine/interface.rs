@@ -371,6 +371,11 @@ impl Engine {
         self.settle();
     }
 
+    /// Frees a little memory of deleted collections, and of copies that were given up. Returns whether there was any.
+    pub fn free_some(&mut self) -> bool {
+        self.lanes.lanes_mut().iter_mut().any(|lane| lane.state.memory.free_some())
+    }
+
     /// Whether [`Engine::flush`] or [`Engine::poll`] have anything to do.
     pub fn wants_flush(&self) -> bool {
         self.node.wants_flush() || self.lanes.lanes().iter().any(|lane| lane.state.wants_flush())

@@ -18,3 +18,7 @@ impl Now {
         Now { mono_us: self.mono_us + us, wall_ms: self.wall_ms + us / 1_000 }
     }
 }
+
+/// After this much work, a connection or a link lets others run, in microseconds: about the time of a GET with its system
+/// calls.
+pub const TURN_US: u64 = 30;

@@ -3,7 +3,7 @@
 //! - [`folder`]: the folder, its lock and its id.
 //! - [`segments`]: the files in it, and [`segment_file`]: one of them.
 //! - [`reading`]: passes everything to the engine at the start.
-//! - [`replaying`]: the progress of that.
+//! - [`replaying`]: the progress of that, and [`preparing`]: memory for it.
 //! - [`writing`]: appends what the engine has done, before any reply to it leaves.
 //! - [`compaction`]: its figures.
 //! - [`syncing`]: a thread for everything that waits for the disk.
@@ -12,6 +12,7 @@
 pub mod compaction;
 pub mod disk;
 pub mod folder;
+pub mod preparing;
 pub mod reading;
 pub mod replaying;
 pub mod segment_file;

@@ -5,7 +5,7 @@ use crate::drivers::journal::folder::{FolderError, RESTORE};
 use crate::drivers::journal::reading::{self, Found, PlacedItems};
 use crate::drivers::journal::replaying::Replaying;
 use crate::drivers::journal::writing::JournalStatus;
-use crate::drivers::journal::{Folder, Journal, SyncPolicy};
+use crate::drivers::journal::{Folder, Journal, SyncPolicy, preparing};
 use crate::engine::journal::{Condition, ItemError, Position, ReplayError};
 use crate::engine::node::Engine;
 use crate::engine::time::Now;
@@ -14,8 +14,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// Batches that are read ahead of the engine.
-const AHEAD_MAX: usize = 4;
+/// Batches that are read ahead of the engine: those of a segment, so that it has work while the next one is read.
+const AHEAD_MAX: usize = 32;
 /// How often the progress of a long start is logged.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
@@ -85,7 +85,9 @@ impl NodeCore {
             .spawn(read_all)
             .map_err(|error| format!("cannot start a thread to read the data folder: {error}"))?;
         let mut reported = Instant::now();
+        let blocks = preparing::blocks_for(replaying.bytes());
         while let Some(batch) = read_ahead.recv().await {
+            self.with(|engine, _| engine.stock(|| blocks.try_recv().ok()));
             for (at, frame) in batch {
                 self.with(|engine, now| engine.replay(now, at, &frame)).map_err(|error| match error {
                     ReplayError::Item(ItemError::Unknown(_)) => {
@@ -103,6 +105,7 @@ impl NodeCore {
             }
             tokio::task::yield_now().await;
         }
+        drop(blocks);
         let Ok(read) = read.await else {
             return Err("the thread that read the data folder has ended".to_owned());
         };

@@ -9,7 +9,7 @@
 //! - [`maps`]: creates named maps;
 //! - [`admin`]: answers for the admin server, with those about the `data_folder`;
 //! - [`agreed`]: connects the engine to the Raft log;
-//! - `journaling`: reads and writes the data folder;
+//! - `journaling`: reads and writes the data folder; `freeing`: returns the memory of deleted data;
 //! - [`serve`]: start, sockets and graceful shutdown; `seeds`: finds a cluster.
 //!
 //! Batching comes from the order of tasks: connections that are ready run first and only mark the
@@ -21,6 +21,7 @@ pub mod agreed;
 pub mod certificates;
 pub mod clients;
 mod data_folder;
+mod freeing;
 mod handshakes;
 pub mod journaling;
 pub mod links;
@@ -37,7 +38,6 @@ pub mod serve;
 use crate::drivers::clock::Clock;
 use crate::drivers::journal::Journal;
 use crate::drivers::journal::replaying::Replaying;
-use crate::drivers::process;
 use crate::drivers::quic::Mesh;
 use crate::drivers::wake::Wake;
 use crate::engine::ids::NodeId;
@@ -261,21 +261,17 @@ impl NodeCore {
         }
     }
 
-    /// Ticks the engine whenever it is due.
+    /// Ticks the engine whenever it is due, and frees memory in between.
     pub async fn run_ticker(self) {
-        const RETURN_PERIOD_US: u64 = 1_000_000;
-        let mut returned_us = 0;
+        let mut freeing = freeing::Freeing::default();
         loop {
-            let (wake_us, now_us) = self.look(|engine, now| (engine.next_wake_us(), now.mono_us));
-            let wait_us = wake_us.saturating_sub(now_us);
-            tokio::time::sleep(std::time::Duration::from_micros(wait_us.max(1_000))).await;
+            let wake_us = self.look(|engine, _| engine.next_wake_us());
+            let wait_us = || self.look(|_, now| wake_us.saturating_sub(now.mono_us));
+            freeing.run_until(&self, self.mono_us() + wait_us()).await;
+            tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
             self.with(|engine, now| engine.tick(now));
             // Heartbeats are due by time, not by input.
             self.0.flush.notify();
-            if now_us >= returned_us + RETURN_PERIOD_US {
-                returned_us = now_us;
-                process::return_freed_memory();
-            }
         }
     }
 

@@ -299,6 +299,11 @@ impl RespFront {
         loop {
             if sink.killed.get() {
                 sink.connection.borrow_mut().release_output();
+            } else if sink.connection.borrow().output_may_wait()
+                && held_since.get_or_insert_with(Instant::now).elapsed() < OUTPUT_HELD_MAX
+            {
+                self.go_on(sink).await;
+                continue;
             }
             // Write the output that is due before reading more input.
             while sink.connection.borrow().output_is_due() {
@@ -337,6 +342,8 @@ impl RespFront {
                     }
                     Some(_) => {}
                 }
+            } else {
+                held_since = None;
             }
             let mut woken = pin!(sink.wake.notified());
             let event = poll_fn(|context| {

@@ -3,6 +3,7 @@
 use super::handshake::{self, CloseCode, DownReason};
 use super::hello::Hello;
 use super::mesh::{Refusal, RequestError, Shared};
+use crate::drivers::turn::Turn;
 use crate::drivers::wake::Wake;
 use crate::engine::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, encode_frames};
 use bytes::Bytes;
@@ -17,8 +18,6 @@ use tokio::task::spawn_local;
 
 /// Chunks taken from a stream in one read.
 const CHUNKS_PER_READ: usize = 64;
-/// After so much work on one stream, other tasks have their turns.
-const TURN_US: u64 = 300;
 /// How long a duplicate link is still read before its dialler closes it: by then the other side
 /// uses the preferred one.
 const RETIREMENT: Duration = Duration::from_millis(500);
@@ -249,7 +248,7 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
     let class = Class::from_tag(tag[0]).ok_or_else(|| format!("unknown stream {}", tag[0]))?;
     let mut decoder = FrameDecoder::new(class.frame_bytes_max());
     let mut chunks: [Bytes; CHUNKS_PER_READ] = array::from_fn(|_| Bytes::new());
-    let (mut frames, mut worked_us) = (Vec::new(), 0);
+    let (mut frames, mut turn) = (Vec::new(), Turn::default());
     while let Ok(Some(read)) = stream.read_chunks(&mut chunks).await {
         let mut broken = Ok(());
         for chunk in &mut chunks[..read] {
@@ -263,18 +262,12 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
             && link.is_up.get()
             && let Some(handler) = shared.handler()
         {
-            let began_us = shared.now_us();
             if class == Class::Bulk {
                 // One read may have hundreds of thousands of elements.
-                handler.frames(peer, class, &mut vec![frames.remove(0)]);
+                turn.step(|| handler.frames(peer, class, &mut vec![frames.remove(0)])).await;
             } else {
-                handler.frames(peer, class, &mut frames);
+                turn.step(|| handler.frames(peer, class, &mut frames)).await;
                 frames.clear();
-            }
-            worked_us += shared.now_us() - began_us;
-            if worked_us >= TURN_US {
-                worked_us = 0;
-                tokio::task::yield_now().await;
             }
         }
         frames.clear();

@@ -5,6 +5,7 @@ use crate::engine::ids::{Level, PartitionId};
 use crate::engine::journal::{Buffer, Condition, Item, Position, ReplayError, Rewriting};
 use crate::engine::node::returning::Home;
 use crate::engine::partition::Partition;
+use crate::engine::store::PreparedBlock;
 use crate::engine::table::Table;
 use crate::engine::time::Now;
 use std::sync::Arc;
@@ -35,6 +36,11 @@ impl Engine {
             Some(replay) => replay.apply(&mut self.lanes, now, at, items),
             None => Ok(()),
         }
+    }
+
+    /// Takes memory for the next entries from `prepared`, as far as it lacks some.
+    pub fn stock(&mut self, prepared: impl Fn() -> Option<PreparedBlock>) {
+        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.memory.arena.stock(&prepared));
     }
 
     /// Whether the journal is a copy, as an earlier start has found, and the node has been in no cluster since.

@@ -10,8 +10,8 @@ use crate::engine::lane::Lanes;
 use crate::engine::message::Records;
 use crate::engine::partition::Copy;
 use crate::engine::partition::learnt::Learnt;
-use crate::engine::record::RecordError;
-use crate::engine::store::KeyRef;
+use crate::engine::record::{self, RecordError};
+use crate::engine::store::{KeyRef, Shard};
 use crate::engine::table::Table;
 use crate::engine::time::Now;
 
@@ -134,7 +134,11 @@ impl Replay {
         at: Position,
         mut items: &[u8],
     ) -> Result<(), ReplayError> {
+        let mut unfetched = items;
         while !items.is_empty() {
+            if items.len() <= unfetched.len() {
+                self.prefetch(lanes, &mut unfetched);
+            }
             let item = Item::decode(&mut items)?;
             match self.take(lanes, now, at, item) {
                 Err(error) if self.accepts_gaps => tracing::debug!(%at, %error, "the journal has a gap"),
@@ -142,6 +146,17 @@ impl Replay {
             }
         }
         Ok(())
+    }
+
+    /// Takes the next items, and prefetches the entries that their first records change: those are all over the memory.
+    fn prefetch(&self, lanes: &Lanes, items: &mut &[u8]) {
+        let [lane] = lanes.lanes() else { return };
+        let keys = std::iter::from_fn(|| Item::decode(items).ok()).filter_map(|item| {
+            let Item::Records { partition, mut records, .. } = item else { return None };
+            let key = record::decode(&mut records).ok()?.key_ref()?;
+            Some((&self.partitions.get(partition.index())?.copy.shard, key.hash))
+        });
+        Shard::prefetch_heads(&lane.state.memory.arena, keys);
     }
 
     fn take(&mut self, lanes: &mut Lanes, now: Now, at: Position, item: Item<'_>) -> Result<(), ReplayError> {
@@ -322,7 +337,9 @@ impl Replay {
             return Ok(());
         };
         let arena = &mut lanes.lane_of(id).state.memory.arena;
-        for entry in entries.as_chunks::<KEPT_BYTES>().0 {
+        let (entries, _) = entries.as_chunks::<KEPT_BYTES>();
+        for (at, entry) in entries.iter().enumerate() {
+            replaced.shard.prefetch_outlined(arena, entries, at);
             let &[hash, version] = entry.as_chunks::<8>().0 else { continue };
             let (hash, version) = (u64::from_le_bytes(hash), Version(u64::from_le_bytes(version)));
             if let Some((map, key)) = replaced.shard.key_of(arena, hash, |held| held == version) {

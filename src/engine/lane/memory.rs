@@ -48,6 +48,12 @@ impl Memory {
         true
     }
 
+    /// A step of [`Memory::reclaim`] that takes a few microseconds.
+    pub fn free_some(&mut self) -> bool {
+        const BUDGET: usize = 64;
+        self.reclaim(BUDGET)
+    }
+
     /// Whether nothing is left to be freed.
     pub fn is_tidy(&self) -> bool {
         self.to_free.is_empty() && !self.arena.is_freeing() && !self.arena.has_draining()

@@ -22,11 +22,11 @@ impl SnapshotPace {
         is_affordable && in_flight < config.snapshot_window_bytes / config.lanes.max(1)
     }
 
-    /// A chunk leaves for `node`.
-    pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize) {
+    /// A chunk of `sent` bytes leaves for `node`. It takes `bytes` of the window.
+    pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize, sent: usize) {
         *self.in_flight.entry(node).or_default() += bytes;
         let bytes_per_s = config.snapshot_bytes_per_s.div_ceil(config.lanes.max(1) as u64);
-        if let Some(cost_us) = (bytes as u64 * 1_000_000).checked_div(bytes_per_s) {
+        if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {
             self.paid_us = self.paid_us.max(now_us) + cost_us;
         }
     }
@@ -57,8 +57,8 @@ mod tests {
             // Two receivers share the budget.
             for node in [NodeId(2), NodeId(3)] {
                 while pace.has_room(now_us, &config, node) {
-                    pace.sent(now_us, &config, node, chunk);
-                    pace.landed(node, chunk);
+                    pace.sent(now_us, &config, node, 2 * chunk, chunk);
+                    pace.landed(node, 2 * chunk);
                     sent += chunk as u64;
                 }
             }
@@ -68,7 +68,7 @@ mod tests {
         config.snapshot_bytes_per_s = 0;
         for _ in 0..5 {
             assert!(pace.has_room(now_us, &config, NodeId(2)));
-            pace.sent(now_us, &config, NodeId(2), chunk);
+            pace.sent(now_us, &config, NodeId(2), chunk, 1);
         }
         assert!(!pace.has_room(now_us, &config, NodeId(2)), "the window is full");
         assert!(pace.has_room(now_us, &config, NodeId(3)));

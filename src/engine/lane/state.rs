@@ -222,7 +222,7 @@ impl LaneState {
 
     /// A chunk of `sent` bytes was sent to `node`; it counts as `bytes` in the window.
     pub fn snapshot_sent(&mut self, node: NodeId, bytes: usize, sent: usize) {
-        self.snapshots.sent(self.facts.now.mono_us, &self.facts.config, node, bytes);
+        self.snapshots.sent(self.facts.now.mono_us, &self.facts.config, node, bytes, sent);
         self.stats.snapshot_bytes_sent += sent as u64;
     }
 

@@ -8,6 +8,9 @@ use crate::engine::partition::Role;
 /// Idle clients of one partition whose exactly-once replies are forgotten at a time.
 const FORGET_AT_A_TIME: usize = 64;
 
+/// Steps in which a tick frees memory. Drivers add more between requests.
+const FREED_STEPS: usize = 4;
+
 /// Without a tick for this time, the process was paused.
 const PAUSE_US: u64 = 1_000_000;
 
@@ -41,9 +44,8 @@ impl Lane {
             }
         }
         state.look_for_events();
-        let mut budget = 20_000;
-        while budget > 0 && state.memory.reclaim(budget) {
-            budget = budget.saturating_sub(5_000);
+        for _ in 0..FREED_STEPS {
+            state.memory.free_some();
         }
     }
 

@@ -25,7 +25,7 @@ use crate::engine::ids::{MapId, PartitionId, Slot};
 use crate::engine::op::{Fate, Long};
 use crate::engine::resp::{Decoder, DecoderLimits, Excess, Limit, ProtocolError, ReplyWriter, Trust};
 use crate::engine::store::LongInput;
-use crate::engine::time::Now;
+use crate::engine::time::{Now, TURN_US};
 use olric::{Translated, is_of_olric};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
@@ -37,8 +37,6 @@ use transactions::Split;
 const PART_BITS: u32 = 21;
 /// The reply buffer `scratch` is freed if its capacity exceeds this, in bytes.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
-/// After this much time, a connection lets others run, in microseconds.
-const TURN_US: u64 = 300;
 /// From this size on, output is sent without waiting for more replies, in bytes.
 const HELD_BYTES_MAX: usize = 16 << 10;
 
@@ -167,6 +165,11 @@ impl Connection {
     /// [`process`](Connection::process)ed then.
     pub fn turn_is_over(&self) -> bool {
         self.pipeline.turn_us >= TURN_US
+    }
+
+    /// Whether the output may wait for that of the next turn: sending it would take much of each turn.
+    pub fn output_may_wait(&self) -> bool {
+        self.turn_is_over() && self.has_input() && self.output_len() < HELD_BYTES_MAX
     }
 
     /// Other connections have had their turns.
@@ -338,9 +341,9 @@ impl Connection {
                 let key = if is_selected { batch.key_of(command) } else { None };
                 let args = batch.args_of(command);
                 if !args.is_empty() {
-                    let is_alone = is_measured_alone(command.spec);
+                    let is_alone = is_measured_alone(command.spec, args.len(), begun);
                     if is_alone {
-                        pipeline.end_lap(&mut lap, begun, false, &batch, host);
+                        pipeline.end_lap(&mut lap, begun, true, &batch, host);
                     }
                     let has_reply = pipeline.begin(args, command.spec, key, host);
                     lap.note(begun, has_reply == Some(true));

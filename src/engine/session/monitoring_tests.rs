@@ -173,7 +173,7 @@ fn section(connection: &mut Connection, node: &mut TestNode, name: &str) -> Stri
 fn calls_errors_and_latencies_are_counted() {
     let mut node = TestNode::new(4);
     let mut connection = node.connect();
-    node.takes_us = 200;
+    node.takes_us = 20;
     // Commands that are read together have equal shares of the time.
     connection.receive(b"SET k v\r\nGET k\r\nGET k\r\n", &mut node);
     node.takes_us = 0;

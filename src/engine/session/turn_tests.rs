@@ -23,12 +23,16 @@ fn commands_that_arrive_together_take_several_turns() {
     let push: Vec<&[u8]> = [&b"RPUSH"[..], b"l"].into_iter().chain([&b"x"[..]; 100]).collect();
     let cases = [
         // Commands that may take long are measured one by one.
-        (command(&[b"LRANGE", b"l", b"0", b"-1"]), 20, 100, 7),
-        (command(&[b"KEYS", b"*"]), 20, 100, 7),
-        (command(&push), 20, 100, 7),
+        (command(&[b"LRANGE", b"l", b"0", b"-1"]), 20, 10, 7),
+        (command(&[b"KEYS", b"*"]), 20, 10, 7),
+        (command(&push), 20, 10, 7),
         // Others are measured together, up to 64 of them.
-        (command(&[b"SET", b"k", b"v"]), 200, 5, 4),
-        (command(&[b"SET", b"k", b"v"]), 200, 1, 1),
+        (command(&[b"SET", b"k", b"v"]), 200, 1, 4),
+        (command(&[b"SET", b"k", b"v"]), 29, 1, 1),
+        // Those on several elements are measured one by one, those on one element 16 at a time.
+        (command(&[b"SADD", b"s", b"a", b"b"]), 20, 10, 7),
+        (command(&[b"LPOP", b"l", b"50"]), 20, 10, 7),
+        (command(&[b"SADD", b"s", b"a"]), 60, 2, 4),
     ];
     for (bytes, count, op_us, turns) in cases {
         let replies = [0, op_us].map(|op_us| {
@@ -49,7 +53,7 @@ fn commands_that_arrive_together_take_several_turns() {
 fn reads_without_a_pause_share_a_turn() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    node.op_us = 100;
+    node.op_us = 10;
     for _ in 0..4 {
         connection.input().extend_from_slice(b"INCR k\r\n");
         connection.process(&mut node);
@@ -65,7 +69,7 @@ fn reads_without_a_pause_share_a_turn() {
 fn commands_that_wait_for_their_replies_take_turns_too() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    (node.deferring, node.op_us) = (true, 100);
+    (node.deferring, node.op_us) = (true, 10);
     let commands: Vec<u8> =
         (0..10).flat_map(|_| command(&[b"LINSERT", b"l", b"BEFORE", b"a", b"b"])).collect();
     connection.receive(&[&commands[..], b"INCR k\r\n"].concat(), &mut node);
@@ -84,7 +88,7 @@ fn commands_that_wait_for_their_replies_take_turns_too() {
 fn split_transactions_take_turns() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
-    (node.splits, node.op_us) = (true, 100);
+    (node.splits, node.op_us) = (true, 10);
     let sets: String = (0..10).map(|number| format!("SET k{number} v\r\n")).collect();
     connection.receive(format!("MULTI\r\n{sets}EXEC\r\nPING\r\n").as_bytes(), &mut node);
     assert!(connection.turn_is_over() && connection.has_input() && !connection.takes_messages());

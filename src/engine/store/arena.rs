@@ -9,7 +9,7 @@
 //! Entries beyond [`SMALL_BYTES_MAX`] have two allocations of their own, for the head and the value. They are found
 //! through a page that holds only such entries and uses the page numbers of a whole block.
 
-use super::block::{BLOCK_BYTES, Memory, Pages};
+use super::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
 use super::elements::{Change, Changed, Elements};
 use super::entry::{self, EntryView, SMALL_BYTES_MAX, Shape};
 use super::long::LongValue;
@@ -17,7 +17,10 @@ use super::shard::now_s;
 use super::value::Value;
 use crate::engine::ids::{MapId, Version};
 use crate::engine::time::Now;
+use arrayvec::ArrayVec;
 use std::collections::{BTreeMap, BTreeSet};
+
+mod draining;
 
 const PAGE_BYTES: usize = 64 << 10;
 const BLOCK_PAGES: usize = BLOCK_BYTES / PAGE_BYTES;
@@ -41,6 +44,8 @@ const CLASS_COUNT: usize = 16 * 12;
 const PAGE_SLOT_BYTES_MAX: usize = PAGE_BYTES / 8;
 /// Larger collections are freed in steps when they are deleted.
 const FREED_LATER_BYTES_MIN: u64 = 256 << 10;
+/// Entries that are prefetched at a time.
+pub const PREFETCHED_MAX: usize = 32;
 const NONE: u16 = u16::MAX;
 
 const _: () = assert!(PAGE_BYTES / SLOT_BYTES_MIN <= SLOT_COUNT_MAX);
@@ -199,6 +204,8 @@ pub struct Arena {
     /// The memory of a freed block of large slots. It is kept, so that repeatedly adding and deleting an entry causes
     /// no new mapping.
     spare: Option<Memory>,
+    /// Memory for the next block of large pages.
+    prepared: Option<PreparedBlock>,
     /// By class: pages with a free slot that are not draining. The last list is for large entries.
     with_room: Vec<Vec<u32>>,
     /// Bytes in use: slots and allocations of entries.
@@ -243,6 +250,7 @@ impl Arena {
             vacant: BTreeSet::new(),
             vacant_blocks: Vec::new(),
             spare: None,
+            prepared: None,
             with_room: vec![Vec::new(); CLASS_COUNT + 1],
             entry_bytes: 0,
             large_bytes: 0,
@@ -258,6 +266,11 @@ impl Arena {
         // Block 0 is never used: slot 0 of page 0 would be the id zero, which means "no entry".
         arena.number_block();
         arena
+    }
+
+    /// Takes memory for the next block from `prepared`, unless it has some.
+    pub fn stock(&mut self, prepared: impl FnOnce() -> Option<PreparedBlock>) {
+        self.prepared = self.prepared.take().or_else(prepared);
     }
 
     /// Counts the time since the last use of any entry from now on at the earliest.
@@ -364,9 +377,13 @@ impl Arena {
         }
     }
 
-    /// Prefetches the part of each entry that a delete reads, so that the cache misses overlap.
+    /// Prefetches the part of up to [`PREFETCHED_MAX`] entries that a delete reads, so that the cache misses overlap.
     pub(super) fn prefetch_heads(&self, ids: impl Iterator<Item = EntryId>) {
-        std::hint::black_box(ids.fold(0, |read, id| read ^ entry::prefetch(entry::head(self.bytes(id)))));
+        // The addresses first: the fewer instructions between two misses, the more of them overlap.
+        let mut heads = ArrayVec::<_, PREFETCHED_MAX>::new();
+        heads.extend(ids.take(PREFETCHED_MAX).map(|id| entry::head(self.bytes(id))));
+        std::hint::black_box(heads.iter().fold(0, |read, head| read ^ head.first().unwrap_or(&0)));
+        std::hint::black_box(heads.iter().fold(0, |read, head| read ^ entry::prefetch(head)));
     }
 
     /// Prefetches entries, so that the cache misses overlap.
@@ -650,7 +667,8 @@ impl Arena {
         let block = self.number_block();
         let spare = if pages == Pages::Small { self.spare.take() } else { None };
         let memory = spare.unwrap_or_else(|| {
-            let memory = Memory::map(pages);
+            let prepared = self.prepared.take_if(|_| pages == Pages::Huge);
+            let memory = prepared.map_or_else(|| Memory::map(pages), |block| block.0);
             self.block_bytes += memory.resident_bytes();
             memory
         });
@@ -730,110 +748,6 @@ impl Arena {
             self.pages[moved as usize].listed = Some(at);
         }
     }
-
-    /// Whether the entry lies in a page that is being drained.
-    pub(super) fn is_draining(&self, id: EntryId) -> bool {
-        self.pages[id.page()].draining
-    }
-
-    /// Whether any page is being drained.
-    pub fn has_draining(&self) -> bool {
-        self.draining_count > 0
-    }
-
-    /// Moves an entry to another page of its class.
-    pub(super) fn relocate(&mut self, id: EntryId) -> EntryId {
-        let copy = self.bytes(id).to_vec();
-        let moved = self.insert(&entry::read(&copy), entry::value_hash(&copy));
-        self.remove(id);
-        moved
-    }
-
-    /// Searches for blocks to drain if more than an eighth of the memory is free.
-    ///
-    /// The emptiest blocks are drained, as long as the others have room for their entries.
-    pub(super) fn plan_draining(&mut self) {
-        const SLACK_BYTES: u64 = 2 * BLOCK_BYTES as u64;
-        let free_bytes = self.free_bytes();
-        if free_bytes < self.free_bytes_at_plan / 2 {
-            self.free_bytes_at_plan = free_bytes;
-        }
-        let is_due = free_bytes > self.free_bytes_at_plan + self.free_bytes_at_plan / 16;
-        if self.draining_count > 0 || free_bytes < self.entry_bytes / 8 + SLACK_BYTES || !is_due {
-            return;
-        }
-        self.free_bytes_at_plan = free_bytes;
-        let mut blocks: Vec<(u64, usize)> = (0..self.blocks.len())
-            .filter(|&block| self.blocks[block].used > 0)
-            .map(|block| (pages_of(block).map(|page| self.entry_bytes_in(page)).sum(), block))
-            // Only blocks at most seven eighths full are worth the moves.
-            .filter(|&(bytes, _)| bytes * 8 <= BLOCK_BYTES as u64 * 7)
-            .collect();
-        blocks.sort_unstable();
-        let mut room = Room::of(self);
-        for (_, block) in blocks {
-            if let Some(left) = room.without(self, block) {
-                room = left;
-                self.drain(block);
-            }
-        }
-    }
-
-    /// Marks a block as draining: it takes no new entries.
-    fn drain(&mut self, block: usize) {
-        self.blocks[block].draining = true;
-        for page in pages_of(block) {
-            self.vacant.remove(&(page as u32));
-            if self.pages[page].used > 0 {
-                self.unlist(page);
-                self.pages[page].draining = true;
-                self.draining_count += 1;
-            }
-        }
-    }
-
-    /// The bytes of the slots in use.
-    fn entry_bytes_in(&self, page: usize) -> u64 {
-        let page = &self.pages[page];
-        u64::from(page.used) * u64::from(page.slot_bytes)
-    }
-}
-
-/// The free room in the blocks that stay, for planning which blocks to drain.
-#[derive(Clone)]
-struct Room {
-    /// Free slots by class.
-    slots: Vec<i64>,
-    vacant_pages: i64,
-}
-
-impl Room {
-    fn of(arena: &Arena) -> Room {
-        let free_slots = |page: &u32| arena.pages[*page as usize].free_slots();
-        let slots = |class: usize| arena.with_room[class].iter().map(free_slots).sum();
-        Room { slots: (0..CLASS_COUNT).map(slots).collect(), vacant_pages: arena.vacant.len() as i64 }
-    }
-
-    /// The room that is left after draining a block: without its own free slots, and without the
-    /// slots that its entries need elsewhere. `None` if there is not enough.
-    fn without(&self, arena: &Arena, block: usize) -> Option<Room> {
-        let mut left = self.clone();
-        left.vacant_pages -=
-            pages_of(block).filter(|&page| arena.vacant.contains(&(page as u32))).count() as i64;
-        for page in arena.pages[pages_of(block)].iter().filter(|page| page.used > 0) {
-            // Used slots are needed elsewhere, and free ones are lost: subtract both.
-            let slots = &mut left.slots[usize::from(page.class)];
-            *slots -= i64::from(page.slot_count);
-            if *slots < 0 && usize::from(page.slot_bytes) > PAGE_SLOT_BYTES_MAX {
-                return None;
-            }
-            while *slots < 0 {
-                *slots += i64::from(page.slot_count);
-                left.vacant_pages -= 1;
-            }
-        }
-        (left.vacant_pages >= 0).then_some(left)
-    }
 }
 
 /// The numbers of a block's pages.
@@ -867,6 +781,18 @@ mod tests {
         assert_eq!(arena.view(id).value, Value::string("12"));
         assert_eq!(arena.replace(id, &view(b""), 0), id);
         assert!(!arena.overwrite(id, &EntryView { expire_at_ms: 1, ..view(b"") }, 0), "another header");
+    }
+
+    #[test]
+    fn a_prepared_block_is_used_and_counted_like_another() {
+        let (mut stocked, mut plain) = (Arena::new(), Arena::new());
+        stocked.stock(|| Some(PreparedBlock::map()));
+        for pages in [Pages::Small, Pages::Huge] {
+            stocked.stock(|| panic!("it has one"));
+            assert_eq!(stocked.open_block(pages), plain.open_block(pages));
+            assert_eq!(stocked.bytes_resident(), plain.bytes_resident());
+        }
+        assert!(stocked.prepared.is_none());
     }
 
     #[test]

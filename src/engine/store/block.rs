@@ -49,6 +49,20 @@ impl Memory {
     }
 }
 
+/// The memory of a block, all of it resident. Any thread may prepare it for an [`Arena`](super::Arena).
+#[derive(Debug)]
+pub struct PreparedBlock(pub(super) Memory);
+
+impl PreparedBlock {
+    /// Maps a block, and writes to each of its pages.
+    pub fn map() -> PreparedBlock {
+        const SYSTEM_PAGE_BYTES_MIN: usize = 4 << 10;
+        let mut memory = Memory::map(Pages::Huge);
+        memory.iter_mut().step_by(SYSTEM_PAGE_BYTES_MIN).for_each(|byte| *byte = 0);
+        PreparedBlock(memory)
+    }
+}
+
 /// Requests the page size. A system without large pages refuses, and the block keeps small ones. From Linux 6.7 on, a
 /// mapping is aligned so that it can be one large page; before, adjacent mappings become large pages together.
 fn advise(mapping: &MmapMut, pages: Pages) {

@@ -8,7 +8,7 @@ use super::elements::{
 use super::entry::{self, EntryView, KeyRef};
 use super::index::Place;
 use super::keyspace::Keyspace;
-use super::shard::{FREQUENCY_NEW, Shard, now_s};
+use super::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
 use super::value::{EntryKind, Value, ValueBuf};
 use crate::engine::record::Effect;
 
@@ -201,7 +201,8 @@ impl EntryView<'_> {
         let (mut from, mut is_first) = (Some(ElementPlace::new()), true);
         while let Some(at) = from {
             let mut part = Vec::new();
-            from = elements.read(&at, RECORD_BYTES_MAX, &mut part);
+            (from, _) =
+                elements.read(&at, ScanLimit { count: usize::MAX, bytes: RECORD_BYTES_MAX }, &mut part);
             let effect = match std::mem::take(&mut is_first) {
                 true => Effect::Put { map, key, value: &part, kind, expire_at_ms, version },
                 false => Effect::Change { map, key, changes: &part, kind, expire_at_ms, version },

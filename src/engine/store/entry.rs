@@ -278,13 +278,16 @@ pub fn prefetch(bytes: &[u8]) -> u64 {
     const CACHE_LINE_BYTES: usize = 64;
     // For longer entries the processor's own prefetcher reads ahead.
     const LINES_MAX: usize = 20;
-    let lines = bytes.iter().step_by(CACHE_LINE_BYTES).take(LINES_MAX);
-    lines.chain(bytes.last()).fold(0, |read, &byte| read ^ u64::from(byte))
+    let (lines, _) = bytes[..bytes.len().min(LINES_MAX * CACHE_LINE_BYTES)].as_chunks::<CACHE_LINE_BYTES>();
+    let (Some(first), Some(last)) = (bytes.first(), bytes.last()) else { return 0 };
+    u64::from(lines.iter().fold(first ^ last, |read, line| read ^ line[CACHE_LINE_BYTES - 1]))
 }
 
 /// The part of an entry that its digest needs, for keys of common length. Of a long value that is only the hash.
 pub(super) fn head(bytes: &[u8]) -> &[u8] {
-    &bytes[..bytes.len().min(HEADER_BYTES_MAX + HASHED_VALUE_BYTES_MIN)]
+    /// The header and a usual key. The hash of a longer value is in the header.
+    const HEAD_BYTES: usize = 63;
+    if bytes.len() > HEADER_BYTES_MAX + HASHED_VALUE_BYTES_MIN { &bytes[..HEAD_BYTES] } else { bytes }
 }
 
 /// Decodes an entry from its slot, or the head of a large entry, whose value is then empty.

@@ -33,7 +33,8 @@ mod token;
 mod trial;
 pub mod value;
 
-pub use arena::{ARENA_BYTES_MAX, Arena};
+pub use arena::{ARENA_BYTES_MAX, Arena, PREFETCHED_MAX};
+pub use block::PreparedBlock;
 pub use entry::{EntryView, KeyRef, prefetch as prefetch_entry};
 pub use eviction::Eviction;
 pub use expiry::Swept;

@@ -1,6 +1,6 @@
 //! A shard: one partition's index, digest and expiry, over the node's arena.
 
-use super::arena::{Arena, EntryId};
+use super::arena::{Arena, EntryId, PREFETCHED_MAX};
 use super::digest::Digest;
 use super::due::{Expiring, NEVER_S, due_s};
 use super::elements::Elements;
@@ -11,6 +11,7 @@ use super::segment::Segment;
 use crate::engine::ids::{MapId, Version};
 use crate::engine::record::Effect;
 use crate::engine::time::Now;
+use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -21,8 +22,6 @@ pub(super) const FREQUENCY_NEW: u8 = 5;
 const PREFIX_END: u64 = 1 << 32;
 /// Cleared entries that are freed with each record.
 const FREED_PER_RECORD: usize = 16;
-/// Entries that a scan prefetches before it visits them, so that their cache misses overlap.
-const SCANNED_AHEAD: usize = 16;
 
 /// The number of entries that [`Shard::tidy`] frees in the time of moving one KiB, 0.3 µs.
 const FREED_PER_KIB: usize = 3;
@@ -251,8 +250,10 @@ impl Shard {
             let Some(segment) = self.index.segment_at(next as u32) else { break };
             let mut slots = segment.iter_from(next as u32).map(|(_, prefix, id)| (prefix, id));
             loop {
-                let ahead: SmallVec<[(u32, EntryId); SCANNED_AHEAD]> =
-                    slots.by_ref().take(SCANNED_AHEAD).collect();
+                let ahead: SmallVec<[(u32, EntryId); PREFETCHED_MAX]> = slots
+                    .by_ref()
+                    .take(if only_keys { PREFETCHED_MAX } else { PREFETCHED_MAX / 2 })
+                    .collect();
                 if ahead.is_empty() {
                     break;
                 }
@@ -436,7 +437,27 @@ impl Shard {
         self.index.first_of((hash >> 32) as u32).map_or(&[], |id| arena.bytes(id))
     }
 
-    /// The elements of the same entry, if it is a large collection.
+    /// Call it before each lookup of `outlined[at]`, which begins with the hash of a key: it prefetches for the next ones.
+    #[inline]
+    pub fn prefetch_outlined(&self, arena: &Arena, outlined: &[[u8; 16]], at: usize) {
+        if at.is_multiple_of(PREFETCHED_MAX) {
+            let hashes = outlined[at..].iter().filter_map(|entry| entry.first_chunk());
+            Shard::prefetch_heads(arena, hashes.map(|hash| (self, u64::from_le_bytes(*hash))));
+        }
+    }
+
+    /// Prefetches the slots and the heads of entries for up to [`PREFETCHED_MAX`] hashes of keys, in shards of one arena.
+    pub fn prefetch_heads<'s>(arena: &Arena, keys: impl Iterator<Item = (&'s Shard, u64)>) {
+        let mut found = ArrayVec::<_, PREFETCHED_MAX>::new();
+        found.extend(keys.take(PREFETCHED_MAX).map(|(shard, hash)| (shard, hash, shard.slots_of(hash))));
+        let ends = found.iter().map(|(.., slots)| slots.first().unwrap_or(&0) ^ slots.last().unwrap_or(&0));
+        std::hint::black_box(ends.fold(0, |read, ends| read ^ ends));
+        arena.prefetch_heads(
+            found.iter().filter_map(|(shard, hash, _)| shard.index.first_of((hash >> 32) as u32)),
+        );
+    }
+
+    /// The elements of the entry that [`entry_of`](Shard::entry_of) finds, if it is a large collection.
     #[inline]
     pub fn elements_of<'a>(&self, arena: &'a Arena, hash: u64) -> Option<&'a Elements> {
         arena.elements(self.index.first_of((hash >> 32) as u32)?)

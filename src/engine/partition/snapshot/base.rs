@@ -199,7 +199,9 @@ impl Staging {
     ) {
         let arena = &mut lane.memory.arena;
         let (mut base, mut lacking) = (base.filter(|base| base.is_base()), Vec::new());
-        for outlined in outline.chunks_exact(OUTLINED_BYTES) {
+        let (entries, _) = outline.as_chunks::<OUTLINED_BYTES>();
+        for (at, outlined) in entries.iter().enumerate() {
+            base.iter().for_each(|base| base.shard.prefetch_outlined(arena, entries, at));
             let (hash, version) = (number(outlined), Version(number(&outlined[8..])));
             let found = base.as_ref().and_then(|base| base.shard.key_of(arena, hash, |held| held == version));
             match (&mut base, found) {

@@ -144,7 +144,7 @@ impl Primary {
             }
             let (entries, dedup) = (&entries[..], &dedup[..]);
             let chunk = Message::SnapshotChunk { partition, attempt, number, as_of, crc, entries, dedup };
-            lane.outbox.send_bulk(node, bytes, &chunk);
+            lane.outbox.send_bulk(node, sent, &chunk);
         }
         // The end is compared at one sequence: all executed effects must have been sent before it.
         if sending.source.is_at_end()

@@ -7,12 +7,20 @@ use crate::engine::record::{self, Effect};
 use crate::engine::store::elements::Place;
 use crate::engine::store::{Arena, EntryView, KeyRef, ScanLimit, Shard};
 
+/// A chunk ends with the piece in which it reaches this many elements of large collections: the learner applies it at once,
+/// and an element takes as long as an entry.
+const ELEMENTS_PER_CHUNK: usize = 32;
+/// At most so many chunks that end early take the room of a full one in the window.
+const SHORT_CHUNKS_MAX: usize = 4;
+
 /// Reads entries as records, in the order of their hashes. Large collections are read in parts.
 #[derive(Debug, Default)]
 pub struct Reader {
     cursor: u64,
     /// Large collections that the cursor has passed, with the place in the order of their elements.
     large: Vec<(MapId, Box<[u8]>, Place)>,
+    /// Elements of them after which a read ends; `None` if only bytes count.
+    elements_left: Option<usize>,
 }
 
 impl Reader {
@@ -28,7 +36,7 @@ impl Reader {
 
     /// Ends without reading anything more.
     pub fn skip_all(&mut self) {
-        *self = Reader { cursor: Shard::CURSOR_END, large: Vec::new() };
+        *self = Reader { cursor: Shard::CURSOR_END, ..Reader::default() };
     }
 
     /// Appends about `bytes_max` bytes of the entries that are `wanted`. Returns how many entries were begun.
@@ -54,9 +62,12 @@ impl Reader {
         out: &mut Vec<u8>,
     ) -> u64 {
         let (end, mut entries, mut unwanted) = (out.len() + bytes_max, 0, 0);
-        while out.len() < end && unwanted < unwanted_max && !self.is_at_end() {
+        while out.len() < end && unwanted < unwanted_max && self.elements_left != Some(0) && !self.is_at_end()
+        {
             if let Some((map, key, from)) = self.large.pop() {
-                let next = read_part(shard, arena, KeyRef::new(map, &key), &from, end - out.len(), out);
+                // If it has been deleted or replaced since, records say so.
+                let entry = shard.get(arena, KeyRef::new(map, &key));
+                let next = entry.and_then(|entry| self.read_part(&entry, &from, end - out.len(), out));
                 self.large.extend(next.map(|next| (map, key, next)));
                 continue;
             }
@@ -80,6 +91,23 @@ impl Reader {
         }
         entries
     }
+
+    /// Appends a part of a large collection. Returns the place to continue from.
+    fn read_part(
+        &mut self,
+        entry: &EntryView<'_>,
+        from: &Place,
+        bytes_max: usize,
+        out: &mut Vec<u8>,
+    ) -> Option<Place> {
+        let EntryView { map, key, expire_at_ms, version, ref value, .. } = *entry;
+        let (mut changes, kind) = (Vec::new(), value.kind());
+        let limit = ScanLimit { count: self.elements_left.unwrap_or(usize::MAX), bytes: bytes_max };
+        let (next, count) = value.large_collection()?.read(from, limit, &mut changes);
+        self.elements_left = self.elements_left.map(|left| left.saturating_sub(count));
+        record::encode(&Effect::Change { map, key, changes: &changes, kind, expire_at_ms, version }, out);
+        next
+    }
 }
 
 /// The record of a small entry. That of a collection leaves elements in place that the receiver has from other records.
@@ -90,26 +118,6 @@ fn whole<'a>(entry: &EntryView<'a>) -> Effect<'a> {
         }
         effect => effect,
     }
-}
-
-/// Appends a part of a large collection. Returns the place to continue from.
-fn read_part(
-    shard: &Shard,
-    arena: &Arena,
-    key: KeyRef<'_>,
-    from: &Place,
-    bytes_max: usize,
-    out: &mut Vec<u8>,
-) -> Option<Place> {
-    // If it has been deleted or replaced since, records say so.
-    let entry = shard.get(arena, key)?;
-    let elements = entry.value.large_collection()?;
-    let EntryView { map, key, expire_at_ms, version, ref value, .. } = entry;
-    let mut changes = Vec::new();
-    let next = elements.read(from, bytes_max, &mut changes);
-    let kind = value.kind();
-    record::encode(&Effect::Change { map, key, changes: &changes, kind, expire_at_ms, version }, out);
-    next
 }
 
 /// Reads a copy as records: its entries, and then its replies to exactly-once writes. Writes made meanwhile are in the
@@ -203,10 +211,40 @@ impl Source {
             let bytes = dedup.len();
             return (bytes > 0).then(|| Chunk { entries, dedup, outline: Vec::new(), bytes });
         }
+        self.reader.elements_left = Some(ELEMENTS_PER_CHUNK);
         if entries.is_empty() {
             self.entries += self.reader.read(&copy.shard, arena, bytes_max, |_| true, &mut entries);
         }
-        let bytes = entries.len();
+        let bytes_min = if self.reader.elements_left == Some(0) { bytes_max / SHORT_CHUNKS_MAX } else { 0 };
+        let bytes = entries.len().max(bytes_min);
         (bytes > 0).then(|| Chunk { entries, dedup: Vec::new(), outline: Vec::new(), bytes })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::ids::{Epoch, Version};
+    use crate::engine::store::EntryKind;
+    use crate::engine::store::elements::{Change, Element, packed};
+    use crate::engine::time::Now;
+
+    #[test]
+    fn chunks_of_a_large_collection_have_few_elements() {
+        let (mut copy, mut arena, mut changes) = (Copy::empty(Epoch(1)), Arena::new(), Vec::new());
+        (0..5_000u128).for_each(|name| {
+            packed::push(&Change::Put(Element::new(&name.to_be_bytes(), b"")), &mut changes)
+        });
+        let (map, kind, version) = (MapId(0), EntryKind::Set, Version(1));
+        let effect = Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
+        copy.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
+        let (mut source, mut counts) = (Source::default(), Vec::new());
+        while let Some(chunk) = source.next(&mut copy, &arena, 16 << 10) {
+            if let Ok(Effect::Change { changes, .. }) = record::decode(&mut &chunk.entries[..]) {
+                counts.push(packed::elements(changes).count());
+            }
+        }
+        assert_eq!(counts.iter().sum::<usize>(), 5_000);
+        assert!(counts.iter().all(|&count| count < 100), "{counts:?}");
     }
 }

@@ -517,7 +517,7 @@ impl Staging {
     pub(super) fn is_changed(&self, arena: &Arena, map: MapId, key: &[u8], version: Version) -> bool {
         self.cleared.iter().any(|&(cleared, at)| cleared == map && version <= at)
             || self.copy.shard.get(arena, KeyRef::new(map, key)).is_some()
-            || self.overrides.contains_key(&(map, Box::from(key)))
+            || (!self.overrides.is_empty() && self.overrides.contains_key(&(map, Box::from(key))))
     }
 
     /// The elements of a chunk that the records received so far have not set or removed.

@@ -75,10 +75,17 @@ impl Kept {
     }
 }
 
-/// Whether a command may take so long, even with few arguments, that it is measured alone.
+/// Whether a command with this many arguments, at this index of its batch, is measured alone: it may take long, or those
+/// before it may have used up the turn.
 #[inline(always)]
-pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>) -> bool {
-    spec.is_some_and(|spec| !spec.flags.has_any(Flags::FAST.and(Flags::BRIEF)))
+pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: usize, at: usize) -> bool {
+    /// Commands on one element each that fit into a turn.
+    const ELEMENTS_PER_LAP: usize = 16;
+    spec.is_some_and(|spec| {
+        !spec.flags.has_any(Flags::FAST.and(Flags::BRIEF))
+            || (spec.group.element.is_some()
+                && (args > spec.args_min() || (at > 0 && at.is_multiple_of(ELEMENTS_PER_LAP))))
+    })
 }
 
 impl Pipeline {

@@ -8,10 +8,12 @@
 
 use super::packed::{self, Change, Element};
 use super::{Changed, Order, PIECE_BYTES_MAX, Place};
+use crate::engine::store::ScanLimit;
 use crate::engine::store::due::NEVER_S;
 use buffer::{Buffer, OVERHEAD_BYTES};
 use expiry::Expiries;
 use smallvec::SmallVec;
+use std::cell::Cell;
 use std::sync::Arc;
 
 mod buffer;
@@ -302,12 +304,17 @@ impl Elements {
         pieces.peek().map(|piece| piece.from.clone())
     }
 
-    /// Appends the elements from a place in the order on, about `bytes_max` bytes of them. Returns the place to continue
-    /// from; `None` at the end.
-    pub fn read(&self, from: &Place, bytes_max: usize, out: &mut Vec<u8>) -> Option<Place> {
-        let out = std::cell::RefCell::new(out);
-        let visit = |element| packed::push(&Change::Put(element), &mut out.borrow_mut());
-        self.walk(from, visit, || out.borrow().len() < bytes_max)
+    /// Appends the elements from a place in the order on, up to the end of the piece that reaches a limit. Returns the place
+    /// to continue from, `None` at the end, and their number.
+    pub fn read(&self, from: &Place, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<Place>, usize) {
+        let (count, bytes) = (Cell::new(0), Cell::new(0));
+        let visit = |element| {
+            packed::push(&Change::Put(element), out);
+            count.set(count.get() + 1);
+            bytes.set(out.len());
+        };
+        let next = self.walk(from, visit, || count.get() < limit.count && bytes.get() < limit.bytes);
+        (next, count.get())
     }
 
     /// Makes changes, in their order.

@@ -1,0 +1,39 @@
+//! Long work shares the node's thread with requests, in turns.
+
+use crate::engine::time::TURN_US;
+use std::time::{Duration, Instant};
+
+/// The longest turn, however long other tasks have taken.
+const TURN_MAX: Duration = Duration::from_millis(1);
+
+/// The turn of a task that works in small steps. It lasts half as long as the other tasks took before it, and at least
+/// [`TURN_US`]: few requests hardly notice the work, and many don't starve it.
+pub struct Turn {
+    left: Duration,
+}
+
+impl Turn {
+    /// The turn after other tasks have run for this long.
+    fn after(others: Duration) -> Turn {
+        Turn { left: (others / 2).clamp(Duration::from_micros(TURN_US), TURN_MAX) }
+    }
+
+    /// Does a step of the work, and lets other tasks run if that has ended the turn.
+    pub async fn step<R>(&mut self, step: impl FnOnce() -> R) -> R {
+        let began = Instant::now();
+        let result = step();
+        let ended = Instant::now();
+        self.left = self.left.saturating_sub(ended - began);
+        if self.left.is_zero() {
+            tokio::task::yield_now().await;
+            *self = Turn::after(ended.elapsed());
+        }
+        result
+    }
+}
+
+impl Default for Turn {
+    fn default() -> Turn {
+        Turn::after(Duration::ZERO)
+    }
+}

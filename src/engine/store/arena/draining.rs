@@ -1,0 +1,109 @@
+//! Draining of sparse blocks, so that their memory can be returned.
+
+use super::{Arena, BLOCK_BYTES, CLASS_COUNT, EntryId, PAGE_SLOT_BYTES_MAX, entry, pages_of};
+
+impl Arena {
+    /// Whether the entry lies in a page that is being drained.
+    pub(in crate::engine::store) fn is_draining(&self, id: EntryId) -> bool {
+        self.pages[id.page()].draining
+    }
+
+    /// Whether any page is being drained.
+    pub fn has_draining(&self) -> bool {
+        self.draining_count > 0
+    }
+
+    /// Moves an entry to another page of its class.
+    pub(in crate::engine::store) fn relocate(&mut self, id: EntryId) -> EntryId {
+        let copy = self.bytes(id).to_vec();
+        let moved = self.insert(&entry::read(&copy), entry::value_hash(&copy));
+        self.remove(id);
+        moved
+    }
+
+    /// Searches for blocks to drain if more than an eighth of the memory is free.
+    ///
+    /// The emptiest blocks are drained, as long as the others have room for their entries.
+    pub(in crate::engine::store) fn plan_draining(&mut self) {
+        const SLACK_BYTES: u64 = 2 * BLOCK_BYTES as u64;
+        let free_bytes = self.free_bytes();
+        if free_bytes < self.free_bytes_at_plan / 2 {
+            self.free_bytes_at_plan = free_bytes;
+        }
+        let is_due = free_bytes > self.free_bytes_at_plan + self.free_bytes_at_plan / 16;
+        if self.draining_count > 0 || free_bytes < self.entry_bytes / 8 + SLACK_BYTES || !is_due {
+            return;
+        }
+        self.free_bytes_at_plan = free_bytes;
+        let mut blocks: Vec<(u64, usize)> = (0..self.blocks.len())
+            .filter(|&block| self.blocks[block].used > 0)
+            .map(|block| (pages_of(block).map(|page| self.entry_bytes_in(page)).sum(), block))
+            // Only blocks at most seven eighths full are worth the moves.
+            .filter(|&(bytes, _)| bytes * 8 <= BLOCK_BYTES as u64 * 7)
+            .collect();
+        blocks.sort_unstable();
+        let mut room = Room::of(self);
+        for (_, block) in blocks {
+            if let Some(left) = room.without(self, block) {
+                room = left;
+                self.drain(block);
+            }
+        }
+    }
+
+    /// Marks a block as draining: it takes no new entries.
+    fn drain(&mut self, block: usize) {
+        self.blocks[block].draining = true;
+        for page in pages_of(block) {
+            self.vacant.remove(&(page as u32));
+            if self.pages[page].used > 0 {
+                self.unlist(page);
+                self.pages[page].draining = true;
+                self.draining_count += 1;
+            }
+        }
+    }
+
+    /// The bytes of the slots in use.
+    fn entry_bytes_in(&self, page: usize) -> u64 {
+        let page = &self.pages[page];
+        u64::from(page.used) * u64::from(page.slot_bytes)
+    }
+}
+
+/// The free room in the blocks that stay, for planning which blocks to drain.
+#[derive(Clone)]
+struct Room {
+    /// Free slots by class.
+    slots: Vec<i64>,
+    vacant_pages: i64,
+}
+
+impl Room {
+    fn of(arena: &Arena) -> Room {
+        let free_slots = |page: &u32| arena.pages[*page as usize].free_slots();
+        let slots = |class: usize| arena.with_room[class].iter().map(free_slots).sum();
+        Room { slots: (0..CLASS_COUNT).map(slots).collect(), vacant_pages: arena.vacant.len() as i64 }
+    }
+
+    /// The room that is left after draining a block: without its own free slots, and without the
+    /// slots that its entries need elsewhere. `None` if there is not enough.
+    fn without(&self, arena: &Arena, block: usize) -> Option<Room> {
+        let mut left = self.clone();
+        left.vacant_pages -=
+            pages_of(block).filter(|&page| arena.vacant.contains(&(page as u32))).count() as i64;
+        for page in arena.pages[pages_of(block)].iter().filter(|page| page.used > 0) {
+            // Used slots are needed elsewhere, and free ones are lost: subtract both.
+            let slots = &mut left.slots[usize::from(page.class)];
+            *slots -= i64::from(page.slot_count);
+            if *slots < 0 && usize::from(page.slot_bytes) > PAGE_SLOT_BYTES_MAX {
+                return None;
+            }
+            while *slots < 0 {
+                *slots += i64::from(page.slot_count);
+                left.vacant_pages -= 1;
+            }
+        }
+        (left.vacant_pages >= 0).then_some(left)
+    }
+}
