@@ -420,7 +420,7 @@ impl Cluster {
         }
     }
 
-    /// The machine of a node loses power: unsynced bytes are lost.
+    /// The machine of a node loses power, or a sync fails: the process ends, and unsynced bytes are lost.
     pub fn cut_power(&mut self, node: NodeId) {
         self.crash(node);
         let disk = self.nodes.get(&node).and_then(|sim| self.disks.get_mut(&sim.disk?));
@@ -433,6 +433,9 @@ impl Cluster {
         if let Some(disk) = sim.disk.and_then(|machine| disks.get_mut(&machine)) {
             let now = sim.engine.clocks(sim.clock.read(*now_us));
             disk.tick(&mut sim.engine, now, *sync_us);
+            if disk.has_failed {
+                self.cut_power(node);
+            }
         }
     }
 
@@ -448,6 +451,9 @@ impl Cluster {
         let Some(sim) = self.nodes.get_mut(&node) else { return };
         let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) else { return };
         disk.sync(&mut sim.engine, end);
+        if disk.has_failed {
+            return self.cut_power(node);
+        }
         let released = sim.held.partition_point(|&(until, _)| until <= end);
         let released: Vec<Output> = sim.held.drain(..released).flat_map(|(_, outputs)| outputs).collect();
         let next = sim.held.back().map(|_| disk.end());

@@ -37,6 +37,12 @@ pub struct Disk {
     /// Whether a power cut may take bytes though it has reported them as synced.
     #[serde(skip)]
     pub lies: bool,
+    /// Whether syncs fail.
+    #[serde(skip)]
+    pub fails: bool,
+    /// Whether a sync has failed since the last start of a process, which has to end then.
+    #[serde(skip)]
+    pub has_failed: bool,
 }
 
 impl Disk {
@@ -70,6 +76,9 @@ impl Disk {
         }
         self.synced_us = now.mono_us;
         self.sync(engine, self.end());
+        if self.has_failed {
+            return;
+        }
         let needed_from = engine.needed_from().0 as usize;
         while let [_, second, ..] = self.segments[..]
             && second <= needed_from
@@ -80,8 +89,12 @@ impl Disk {
         }
     }
 
-    /// Everything before this position is on the disk.
+    /// Everything before this position is on the disk, unless the sync fails.
     pub fn sync(&mut self, engine: &mut Engine, end: usize) {
+        self.has_failed |= self.fails && end > self.synced;
+        if self.has_failed {
+            return;
+        }
         self.synced = self.synced.max(end);
         engine.synced(Position(self.synced as u64));
     }
@@ -122,6 +135,7 @@ impl Disk {
     /// # Panics
     /// If the journal contradicts itself.
     pub fn read(&mut self, engine: &mut Engine, now: Now, mutation: Mutation) -> bool {
+        self.has_failed = false;
         let has_lost = std::mem::take(&mut self.has_lost);
         let condition = match std::mem::take(&mut self.is_copy) {
             true if !mutation.is(Mutant::TrustCopies) => Condition::Copied,

@@ -508,6 +508,75 @@ fn a_full_disk_refuses_writes_and_loses_none() {
 }
 
 #[test]
+fn a_failed_sync_ends_the_node_and_loses_nothing() {
+    for seed in 0..6 {
+        let (mut cluster, nodes) = cluster(seed, 3);
+        cluster.run(2 * SECOND_US);
+        cluster.always_syncs = seed % 2 == 0;
+        cluster.disks.get_mut(&0).expect("a disk").fails = true;
+        write(&mut cluster, nodes[1], 1);
+        cluster.run(12 * SECOND_US);
+        assert!(!cluster.lives(nodes[0]), "seed {seed}");
+        audit(&mut cluster, nodes[1], 1);
+
+        cluster.disks.get_mut(&0).expect("a disk").fails = false;
+        let returned = cluster.start_on(seat(0));
+        assert!(cluster.run_until(40 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
+        audit(&mut cluster, returned, 1);
+    }
+}
+
+/// All three nodes end by `fault`, and `count` of them return. Returns the time until all keys were read and written again.
+fn outage_us(seed: u64, fault: fn(&mut Cluster, NodeId), count: u16) -> u64 {
+    let (mut cluster, nodes) = cluster(seed, 3);
+    cluster.run(2 * SECOND_US);
+    nodes.iter().for_each(|&node| fault(&mut cluster, node));
+    let since_us = cluster.now().mono_us;
+    let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(seat(machine))).collect();
+    let has_primaries = |cluster: &Cluster| {
+        nodes.iter().map(|&node| cluster.engine(node).table()).all(|table| {
+            table.incarnation.0 != 0 && table.partitions.iter().all(|held| nodes.contains(&held.primary))
+        })
+    };
+    assert!(cluster.run_until(60 * SECOND_US, has_primaries), "seed {seed}: {:?}", cluster.agreed());
+    audit(&mut cluster, nodes[0], 0);
+    write(&mut cluster, nodes[1], 1);
+    cluster.now().mono_us - since_us
+}
+
+#[test]
+fn a_cluster_serves_within_15_s_after_a_restart_of_all_nodes() {
+    for seed in 0..3 {
+        let took_us = [outage_us(seed, Cluster::crash, 3), outage_us(seed, Cluster::cut_power, 3)];
+        assert!(took_us.iter().all(|&us| us <= 15 * SECOND_US), "seed {seed}: {took_us:?} µs");
+    }
+}
+
+/// The missing folder may have later writes, so it is waited for first.
+#[test]
+fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_folder_missing() {
+    for seed in 0..3 {
+        let took_us = outage_us(seed, Cluster::cut_power, 2);
+        assert!((30 * SECOND_US..=45 * SECOND_US).contains(&took_us), "seed {seed}: {took_us} µs");
+    }
+}
+
+#[test]
+fn the_data_of_a_dead_node_is_copied_only_after_rebuild_after() {
+    for seed in 0..3 {
+        let (mut cluster, nodes) = cluster(seed, 3);
+        cluster.run(3 * SECOND_US);
+        cluster.crash(nodes[2]);
+        let before = sent_bytes(&cluster);
+        cluster.run(EngineConfig::default().rebuild_after_us - SECOND_US);
+        assert_eq!(sent_bytes(&cluster), before, "seed {seed}");
+        assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
+        assert!(sent_bytes(&cluster) > before, "seed {seed}");
+        audit(&mut cluster, nodes[0], 0);
+    }
+}
+
+#[test]
 #[cfg(feature = "mutants")]
 fn the_mutants_lose_writes() {
     use crate::engine::mutants::Mutant;
