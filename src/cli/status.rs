@@ -311,7 +311,7 @@ fn copies(count: u32) -> String {
 mod tests {
     use super::*;
     use ringdove::drivers::admin_http::{
-        CopyingStatus, DataFolderView, MigrationStatus, ReplayView, Standing,
+        CopyingStatus, DataFolderView, MigrationStatus, ReplayView, SettingsStatus, Standing,
     };
 
     fn sample() -> ClusterStatus {
@@ -410,6 +410,16 @@ mod tests {
         let expected = "\ndata folder: /data, 8 MiB, all on the disk\ndisk: 1 GiB of 4 GiB free\n\
             journal: 8 MiB read in 1.5 s at the start; compaction: under way, 5 MiB rewritten since the start\n";
         assert!(text.ends_with(expected), "{text}");
+    }
+
+    #[test]
+    fn settings_without_effect_are_named() {
+        assert!(!render(&sample()).contains("started with"));
+        let own = SettingsStatus { partitions: 64, replicas: 3, min_copies: 2, survival: "auto".to_owned() };
+        let text = render(&ClusterStatus { ignored_settings: Some(own), ..sample() });
+        let expected =
+            "started with --replicas 3 --min-copies 2 --partitions 64 --survival auto, which has no effect";
+        assert!(text.contains(expected), "{text}");
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::process::start_with;
 use crate::harness::tools;
+use crate::harness::wait::eventually;
 use ringdove::engine::resp::Reply;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
@@ -51,6 +52,11 @@ fn keys_expire_in_time_though_clocks_are_an_hour_apart() {
         }));
     }
     cluster.settle();
+    eventually("the node with the wrong clock logs the difference", HEAL_DEADLINE, || {
+        let tells =
+            |line: &str| line.contains("wall clock differs from") && line.contains("cluster_ahead_ms=-3");
+        cluster.nodes[2].lines.find(|line| tells(line).then_some(())).ok_or(String::new())
+    });
     let stored = Instant::now();
     for key in 0..KEYS {
         let until_s = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs() + TTL_S;

@@ -7,6 +7,9 @@ use crate::harness::tools;
 use crate::harness::wait::eventually;
 use crate::outages::number;
 use crate::returning::copy;
+use ringdove::engine::ids::Level;
+use ringdove::engine::journal::frame::{FORMAT, FRAME_HEAD_BYTES, SEGMENT_HEAD_BYTES};
+use ringdove::engine::journal::{Frame, SegmentHead};
 use ringdove::engine::resp::Reply;
 use rustix::process::Signal;
 use std::ffi::OsStr;
@@ -294,4 +297,39 @@ fn a_folder_that_cannot_be_used_is_named_with_the_remedy() {
     fs::write(root.path().join("notes.txt"), "mine").expect("a file");
     assert!(refusal(root.path(), &[]).contains("isn't empty"));
     assert!(refusal(&root.path().join("notes.txt"), &[]).contains("notes.txt"));
+}
+
+#[test]
+fn a_journal_of_a_later_version_is_refused_with_the_remedy() {
+    let _turn = turn();
+    let root = tempfile::tempdir().expect("a folder");
+    let data = root.path().join("data");
+    serve(&data, &[]).stop(STOP_DEADLINE);
+    let sound = fs::read(segment(&data)).expect("a segment");
+    let head = SegmentHead::decode(&sound).expect("a head");
+    let file = fs::File::options().write(true).open(segment(&data)).expect("a segment");
+    let refuses = |beginning: &[u8], reason: &str| {
+        file.write_all_at(beginning, 0).expect("it is written");
+        let said = refusal(&data, &[]);
+        for part in [data.to_str().expect("UTF-8"), reason, "install the version that wrote it"] {
+            assert!(said.contains(part), "`{part}` is missing in {said}");
+        }
+    };
+
+    let mut newer = head.encode();
+    newer[8..10].copy_from_slice(&(FORMAT + 1).to_le_bytes());
+    let (checked, crc) = newer.split_at_mut(SEGMENT_HEAD_BYTES - 4);
+    crc.copy_from_slice(&crc32fast::hash(checked).to_le_bytes());
+    refuses(&newer, &format!("its format is {}", FORMAT + 1));
+
+    let level = Level(Level::NEWEST.0 + 1);
+    refuses(&SegmentHead { level, ..head }.encode(), &format!("a cluster at level {level}"));
+
+    // The first item gets another kind, and its frame the checksum for that.
+    let (frames, at) = (&sound[SEGMENT_HEAD_BYTES..], head.base.after(SEGMENT_HEAD_BYTES));
+    let mut frame = frames[..Frame::read(frames, head.store, at).expect("a frame").len()].to_vec();
+    frame[FRAME_HEAD_BYTES] = 255;
+    let checked = [&head.store.0.to_le_bytes()[..], &at.0.to_le_bytes()[..], &frame[8..]].concat();
+    frame[4..8].copy_from_slice(&crc32fast::hash(&checked).to_le_bytes());
+    refuses(&[&sound[..SEGMENT_HEAD_BYTES], &frame[..]].concat(), "unknown kind 255");
 }

@@ -306,6 +306,29 @@ fn of_a_folder_and_its_copy_the_original_counts() {
 }
 
 #[test]
+fn moved_folders_count_with_data_moved() {
+    let mut group = Group::start(2, &[], Fault::Kill);
+    group.has_all_copies();
+    assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
+    group.kill_all();
+    // As to another disk: the files are new ones, and the originals are gone.
+    let elsewhere = tempfile::tempdir().expect("a folder");
+    copy(&group.root.path().join("new"), &elsewhere.path().join("new"));
+    std::mem::replace(&mut group.root, elsewhere).close().expect("it is removed");
+    let remedy =
+        |node: &Process| node.lines.find(|line| line.contains("start with --data-moved").then_some(()));
+    group.restart(0);
+    eventually("it names the flag", RETURN_DEADLINE, || remedy(&group.nodes[0]).ok_or(String::new()));
+    group.nodes[0].kill();
+
+    group.flags.push("--data-moved".to_owned());
+    (0..2).for_each(|index| group.restart(index));
+    group.serves();
+    assert_eq!(group.client(1).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
+    assert!(group.nodes.iter().all(|node| remedy(node).is_none()));
+}
+
+#[test]
 fn a_restored_folder_stays_a_copy_until_the_node_is_back() {
     let mut group = Group::start(3, &[], Fault::Kill);
     let backup = group.root.path().join("backup");

@@ -3,12 +3,14 @@
 use super::folder::{Folder, FolderError};
 use super::reading::{Found, read};
 use super::segments::path_of;
+use super::{Journal, SyncPolicy};
 use crate::engine::ids::Level;
 use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
 use crate::engine::journal::{Buffer, Item, Position, SegmentHead};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::{Duration, Instant};
 
 /// A folder whose segments are written by hand. Each frame has a number, as an item with a time.
 struct Written {
@@ -238,4 +240,26 @@ fn long_torn_writes_are_passed_quickly() {
     written.edit(1, |bytes| bytes.extend_from_slice(&torn));
     let (numbers, found) = written.read().expect("a sound journal");
     assert_eq!((numbers, found.torn_bytes), (vec![1, 2], torn.len() as u64 - 63));
+}
+
+#[tokio::test]
+async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
+    let mut written = Written::new();
+    written.frame(1, Position(0));
+    let (_, found) = written.read().expect("a sound journal");
+    let (folder, since) = (written.folder.take().expect("open"), Instant::now());
+    // The head of the new segment stays unsynced, as nothing asks for a sync.
+    let mut journal =
+        Journal::start(folder, found, SyncPolicy::EverySecond, Level::FIRST).expect("a journal");
+    let (end, bound) = (journal.end(), Duration::from_secs(2));
+    assert!(journal.owes(true).is_none() || since.elapsed() > bound, "writes wait too early");
+    // The journal reads the real clock.
+    tokio::time::sleep(bound + Duration::from_millis(1)).await;
+    assert_eq!(journal.owes(true), Some(end));
+    assert_eq!(journal.owes(false), None, "reads don't wait");
+
+    journal.sync();
+    let mut progress = journal.progress();
+    assert!(progress.wait_for(|done| done.synced >= end || done.failure.is_some()).await.is_ok());
+    assert_eq!(journal.owes(true), None);
 }

@@ -183,3 +183,23 @@ async fn resolve(seed: &HostPort) -> Result<Vec<SocketAddr>, String> {
         Err(_) => Err("the name server doesn't answer".to_owned()),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unresolved_seeds_bring_the_hint_for_kubernetes() {
+        for unresolved in [0, 1] {
+            let seeds = Seeds { unresolved, ..Seeds::default() };
+            let round = Round { seeds, faults: BTreeMap::new(), outdated: None, has_busy: false };
+            let log = tempfile::NamedTempFile::new().expect("a file");
+            let writer = std::sync::Mutex::new(log.reopen().expect("a file"));
+            let subscriber = tracing_subscriber::fmt().with_writer(writer).finish();
+            tracing::subscriber::with_default(subscriber, || report(Reason::Silence, &round, &[]));
+            let said = std::fs::read_to_string(log.path()).expect("a text");
+            assert!(said.contains("waiting for a cluster"), "{said}");
+            assert_eq!(said.contains("publishNotReadyAddresses: true"), unresolved > 0, "{said}");
+        }
+    }
+}

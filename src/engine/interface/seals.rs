@@ -106,3 +106,34 @@ impl Engine {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::{Engine, NodeId, Order};
+    use crate::engine::config::EngineConfig;
+    use crate::engine::membership::MembershipConfig;
+    use crate::engine::table::Member;
+    use crate::engine::time::Now;
+
+    /// A process doesn't know which leases the one before it has granted.
+    #[test]
+    fn a_promise_waits_for_the_leases_of_an_earlier_process() {
+        let (me, config) = (NodeId(1), EngineConfig::default());
+        let start = Now { mono_us: 100_000_000, wall_ms: 1_700_000_000_000 };
+        let sealed = |earlier: Vec<NodeId>| {
+            let member = Member::up(me, "n1".to_owned(), ([127, 0, 0, 1], 7_000).into());
+            let mut engine = Engine::new(member, config, MembershipConfig::default(), 1);
+            engine.tick(start);
+            engine.node.begins_folder(earlier);
+            engine.order(me, Order::Seal { deposed: NodeId(2), partitions: Vec::new() });
+            engine
+        };
+        assert!(sealed(Vec::new()).node.pending_seals.is_empty(), "the first process reports at once");
+        let mut engine = sealed(vec![NodeId(3)]);
+        for (after_us, pending) in [(config.peers.lease_us - 1, 1), (config.peers.lease_us, 0)] {
+            engine.node.facts.now = start.plus_us(after_us);
+            engine.tick_seals();
+            assert_eq!(engine.node.pending_seals.len(), pending, "after {after_us} µs");
+        }
+    }
+}
