@@ -53,3 +53,27 @@ tests:
           - { labels: '{alertname="RingdoveMemoryFull"}', value: 1 }
           - { labels: '{alertname="RingdovePartitionsLost"}', value: 1 }
           - { labels: '{alertname="RingdoveTwoClusters"}', value: 1 }
+  - name: a replay and a large journal raise alerts only if they last
+    interval: 1m
+    input_series:
+      - { series: 'ringdove_journal_replay_seconds{instance="reading"}', values: "0+60x40" }
+      - { series: 'ringdove_journal_replay_left_bytes{instance="reading"}', values: "1000x40" }
+      - { series: 'ringdove_journal_bytes{instance="reading"}', values: "9e9+0x40" }
+      - { series: 'ringdove_memory_bytes{instance="reading"}', values: "0x40" }
+      - { series: 'ringdove_journal_replay_seconds{instance="healthy"}', values: "400x40" }
+      - { series: 'ringdove_journal_replay_left_bytes{instance="healthy"}', values: "0x40" }
+      - { series: 'ringdove_journal_bytes{instance="healthy"}', values: "2e9+0x40" }
+      - { series: 'ringdove_memory_bytes{instance="healthy"}', values: "1e9+0x40" }
+      - { series: 'ringdove_journal_replay_seconds{instance="behind"}', values: "400x40" }
+      - { series: 'ringdove_journal_replay_left_bytes{instance="behind"}', values: "0x40" }
+      - { series: 'ringdove_journal_bytes{instance="behind"}', values: "5e9+0x40" }
+      - { series: 'ringdove_memory_bytes{instance="behind"}', values: "1e9+0x40" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RingdoveReplaySlow }
+      - { eval_time: 25m, alertname: RingdoveCompactionBehind }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples:
+          - { labels: '{alertname="RingdoveCompactionBehind",instance="behind"}', value: 1 }
+          - { labels: '{alertname="RingdoveReplaySlow",instance="reading"}', value: 1 }

@@ -73,6 +73,20 @@ groups:
         annotations:
           summary: The disk of {{ $labels.instance }} takes more than 2 s to write what clients have changed
           action: Writes wait for it with `--sync always`, or if no other node's disk keeps up. Look for other programs that use the disk, or give the node a faster one.
+      - alert: RingdoveReplaySlow
+        expr: ringdove_journal_replay_seconds > 300 and ringdove_journal_replay_left_bytes > 0
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $labels.instance }} has been reading its data folder for {{ $value | humanizeDuration }}, and serves nothing yet"
+          action: "`ringdove status` shows the progress; a restart begins again. Give the node a faster disk, or add nodes."
+      # A journal has about twice the live data; while copies are being built, up to three times and 1 GiB.
+      - alert: RingdoveCompactionBehind
+        expr: ringdove_journal_bytes > 3 * ringdove_memory_bytes + 2^30 and ringdove_journal_replay_left_bytes == 0
+        for: 30m
+        labels: { severity: ticket }
+        annotations:
+          summary: The journal of {{ $labels.instance }} has {{ $value | humanize1024 }}B, more than three times its live data
+          action: "`ringdove status` says whether compaction is under way. It needs room on the disk, and a disk that keeps up with the writes."
       - alert: RingdoveCertificateExpires
         expr: ringdove_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: ticket }
