@@ -130,3 +130,23 @@ fn resp3_has_doubles_and_pairs() {
         ",
     );
 }
+
+/// Then it makes a new set.
+#[test]
+fn a_removed_range_may_leave_few_members() {
+    let members: Vec<String> = (0..1_000).map(|number| format!("{number} m{number}")).collect();
+    let add = format!("ZADD z {} => :1000", members.join(" "));
+    script(&format!(
+        "
+        {add}
+        PEXPIRE z 5000 => :1
+        ZREMRANGEBYRANK z 1 -3 => :997
+        PTTL z => :5000
+        ZRANGE z 0 -1 WITHSCORES => *6 $2 m0 $1 0 $4 m998 $3 998 $4 m999 $3 999
+        DEL z => :1
+        {add}
+        ZREMRANGEBYSCORE z -inf +inf => :1000
+        EXISTS z => :0
+        "
+    ));
+}
