@@ -178,6 +178,19 @@ impl Index {
         Place::of(segment, slot)
     }
 
+    /// Makes room for the entries that `other` has around the prefix of an entry here. They follow in hash order, and would be
+    /// one long run in a segment that grows with them.
+    pub(super) fn reserve_for(&mut self, other: &Index, prefix: u32) {
+        let Some(theirs) = other.segment_at(prefix) else { return };
+        while self.segments[self.segment_of(prefix)].depth() < theirs.depth()
+            && self.split(self.segment_of(prefix))
+        {}
+        let at = self.segment_of(prefix);
+        if self.segments[at].depth() == theirs.depth() && self.segments[at].slot_count() < theirs.len() {
+            self.change(at, |ours| ours.reserve(ours.len() + theirs.len()));
+        }
+    }
+
     /// Splits a segment in half. Returns false if its interval can't be split further.
     fn split(&mut self, segment: usize) -> bool {
         let depth = self.segments[segment].depth() + 1;

@@ -209,7 +209,9 @@ impl Segment {
             Some(distance) => at + distance,
             None => {
                 // The last run reaches the end of the table: add a slot.
-                self.slots.reserve_exact(1 + self.slots.len() / 32);
+                if self.slots.len() == self.slots.capacity() {
+                    self.slots.reserve_exact(1 + self.slots.len() / 32);
+                }
                 self.slots.push(0);
                 self.each_due().for_each(Due::grow);
                 self.slots.len() - 1
@@ -346,6 +348,13 @@ impl Segment {
         upper.fill(&self.slots[cut..], due.map(|due| due.get(cut..).unwrap_or_default()));
         *self = lower;
         upper
+    }
+
+    /// Makes room for this many entries.
+    pub(super) fn reserve(&mut self, len: usize) {
+        if len * 8 > self.homes as usize * 7 {
+            self.rebuild(capacity_for(len * 5 / 4 + 2));
+        }
     }
 
     fn rebuild(&mut self, capacity: usize) {

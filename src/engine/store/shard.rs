@@ -169,6 +169,7 @@ impl Shard {
         let size = arena.size(id);
         from.note_entry(arena, key.map, 0, size);
         self.put_back(arena, id, key.hash);
+        self.index.reserve_for(&from.index, key.prefix());
         self.note_entry(arena, key.map, size, 0);
         self.note_index(arena);
     }

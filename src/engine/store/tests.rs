@@ -683,3 +683,23 @@ fn evicting_a_long_value_gives_its_bytes() {
     assert!((5 << 20..6 << 20).contains(&freed), "{freed}");
     assert!(primary.arena.bytes_used() < 1 << 20);
 }
+
+#[test]
+fn entries_are_adopted_in_hash_order_and_returned() {
+    let (mut arena, mut old, mut new) = (Arena::new(), Shard::new(), Shard::new());
+    let (map, kind, version) = (MapId(0), EntryKind::String, Version(1));
+    for number in 0..20_000u64 {
+        let (key, expire_at_ms) = (&number.to_le_bytes(), number % 3 * 5_000);
+        let put = Effect::Put { map, key, value: b"v", kind, expire_at_ms, version };
+        old.apply(&mut arena, &put, Now { mono_us: 0, wall_ms: 0 });
+    }
+    let (expected, bytes, mut keys) = ((old.digest(), old.expiring()), old.bytes(), Vec::new());
+    old.scan(&arena, 0, usize::MAX, |entry| keys.push(entry.key.to_vec()));
+    for (count, returns) in [(7_000, false), (7_000, true), (20_000, false)] {
+        let (to, from) = if returns { (&mut old, &mut new) } else { (&mut new, &mut old) };
+        keys[..count].iter().for_each(|key| to.adopt(&mut arena, from, &KeyRef::new(map, key)));
+        [to, from].iter().for_each(|shard| shard.check());
+    }
+    assert_eq!(((new.digest(), new.expiring()), old.bytes()), (expected, 0));
+    assert!(new.bytes() < bytes * 11 / 10, "{} {bytes}", new.bytes());
+}
