@@ -5,6 +5,7 @@ use crate::harness::process::{Process, start_with};
 use crate::harness::resp::Resp;
 use crate::harness::tools;
 use crate::harness::wait::eventually;
+use ringdove::drivers::journal::Folder;
 use ringdove::engine::resp::Reply;
 use std::fs;
 use std::path::Path;
@@ -79,6 +80,9 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     });
     let said = nodes[2].lines.all().join("\n");
     assert!(!nodes[2].wait(DEADLINE).success() && said.contains("check the disk"), "{said}");
+    // Its copies may lack their last writes, although the machine has been running.
+    let past = Folder::open(&root.path().join("2")).expect("a data folder").past().clone();
+    assert!(!past.is_same_boot && !past.is_copy, "{past:?}");
     eventually("the others have taken over", DEADLINE, || write(&mut client, key));
     fs::write(&disk, "0").expect("it is written");
     nodes[2] = start(&nodes, 2);

@@ -196,6 +196,19 @@ impl Folder {
         }
     }
 
+    /// A write or a sync has failed: the system may drop unsynced bytes, as it does at a boot. The next start has to know.
+    pub fn record_failure(&self) {
+        // In place: the time at which the file was made has to stay.
+        let place = self.path.join(PLACE);
+        let recorded = fs::read_to_string(&place).and_then(|text| match text.split_once("\nboot = ") {
+            Some((before, _)) => File::options().write(true).open(&place)?.set_len(before.len() as u64 + 1),
+            None => Ok(()),
+        });
+        if let Err(error) = recorded {
+            tracing::debug!(%error, "cannot record the failure in the data folder");
+        }
+    }
+
     /// The folder of the segments.
     pub fn journal(&self) -> PathBuf {
         self.path.join(JOURNAL)

@@ -259,6 +259,7 @@ impl NodeCore {
     fn check_journal(&self) -> Result<(), JournalFailed> {
         let Some(journal) = self.0.journal.get() else { return Ok(()) };
         let Some(reason) = journal.borrow().failure() else { return Ok(()) };
+        journal.borrow().folder().record_failure();
         let path = journal.borrow().status().path;
         let path = path.display();
         self.end(format!(
