@@ -4,6 +4,7 @@
 
 use std::fmt::Write;
 use std::ops::Range;
+use xxhash_rust::xxh3::xxh3_64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -40,8 +41,10 @@ impl Kind {
             let _infallible = match self {
                 Kind::Hash => write!(command, " elt:{number:012} val:{number:012}"),
                 Kind::List | Kind::Set => write!(command, " elt:{number:012}"),
-                // Scores arrive in no order.
-                Kind::SortedSet => write!(command, " {} elt:{number:012}", number * 618_031 % 1_000_003),
+                // Scores are random.
+                Kind::SortedSet => {
+                    write!(command, " {} elt:{number:012}", xxh3_64(&number.to_le_bytes()) % 1_000_000)
+                }
             };
         }
         command
