@@ -514,7 +514,14 @@ fn a_failed_sync_ends_the_node_and_loses_nothing() {
         cluster.run(2 * SECOND_US);
         cluster.always_syncs = seed % 2 == 0;
         cluster.disks.get_mut(&0).expect("a disk").fails = true;
-        write(&mut cluster, nodes[1], 1);
+        for i in 0..KEYS {
+            let key = format!("k{i}");
+            let mut set = |number| call(&mut cluster, nodes[1], number + i, &[b"SET", key.as_bytes(), b"v1"]);
+            // The node may end while a write waits for it.
+            let reply = set(1_000_000);
+            let reply = if reply.starts_with(b"-INDOUBT") { set(1_100_000) } else { reply };
+            assert_eq!(reply, b"+OK\r\n", "seed {seed}");
+        }
         cluster.run(12 * SECOND_US);
         assert!(!cluster.lives(nodes[0]), "seed {seed}");
         audit(&mut cluster, nodes[1], 1);
