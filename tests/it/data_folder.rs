@@ -207,11 +207,41 @@ fn missing_files_of_the_journal_are_noticed() {
     fs::rename(&kept, segment(&data)).expect("the first segment");
     let mut node = serve(&data, &[]);
     assert_eq!(number(Resp::connect(node.resp).unwrap().words("DBSIZE").unwrap()), 40);
+    // The last one that was used, which no later one tells of.
+    node.stop(STOP_DEADLINE);
+    let mut used: Vec<PathBuf> =
+        fs::read_dir(data.join("journal")).unwrap().map(|file| file.unwrap().path()).collect();
+    used.retain(|path| SegmentHead::decode(&fs::read(path).expect("a segment")).is_ok());
+    fs::remove_file(used.iter().max().expect("a segment")).expect("it was there");
+    let said = refusal(&data, &[]);
+    assert!(said.contains("bytes that were on the disk are missing"), "{said}");
     // All of them.
-    node.kill();
     fs::rename(data.join("journal"), root.path().join("kept")).expect("the journal");
     let said = refusal(&data, &[]);
     assert!(said.contains("the files of the journal are missing"), "{said}");
+}
+
+#[test]
+fn overwritten_data_does_not_fill_the_disk() {
+    const LIVE_BYTES: u64 = 100_000_000;
+    // Compaction begins at a surplus of 128 MiB, and segments are made whole and removed whole.
+    const BYTES_MAX: u64 = 2 * LIVE_BYTES + (224 << 20);
+    let _turn = turn();
+    let root = tempfile::tempdir().expect("a folder");
+    let mut node = serve(root.path(), &[]);
+    let (mut client, value) = (Resp::connect(node.resp).expect("it accepts"), "x".repeat(50_000));
+    let keys = LIVE_BYTES / value.len() as u64;
+    for number in 0..8 * keys {
+        assert!(client.words(&format!("SET key{} {value}", number % keys)).unwrap().error().is_none());
+    }
+    eventually("old segments are removed", Duration::from_secs(60), || {
+        let files = fs::read_dir(root.path().join("journal")).expect("the journal");
+        let bytes: u64 = files.filter_map(|file| Some(file.ok()?.metadata().ok()?.len())).sum();
+        if bytes <= BYTES_MAX { Ok(()) } else { Err(format!("{bytes} bytes")) }
+    });
+    node.kill();
+    let node = serve(root.path(), &[]);
+    assert_eq!(number(Resp::connect(node.resp).unwrap().words("DBSIZE").unwrap()), keys);
 }
 
 #[test]

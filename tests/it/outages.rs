@@ -142,6 +142,11 @@ fn a_power_cut_takes_nothing_from_a_cluster_that_always_syncs() {
     Outages { nodes: 3, sync: "always", lost_max: Duration::ZERO, ..POWER_CUT }.run();
 }
 
+#[test]
+fn a_power_cut_takes_at_most_two_seconds_from_a_cluster() {
+    Outages { nodes: 3, rounds: 1, ..POWER_CUT }.run();
+}
+
 /// Prints the table in `docs/faults.md`.
 #[test]
 #[ignore = "it takes half an hour"]

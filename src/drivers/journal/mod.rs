@@ -6,7 +6,7 @@
 //! - [`replaying`]: the progress of that, and [`preparing`]: memory for it.
 //! - [`writing`]: appends what the engine has done, before any reply to it leaves.
 //! - [`compaction`]: its figures.
-//! - [`syncing`]: a thread for everything that waits for the disk.
+//! - [`syncing`]: a thread for everything that waits for the disk, and [`synced_mark`]: how far it has come.
 //! - [`disk`]: the room on it.
 
 pub mod compaction;
@@ -17,6 +17,7 @@ pub mod reading;
 pub mod replaying;
 pub mod segment_file;
 pub mod segments;
+pub mod synced_mark;
 pub mod syncing;
 #[cfg(test)]
 mod tests;

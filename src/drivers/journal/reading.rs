@@ -1,7 +1,8 @@
 //! Reads the journal at the start of a node.
 
-use super::folder::{Folder, FolderError, failed};
+use super::folder::{Folder, FolderError, Past, failed};
 use super::segments::{self, Segment};
+use super::synced_mark::SyncedMark;
 use crate::engine::journal::frame::{SEGMENT_HEAD_BYTES, SegmentFault};
 use crate::engine::journal::{Frame, Position, SegmentHead};
 use bytes::Bytes;
@@ -71,17 +72,34 @@ impl End {
     /// Checks that nothing is missing here that was once on the disk: a later frame would say so. `later` are bytes that
     /// follow, and begin at this position.
     fn check(&self, folder: &Folder, later: &[u8], mut at: Position) -> Result<(), FolderError> {
+        // Only a power cut leaves gaps in unsynced bytes. Without one, any later frame shows damage.
+        let Past { is_same_boot, is_copy, .. } = *folder.past();
+        let synced_min = if is_same_boot && !is_copy { Position(0) } else { self.position.after(1) };
         let mut rest = later;
         while let Ok(frame) = Frame::read(rest, folder.store(), at) {
-            if frame.synced > self.position {
+            if frame.synced >= synced_min {
                 return Err(self.damage("what follows was written after it"));
             }
             (rest, at) = (&rest[frame.len()..], at.after(frame.len()));
         }
-        match Frame::after_damage(rest, written(rest) as usize, folder.store(), at, self.position.after(1)) {
+        match Frame::after_damage(rest, written(rest) as usize, folder.store(), at, synced_min) {
             Some(_) => Err(self.damage("a checksum is wrong")),
             None => Ok(()),
         }
+    }
+
+    /// Checks that the journal, which ends here, was not longer at its last sync, and prepares its cut at `cut`. Returns the
+    /// number of missing bytes if it `skips_damage`.
+    fn check_mark(&self, folder: &Folder, skips_damage: bool, cut: Position) -> Result<u64, FolderError> {
+        let Some(mark) = SyncedMark::open(folder) else { return Ok(0) };
+        // The files of a running node are copied at different times.
+        let synced = mark.get().filter(|_| !folder.past().is_copy).unwrap_or_default();
+        let missing_bytes = synced.0.saturating_sub(self.position.0);
+        if missing_bytes > 0 && !skips_damage {
+            return Err(self.damage(&format!("{missing_bytes} bytes that were on the disk are missing")));
+        }
+        mark.cut(cut).map_err(failed(folder.path(), "write"))?;
+        Ok(missing_bytes)
     }
 }
 
@@ -178,6 +196,7 @@ pub fn read(
             end.check(folder, rest, end.position)?;
         }
         found.torn_bytes += written(rest);
+        found.damaged_bytes += end.check_mark(folder, skips_damage, found.end)?;
     }
     for path in unused {
         fs::remove_file(&path).map_err(failed(&path, "remove"))?;

@@ -2,6 +2,7 @@
 
 use super::segment_file::SegmentFile;
 use super::segments;
+use super::synced_mark::SyncedMark;
 use crate::engine::journal::Position;
 use std::collections::VecDeque;
 use std::fs;
@@ -57,7 +58,7 @@ impl Syncer {
     ///
     /// # Errors
     /// If the system allows no further thread.
-    pub fn start(synced: Position) -> io::Result<Syncer> {
+    pub fn start(synced: Position, mark: Option<SyncedMark>) -> io::Result<Syncer> {
         let (tasks, receiver) = mpsc::channel();
         let as_of = Instant::now();
         let (sender, progress) = watch::channel(Progress {
@@ -69,8 +70,9 @@ impl Syncer {
             files_answered: 0,
             no_room: None,
         });
-        let thread =
-            thread::Builder::new().name("journal".to_owned()).spawn(move || run(&receiver, &sender))?;
+        let thread = thread::Builder::new()
+            .name("journal".to_owned())
+            .spawn(move || run(&receiver, &sender, mark.as_ref()))?;
         Ok(Syncer { tasks: Some(tasks), progress, thread: Some(thread) })
     }
 
@@ -115,7 +117,7 @@ impl Drop for Syncer {
     }
 }
 
-fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>) {
+fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: Option<&SyncedMark>) {
     // Segments to be removed, the oldest first.
     let mut old = VecDeque::new();
     let mut next = tasks.recv().ok();
@@ -136,7 +138,7 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>) {
                         }
                     }
                 }
-                sync(&file, end, asked, progress);
+                sync(&file, end, asked, progress, mark);
             }
             Task::Prepare(number, path) => {
                 let made = segments::prepare(&path);
@@ -177,13 +179,22 @@ fn remove(old: &mut VecDeque<PathBuf>) {
     }
 }
 
-fn sync(file: &SegmentFile, end: Position, asked: Instant, progress: &watch::Sender<Progress>) {
+fn sync(
+    file: &SegmentFile,
+    end: Position,
+    asked: Instant,
+    progress: &watch::Sender<Progress>,
+    mark: Option<&SyncedMark>,
+) {
     if progress.borrow().failure.is_some() {
         // After a failed sync, the system may have dropped the data, and report success the next time.
         return;
     }
     let started = Instant::now();
     let result = file.sync();
+    if let (Ok(()), Some(mark)) = (&result, mark) {
+        mark.advance(end);
+    }
     progress.send_modify(|progress| match result {
         Ok(()) => {
             progress.synced = end;

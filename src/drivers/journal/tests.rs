@@ -3,6 +3,7 @@
 use super::folder::{Folder, FolderError};
 use super::reading::{Found, read};
 use super::segments::path_of;
+use super::synced_mark::SyncedMark;
 use super::{Journal, SyncPolicy};
 use crate::engine::ids::Level;
 use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
@@ -85,6 +86,12 @@ impl Written {
         Ok((numbers, found))
     }
 
+    /// The node ends, and another one starts without a boot in between.
+    fn restart(&mut self) {
+        self.folder.take().expect("open").record_use();
+        self.folder = Some(Folder::open(&self.path).expect("a folder"));
+    }
+
     fn numbers(&self) -> Vec<i64> {
         self.read().expect("a sound journal").0
     }
@@ -165,6 +172,46 @@ fn damage_of_what_was_on_the_disk_is_noticed() {
         let left: &[i64] = if at < SEGMENT_HEAD_BYTES { &[1, 2, 3] } else { &[2, 3] };
         assert!(numbers == left && found.damaged_bytes > 0, "{changes_segment} {at}: {numbers:?}");
     }
+}
+
+#[test]
+fn without_a_boot_a_gap_in_unsynced_frames_is_damage() {
+    let mut written = Written::new();
+    (1..=3).for_each(|number| written.frame(number, Position(0)));
+    written.restart();
+    written.edit(1, |bytes| bytes[60] ^= 1);
+    assert!(written.is_damaged());
+    assert_eq!(written.read_with(true).expect("what is left").0, [2, 3]);
+}
+
+#[test]
+fn a_missing_end_that_was_synced_is_noticed() {
+    let losses: [fn(&Written); 3] = [
+        |written| fs::remove_file(written.file(2)).expect("it was there"),
+        |written| written.edit(2, Vec::clear),
+        |written| written.edit(2, |bytes| bytes.truncate(SEGMENT_HEAD_BYTES)),
+    ];
+    for lose in losses {
+        let mut written = Written::new();
+        written.frame(1, Position(0));
+        written.begin_segment();
+        written.frame(2, written.end);
+        SyncedMark::open(written.folder.as_ref().expect("open")).expect("a file").advance(written.end);
+        assert_eq!(written.numbers(), [1, 2]);
+        lose(&written);
+        assert!(written.is_damaged());
+        let (numbers, found) = written.read_with(true).expect("what is left");
+        assert!(numbers == [1] && found.damaged_bytes > 0, "{numbers:?}");
+        assert_eq!(written.numbers(), [1], "the loss was accepted");
+    }
+}
+
+#[test]
+fn a_damaged_mark_says_nothing() {
+    let mut written = Written::new();
+    written.frame(1, Position(0));
+    fs::write(written.path.join("synced"), [0xFF; 12]).expect("it is written");
+    assert_eq!(written.numbers(), [1]);
 }
 
 #[test]

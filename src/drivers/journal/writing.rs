@@ -7,6 +7,7 @@ use super::folder::{Folder, FolderError, failed};
 use super::reading::Found;
 use super::segment_file::SegmentFile;
 use super::segments::{self, SEGMENT_BYTES, Segment};
+use super::synced_mark::SyncedMark;
 use super::syncing::{Progress, Syncer};
 use crate::engine::ids::{Incarnation, Level};
 use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
@@ -135,7 +136,8 @@ impl Journal {
             Ok(file)
         };
         let file = Arc::new(make().map_err(failed(&path, "write"))?);
-        let syncer = Syncer::start(end).map_err(failed(&path, "start a thread to sync"))?;
+        let syncer =
+            Syncer::start(end, SyncedMark::open(&folder)).map_err(failed(&path, "start a thread to sync"))?;
         let mut segments = VecDeque::from(segments);
         segments.push_back(Segment { path, number: next, base: end });
         let mut journal = Journal {

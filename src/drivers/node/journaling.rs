@@ -129,7 +129,8 @@ impl NodeCore {
         }
         let condition = match () {
             () if is_damaged || (is_copy && !is_moved) => Condition::Copied,
-            () if past.is_same_boot => Condition::Whole,
+            // A torn end can't be told from a damaged last write.
+            () if past.is_same_boot && torn_bytes == 0 => Condition::Whole,
             () => Condition::AfterBoot,
         };
         let level = self.look(|engine, _| engine.journaled_level());
@@ -163,7 +164,7 @@ impl NodeCore {
             tracing::warn!(
                 path = %path.display(), torn_bytes,
                 "the last writes before the node stopped were not complete, and are dropped: none of them was acknowledged, \
-                 or the machine lost power (see --sync)"
+                 unless the machine lost power (see --sync) or the disk is faulty"
             );
         }
         Ok(())

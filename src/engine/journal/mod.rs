@@ -32,7 +32,7 @@ mod tests;
 pub enum Condition {
     /// It has everything that the node wrote.
     Whole,
-    /// The machine has started since: unless the node stopped by itself, the last moments may be missing.
+    /// The machine has started since, or the journal's end is torn: unless the node stopped by itself, the last moments may be missing.
     AfterBoot,
     /// It is a copy, perhaps an old one.
     Copied,
