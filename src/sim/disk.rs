@@ -136,12 +136,6 @@ impl Disk {
     /// If the journal contradicts itself.
     pub fn read(&mut self, engine: &mut Engine, now: Now, mutation: Mutation) -> bool {
         self.has_failed = false;
-        let has_lost = std::mem::take(&mut self.has_lost);
-        let condition = match std::mem::take(&mut self.is_copy) {
-            true if !mutation.is(Mutant::TrustCopies) => Condition::Copied,
-            _ if has_lost => Condition::AfterBoot,
-            _ => Condition::Whole,
-        };
         engine.begin_replay();
         let (mut at, mut frames, mut complete) = (0, Vec::new(), (0, 0));
         let frame_at = |at| Frame::read(&self.bytes[at..], STORE, Position((self.base + at) as u64)).ok();
@@ -158,6 +152,12 @@ impl Disk {
         for (at, items) in &frames[..complete.0] {
             engine.replay(now, *at, items).expect("the journal is sound");
         }
+        let has_lost = std::mem::take(&mut self.has_lost);
+        let condition = match std::mem::take(&mut self.is_copy) || engine.is_copied() {
+            true if !mutation.is(Mutant::TrustCopies) => Condition::Copied,
+            _ if has_lost => Condition::AfterBoot,
+            _ => Condition::Whole,
+        };
         engine.resume(now, condition)
     }
 }

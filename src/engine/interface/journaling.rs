@@ -75,7 +75,7 @@ impl Engine {
         let processes = [&originals[..], &replay.processes].concat();
         let has_left = |table: &Table| !processes.iter().any(|node| table.members.contains_key(node));
         let node = self.node.facts.me;
-        let Some(table) = replay.table.take().filter(|table| !has_left(table)) else {
+        let Some(mut table) = replay.table.take().filter(|table| !has_left(table)) else {
             self.replay = None;
             // A cluster may have admitted one of them that never heard of it.
             if let Some(journal) = self.journal() {
@@ -86,9 +86,13 @@ impl Engine {
         };
         let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
         let is_whole = condition == Condition::Whole || replay.is_stopped;
-        // If no other member may have written more, the copy is the latest data there is.
-        let may_be_old = replay.accepts_gaps && self.node.is_given_seeds();
-        let is_alone = !may_be_old && table.live_members().all(|member| processes.contains(&member.node));
+        // A node that runs alone has no other data than the copy. But the original may have been joined by other nodes
+        // later, which must not take the copy for their own future: it continues as another cluster.
+        let is_alone =
+            !self.node.is_given_seeds() && table.members.keys().all(|member| processes.contains(member));
+        if condition == Condition::Copied && is_alone {
+            table.incarnation = table.incarnation.offshoot(node);
+        }
         let (table, is_copy) = (Arc::new(table), condition == Condition::Copied && !is_alone);
         if let Some(journal) = self.journal() {
             if is_copy {

@@ -98,7 +98,9 @@ impl fmt::Display for Reason {
             Reason::Silence => f.write_str("some seeds have not answered, and may be in a cluster"),
             Reason::Turn(addr) => write!(f, "{addr} forms the cluster"),
             Reason::OtherCluster => f.write_str(
-                "the data folder is of another cluster than the seeds are in: to join that one, start with an empty folder",
+                "the data folder is of another cluster than the seeds are in. If those nodes have lost their folders, this one may \
+                 have the only copy of the data: stop them, and continue with it by `ringdove accept-loss --of-members`. To give \
+                 up its data and join them, start with an empty folder",
             ),
             Reason::Members { missing, is_copy } => {
                 write!(f, "{missing} of the cluster's members have not returned, and may have later data")?;
