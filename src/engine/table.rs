@@ -495,6 +495,11 @@ impl Table {
         self.missing_of(self.members.values().filter(|member| member.weight > 0), is_there)
     }
 
+    /// The number of live nodes, witnesses included, none of whose processes is there.
+    pub fn missing_live_nodes(&self, is_there: impl Fn(NodeId) -> bool) -> usize {
+        self.missing_of(self.live_members(), is_there)
+    }
+
     /// The number of nodes that these members are, and none of whose processes is there: earlier ones may still be members.
     fn missing_of<'a>(
         &'a self,
@@ -511,7 +516,7 @@ impl Table {
     pub fn can_do_without_missing(&self, is_there: impl Fn(NodeId) -> bool) -> bool {
         let needed = self.copies_needed();
         // Two members, witnesses included, may be most of the voters, and continue with new nodes.
-        if needed < 2 || self.missing_of(self.live_members(), &is_there) > 1 {
+        if needed < 2 || self.missing_live_nodes(&is_there) > 1 {
             return false;
         }
         let missing = self.missing_nodes(&is_there);

@@ -33,7 +33,12 @@ pub(super) fn empty_cluster(seed: u64, replicas: u8, mutation: Mutation) -> Clus
     cluster
 }
 
-fn cluster_with(seed: u64, count: u16, replicas: u8, mutation: Mutation) -> (Cluster, Vec<NodeId>) {
+pub(super) fn cluster_with(
+    seed: u64,
+    count: u16,
+    replicas: u8,
+    mutation: Mutation,
+) -> (Cluster, Vec<NodeId>) {
     let mut cluster = empty_cluster(seed, replicas, mutation);
     let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(seat(machine))).collect();
     assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());

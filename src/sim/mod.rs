@@ -64,6 +64,8 @@ mod offline_tests;
 #[cfg(test)]
 mod operation_tests;
 pub mod operations;
+#[cfg(test)]
+mod pair_tests;
 pub mod partial;
 #[cfg(test)]
 mod pause_tests;

@@ -14,6 +14,7 @@ use super::workload::{Outcomes, Workload};
 use crate::engine::ids::PartitionId;
 use crate::engine::mutants::Mutation;
 use crate::engine::node::{Engine, Loss, LossRefusal};
+use crate::engine::table::ClusterSettings;
 use std::ops::AddAssign;
 
 /// The parameters of a run. Everything that is not listed here follows from the seed.
@@ -170,25 +171,31 @@ impl Run {
         if terms.engine.lanes > 1 {
             terms.engine.lane_lag_us_max = lanes.below(LANE_LAG_US);
         }
-        tracing::info!(?terms, "scenario");
-        let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
         // Separate, so that the run's other choices stay the same. Runs with wrong clocks have no
         // earlier build, as that expires keys by its machine's clock.
         let mut builds = Random::new(scenario.seed ^ 0xB0_1D);
         let is_mixed = builds.per_million(250_000) && terms.clocks == Clocks::Right;
-        cluster.earlier_builds = is_mixed.then_some(builds);
         // So are data folders, with which killed nodes return.
         let mut disks = Random::new(scenario.seed ^ 0xD1_5C);
         // A node that continued alone and is killed can't report which writes that loses.
-        let may_report = terms.course != Course::Pair;
-        if disks.per_million(500_000) && cluster.earlier_builds.is_none() && may_report {
-            cluster.sync_us = Some(SECOND_US);
-            if terms.course == Course::Survivable && terms.nodes >= 3 && disks.per_million(500_000) {
-                terms.course = Course::Outages;
-                cluster.proves_deaths = true;
-                cluster.always_syncs = disks.per_million(500_000);
+        let has_disks = disks.per_million(500_000) && !is_mixed && terms.course != Course::Pair;
+        let has_outages = has_disks
+            && terms.course == Course::Survivable
+            && (terms.nodes < 3 || disks.per_million(500_000));
+        let mut always_syncs = has_outages && disks.per_million(500_000);
+        if has_outages {
+            terms.course = Course::Outages;
+            if disks.per_million(200_000) {
+                terms.settings = ClusterSettings { replicas: 1, min_copies: 1, ..terms.settings };
             }
+            // The reply to a write with one copy is returned at once, and only the real driver holds it back until the sync.
+            always_syncs &= terms.settings.replicas > 1 && terms.nodes > 2;
         }
+        tracing::info!(?terms, "scenario");
+        let mut cluster = Cluster::new(random.next(), terms.network, terms.engine, terms.settings);
+        cluster.earlier_builds = is_mixed.then_some(builds);
+        cluster.sync_us = has_disks.then_some(SECOND_US);
+        (cluster.proves_deaths, cluster.always_syncs) = (has_outages, always_syncs);
         let begin_us = cluster.now().mono_us + FORMING_US;
         let nodes = terms.nodes;
         let mut faults = Faults::new(terms.clone(), begin_us + scenario.fault_s * SECOND_US);

@@ -1,7 +1,7 @@
 //! The choice of Raft voters, and which node may continue without a majority of them.
 
 use crate::engine::ids::{Epoch, NodeId};
-use crate::engine::table::{Member, MemberStatus, Survival, Table};
+use crate::engine::table::{Assignment, Member, MemberStatus, Survival, Table};
 use std::collections::BTreeSet;
 
 /// The voters that Raft should have, given the `current` ones and the members that answer (`live`).
@@ -75,15 +75,21 @@ fn zone_of(member: &Member) -> Option<&str> {
 }
 
 /// Whether `me`, cut off from the voters, may start a new incarnation of the cluster on its own.
-/// `alive` is gossip's opinion or a live link.
+/// `alive` is gossip's opinion or a live link; a member that `may_return` has a data folder.
 ///
 /// With [`Survival::Auto`] this is the rule for small clusters. Two nodes can't both survive the loss of either and
 /// rule out a split, so while there were never three, the survivor continues. Its copies must be complete, because
-/// data that only the other node holds is given up; unless there is only one copy of everything in any case.
+/// data that only the other node holds is given up; unless there is only one copy of everything in any case, and
+/// that data has ended with the other node's process.
 ///
 /// With [`Survival::Takeover`] the rule holds for larger clusters, too, once a single member is left of two. Where
 /// several members were lost, the others continue together: see `Node::tick_availability`.
-pub fn may_take_over(table: &Table, me: NodeId, alive: impl Fn(NodeId) -> bool) -> bool {
+pub fn may_take_over(
+    table: &Table,
+    me: NodeId,
+    alive: impl Fn(NodeId) -> bool,
+    may_return: impl Fn(NodeId) -> bool,
+) -> bool {
     let able = |member: &Member| member.status != MemberStatus::Down && member.weight > 0;
     if !table.members.get(&me).is_some_and(able) {
         return false;
@@ -99,7 +105,9 @@ pub fn may_take_over(table: &Table, me: NodeId, alive: impl Fn(NodeId) -> bool) 
         (Some(other), None) => !alive(other.node),
         _ => false,
     };
-    let complete = table.settings.replicas < 2
-        || table.partitions.iter().all(|held| held.epoch == Epoch(0) || held.isr.contains(&me));
+    let is_lost =
+        |held: &Assignment| table.settings.replicas < 2 && !held.isr.iter().copied().any(&may_return);
+    let complete =
+        table.partitions.iter().all(|held| held.epoch == Epoch(0) || held.isr.contains(&me) || is_lost(held));
     (may_be_large || !table.ever_three) && alone && complete
 }

@@ -36,8 +36,7 @@ impl Engine {
         self.tick_membership(now);
         if self.installing.is_none() {
             // Another incarnation begins with this table: no lane may have a later one.
-            self.node.tick_takeover(now);
-            if !self.node.tick_completing(now) {
+            if !self.node.tick_takeover(now) && !self.node.tick_completing(now) {
                 self.node.tick_survival(now);
             }
         }

@@ -50,9 +50,7 @@ impl Node {
     pub(in crate::engine) fn tick_completing(&mut self, now: Now) -> bool {
         let table = self.facts.table.clone();
         let me = self.facts.me;
-        let may_continue =
-            table.goes_by_majority() && table.level >= Level(3) && table.members.contains_key(&me);
-        if !may_continue || self.leaving || self.can_decide() {
+        if table.level < Level(3) || !self.lacks_leader() {
             return false;
         }
         let voters = self.controller.voters();
@@ -69,10 +67,14 @@ impl Node {
         let folders = silent.filter_map(|member| self.folder_of(member.node));
         let folders = folders.filter(|(node, _)| !table.members.contains_key(node));
         let is_there = |node| self.answers(node) || self.folder_of(node).is_some();
-        if folders.clone().next().is_none() || !table.can_do_without_missing(is_there) {
+        // Where one node may acknowledge writes alone, none that was live may be missing.
+        let (are_enough, missing) = match table.goes_by_majority() && table.copies_needed() > 1 {
+            true => (table.can_do_without_missing(is_there), table.missing_nodes(is_there)),
+            false => (table.missing_live_nodes(is_there) == 0, 0),
+        };
+        if folders.clone().next().is_none() || !are_enough {
             return false;
         }
-        let missing = table.missing_nodes(is_there);
         let own = (table.incarnation, table.version);
         let newer = folders.clone().find(|(_, folder)| (folder.incarnation, folder.version) > own);
         let returned: BTreeSet<NodeId> = folders.map(|(node, _)| node).collect();

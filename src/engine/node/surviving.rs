@@ -15,18 +15,26 @@ use crate::engine::time::Now;
 const IN_SYNC_US: u64 = 1_500_000;
 
 impl Node {
+    /// Whether this node is a member of a cluster in which no leader can decide, and may continue only with proof about the
+    /// other members. With [`Survival::Takeover`] it needs none: see [`Node::tick_availability`].
+    pub(super) fn lacks_leader(&self) -> bool {
+        let table = &self.facts.table;
+        table.settings.survival != Survival::Takeover
+            && table.members.contains_key(&self.facts.me)
+            && !self.leaving
+            && !self.can_decide()
+            // The survivor of two may just have taken over.
+            && !self.is_too_late(table)
+    }
+
     /// If too few members are left to commit anything, and all others are proven dead, the remaining ones continue as
     /// after [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss); but only if their copies are certain
     /// to be current, or they have none.
     pub(in crate::engine) fn tick_survival(&mut self, now: Now) {
         let table = self.facts.table.clone();
         self.replaced.retain(|node| table.members.contains_key(node));
-        let me = self.facts.me;
         if (self.replaced.is_empty() && !self.facts.config.mutation.is(Mutant::TakeSilenceForDeath))
-            || self.leaving
-            || !table.goes_by_majority()
-            || !table.members.contains_key(&me)
-            || self.can_decide()
+            || !self.lacks_leader()
         {
             return;
         }

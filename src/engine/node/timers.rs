@@ -143,28 +143,30 @@ impl Node {
         }
     }
 
-    /// Small clusters: the survivor takes over, as the next incarnation.
-    pub(in crate::engine) fn tick_takeover(&mut self, now: Now) {
+    /// Small clusters: the survivor takes over, as the next incarnation. Returns whether that is the way to continue, now or
+    /// soon.
+    pub(in crate::engine) fn tick_takeover(&mut self, now: Now) -> bool {
         let me = self.facts.me;
         let table = self.facts.table.clone();
         if table.incarnation.0 == 0 || self.leading || !table.members.contains_key(&me) || self.leaving {
             self.leader_lost_us = None;
-            return;
+            return false;
         }
         let alive = |node: NodeId| node == me || self.membership.is_alive(node) || self.peers.linked(node);
-        if !controller::may_take_over(&table, me, alive) {
+        if !controller::may_take_over(&table, me, alive, |node| self.may_return(node)) {
             self.leader_lost_us = None;
-            return;
+            return false;
         }
         let since = *self.leader_lost_us.get_or_insert(now.mono_us);
         // The lost voter may still serve reads on its lease from this node: wait until that has run out.
         if now.mono_us < since + self.facts.config.peers.lease_us {
-            return;
+            return true;
         }
         self.leader_lost_us = None;
         let incarnation = table.incarnation.successor(me);
         tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
         self.begin_incarnation(table.after_takeover(incarnation, me));
+        true
     }
 
     /// The load that this node reports.

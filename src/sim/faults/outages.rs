@@ -12,7 +12,7 @@ impl Faults {
         let left_us = self.end_us.saturating_sub(now_us);
         let by_majority = cluster.agreed().is_some_and(|table| table.ever_three);
         match cluster.random.below(100) {
-            0..45 if by_majority && !live.is_empty() => {
+            0..45 if !live.is_empty() && (by_majority || self.terms.nodes < 3) => {
                 let share = [200_000, 500_000, 1_000_000][cluster.random.below(3) as usize];
                 let doomed: Vec<NodeId> =
                     live.iter().copied().filter(|_| cluster.random.per_million(share)).collect();
@@ -29,6 +29,7 @@ impl Faults {
                     self.restarts.extend(seat.map(|seat| (back_us, seat)));
                 }
             }
+            // A pause or a cut would make two clusters of two nodes.
             45..65 if by_majority => {
                 let us = cluster.random.between(500_000, 10_000_000);
                 self.pause(cluster, &live, us);

@@ -98,20 +98,20 @@ fn assigned(count: u64, survival: Survival) -> Table {
 fn of_two_either_survivor_goes_on() {
     let table = assigned(2, Survival::Auto);
     for me in [1, 2] {
-        assert!(may_take_over(&table, NodeId(me), |_| false));
-        assert!(!may_take_over(&table, NodeId(me), |_| true));
+        assert!(may_take_over(&table, NodeId(me), |_| false, |_| false));
+        assert!(!may_take_over(&table, NodeId(me), |_| true, |_| false));
     }
-    assert!(!may_take_over(&table, NodeId(9), |_| false), "a stranger");
+    assert!(!may_take_over(&table, NodeId(9), |_| false, |_| false), "a stranger");
     let table = assigned(2, Survival::Majority);
-    assert!(!may_take_over(&table, NodeId(1), |_| false));
+    assert!(!may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
 #[test]
 fn once_there_were_three_only_a_majority_goes_on() {
     let mut table = assigned(3, Survival::Auto);
-    assert!(!may_take_over(&table, NodeId(1), |_| false));
+    assert!(!may_take_over(&table, NodeId(1), |_| false, |_| false));
     set(&mut table, 3, MemberStatus::Down);
-    assert!(!may_take_over(&table, NodeId(1), |_| false));
+    assert!(!may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
 #[test]
@@ -119,11 +119,11 @@ fn who_lacks_copies_or_was_buried_does_not_take_over() {
     let mut table = assigned(2, Survival::Auto);
     let epoch = table.partitions[0].epoch;
     set(&mut table, 2, MemberStatus::Down);
-    assert!(!may_take_over(&table, NodeId(2), |_| false));
+    assert!(!may_take_over(&table, NodeId(2), |_| false, |_| false));
     table.apply(&[TableChange::RemoveReplica { partition: PartitionId(0), epoch, node: NodeId(2) }]);
     set(&mut table, 2, MemberStatus::Up);
-    assert!(!may_take_over(&table, NodeId(2), |_| false));
-    assert!(may_take_over(&table, NodeId(1), |_| false));
+    assert!(!may_take_over(&table, NodeId(2), |_| false, |_| false));
+    assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
 /// The lowest id was enough once: in a cluster without any loss, one member took over and all others lost their data.
@@ -131,11 +131,14 @@ fn who_lacks_copies_or_was_buried_does_not_take_over() {
 fn availability_first_takes_nothing_over_from_members_that_live() {
     for (members, lives) in [(2, true), (4, true), (4, false)] {
         let table = assigned(members, Survival::Takeover);
-        assert!(table.members.keys().all(|&node| !may_take_over(&table, node, |_| lives)), "{members}");
+        assert!(
+            table.members.keys().all(|&node| !may_take_over(&table, node, |_| lives, |_| false)),
+            "{members}"
+        );
     }
     let mut table = assigned(2, Survival::Takeover);
     table.ever_three = true;
-    assert!(may_take_over(&table, NodeId(1), |_| false));
+    assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
 /// A member that restarted before it was declared down was still listed as in sync, though it held nothing,

@@ -1,6 +1,7 @@
 //! Nodes that are added, replaced, reconfigured and stopped at inconvenient moments.
 
 use super::{Needs, PLAIN, Scenario, ms, secs};
+use crate::harness::resp::Resp;
 use crate::operations::allowance::allowance;
 use crate::operations::hosts::SERVICE;
 use crate::operations::trial::{Done, Trial};
@@ -18,6 +19,18 @@ pub static SCENARIOS: &[Scenario] = &[
         name: "grow-then-kill",
         title: "1, 2, 3 nodes under load; the first is killed 0.4 s after the third starts",
         act: grow_then_kill,
+        ..PLAIN
+    },
+    Scenario {
+        name: "pair-restart",
+        title: "a second node joins one with slow copies, which is killed and restarted before they are complete",
+        act: pair_restart,
+        ..PLAIN
+    },
+    Scenario {
+        name: "more-copies",
+        title: "three nodes with one copy are told to keep two; then one is killed",
+        act: more_copies,
         ..PLAIN
     },
     Scenario {
@@ -92,6 +105,40 @@ fn grow_then_kill(trial: &mut Trial) -> Done {
     // it is, may join it in the meantime.
     requests.retain(|request| request.host == 1 || request.sent < restarted);
     trial.check_requests(&requests)?;
+    trial.check_keys()
+}
+
+fn pair_restart(trial: &mut Trial) -> Done {
+    trial.hosts.add_flags(0, &["--copy-rate", "100kb"]);
+    trial.start([0], Duration::ZERO)?;
+    trial.recover()?;
+    trial.write_keys(5_000, 100)?;
+    (0..2).for_each(|host| trial.hosts.add_seeds(host, &[0, 1]));
+    trial.start([1], Duration::ZERO)?;
+    trial.pause(secs(3));
+    trial.kill(&[0]);
+    trial.pause(secs(2));
+    trial.start([0], Duration::ZERO)?;
+    trial.recover()?;
+    trial.check_keys()
+}
+
+fn more_copies(trial: &mut Trial) -> Done {
+    (0..3).for_each(|host| trial.hosts.add_flags(host, &["--replicas", "1"]));
+    trial.form(3)?;
+    trial.write_keys(6_000, 100)?;
+    let mut resp = Resp::connect(trial.hosts.resp(1)).map_err(|error| error.to_string())?;
+    let reply = resp.words("CONFIG SET replicas 2").map_err(|error| error.to_string())?;
+    trial.step(format_args!("two copies are asked for: {reply:?}"));
+    trial.wait("the setting is in force", secs(15), |hosts| match hosts.status(0)?.settings.replicas {
+        2 => Ok(()),
+        other => Err(format!("{other} copies")),
+    })?;
+    trial.settle()?;
+    // Not with `Trial::kill`, which permits lost keys: here every key must be kept.
+    trial.hosts.kill(2);
+    trial.step("killed p3");
+    trial.recover()?;
     trial.check_keys()
 }
 

@@ -1,0 +1,131 @@
+//! Clusters in which one node may acknowledge writes alone: those of two nodes, and those with one copy.
+
+use super::cluster::Cluster;
+use super::disk_tests::{audit, cluster, cluster_with, empty_cluster, seat, write};
+use super::testing::{SECOND_US, whole};
+use crate::engine::ids::NodeId;
+use crate::engine::mutants::Mutation;
+
+/// The index of the Raft leader.
+fn leader(cluster: &Cluster, nodes: &[NodeId]) -> usize {
+    nodes.iter().position(|&node| cluster.engine(node).is_leading()).expect("a leader")
+}
+
+fn recovers(cluster: &mut Cluster, seed: u64) {
+    assert!(cluster.run_until(15 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
+}
+
+/// Regression: the other node took over, and began the leader's partitions empty.
+#[test]
+fn the_only_copies_return_with_the_leader_of_two() {
+    for seed in 0..5 {
+        let (mut cluster, nodes) = cluster_with(seed, 2, 1, Mutation::default());
+        let lost = leader(&cluster, &nodes);
+        cluster.crash(nodes[lost]);
+        cluster.run(seed * 5 * SECOND_US);
+        cluster.start_on(seat(lost as u16));
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, nodes[1 - lost], 0);
+    }
+}
+
+#[test]
+fn the_only_copies_return_with_two_nodes_of_three() {
+    for seed in 0..5 {
+        let (mut cluster, nodes) = cluster_with(seed, 3, 1, Mutation::default());
+        nodes[..2].iter().for_each(|&node| cluster.crash(node));
+        cluster.run(seed * 5 * SECOND_US);
+        (0..2).for_each(|machine| _ = cluster.start_on(seat(machine)));
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, nodes[2], 0);
+    }
+}
+
+/// A node has keys, and is killed and started again when a second one has just become a member. Returns the second one.
+fn first_restarts_while_second_copies(cluster: &mut Cluster, seed: u64) -> NodeId {
+    let first = cluster.start_on(seat(0));
+    recovers(cluster, seed);
+    write(cluster, first, 0);
+    let second = cluster.start_on(seat(1));
+    assert!(cluster.run_until(15 * SECOND_US, |cluster| cluster.engine(second).table().is_live(second)));
+    cluster.crash(first);
+    cluster.run(seed * 3 * SECOND_US);
+    cluster.start_on(seat(0));
+    recovers(cluster, seed);
+    second
+}
+
+/// Regression: the second could not take over, and nobody admitted the first.
+#[test]
+fn a_node_without_complete_copies_lets_the_other_of_two_in_again() {
+    for seed in 0..5 {
+        let mut cluster = empty_cluster(seed, 2, Mutation::default());
+        let second = first_restarts_while_second_copies(&mut cluster, seed);
+        audit(&mut cluster, second, 0);
+    }
+}
+
+#[test]
+fn without_data_folders_it_needs_no_operator_either() {
+    for seed in 0..5 {
+        let mut cluster = empty_cluster(seed, 2, Mutation::default());
+        cluster.sync_us = None;
+        let second = first_restarts_while_second_copies(&mut cluster, seed);
+        write(&mut cluster, second, 1);
+        audit(&mut cluster, second, 1);
+    }
+}
+
+/// Regression: the copy continued the cluster, as the other node was down in its partition table.
+#[test]
+fn a_copy_from_while_the_other_of_two_was_down_replaces_nothing() {
+    for seed in 0..8 {
+        let (mut cluster, nodes) = cluster(seed, 2);
+        cluster.crash(nodes[1]);
+        cluster.run(15 * SECOND_US);
+        cluster.crash(nodes[0]);
+        let old = cluster.disks[&0].clone();
+        let nodes = [0, 1].map(|machine| cluster.start_on(seat(machine)));
+        recovers(&mut cluster, seed);
+        write(&mut cluster, nodes[0], 1);
+        cluster.crash(nodes[0]);
+        cluster.run(15 * SECOND_US);
+        cluster.crash(nodes[1]);
+        let restored = cluster.disks.entry(0).insert_entry(old).into_mut();
+        restored.is_copy = true;
+        // Each start may begin another incarnation.
+        for _ in 0..4 {
+            let node = cluster.start_on(seat(0));
+            cluster.run(10 * SECOND_US);
+            cluster.crash(node);
+        }
+        let nodes = [0, 1].map(|machine| cluster.start_on(seat(machine)));
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, nodes[0], 1);
+    }
+}
+
+/// Regression: after some starts, the copy was of a later incarnation than the other nodes, which took its data.
+#[test]
+fn a_copy_from_while_a_node_was_alone_replaces_nothing() {
+    for seed in 0..5 {
+        let (mut cluster, mut nodes) = cluster(seed, 1);
+        let old = cluster.disks[&0].clone();
+        nodes.extend([1, 2].map(|machine| cluster.start_on(seat(machine))));
+        cluster.run(15 * SECOND_US);
+        write(&mut cluster, nodes[0], 1);
+        nodes.iter().for_each(|&node| cluster.crash(node));
+        let restored = cluster.disks.entry(0).insert_entry(old).into_mut();
+        restored.is_copy = true;
+        let mut alone = nodes[0];
+        for _ in 0..3 {
+            cluster.crash(alone);
+            alone = cluster.start_on(seat(0));
+            cluster.run(5 * SECOND_US);
+            audit(&mut cluster, alone, 0);
+        }
+        let others = [1, 2].map(|machine| cluster.start_on(seat(machine)));
+        cluster.run(45 * SECOND_US);
+        audit(&mut cluster, others[0], 1);
+    }
+}
