@@ -12,6 +12,8 @@ use crate::engine::database::DATABASES;
 use crate::engine::ids::{MapId, SLOT_COUNT, Slot};
 
 const G: Group = Group::GENERIC;
+const LIST: Flags = Flags::READONLY.and(Flags::UNFORESEEN);
+const FLUSH: Flags = Flags::WRITE.and(Flags::UNFORESEEN);
 /// The number of entries that SCAN visits if COUNT is not given.
 const COUNT_DEFAULT: usize = 10;
 /// The number of entries that KEYS and similar commands visit in one step.
@@ -20,12 +22,12 @@ const STEP_ENTRIES: usize = 1_024;
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
     walk(G, "scan", -2, Flags::READONLY, scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space"),
-    walk(G, "keys", 2, Flags::READONLY, keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
-    walk(G, "randomkey", 1, Flags::READONLY, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
+    walk(G, "keys", 2, LIST, keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
+    walk(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
     walk(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
-    walk(Group::SERVER, "flushall", -1, Flags::WRITE, flush_all, Gathering::AllOk, "1.0.0", "Remove all keys"),
+    walk(Group::SERVER, "flushall", -1, FLUSH, flush_all, Gathering::AllOk, "1.0.0", "Remove all keys"),
     CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Swaps two Redis databases"),
-    walk(Group::SERVER, "flushdb", -1, Flags::WRITE, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys"),
+    walk(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys"),
 ];
 
 #[allow(clippy::too_many_arguments, reason = "a row of the table")]

@@ -89,10 +89,20 @@ pub fn place_of(
         Route::PerKey(_) | Route::Copies => {
             Ok(common_slot(spec, args, spread).map_or(Place::Apart, Place::Slot))
         }
-        Route::PerPartition(_) => Ok(Place::Apart),
+        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Place::Apart, Place::Slot)),
         Route::Session(_) | Route::Slot | Route::Key => {
             Err(Refusal::err("Command not allowed inside a transaction"))
         }
+    }
+}
+
+/// The slot in which a command on all keys runs as a whole, if there is one. SCAN has none: a partition's reply to it isn't
+/// that of the command.
+fn only_slot(spec: &CommandSpec, spread: Spread) -> Option<Slot> {
+    match spec.name {
+        "dbsize" | "keys" | "randomkey" | "flushdb" => spread.together(),
+        "flushall" if spread.partitions == 1 => spread.together(),
+        _ => None,
     }
 }
 

@@ -124,7 +124,7 @@ impl Session {
         transaction.commands.push(args);
         transaction.whereabouts = transaction.whereabouts.and(place);
         transaction.flags = transaction.flags | spec.flags;
-        if matches!(spec.route, Route::PerPartition(_)) {
+        if matches!(spec.route, Route::PerPartition(_)) && place == Place::Apart {
             transaction.whole_cluster.get_or_insert(spec.name);
         }
         Ok(())

@@ -611,3 +611,33 @@ fn a_reply_that_was_not_foreseen_may_use_what_the_others_leave() {
     );
     assert!(reply.len() > 80 * 500_000 && reply.ends_with(end), "{}", &reply[reply.len() - 200..]);
 }
+
+/// Regression: these were refused with CROSSSLOT.
+#[test]
+fn commands_on_all_keys_run_in_a_database_that_is_kept_together() {
+    for (partitions, database, flush) in [(16, 1, "FLUSHDB"), (1, 0, "FLUSHDB"), (1, 0, "FLUSHALL")] {
+        let mut node = TestNode::new(partitions);
+        let mut connection = node.connect();
+        let long = "k".repeat(1_000);
+        let lines = format!(
+            "
+            SELECT {database} => +OK
+            MSET a 1 b 2 => +OK
+            WATCH a => +OK
+            MULTI => +OK
+            DBSIZE => +QUEUED
+            {flush} => +QUEUED
+            SET c 3 => +QUEUED
+            KEYS * => +QUEUED
+            RANDOMKEY => +QUEUED
+            EXEC => *5 :2 +OK +OK *1 $1 c $1 c
+            RENAME c {long} => +OK
+            MULTI => +OK
+            KEYS * => +QUEUED
+            {flush} => +QUEUED
+            EXEC => *2 *1 $1000 {long} +OK
+            "
+        );
+        script_on(&mut node, &mut connection, &lines);
+    }
+}

@@ -5,6 +5,7 @@ use crate::engine::command::{
     CommandList, CommandSpec, Flags, Place, Refusal, Route, SessionOp, place_of, resolve,
 };
 use crate::engine::database::Spread;
+use crate::engine::ids::Level;
 use crate::engine::op::{Op, Submitted};
 use crate::engine::resp::{Reply, ReplyLimits, ReplyWriter};
 use crate::engine::session::cluster;
@@ -75,6 +76,9 @@ impl Pipeline {
         let spread = self.spread(host);
         let place = if is_publication(spec) {
             Place::Anywhere
+        } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
+            // A primary of the first release would refuse it, even with a single partition.
+            Place::Apart
         } else {
             place_of(spec, args, spread, &host.table().places)?
         };
