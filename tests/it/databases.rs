@@ -2,6 +2,7 @@
 
 use crate::harness::cluster::Cluster;
 use crate::harness::resp::Resp;
+use crate::harness::wait::eventually;
 use ringdove::types::Reply;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -69,4 +70,38 @@ fn who_waits_for_a_key_waits_in_the_database_that_was_swapped_in() {
     let taken = ["queue", "job"].map(|text| Reply::Bulk(text.into()));
     assert_eq!(waiting.reply().unwrap(), Reply::Array(taken.into()));
     assert_eq!(other.words("DBSIZE").unwrap(), Reply::Integer(0));
+}
+
+/// Regression: only database 0 had `expires`, with those of all databases. Here all three share a partition.
+#[test]
+fn info_has_the_expiring_keys_of_each_database() {
+    let cluster = Cluster::with_flags(1, &["--together", "0"]);
+    for (number, expiring) in [(0, 1), (1, 2), (7, 0)] {
+        let mut client = in_database(&cluster, 0, number);
+        for key in 0..3 {
+            let expiry = if key < expiring { " EX 1000" } else { "" };
+            assert!(client.words(&format!("SET k{key} v{expiry}")).unwrap().error().is_none());
+        }
+    }
+    let expected = "# Keyspace\r\ndb0:keys=3,expires=1,avg_ttl=0\r\ndb1:keys=3,expires=2,avg_ttl=0\r\n\
+                    db7:keys=3,expires=0,avg_ttl=0\r\n";
+    assert_eq!(cluster.connect(0).words("INFO keyspace").unwrap(), Reply::Bulk(expected.into()));
+}
+
+#[test]
+fn a_client_that_waits_for_a_key_is_listed_as_blocked() {
+    let cluster = Cluster::start(1);
+    let (mut waiting, mut other) = (cluster.connect(0), cluster.connect(0));
+    let blocked = |client: &mut Resp| match client.words("CLIENT LIST").unwrap() {
+        Reply::Bulk(list) => String::from_utf8(list).unwrap().matches(" flags=b ").count(),
+        other => panic!("{other:?}"),
+    };
+    waiting.send(b"BLPOP queue 0\r\n").unwrap();
+    eventually("the client is blocked", Duration::from_secs(10), || match blocked(&mut other) {
+        1 => Ok(()),
+        count => Err(format!("{count} are")),
+    });
+    other.words("RPUSH queue job").unwrap();
+    waiting.reply().unwrap();
+    assert_eq!(blocked(&mut other), 0);
 }

@@ -1,10 +1,11 @@
 //! The sizes of the databases.
 
 use super::Engine;
-use crate::engine::database::Spread;
+use crate::engine::database::{DATABASES, Spread};
 use crate::engine::ids::{MapId, NodeId};
 use crate::engine::message::DatabaseLoad;
 use crate::engine::node::Led;
+use crate::engine::store::{Arena, Shard};
 use std::collections::BTreeMap;
 
 /// A map in the partitions of a node.
@@ -16,6 +17,25 @@ struct Count {
     held: u64,
     /// Bytes of the index for the led ones.
     index_bytes: u64,
+}
+
+/// Entries of a partition that are read to tell apart the expiring keys of its databases.
+const SAMPLE_ENTRIES: usize = 1_024;
+
+/// Keys of a map that expire at some time. A shard counts them only for all its maps together. If it has other maps, and
+/// more than [`SAMPLE_ENTRIES`] entries, this is an estimate within the bounds that the count sets.
+fn expiring_in(shard: &Shard, arena: &Arena, map: MapId) -> u64 {
+    let (keys, all) = (shard.len_of(map), shard.expiring());
+    let (least, most) = (all.saturating_sub(shard.len() - keys), all.min(keys));
+    if least >= most {
+        return most as u64;
+    }
+    let (mut seen, mut expiring) = (0, 0);
+    shard.scan(arena, 0, SAMPLE_ENTRIES, |entry| {
+        seen += usize::from(entry.map == map);
+        expiring += usize::from(entry.map == map && entry.expire_at_ms != 0);
+    });
+    (keys * expiring / seen.max(1)).clamp(least, most) as u64
 }
 
 impl Engine {
@@ -73,6 +93,24 @@ impl Engine {
                 Led { map, load: DatabaseLoad { number, keys, bytes, room: None }, together }
             })
             .collect()
+    }
+
+    /// Keys that expire at some time, of each database in the partitions that this node is the primary of. Those of named
+    /// maps count for database 0.
+    pub fn expiring_of_databases(&self) -> [u64; DATABASES as usize] {
+        let mut expiring = [0; DATABASES as usize];
+        for lane in self.lanes.lanes() {
+            let led = lane.partitions().iter().filter(|partition| partition.is_primary());
+            for shard in led.filter_map(|partition| Some(&partition.copy.as_ref()?.shard)) {
+                for map in shard.named_maps() {
+                    if let Some(number) = self.table().places.number_of(map) {
+                        expiring[usize::from(number)] += expiring_in(shard, &lane.state.memory.arena, map);
+                    }
+                }
+            }
+        }
+        expiring[0] = self.keys_expiring().saturating_sub(expiring.iter().sum());
+        expiring
     }
 
     /// The databases that this node leads; of database 0, its part.

@@ -248,6 +248,7 @@ fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
     let flags = [
         ('P', !info.subscriptions.is_none()),
         ('x', info.queued.is_some()),
+        ('b', info.is_blocked),
         ('r', info.read_only),
         ('e', info.no_evict),
     ];

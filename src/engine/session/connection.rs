@@ -261,6 +261,7 @@ impl Connection {
                 + self.pipeline.session.queued_bytes(),
             output_bytes: self.pipeline.output_len() + self.pipeline.pending_bytes,
             queued: self.pipeline.session.queued(),
+            is_blocked: self.runs_long() && self.pipeline.pending.back().is_some_and(Pending::waits_for_key),
             ..self.pipeline.session.info.clone()
         }
     }

@@ -152,6 +152,8 @@ pub struct ClientInfo {
     pub proto: Proto,
     /// Number of commands queued until EXEC; `None` outside a transaction.
     pub queued: Option<usize>,
+    /// Whether it waits for a key, as with BLPOP.
+    pub is_blocked: bool,
     /// Whether it asked not to be closed to save memory.
     pub no_evict: bool,
     /// Whether it sent READONLY last, not READWRITE.
@@ -258,6 +260,6 @@ pub struct Stats {
     pub keys: u64,
     /// How many of them are in each database.
     pub databases: [u64; DATABASES as usize],
-    /// Those of them that expire.
-    pub keys_expiring: u64,
+    /// How many of those expire.
+    pub expiring: [u64; DATABASES as usize],
 }

@@ -227,13 +227,10 @@ fn cluster(text: &mut Text, _: &Sources<'_>) {
 }
 
 fn keyspace(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
-    let [first, others @ ..] = stats.databases;
-    if first > 0 {
-        text.line("db0", format_args!("keys={first},expires={},avg_ttl=0", stats.keys_expiring));
-    }
-    // How many of them expire is only known for all databases together.
-    for (number, keys) in (1..).zip(others).filter(|(_, keys)| *keys > 0) {
-        text.line(&format!("db{number}"), format_args!("keys={keys},avg_ttl=0"));
+    for (number, (keys, expiring)) in stats.databases.into_iter().zip(stats.expiring).enumerate() {
+        if keys > 0 {
+            text.line(&format!("db{number}"), format_args!("keys={keys},expires={expiring},avg_ttl=0"));
+        }
     }
 }
 

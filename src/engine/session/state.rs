@@ -74,6 +74,7 @@ impl Session {
             map: MapId(0),
             proto: Proto::Resp2,
             queued: None,
+            is_blocked: false,
             no_evict: false,
             read_only: false,
             connected_at_us: now.mono_us,

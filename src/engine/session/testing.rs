@@ -202,7 +202,7 @@ impl Facts for TestNode {
         Stats {
             keys: 5,
             databases: std::array::from_fn(|number| if number == 0 { 3 } else { u64::from(number == 4) * 2 }),
-            keys_expiring: 1,
+            expiring: std::array::from_fn(|number| if number == 0 { 1 } else { u64::from(number == 4) * 2 }),
             memory_policy: "noeviction",
             memory_used_bytes: 1_536,
             ..Stats::default()

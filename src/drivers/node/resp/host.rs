@@ -140,7 +140,7 @@ impl Facts for RespHost<'_> {
             cpu_system_us: process.cpu_system_us,
             keys: databases.iter().sum(),
             databases,
-            keys_expiring: self.sink.engine.keys_expiring(),
+            expiring: self.sink.engine.expiring_of_databases(),
         }
     }
 

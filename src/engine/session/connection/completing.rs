@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 impl Pending {
     /// Whether it is a command such as BLPOP. If the node with its key dies, nobody knows whether it took anything.
     /// Clients of a single server would lose their connection to it, and are prepared for that rather than for an error.
-    fn waits_for_key(&self) -> bool {
+    pub(super) fn waits_for_key(&self) -> bool {
         lookup(self.name.as_bytes()).is_some_and(|spec| spec.flags.has(Flags::BLOCKING))
     }
 }
