@@ -184,14 +184,16 @@ fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refus
 
 fn intercard(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (keys, rest) = keys_at(e, 1)?;
-    let limit = match rest {
-        [] => 0,
-        [word, limit] if word.eq_ignore_ascii_case(b"LIMIT") => {
-            let limit = parse_integer(limit).and_then(|limit| usize::try_from(limit).ok());
-            limit.ok_or_else(|| Refusal::err("LIMIT can't be negative"))?
+    let mut limit = 0;
+    for option in rest.chunks(2) {
+        match option {
+            [word, number] if word.eq_ignore_ascii_case(b"LIMIT") => {
+                let number = parse_integer(number).and_then(|number| usize::try_from(number).ok());
+                limit = number.ok_or_else(|| Refusal::err("LIMIT can't be negative"))?;
+            }
+            _ => return Err(Refusal::Syntax),
         }
-        _ => return Err(Refusal::Syntax),
-    };
+    }
     let mut common = scores_at(e, keys[0], 1.0)?;
     for &key in &keys[1..] {
         let other = scores_at(e, key, 1.0)?;

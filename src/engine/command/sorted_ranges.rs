@@ -7,7 +7,7 @@ use super::lists::range_of;
 use super::number::parse_integer;
 use super::refusal::Refusal;
 use super::size::stored_and_arguments;
-use super::sorted_sets::{READ, Z, array_len, parse_score, write_member};
+use super::sorted_sets::{READ, Z, array_len, write_member};
 use super::spec::{CommandSpec, Flags};
 use crate::engine::store::EntryKind::SortedSet;
 use crate::engine::store::elements::{Change, Element, packed};
@@ -78,7 +78,8 @@ impl Options {
                 _ => return Err(Refusal::Syntax),
             }
         }
-        if self.limit.is_some() && self.by == By::Rank {
+        // Redis takes a count of -1 for no LIMIT, whatever the offset.
+        if self.by == By::Rank && self.limit.take().is_some_and(|(_, count)| count != -1) {
             return Err(Refusal::err(
                 "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
@@ -109,7 +110,7 @@ impl<'a> Bound<'a> {
             By::Score => {
                 let (number, is_excluded) =
                     text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
-                let number = parse_score(number).ok_or_else(|| Refusal::err("min or max is not a float"))?;
+                let number = parse_bound(number).ok_or_else(|| Refusal::err("min or max is not a float"))?;
                 Ok(Bound::Score(Score::of(number), is_excluded))
             }
             By::Name => match text {
@@ -137,6 +138,15 @@ impl<'a> Bound<'a> {
             }
         }
     }
+}
+
+/// A score that ends a range. Redis reads it less strictly than one that is stored: nothing is 0, blanks may precede it,
+/// and it may be too large or too small for a double.
+fn parse_bound(text: &[u8]) -> Option<f64> {
+    if text.is_empty() {
+        return Some(0.0);
+    }
+    std::str::from_utf8(text.trim_ascii_start()).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
 }
 
 /// The ranks between two bounds.

@@ -150,3 +150,21 @@ fn a_removed_range_may_leave_few_members() {
         "
     ));
 }
+
+#[test]
+fn ranges_are_read_as_leniently_as_by_redis() {
+    script(
+        "
+        ZADD z -1 m 0 a 1 b inf c => :4
+        ZRANGE z 0 1 LIMIT 0 -1 => *2 $1 m $1 a
+        ZREVRANGE z 0 1 LIMIT 1 -1 => *2 $1 c $1 b
+        ZRANGE z 0 1 LIMIT 0 -2 => -ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX
+        ZCOUNT z '' 1e400 => :3
+        ZCOUNT z ( 1e400 => :2
+        ZCOUNT z ' 1' 5 => :1
+        ZCOUNT z 1e-400 5 => :2
+        ZCOUNT z nan 5 => -ERR min or max is not a float
+        ZADD z 1e400 d => -ERR value is not a valid float
+        ",
+    );
+}
