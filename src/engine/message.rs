@@ -302,6 +302,18 @@ pub enum Message<'a> {
         /// Whether this is the answer.
         agreed: bool,
     },
+    /// There is an element for a [`Message::Forward`] that waits to pop one: does its client still wait?
+    Wake {
+        /// The `id` of the [`Message::Forward`].
+        id: u64,
+    },
+    /// The answer to a [`Message::Wake`], if the client still waits.
+    Claim {
+        /// The partition of the operation.
+        partition: PartitionId,
+        /// The `id` of the [`Message::Forward`].
+        id: u64,
+    },
     /// Consecutive records of one partition, from its primary. Not in postcard's layout, hence the last variant:
     /// serde would number variants after it differently for writing and for reading.
     #[serde(skip)]
@@ -323,7 +335,9 @@ impl Message<'_> {
             | Message::Lacks { .. }
             | Message::Returned(_)
             | Message::DiskLate(_)
-            | Message::Unite { .. } => Level(3),
+            | Message::Unite { .. }
+            | Message::Wake { .. }
+            | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,

@@ -32,6 +32,8 @@ pub struct Forwarded {
     pub to: NodeId,
     /// When it times out at its primary; the answer may take a little longer.
     pub deadline_us: u64,
+    /// Whether it may wait for a key, and its client is gone: it isn't sent again.
+    pub is_cancelled: bool,
 }
 
 impl Forwarded {
@@ -139,12 +141,28 @@ impl Router {
         taken.into_iter().map(|(_, forwarded)| forwarded).collect()
     }
 
-    /// The operations in flight that may wait for keys, of those that are gone: the node that each was sent to, and its
-    /// number.
-    pub fn waiting_elsewhere(&self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<(NodeId, u64)> {
-        let gone = |forwarded: &Forwarded| forwarded.op.encoded().waits() && is_gone(forwarded.reply_to);
-        let waiting = self.forwarded.iter().filter(|(_, forwarded)| gone(forwarded));
-        waiting.map(|(&id, forwarded)| (forwarded.to, id)).collect()
+    /// Cancels the operations in flight that may wait for keys, of those that are gone. Returns the node that each was sent
+    /// to, and its number.
+    pub fn cancel_waiting(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<(NodeId, u64)> {
+        let mut cancelled = Vec::new();
+        for (&id, forwarded) in &mut self.forwarded {
+            if forwarded.op.encoded().waits() && is_gone(forwarded.reply_to) {
+                forwarded.is_cancelled = true;
+                cancelled.push((forwarded.to, id));
+            }
+        }
+        cancelled
+    }
+
+    /// The operation in flight to `node` with this number, unless it is cancelled.
+    pub fn awaited(&self, node: NodeId, id: u64) -> Option<&Forwarded> {
+        self.forwarded.get(&id).filter(|forwarded| forwarded.to == node && !forwarded.is_cancelled)
+    }
+
+    /// The operation in flight whose reply goes there, with its number.
+    pub fn forwarded_for(&self, reply_to: ReplyTo) -> Option<(u64, &Forwarded)> {
+        let mut all = self.forwarded.iter().map(|(&id, forwarded)| (id, forwarded));
+        all.find(|(_, forwarded)| forwarded.reply_to == reply_to)
     }
 
     /// Takes the operations that are parked or held here and may wait for keys, of those that are gone.

@@ -82,7 +82,8 @@ impl<V: Value, C: Caller> List<V, C> {
             // To Redis's commands, no time means for ever.
             return reply::value(self.place.call(at_once, &[]).await?);
         }
-        let seconds = format!("{:.3}", wait.as_secs_f64());
+        // Nodes refuse times that Redis refuses, and wait for some weeks at most.
+        let seconds = format!("{:.3}", wait.as_secs_f64().min(f64::from(u32::MAX)));
         match reply::pair(self.place.call(waiting, &[seconds.as_bytes()]).await?)? {
             Some((_key, item)) => reply::present(item).map(Some),
             None => Ok(None),

@@ -68,6 +68,8 @@ pub mod partial;
 #[cfg(test)]
 mod pause_tests;
 #[cfg(test)]
+mod pop_tests;
+#[cfg(test)]
 mod publishing_tests;
 pub mod random;
 #[cfg(test)]

@@ -2,10 +2,34 @@
 
 use super::number::parse_integer;
 use super::refusal::Refusal;
-use super::spec::{CommandSpec, Flags};
+use super::spec::{CommandSpec, Flags, Group};
+use crate::engine::store::{EntryKind, KeyRef};
 
 /// The longest wait that messages between nodes can express, less the time to answer.
 const WAIT_MS_MAX: u64 = (u32::MAX - 3_600_000) as u64;
+
+/// The keys that a blocking pop may take from, of those that it names. The others count as absent, whatever their type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sources {
+    /// All: it has just arrived.
+    All,
+    /// All, and it doesn't wait: it is part of a transaction.
+    AllAtOnce,
+    /// The key with this [hash](KeyRef::hash), which has woken it.
+    Only(u64),
+    /// None: other pops are before it, or its time is up.
+    None,
+}
+
+impl Sources {
+    pub(super) fn has(self, key: &KeyRef<'_>) -> bool {
+        match self {
+            Sources::All | Sources::AllAtOnce => true,
+            Sources::Only(hash) => hash == key.hash,
+            Sources::None => false,
+        }
+    }
+}
 
 /// How long a command may wait for its keys, in milliseconds; 0 if it can't, or if the time is invalid.
 #[cold]
@@ -20,6 +44,21 @@ pub fn wait_ms(spec: &CommandSpec, args: &[&[u8]]) -> u64 {
     wait_ms.unwrap_or(0).min(WAIT_MS_MAX)
 }
 
+/// The kind of collection that a blocking command pops from; `None` if it waits for a lock.
+pub fn pops_from(spec: &CommandSpec) -> Option<EntryKind> {
+    match spec.group {
+        group if group == Group::LIST => Some(EntryKind::List),
+        group if group == Group::SORTED_SET => Some(EntryKind::SortedSet),
+        _ => None,
+    }
+}
+
+/// The keys that a blocking command waits for: all but the destination of a move.
+pub fn awaited_keys<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
+    let count = if matches!(spec.name, "blmove" | "brpoplpush") { 1 } else { usize::MAX };
+    spec.keys.of(args).take(count)
+}
+
 /// The wait of RD.LOCKWAIT.
 pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, Refusal> {
     let Some(wait_ms) = args.get(4) else { return Ok(0) };
@@ -32,6 +71,7 @@ pub(super) fn timeout_ms(text: &[u8]) -> Result<u64, Refusal> {
     match seconds.filter(|seconds| seconds.is_finite()) {
         None => Err(Refusal::err("timeout is not a float or out of range")),
         Some(seconds) if seconds < 0.0 => Err(Refusal::err("timeout is negative")),
+        Some(seconds) if seconds * 1_000.0 >= i64::MAX as f64 => Err(Refusal::err("timeout is out of range")),
         Some(0.0) => Ok(u64::MAX),
         Some(seconds) => Ok((seconds * 1_000.0).ceil() as u64),
     }

@@ -3,6 +3,7 @@
 //! Each value is copied as a whole, but not all at the same moment: the reply may combine values that never existed
 //! together.
 
+use super::blocking::Sources;
 use super::execution::{Execution, Request, execute};
 use super::gather::number_of;
 use super::key_spec::Movable;
@@ -148,7 +149,7 @@ impl Copies {
             limits: Limits::default(),
             level: Level::NEWEST,
         };
-        let request = Request { args, map: *map, proto, key_hash: None, long: None };
+        let request = Request { args, map: *map, proto, key_hash: None, long: None, sources: Sources::All };
         execute(spec, request, &mut Keyspace::new(shard, arena, hlc, log, context), out);
     }
 }

@@ -1,5 +1,6 @@
 //! Running one command at the primary of one partition.
 
+use super::blocking::Sources;
 use super::events::run_observed;
 use super::refusal::Refusal;
 use super::spec::CommandSpec;
@@ -24,6 +25,8 @@ pub struct Request<'a> {
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
     pub long: Option<&'a Long>,
+    /// The keys that a blocking pop may take from.
+    pub sources: Sources,
 }
 
 /// The context in which a command's function runs.
@@ -41,6 +44,8 @@ pub struct Execution<'a, 'k> {
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
     pub long: Option<&'a Long>,
+    /// The keys that a blocking pop may take from.
+    pub(super) sources: Sources,
     /// The hash of the first key, if it is already known.
     key_hash: Option<u64>,
 }
@@ -62,7 +67,7 @@ pub(super) fn run(
     keys: &mut Keyspace<'_>,
     out: &mut Vec<u8>,
 ) {
-    let Request { args, map, proto, key_hash, long } = request;
+    let Request { args, map, proto, key_hash, long, sources } = request;
     let start = out.len();
     let bytes_max = keys.context().limits.key_bytes_max as usize;
     let outcome = if !spec.accepts(args.len()) {
@@ -71,7 +76,7 @@ pub(super) fn run(
         Err(Refusal::KeyTooLong { bytes_max })
     } else {
         let reply = ReplyWriter::new(out, proto);
-        (spec.exec)(&mut Execution { spec, keys, args, map, reply, long, key_hash })
+        (spec.exec)(&mut Execution { spec, keys, args, map, reply, long, sources, key_hash })
     };
     if let Err(refusal) = outcome {
         debug_assert_eq!(out.len(), start, "{} wrote a reply and then refused", spec.name);

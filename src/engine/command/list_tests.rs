@@ -127,7 +127,13 @@ fn items_are_moved_and_taken_from_several_lists() {
         BLPOP {l}a -1 => -ERR timeout is negative
         BLPOP {l}a 0.1 => *-1
         BLMPOP 0.1 1 {l}a LEFT => *-1
-        BLMOVE {l}a {l}b LEFT RIGHT 0.1 => $-1
+        BLMOVE {l}a {l}b LEFT RIGHT 0.1 => *-1
+        BRPOPLPUSH {l}a {l}b 0.1 => *-1
+        MULTI => +OK
+        BRPOPLPUSH {l}a {l}b 0.1 => +QUEUED
+        BLPOP {l}a 0.1 => +QUEUED
+        EXEC => *2 $-1 *-1
+        BLPOP {l}a 1e18 => -ERR timeout is out of range
         ",
     );
 }

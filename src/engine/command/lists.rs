@@ -1,6 +1,6 @@
 //! Lists. Each item has an ordinal; between two neighbours there is room for others.
 
-use super::blocking::timeout_ms;
+use super::blocking::{Sources, timeout_ms};
 use super::collections::{Changes, check_reply_len, collection_at, len, pop_count};
 use super::execution::Execution;
 use super::key_spec::{KeySpec, Movable};
@@ -168,6 +168,9 @@ fn take_first(
     let start = e.reply.out.len();
     for index in keys {
         let key = e.key(index);
+        if !e.sources.has(&key) {
+            continue;
+        }
         e.reply.array(2);
         e.reply.bulk(key.key);
         let is_taken = take(e, key, end, count);
@@ -407,12 +410,15 @@ fn lmove(e: &mut Execution<'_, '_>, from: &[u8], to: &[u8], timeout: Option<&[u8
     let (from, to) = (End::parse(from)?, End::parse(to)?);
     timeout.map(timeout_ms).transpose()?;
     let (source, target) = (e.key(1), e.key(2));
-    let item = collection_at(e.keys, source, List)?.and_then(|list| list.at(from.position(&list)));
+    let list = if e.sources.has(&source) { collection_at(e.keys, source, List)? } else { None };
+    let item = list.and_then(|list| list.at(from.position(&list)));
     let Some((name, value)) = item.map(|item| (item.name.to_vec(), item.value.to_vec())) else {
-        if timeout.is_some() {
+        if timeout.is_some() && e.sources != Sources::AllAtOnce {
             e.keys.wait(0);
+            e.reply.null_array();
+        } else {
+            e.reply.null();
         }
-        e.reply.null();
         return Ok(());
     };
     collection_at(e.keys, target, List)?;

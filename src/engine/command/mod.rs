@@ -76,7 +76,7 @@ mod transaction;
 #[cfg(test)]
 mod trial_tests;
 
-pub use blocking::wait_ms;
+pub use blocking::{Sources, awaited_keys, pops_from, wait_ms};
 pub use describe::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
 };

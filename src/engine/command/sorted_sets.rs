@@ -241,6 +241,9 @@ fn take(
     count: usize,
     write: impl FnOnce(&mut ReplyWriter<'_>, &[Element<'_>]),
 ) -> Result<bool, Refusal> {
+    if !e.sources.has(&key) {
+        return Ok(false);
+    }
     let Some(set) = collection_at(e.keys, key, SortedSet)? else { return Ok(false) };
     let count = count.min(set.len());
     let first = if from_end { set.len() - count } else { 0 };

@@ -9,6 +9,7 @@ pub(super) mod size;
 
 pub use list::CommandList;
 
+use super::blocking::Sources;
 use super::execution::{Execution, Request, execute};
 use super::key_spec::KeySpec;
 use super::number::{database, parse_integer};
@@ -205,7 +206,9 @@ fn run_part(e: &mut Execution<'_, '_>, spec: &'static CommandSpec, args: &[&[u8]
         return;
     }
     let (counted, logged) = (e.keys.lookups_and_hits(), e.keys.logged());
-    execute(spec, Request { args, map: e.map, proto, key_hash: None, long: None }, e.keys, e.reply.out);
+    let request =
+        Request { args, map: e.map, proto, key_hash: None, long: None, sources: Sources::AllAtOnce };
+    execute(spec, request, e.keys, e.reply.out);
     if !spec.flags.has(Flags::READONLY) {
         e.keys.count_as(counted);
     }

@@ -412,7 +412,12 @@ fn run(keys: &mut Keyspace<'_>, long: &LongValue, map: MapId, words: &[&str]) ->
     let spec = resolve(&args).expect("a command");
     let (proto, key_hash, long) = (Proto::Resp2, None, Long::of(vec![long.clone()]));
     let mut out = Vec::new();
-    execute(spec, Request { args: &args, map, proto, key_hash, long: Some(&long) }, keys, &mut out);
+    execute(
+        spec,
+        Request { args: &args, map, proto, key_hash, long: Some(&long), sources: super::Sources::All },
+        keys,
+        &mut out,
+    );
     String::from_utf8_lossy(&out).into_owned()
 }
 

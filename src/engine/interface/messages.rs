@@ -56,6 +56,12 @@ impl Engine {
                 }
             }
             Message::Cancel { id } => self.unblock(&|reply_to| reply_to == ReplyTo::Node(from, id)),
+            Message::Wake { id } => self.node.wake(from, id),
+            Message::Claim { partition, id } => {
+                if !self.enter(partition).is_some_and(|(partition, lane)| partition.claim(lane, from, id)) {
+                    self.node.relay_claim(from, id);
+                }
+            }
             Message::ForwardReply { id, outcome, reply } => self.node.forward_reply(from, id, outcome, reply),
             Message::Publish { number, sharded, channel, payload } => {
                 self.node.published(from, number, &Publication { sharded, channel, payload });

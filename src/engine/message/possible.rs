@@ -53,6 +53,8 @@ impl Message<'_> {
             Message::Records(_)
             | Message::Forward { .. }
             | Message::Cancel { .. }
+            | Message::Wake { .. }
+            | Message::Claim { .. }
             | Message::ForwardReply { .. }
             | Message::Attached { .. }
             | Message::SnapshotAck { .. }

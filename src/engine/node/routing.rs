@@ -57,7 +57,7 @@ impl Node {
             return Attempt::Answered;
         }
         op.set_relay(to != primary);
-        self.send_forward(Forwarded { reply_to, op, primary, to, deadline_us });
+        self.send_forward(Forwarded { reply_to, op, primary, to, deadline_us, is_cancelled: false });
         Attempt::Waiting(0)
     }
 
@@ -108,7 +108,7 @@ impl Node {
         }
         let mut op = op.to_owned();
         op.set_relay(false);
-        self.send_forward(Forwarded { reply_to, op, primary, to: primary, deadline_us });
+        self.send_forward(Forwarded { reply_to, op, primary, to: primary, deadline_us, is_cancelled: false });
         None
     }
 
@@ -130,11 +130,30 @@ impl Node {
 
     /// Ends the operations that wait for keys, of those that are gone: here, and at the primaries that have them.
     pub(in crate::engine) fn unblock(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) {
-        for (to, id) in self.router.waiting_elsewhere(is_gone) {
+        for (to, id) in self.router.cancel_waiting(is_gone) {
             self.peers.send(to, &Message::Cancel { id });
         }
         for Parked { reply_to, op, reason, .. } in self.router.take_waiting(is_gone) {
             self.expire(reply_to, op.encoded(), reason);
+        }
+    }
+
+    /// `from` asks whether the client of a forwarded operation still waits. A relay asks the client's node.
+    pub(in crate::engine) fn wake(&mut self, from: NodeId, id: u64) {
+        let Some(forwarded) = self.router.awaited(from, id) else { return };
+        let partition = forwarded.op.encoded().partition();
+        match forwarded.reply_to {
+            ReplyTo::Local(_) => self.peers.send(from, &Message::Claim { partition, id }),
+            ReplyTo::Node(node, id) => self.peers.send(node, &Message::Wake { id }),
+            ReplyTo::Nobody => {}
+        }
+    }
+
+    /// Passes a claim of `from` on, if this node has relayed its operation.
+    pub(in crate::engine) fn relay_claim(&mut self, from: NodeId, id: u64) {
+        if let Some((id, forwarded)) = self.router.forwarded_for(ReplyTo::Node(from, id)) {
+            let partition = forwarded.op.encoded().partition();
+            self.peers.send(forwarded.to, &Message::Claim { partition, id });
         }
     }
 
@@ -193,7 +212,7 @@ impl Node {
             let outcome = if writes { ForwardOutcome::InDoubt } else { stale };
             return self.answer(forwarded.reply_to, outcome, &[]);
         };
-        if writes && !forwarded.op.encoded().may_repeat() {
+        if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
             self.stats.in_doubt += 1;
             self.complete_error(ticket, IN_DOUBT);
         } else {
@@ -236,6 +255,10 @@ impl Node {
         }
         match outcome {
             ForwardOutcome::Done => self.complete(ticket, ReplyBytes::from_node(reply)),
+            // The next primary would take something for a client that is gone.
+            ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
+                self.refuse(ticket, forwarded.op.encoded(), Unavailable::ChangingHands);
+            }
             ForwardOutcome::Stale(_) => {
                 let Forwarded { reply_to, op, deadline_us, primary, .. } = forwarded;
                 let id = op.encoded().partition();

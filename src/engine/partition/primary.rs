@@ -23,7 +23,7 @@ pub use replies::Waiter;
 use super::handover::Handover;
 use super::saving::note_shared;
 use super::{Copy, Partition, Role};
-use crate::engine::command::{self, Flags, KeySpec, Request};
+use crate::engine::command::{self, Flags, KeySpec, Request, Sources};
 use crate::engine::dedup::{DedupUpdate, RequestTag, Verdict};
 use crate::engine::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use crate::engine::lane::LaneState;
@@ -167,9 +167,12 @@ impl Partition {
         if let Some(reason) = primary.obstacle_to(&cx, op) {
             return Executed::NotNow(reason);
         }
-        let executed = match primary.run(&mut cx, op, reply_to, deadline_us, out) {
-            Ok(executed) => executed,
-            Err(look) => primary.block(&mut cx, op, reply_to, deadline_us, look),
+        let executed = match op.spec.flags.has(Flags::BLOCKING) {
+            true => primary.run_or_block(&mut cx, op, reply_to, deadline_us, out),
+            // No other command waits for a key.
+            false => {
+                primary.run(&mut cx, op, reply_to, deadline_us, Sources::All, out).unwrap_or(Executed::Done)
+            }
         };
         if primary.has_to_serve() {
             primary.serve(&mut cx);
@@ -349,7 +352,7 @@ impl Primary {
         !lane.facts.is_disk_full && !self.followers.iter().any(is_full) && !lane.facts.outgrown.contains(&map)
     }
 
-    /// Runs an operation, and logs its effects.
+    /// Runs an operation, and logs its effects. A pop takes only from its `sources`.
     ///
     /// # Errors
     /// It found nothing, and may wait for its key.
@@ -360,6 +363,7 @@ impl Primary {
         op: &Op<'_>,
         reply_to: ReplyTo,
         deadline_us: u64,
+        sources: Sources,
         out: &mut Vec<u8>,
     ) -> Result<Executed, LookAgain> {
         let start = out.len();
@@ -392,7 +396,7 @@ impl Primary {
         cx.lane.stats.operations += 1;
         let (mut logged, ((lookups, hits), at_ms)) = self.with_keyspace(cx, |keys| {
             let Op { args, map, proto, key_hash, long, .. } = *op;
-            command::execute(op.spec, Request { args, map, proto, key_hash, long }, keys, out);
+            command::execute(op.spec, Request { args, map, proto, key_hash, long, sources }, keys, out);
             (keys.lookups_and_hits(), keys.look_again_ms())
         });
         if at_ms != 0 && op.spec.flags.has(Flags::BLOCKING) && Primary::may_wait(cx.lane, deadline_us) {

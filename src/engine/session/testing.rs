@@ -175,7 +175,14 @@ impl TestNode {
         let mut keys = Keyspace::new(shard, &mut self.arena, hlc, log, context);
         execute(
             op.spec,
-            Request { args: op.args, map: op.map, proto: op.proto, key_hash: op.key_hash, long: op.long },
+            Request {
+                args: op.args,
+                map: op.map,
+                proto: op.proto,
+                key_hash: op.key_hash,
+                long: op.long,
+                sources: crate::engine::command::Sources::All,
+            },
             &mut keys,
             out,
         );

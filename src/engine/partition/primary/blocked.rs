@@ -1,15 +1,24 @@
-//! Operations that wait for a key: for a lock to be released, for an element to be added. They are queued by key in the
-//! order of their arrival, and run again when their key is written. Other operations don't wait for them.
+//! Operations that wait for a key: for a lock to be released, or, as *pops*, for an element to be added. They are queued
+//! by key in the order of their arrival (`queue.rs`), and run again when their key is written; pops only once their
+//! client's node has answered (`waking.rs`). Other operations don't wait for them.
+
+mod queue;
+mod waking;
+
+pub(super) use queue::Blocked;
 
 use super::replies::{ReleaseCondition, refuse_waiter};
 use super::{Context, Executed, Primary, ReplyTo};
+use crate::engine::command::{self, Sources};
+use crate::engine::ids::NodeId;
 use crate::engine::lane::{LaneState, Parked};
 use crate::engine::message::{ForwardOutcome, Unavailable};
 use crate::engine::op::{Op, OwnedOp, ReplyBytes};
 use crate::engine::partition::{Partition, Role};
 use crate::engine::store::KeyRef;
+use queue::{BlockedOp, Turn};
 use smallvec::SmallVec;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use waking::Presence;
 
 /// Operations that run again in one step. The others follow with the next tick.
 const SERVED_AT_ONCE_MAX: usize = 256;
@@ -22,73 +31,6 @@ pub(super) struct LookAgain {
     pub at_ms: u64,
 }
 
-/// An operation that waits.
-#[derive(Debug)]
-struct BlockedOp {
-    reply_to: ReplyTo,
-    op: OwnedOp,
-    deadline_us: u64,
-    /// The hashes of its keys.
-    keys: SmallVec<[u64; 1]>,
-    /// When it runs again, though no key of its was written.
-    again_us: u64,
-}
-
-/// The operations of a partition that wait for keys.
-#[derive(Debug, Default)]
-pub(super) struct Blocked {
-    /// By number, in the order of arrival.
-    ops: BTreeMap<u64, BlockedOp>,
-    next_number: u64,
-    /// The hash of each key with the number of each operation that waits for it.
-    by_key: BTreeSet<(u64, u64)>,
-    /// Keys that were written since their operations ran.
-    written: VecDeque<u64>,
-    /// No operation runs again by itself before this.
-    due_us: u64,
-}
-
-impl Blocked {
-    fn push(&mut self, number: u64, blocked: BlockedOp) {
-        self.by_key.extend(blocked.keys.iter().map(|&key| (key, number)));
-        self.due_us = self.due_us.min(blocked.again_us);
-        self.ops.insert(number, blocked);
-    }
-
-    fn remove(&mut self, number: u64) -> Option<BlockedOp> {
-        let blocked = self.ops.remove(&number)?;
-        for &key in &blocked.keys {
-            self.by_key.remove(&(key, number));
-        }
-        Some(blocked)
-    }
-
-    /// The first operation that waits for a key.
-    fn first(&self, key: u64) -> Option<u64> {
-        self.by_key.range((key, 0)..=(key, u64::MAX)).next().map(|&(_, number)| number)
-    }
-
-    /// Notes that a key was written; `None` stands for all keys.
-    pub(super) fn note_written(&mut self, key: Option<u64>) {
-        match key {
-            Some(key) if self.first(key).is_some() => self.written.push_back(key),
-            Some(_) => {}
-            None => self.written.extend(self.by_key.iter().map(|&(key, _)| key)),
-        }
-    }
-
-    /// The operations that run again by themselves now.
-    fn take_due(&mut self, now_us: u64) -> Vec<u64> {
-        if now_us < self.due_us {
-            return Vec::new();
-        }
-        let (due, later): (Vec<_>, Vec<_>) =
-            self.ops.iter().partition(|(_, blocked)| blocked.again_us <= now_us);
-        self.due_us = later.iter().map(|(_, blocked)| blocked.again_us).min().unwrap_or(u64::MAX);
-        due.into_iter().map(|(&number, _)| number).collect()
-    }
-}
-
 impl Primary {
     /// Whether an operation that can run at its deadline may still wait for a key.
     #[inline]
@@ -96,31 +38,37 @@ impl Primary {
         lane.facts.now.mono_us < lane.facts.waits_until_us(deadline_us)
     }
 
-    /// Queues an operation until one of its keys is written.
+    /// Runs a command that may wait. If it has to, queues it until one of its keys is written.
     #[cold]
-    pub(super) fn block(
+    pub(super) fn run_or_block(
         &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
         reply_to: ReplyTo,
         deadline_us: u64,
-        look: LookAgain,
+        out: &mut Vec<u8>,
     ) -> Executed {
-        let keys = op.spec.keys.of(op.args).map(|key| KeyRef::new(op.map, key).hash).collect();
-        let again_us = again_us(cx.lane, deadline_us, look);
+        let pops = command::pops_from(op.spec);
+        let awaited = command::awaited_keys(op.spec, op.args);
+        let keys: SmallVec<[u64; 1]> = awaited.map(|key| KeyRef::new(op.map, key).hash).collect();
+        let is_behind = pops.is_some()
+            && Primary::may_wait(cx.lane, deadline_us)
+            && self.blocked.as_ref().is_some_and(|blocked| keys.iter().any(|&key| blocked.is_kept(cx, key)));
+        let sources = if is_behind { Sources::None } else { Sources::All };
+        let look = match self.run(cx, op, reply_to, deadline_us, sources, out) {
+            Ok(executed) => return executed,
+            Err(look) => look,
+        };
         let blocked = self.blocked.get_or_insert_default();
-        let number = blocked.next_number;
-        blocked.next_number += 1;
-        blocked.push(
-            number,
-            BlockedOp {
-                reply_to,
-                op: OwnedOp::new(op, &cx.lane.facts.table.places),
-                deadline_us,
-                keys,
-                again_us,
-            },
-        );
+        // Locks are given in the order in which they were asked for at this primary.
+        let turn = blocked.new_turn(if pops.is_some() { arrived_us(cx.lane, op, deadline_us) } else { 0 });
+        let presence = if is_behind { Presence::heard(cx.lane.facts.now.mono_us) } else { Presence::Unknown };
+        let (op, again_us) =
+            (OwnedOp::new(op, &cx.lane.facts.table.places), again_us(cx.lane, deadline_us, look));
+        blocked.push(turn, BlockedOp { reply_to, op, deadline_us, keys, pops, presence, again_us });
+        if is_behind {
+            blocked.note_keys_of(turn);
+        }
         cx.lane.mark_for_tick(cx.id);
         Executed::Waiting(0)
     }
@@ -139,12 +87,12 @@ impl Primary {
         while let Some(blocked) = &mut self.blocked
             && let Some(&key) = blocked.written.front()
         {
-            let next = blocked.first(key);
             if served >= SERVED_AT_ONCE_MAX {
                 return;
             }
             served += 1;
-            if next.is_none_or(|number| !self.run_again(cx, number))
+            let next = blocked.next_pop(cx, key).or_else(|| blocked.line(key, None).next());
+            if next.is_none_or(|turn| !self.run_again(cx, turn, Sources::Only(key)))
                 && let Some(blocked) = &mut self.blocked
             {
                 blocked.written.pop_front();
@@ -159,46 +107,65 @@ impl Primary {
         op: &Op<'_>,
         reply_to: ReplyTo,
         deadline_us: u64,
+        sources: Sources,
         out: &mut Vec<u8>,
     ) -> Result<Executed, LookAgain> {
         cx.lane.has_made_room = true;
-        let executed = self.run(cx, op, reply_to, deadline_us, out);
+        let executed = self.run(cx, op, reply_to, deadline_us, sources, out);
         cx.lane.has_made_room = false;
         executed
     }
 
     /// Runs an operation again. Returns false if it has to continue to wait.
-    fn run_again(&mut self, cx: &mut Context<'_>, number: u64) -> bool {
-        let taken = self.blocked.as_mut().and_then(|blocked| blocked.remove(number));
-        let Some(mut blocked) = taken else { return true };
-        let now_us = cx.lane.facts.now.mono_us;
-        let (reply_to, deadline_us) = (blocked.reply_to, blocked.deadline_us);
-        blocked.again_us = {
-            let Some(opened) = blocked.op.encoded().open(&cx.lane.facts.table.places) else { return true };
-            let (op, mut out) = (opened.as_op(), Vec::new());
-            match self.obstacle_to(cx, &op) {
-                None => match self.run_with_room(cx, &op, reply_to, deadline_us, &mut out) {
-                    Ok(Executed::Done) => {
-                        deliver(cx.lane, reply_to, out.into());
-                        return true;
-                    }
-                    Ok(Executed::Failed(fate)) => {
-                        deliver(cx.lane, reply_to, ReplyBytes::of(fate, out));
-                        return true;
-                    }
-                    Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full) => return true,
-                    Err(look) => again_us(cx.lane, deadline_us, look),
-                },
-                Some(reason) if now_us >= deadline_us => {
-                    refuse_waiter(cx.lane, cx.id, reply_to, ReleaseCondition::Leases, reason);
-                    return true;
-                }
-                Some(_) => now_us + RETRY_US,
-            }
-        };
-        self.blocked.get_or_insert_default().push(number, blocked);
-        false
+    fn run_again(&mut self, cx: &mut Context<'_>, turn: Turn, sources: Sources) -> bool {
+        let taken = self.blocked.as_mut().and_then(|blocked| blocked.remove(turn));
+        let Some(waiting) = taken else { return true };
+        let again_us = self.try_again(cx, &waiting, sources);
+        let blocked = self.blocked.get_or_insert_default();
+        match again_us {
+            Some(again_us) => blocked.push(turn, BlockedOp { again_us, ..waiting }),
+            None => blocked.note_ended(&waiting),
+        }
+        again_us.is_none()
     }
+
+    /// Runs an operation that waited, and answers it. If it continues to wait, returns when to look at it again.
+    fn try_again(&mut self, cx: &mut Context<'_>, waiting: &BlockedOp, sources: Sources) -> Option<u64> {
+        let now_us = cx.lane.facts.now.mono_us;
+        let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
+        let opened = waiting.op.encoded().open(&cx.lane.facts.table.places)?;
+        let (op, mut out) = (opened.as_op(), Vec::new());
+        match self.obstacle_to(cx, &op) {
+            None => match self.run_with_room(cx, &op, reply_to, deadline_us, sources, &mut out) {
+                Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
+                Ok(Executed::Failed(fate)) => deliver(cx.lane, reply_to, ReplyBytes::of(fate, out)),
+                Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full) => {}
+                Err(look) => return Some(again_us(cx.lane, deadline_us, look)),
+            },
+            Some(reason) if now_us >= deadline_us => {
+                refuse_waiter(cx.lane, cx.id, reply_to, ReleaseCondition::Leases, reason);
+            }
+            Some(_) => return Some(now_us + RETRY_US),
+        }
+        None
+    }
+
+    /// Looks at an operation whose time to look again has come.
+    fn look_at(&mut self, cx: &mut Context<'_>, turn: Turn) {
+        let Some(blocked) = &mut self.blocked else { return };
+        let Some(waiting) = blocked.ops.get(&turn) else { return };
+        if waiting.pops.is_some() && Primary::may_wait(cx.lane, waiting.deadline_us) {
+            return blocked.look_at_pop(cx.lane, turn);
+        }
+        let sources = blocked.last_chance(cx, turn);
+        self.run_again(cx, turn, sources);
+    }
+}
+
+/// When the node of its client received an operation. Its deadline says that, and goes with it from primary to primary.
+fn arrived_us(lane: &LaneState, op: &Op<'_>, deadline_us: u64) -> i64 {
+    let arrived_us = deadline_us as i64 - (lane.facts.config.op_timeout_us + op.wait_us()) as i64;
+    arrived_us.min(lane.facts.now.mono_us as i64)
 }
 
 /// When an operation runs again by itself: at the wall time that the command has named, or when its time is up.
@@ -225,8 +192,8 @@ impl Partition {
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(blocked) = &mut primary.blocked else { return };
-        for number in blocked.take_due(cx.lane.facts.now.mono_us) {
-            primary.run_again(&mut cx, number);
+        for turn in blocked.take_due(cx.lane.facts.now.mono_us) {
+            primary.look_at(&mut cx, turn);
         }
         primary.serve(&mut cx);
         if primary.blocked.as_ref().is_some_and(|blocked| blocked.ops.is_empty()) {
@@ -234,15 +201,28 @@ impl Partition {
         }
     }
 
+    /// `node` has answered that the client of its operation `id` still waits. Returns false if that doesn't wait here.
+    pub fn claim(&mut self, lane: &mut LaneState, node: NodeId, id: u64) -> bool {
+        let is_sealed = self.promised > self.epoch;
+        let Some((primary, mut cx)) = self.as_primary(lane) else { return false };
+        let now_us = cx.lane.facts.now.mono_us;
+        let waits = primary.blocked.as_mut().is_some_and(|blocked| blocked.claim(node, id, now_us));
+        if waits && !is_sealed {
+            primary.serve(&mut cx);
+        }
+        waits
+    }
+
     /// Ends the waiting operations of those that are gone: nothing is taken for them.
     pub fn unblock(&mut self, lane: &mut LaneState, is_gone: &dyn Fn(ReplyTo) -> bool) {
         let Role::Primary(primary) = &mut self.role else { return };
         let Some(blocked) = &mut primary.blocked else { return };
         let gone = blocked.ops.iter().filter(|(_, blocked)| is_gone(blocked.reply_to));
-        for number in gone.map(|(&number, _)| number).collect::<Vec<_>>() {
-            if let Some(BlockedOp { reply_to, .. }) = blocked.remove(number) {
+        for turn in gone.map(|(&turn, _)| turn).collect::<Vec<_>>() {
+            if let Some(ended) = blocked.remove(turn) {
+                blocked.note_ended(&ended);
                 let reason = Unavailable::ChangingHands;
-                refuse_waiter(lane, self.id, reply_to, ReleaseCondition::Leases, reason);
+                refuse_waiter(lane, self.id, ended.reply_to, ReleaseCondition::Leases, reason);
             }
         }
     }

@@ -1,0 +1,268 @@
+//! Blocking pops: who gets which element, also while nodes die and leave.
+
+use super::cluster::Cluster;
+use super::random::Random;
+use super::testing::{SECOND_US, arrived, formed, op_of, reply, submit, whole};
+use crate::engine::ids::NodeId;
+use crate::engine::op::Ticket;
+use crate::engine::table::{ClusterSettings, Survival};
+use std::collections::BTreeSet;
+
+const SETTINGS: ClusterSettings =
+    ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+
+/// A cluster of one partition. Commands are written in words, and replies have blanks for line ends.
+struct Run {
+    cluster: Cluster,
+    number: u64,
+    /// The first primary.
+    primary: NodeId,
+    /// The other nodes. The backup is the last.
+    others: Vec<NodeId>,
+}
+
+fn text(reply: &[u8]) -> String {
+    String::from_utf8_lossy(reply).replace("\r\n", " ").trim_end().to_owned()
+}
+
+impl Run {
+    fn new(seed: u64, nodes: usize) -> Run {
+        let (cluster, mut others) = formed(seed, SETTINGS, nodes);
+        let assignment = cluster.agreed().expect("a table").partitions[0].clone();
+        others.retain(|node| *node != assignment.primary);
+        others.sort_by_key(|node| assignment.holds(*node));
+        Run { cluster, number: 0, primary: assignment.primary, others }
+    }
+
+    /// Sends a command whose reply doesn't come at once, and returns its number.
+    fn send(&mut self, node: NodeId, command: &str) -> u64 {
+        assert_eq!(self.submit(node, command), None, "{command}");
+        self.number
+    }
+
+    fn submit(&mut self, node: NodeId, command: &str) -> Option<String> {
+        self.number += 1;
+        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        submit(&mut self.cluster, node, self.number, &args).map(|reply| text(&reply))
+    }
+
+    /// As [`Run::send`], and lets the command arrive.
+    fn wait(&mut self, node: NodeId, command: &str) -> u64 {
+        let number = self.send(node, command);
+        self.cluster.run(SECOND_US / 10);
+        number
+    }
+
+    fn call(&mut self, node: NodeId, command: &str) -> String {
+        self.submit(node, command).unwrap_or_else(|| self.answer(self.number))
+    }
+
+    fn answer(&mut self, number: u64) -> String {
+        text(&arrived(&mut self.cluster, number).unwrap_or_else(|| panic!("no answer to command {number}")))
+    }
+
+    fn still_waits(&mut self, number: u64) -> bool {
+        self.cluster.run(SECOND_US);
+        reply(&mut self.cluster, number).is_none()
+    }
+
+    /// Waits until the first primary has gone, and all is served again.
+    fn settle(&mut self) {
+        let is_settled = |cluster: &Cluster| !cluster.live().contains(&self.primary) && whole(cluster);
+        assert!(self.cluster.run_until(30 * SECOND_US, is_settled));
+        self.cluster.run(SECOND_US);
+    }
+}
+
+/// Regression: until the link to a dead node was given up, elements were popped for its clients, and lost.
+#[test]
+fn nothing_is_popped_for_the_clients_of_a_dead_node() {
+    let mut run = Run::new(1, 4);
+    let (primary, dead, live) = (run.primary, run.others[0], run.others[1]);
+    for _ in 0..20 {
+        run.wait(dead, "BLPOP q 0");
+    }
+    run.wait(dead, "BZPOPMIN z 0");
+    run.wait(dead, "BLMOVE m n LEFT LEFT 0.5");
+    let later = run.wait(live, "BLPOP q 0");
+    run.cluster.crash(dead);
+    let start_us = run.cluster.now().mono_us;
+    for command in ["RPUSH q a", "ZADD z 1 a", "RPUSH m a"] {
+        assert_eq!(run.call(primary, command), ":1");
+    }
+    assert_eq!(run.answer(later), "*2 $1 q $1 a");
+    assert!(run.cluster.now().mono_us - start_us < SECOND_US / 2, "it is kept once, not for each client");
+    assert_eq!(run.call(primary, "RPUSH q b"), ":1");
+    run.cluster.run(10 * SECOND_US);
+    for command in ["LLEN q", "ZCARD z", "LLEN m"] {
+        assert_eq!(run.call(primary, command), ":1", "{command}");
+    }
+}
+
+#[test]
+fn an_element_is_kept_while_a_node_is_asked() {
+    let mut run = Run::new(2, 3);
+    let (primary, slow) = (run.primary, run.others[0]);
+    let first = run.wait(slow, "BLPOP q 0");
+    let second = run.wait(primary, "BLPOP q 0");
+    run.cluster.pause(slow, SECOND_US / 10);
+    run.call(primary, "RPUSH q a b c");
+    // Its time ends before its turn, but there is enough for all.
+    assert_eq!(run.call(primary, "BRPOP q 0.01"), "*2 $1 q $1 c");
+    assert_eq!(run.call(primary, "BLPOP q 0.01"), "*-1");
+    let third = run.send(primary, "BLPOP q 0");
+    assert_eq!([first, second].map(|number| run.answer(number)), ["*2 $1 q $1 a", "*2 $1 q $1 b"]);
+    assert!(run.still_waits(third));
+}
+
+#[test]
+fn a_node_that_answers_late_gets_what_is_left() {
+    let mut run = Run::new(3, 3);
+    let (primary, slow) = (run.primary, run.others[0]);
+    let [first, second] = [slow, primary].map(|node| run.wait(node, "BLPOP q 0"));
+    run.cluster.pause(slow, SECOND_US * 6 / 10);
+    run.call(primary, "RPUSH q a b");
+    assert_eq!([second, first].map(|number| run.answer(number)), ["*2 $1 q $1 a", "*2 $1 q $1 b"]);
+}
+
+#[test]
+fn a_node_without_a_link_to_the_primary_is_asked_over_another() {
+    let mut run = Run::new(4, 4);
+    let (primary, far) = (run.primary, run.others[0]);
+    run.cluster.network.cut(primary, far);
+    run.cluster.network.cut(far, primary);
+    run.cluster.run(6 * SECOND_US);
+    assert!(!run.cluster.engine(far).peers().linked(primary));
+    let waiting = run.wait(far, "BLPOP q 0");
+    assert!(run.still_waits(waiting));
+    run.call(primary, "RPUSH q a");
+    assert_eq!(run.answer(waiting), "*2 $1 q $1 a");
+}
+
+/// Regression: they were answered with WRONGTYPE.
+#[test]
+fn a_value_of_another_type_ends_no_wait() {
+    let mut run = Run::new(5, 2);
+    for node in [run.primary, run.others[0]] {
+        let [list, sorted, short] =
+            ["BLPOP q 0", "BZPOPMIN q 0", "BLMOVE q r LEFT LEFT 1"].map(|command| run.wait(node, command));
+        run.call(node, "SET q x");
+        assert_eq!(run.answer(short), "*-1");
+        assert!(run.call(node, "BLPOP q 0").starts_with("-WRONGTYPE"), "it is refused when it arrives");
+        run.call(node, "DEL q");
+        run.call(node, "ZADD q 1 a");
+        assert_eq!(run.answer(sorted), "*3 $1 q $1 a $1 1");
+        run.call(node, "RPUSH q b");
+        assert_eq!(run.answer(list), "*2 $1 q $1 b");
+        // The type of a destination counts, and the element goes to the next client.
+        let [moving, next] = ["BLMOVE q r LEFT LEFT 0", "BLPOP q 0"].map(|command| run.wait(node, command));
+        run.call(node, "SET r x");
+        run.call(node, "RPUSH q c");
+        assert!(run.answer(moving).starts_with("-WRONGTYPE"));
+        assert_eq!(run.answer(next), "*2 $1 q $1 c");
+        run.call(node, "DEL r");
+    }
+}
+
+/// Regression: a client took from the first of its keys that had an element, before those who had waited longer.
+#[test]
+fn a_client_takes_from_the_key_that_woke_it() {
+    const B_THEN_A: &str = "RD.EXEC GROW 0 0 3 RPUSH b 1 3 RPUSH a 2";
+    let mut run = Run::new(6, 2);
+    for node in [run.primary, run.others[0]] {
+        let waiting = ["BLPOP a 0", "BLPOP a b 0"].map(|command| run.wait(node, command));
+        assert_eq!(run.call(node, B_THEN_A), "*2 :1 :1");
+        assert_eq!(waiting.map(|number| run.answer(number)), ["*2 $1 a $1 2", "*2 $1 b $1 1"]);
+        let waiting = ["BLPOP a b 0", "BLPOP a 0"].map(|command| run.wait(node, command));
+        assert_eq!(run.call(node, B_THEN_A), "*2 :1 :1");
+        assert_eq!(waiting.map(|number| run.answer(number)), ["*2 $1 b $1 1", "*2 $1 a $1 2"]);
+    }
+}
+
+/// Regression: a move that waited held up those who waited for its destination.
+#[test]
+fn a_move_does_not_wait_for_its_destination() {
+    let mut run = Run::new(7, 2);
+    let node = run.primary;
+    let [moving, popping] = ["BLMOVE a b LEFT LEFT 0", "BLPOP b 0"].map(|command| run.wait(node, command));
+    run.call(node, "RPUSH b 1");
+    assert_eq!(run.answer(popping), "*2 $1 b $1 1");
+    assert!(run.still_waits(moving));
+}
+
+/// Regression: if the pop came back from a primary that had just handed over, it was sent to the next one.
+#[test]
+fn a_pop_that_is_cancelled_during_a_handover_ends() {
+    let mut run = Run::new(8, 4);
+    let (primary, node) = (run.primary, run.others[0]);
+    // Each client leaves a millisecond after the one before.
+    let clients = 1_000..1_400;
+    for sink in clients.clone() {
+        run.cluster.input(node, |engine, now| {
+            let op = op_of(engine, &[b"BLPOP", b"q", b"0"], None);
+            engine.submit(now, Ticket { sink, number: sink }, &op, &mut Vec::new());
+        });
+    }
+    run.cluster.network.slow_down(node, 5_000);
+    run.cluster.leave(primary);
+    for sink in clients {
+        run.cluster.run(1_000);
+        run.cluster.input(node, |engine, now| engine.stop_waiting(now, sink));
+    }
+    assert_ne!(
+        run.cluster.engine(node).table().partitions[0].primary,
+        primary,
+        "it was handed over meanwhile"
+    );
+    run.settle();
+    assert_eq!(run.cluster.engine(node).waiting(), 0);
+}
+
+/// Elements are pushed while the primary dies or hands over, and afterwards.
+#[test]
+fn pops_keep_their_order_and_their_elements_when_the_primary_goes() {
+    const WAITING: u64 = 12;
+    for seed in 10..22 {
+        let (mut run, mut random) = (Run::new(seed, 4), Random::new(seed));
+        let others = run.others.clone();
+        let mut node = || others[random.below(3) as usize];
+        let mut waiting: Vec<u64> = (0..WAITING).map(|_| run.wait(node(), "BLPOP q 0")).collect();
+        let is_crash = seed % 2 == 0;
+        let mut pushes = Vec::new();
+        for item in 0..4 {
+            if item == seed / 2 % 4 {
+                if is_crash { run.cluster.crash(run.primary) } else { run.cluster.leave(run.primary) }
+            }
+            pushes.push((format!("early{item}"), run.send(node(), &format!("RPUSH q early{item}"))));
+            run.cluster.run(seed * 40);
+        }
+        run.settle();
+        let (mut taken, mut in_doubt) = (BTreeSet::new(), 0);
+        let mut take = |item: &str| assert!(taken.insert(item.to_owned()), "seed {seed}: {item} twice");
+        waiting.retain(|&number| {
+            let Some(reply) = reply(&mut run.cluster, number).map(|reply| text(&reply)) else { return true };
+            match reply.strip_prefix("*2 $1 q $6 ") {
+                Some(item) => take(item),
+                None if is_crash && reply.starts_with("-INDOUBT") => in_doubt += 1,
+                None => panic!("seed {seed}: {reply}"),
+            }
+            false
+        });
+        while let Some(item) = run.call(node(), "LPOP q").strip_prefix("$6 ") {
+            assert!(waiting.is_empty(), "seed {seed}: {item} was left while clients wait");
+            take(item);
+        }
+        let lost =
+            pushes.iter().filter(|(item, push)| run.answer(*push).starts_with(':') && !taken.contains(item));
+        assert!(lost.count() <= in_doubt, "seed {seed}: {taken:?}");
+        assert!(is_crash || waiting.len() == 8, "seed {seed}: {} wait", waiting.len());
+        // Those who have lost their connection wait again.
+        waiting.extend((0..in_doubt).map(|_| run.wait(node(), "BLPOP q 0")));
+        let items: Vec<String> = (10..10 + waiting.len()).map(|item| item.to_string()).collect();
+        run.call(node(), &format!("RPUSH q {} last", items.join(" ")));
+        for (number, item) in waiting.into_iter().zip(items) {
+            assert_eq!(run.answer(number), format!("*2 $1 q $2 {item}"), "seed {seed}");
+        }
+        assert_eq!(run.call(node(), "LRANGE q 0 -1"), "*1 $4 last");
+    }
+}
