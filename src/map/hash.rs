@@ -56,6 +56,18 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::flag(self.place.call("HSET", &[&field, &value]).await?)
     }
 
+    /// Adds to the integer in a field, and returns the sum. A field that doesn't exist counts as 0. The integer is stored
+    /// in decimal digits, as in Redis: read it by adding 0, or from a hash of [`Text`](super::Text).
+    ///
+    /// # Errors
+    /// [`Error::Command`] if the stored value isn't such an integer, or the sum overflows; else as [`set`](Self::set).
+    pub async fn increment<Q: Key + ?Sized>(&self, field: &Q, by: i64) -> Result<i64, Error>
+    where
+        F: Borrow<Q>,
+    {
+        reply::integer(self.place.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?)
+    }
+
     /// Sets several fields at once. Returns how many of them are new.
     ///
     /// # Errors

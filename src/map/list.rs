@@ -108,6 +108,15 @@ impl<V: Value, C: Caller> List<V, C> {
         reply::array(items)?.into_iter().map(reply::present).collect()
     }
 
+    /// Removes all items but those from the position `first` to `last`, both included.
+    ///
+    /// # Errors
+    /// As [`push_front`](Self::push_front).
+    pub async fn trim(&self, first: i64, last: i64) -> Result<(), Error> {
+        let positions = [first, last].map(|position| position.to_string());
+        reply::ok(self.place.call("LTRIM", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?)
+    }
+
     /// The number of items.
     ///
     /// # Errors

@@ -53,6 +53,14 @@ pub(super) fn unsigned(reply: Reply) -> Result<u64, Error> {
         .map_err(|_| Error::UnexpectedReply(format!("{integer} where a count was expected")))
 }
 
+/// A position, or nothing.
+pub(super) fn position(reply: Reply) -> Result<Option<u64>, Error> {
+    match reply {
+        Reply::Null => Ok(None),
+        reply => unsigned(reply).map(Some),
+    }
+}
+
 pub(super) fn version(reply: Reply) -> Result<Version, Error> {
     unsigned(reply).map(Version)
 }

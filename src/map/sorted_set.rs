@@ -64,6 +64,44 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::number(self.place.call("ZSCORE", &[&member.to_bytes()?]).await?)
     }
 
+    /// The rank of a member, counted from the lowest score.
+    ///
+    /// # Errors
+    /// As [`insert`](Self::insert).
+    pub async fn rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
+    where
+        M: Borrow<Q>,
+    {
+        reply::position(self.place.call("ZRANK", &[&member.to_bytes()?]).await?)
+    }
+
+    /// The rank of a member, counted from the highest score.
+    ///
+    /// # Errors
+    /// As [`insert`](Self::insert).
+    pub async fn reverse_rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
+    where
+        M: Borrow<Q>,
+    {
+        reply::position(self.place.call("ZREVRANK", &[&member.to_bytes()?]).await?)
+    }
+
+    /// Removes the member with the lowest score, and returns it with its score.
+    ///
+    /// # Errors
+    /// As [`range`](Self::range). A member that isn't an `M` is removed all the same.
+    pub async fn pop_lowest(&self) -> Result<Option<(M::Owned, f64)>, Error> {
+        Ok(self.members("ZPOPMIN", &["1"]).await?.pop())
+    }
+
+    /// Removes the member with the highest score, and returns it with its score.
+    ///
+    /// # Errors
+    /// As [`pop_lowest`](Self::pop_lowest).
+    pub async fn pop_highest(&self) -> Result<Option<(M::Owned, f64)>, Error> {
+        Ok(self.members("ZPOPMAX", &["1"]).await?.pop())
+    }
+
     /// Removes a member. Returns whether it was there.
     ///
     /// # Errors
@@ -81,6 +119,14 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// As [`insert`](Self::insert), and [`Error::Decode`] if a member isn't an `M`.
     pub async fn range(&self, first: i64, last: i64) -> Result<Vec<(M::Owned, f64)>, Error> {
         self.members("ZRANGE", &[&first.to_string(), &last.to_string(), "WITHSCORES"]).await
+    }
+
+    /// As [`range`](Self::range), from the highest score down: 0 is the highest.
+    ///
+    /// # Errors
+    /// As [`range`](Self::range).
+    pub async fn reverse_range(&self, first: i64, last: i64) -> Result<Vec<(M::Owned, f64)>, Error> {
+        self.members("ZREVRANGE", &[&first.to_string(), &last.to_string(), "WITHSCORES"]).await
     }
 
     /// The members with scores from `least` to `most`, both included, with their scores.

@@ -4,7 +4,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::tools;
 use futures_util::future::{join, join_all};
 use ringdove::engine::resp::Reply;
-use ringdove::{Client, ClientConfig, Error};
+use ringdove::{Client, ClientConfig, Error, Node};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;
@@ -187,5 +187,58 @@ fn the_rust_client_is_told_what_is_too_large() {
             assert!(matches!(refused, Err(Error::TooLarge(_))), "{refused:?}");
             assert_eq!(beside, Ok(Reply::Simple("OK".to_owned())));
         }
+    });
+}
+
+/// The node joins another, so that some collections are its own and some are not.
+#[test]
+fn an_embedded_node_has_typed_collections() {
+    let cluster = Cluster::start(1);
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    runtime.block_on(async {
+        let seed = cluster.nodes[0].quic.to_string();
+        let builder = Node::builder().ephemeral_ports().seed(&seed).expect("an address");
+        let node = builder.start().await.expect("it starts");
+        let map = node.map::<str, u32>("games").await.expect("a map");
+        for round in 0..8 {
+            let key = |kind: &str| format!("{kind} {round}");
+            let hash = map.hash::<str, (u8, String), _>(&*key("hash")).expect("a key");
+            assert_eq!(hash.set("ann", &(1, "x".to_owned())).await, Ok(true));
+            assert_eq!(hash.get("ann").await, Ok(Some((1, "x".to_owned()))));
+            assert_eq!((hash.increment("wins", 5).await, hash.increment("wins", -7).await), (Ok(5), Ok(-2)));
+            assert!(matches!(hash.increment("ann", 1).await, Err(Error::Command(_))));
+
+            let list = map.list::<u32, _>(&*key("list")).expect("a key");
+            assert_eq!(
+                join(list.pop_front_within(Duration::MAX), list.push_back(&9)).await,
+                (Ok(Some(9)), Ok(1))
+            );
+            for item in 0..5 {
+                list.push_back(&item).await.expect("stored");
+            }
+            assert_eq!((list.trim(1, -2).await, list.range(0, -1).await), (Ok(()), Ok(vec![1, 2, 3])));
+
+            let set = map.set_of::<u64, _>(&*key("set")).expect("a key");
+            assert_eq!((set.insert(&7).await, set.members().await), (Ok(true), Ok(vec![7])));
+
+            let scores = map.sorted_set::<str, _>(&*key("scores")).expect("a key");
+            assert_eq!((scores.pop_lowest().await, scores.rank("ann").await), (Ok(None), Ok(None)));
+            let [ann, bob, eve] =
+                [("ann", 1.5), ("bob", 2.0), ("eve", 7.0)].map(|(name, score)| (name.to_owned(), score));
+            for (name, score) in [&bob, &eve, &ann] {
+                assert_eq!(scores.insert(name.as_str(), *score).await, Ok(true));
+            }
+            assert_eq!(
+                (scores.rank("eve").await, scores.reverse_rank("eve").await),
+                (Ok(Some(2)), Ok(Some(0)))
+            );
+            assert_eq!(scores.reverse_range(0, 1).await, Ok(vec![eve.clone(), bob]));
+            assert_eq!(
+                (scores.pop_lowest().await, scores.pop_highest().await),
+                (Ok(Some(ann)), Ok(Some(eve)))
+            );
+            assert_eq!(scores.len().await, Ok(1));
+        }
+        node.shutdown().await;
     });
 }
