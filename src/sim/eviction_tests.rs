@@ -172,3 +172,40 @@ fn what_is_gone_makes_room_at_once() {
     let last = fill(&mut cluster, node, "last", &[]);
     assert!(last + 200 > after, "{last} fit after UNLINK, {after} before");
 }
+
+/// Collections are evicted as a whole, and from all copies alike.
+#[test]
+fn collections_are_evicted_whole() {
+    const KEYS: u64 = 600;
+    let (mut cluster, nodes) = filled(65, 2, 0);
+    let kinds = [("HSET", "HLEN"), ("RPUSH", "LLEN"), ("SADD", "SCARD"), ("ZADD", "ZCARD")];
+    // Each kind as small and as large collections.
+    let size = |number: u64| if number % 8 < 4 { 5 } else { 500 };
+    for number in 0..KEYS {
+        let (write, _) = kinds[number as usize % 4];
+        let mut words = vec![write.to_owned(), format!("k{number}")];
+        for element in 0..size(number) {
+            words.extend(["HSET", "ZADD"].contains(&write).then(|| element.to_string()));
+            words.push(format!("{element:0100}"));
+        }
+        let args: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
+        assert_eq!(call(&mut cluster, nodes[0], number, &args), format!(":{}\r\n", size(number)).as_bytes());
+        cluster.run(SECOND_US / 20);
+    }
+    cluster.run(SECOND_US);
+    let (mut kept, mut evicted) = ([0; 8], [0; 8]);
+    for number in 0..KEYS {
+        let (key, (_, count)) = (format!("k{number}"), kinds[number as usize % 4]);
+        let len = call(&mut cluster, nodes[1], KEYS + number, &[count.as_bytes(), key.as_bytes()]);
+        let is_kept = len != b":0\r\n";
+        assert!(!is_kept || len == format!(":{}\r\n", size(number)).as_bytes(), "{key} is there in part");
+        (if is_kept { &mut kept } else { &mut evicted })[number as usize % 8] += 1;
+    }
+    assert!(!kept.contains(&0) && !evicted.contains(&0), "kept {kept:?}, evicted {evicted:?}");
+    let digests = |node: NodeId| -> Vec<_> {
+        assert!(cluster.engine(node).bytes_used() < (8 << 20) + (256 << 10));
+        let partitions = cluster.engine(node).partitions();
+        partitions.iter().map(|partition| partition.copy.as_ref().map(|copy| copy.shard.digest())).collect()
+    };
+    assert_eq!(digests(nodes[0]), digests(nodes[1]));
+}

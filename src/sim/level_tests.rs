@@ -154,3 +154,33 @@ fn a_new_cluster_begins_at_the_newest_level_that_its_nodes_support() {
     cluster.start();
     assert!(cluster.run_until(30 * SECOND_US, whole));
 }
+
+/// A node of the first release would refuse their records.
+#[test]
+fn collections_are_refused_until_the_level_rises() {
+    let (mut cluster, _) = three_earlier(70);
+    let writes = [
+        "HSET {c}h f v",
+        "HINCRBY {c}i f 1",
+        "HSETEX {c}e EX 100 FIELDS 1 f v",
+        "RPUSH {c}l a",
+        "SADD {c}s a",
+        "ZADD {c}z 1 a",
+        "GEOADD {c}g 1 1 a",
+    ];
+    let mut number = 1_000;
+    let mut write_all = |cluster: &mut Cluster, expected: &str| {
+        for (write, node) in writes.into_iter().zip(cluster.live().into_iter().cycle()) {
+            let args: Vec<&[u8]> = write.split(' ').map(str::as_bytes).collect();
+            number += 1;
+            let reply = call(cluster, node, number, &args);
+            assert!(reply.starts_with(expected.as_bytes()), "{write}: {}", reply.escape_ascii());
+        }
+    };
+    write_all(&mut cluster, "-ERR this type of value can be used once all nodes");
+    replace_all(&mut cluster, Level::NEWEST);
+    assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() == Level::NEWEST));
+    cluster.run(SECOND_US);
+    // Everything is new: the refused writes have left nothing.
+    write_all(&mut cluster, ":1");
+}

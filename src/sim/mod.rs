@@ -56,6 +56,8 @@ pub mod linearizability;
 mod long_value_tests;
 #[cfg(test)]
 mod loss_tests;
+#[cfg(test)]
+mod model_tests;
 pub mod network;
 #[cfg(test)]
 mod notifying_tests;

@@ -1,0 +1,284 @@
+//! Random commands on hashes, lists, sets and sorted sets have the replies of a simple model, while nodes crash, leave and
+//! join.
+
+use super::cluster::Cluster;
+use super::random::Random;
+use super::testing::{SECOND_US, arrived, formed_with, submit, whole};
+use crate::engine::config::EngineConfig;
+use crate::engine::ids::NodeId;
+use crate::engine::resp::{Reply, ReplyLimits};
+use crate::engine::store::EntryKind::{self, Hash, List, Set, SortedSet};
+use crate::engine::table::{ClusterSettings, Survival};
+
+const SETTINGS: ClusterSettings =
+    ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
+/// Collections begin with so many elements. The large ones take many chunks of a snapshot.
+const SIZES: [u64; 2] = [4, 1_000];
+
+/// A collection. Each element has a name and a number: the value of a field, a score, or else 0.
+#[derive(Clone, PartialEq)]
+struct Model {
+    key: String,
+    kind: EntryKind,
+    size: u64,
+    /// Lists are in their own order, sorted sets in that of their scores, the others in that of their names.
+    elements: Vec<(i64, String)>,
+}
+
+fn bulk(text: impl ToString) -> Reply {
+    Reply::Bulk(text.to_string().into_bytes())
+}
+
+fn count(count: usize) -> Reply {
+    Reply::Integer(count as i64)
+}
+
+fn name_of(number: u64) -> String {
+    format!("the element {number:08}")
+}
+
+impl Model {
+    /// A command that adds the first elements.
+    fn fill(&mut self) -> String {
+        self.elements = (0..self.size).map(|number| (0, name_of(number))).collect();
+        let (command, before, after) = match self.kind {
+            Hash => ("HSET", "", ",0"),
+            List => ("RPUSH", "", ""),
+            Set => ("SADD", "", ""),
+            _ => ("ZADD", "0,", ""),
+        };
+        let elements: String =
+            self.elements.iter().map(|(_, name)| format!(",{before}{name}{after}")).collect();
+        format!("{command},{}{elements}", self.key)
+    }
+
+    fn remove(&mut self, at: Option<usize>) -> Reply {
+        count(at.map(|at| self.elements.remove(at)).iter().count())
+    }
+
+    /// Sets an element, and returns whether it is new.
+    fn put(&mut self, at: Option<usize>, number: i64, name: &str) -> Reply {
+        self.remove(at);
+        self.elements.push((number, name.to_owned()));
+        match self.kind {
+            SortedSet => self.elements.sort(),
+            _ => self.elements.sort_by(|one, other| one.1.cmp(&other.1)),
+        }
+        count(usize::from(at.is_none()))
+    }
+
+    /// The elements as a reply has them.
+    fn listed(&self, elements: &[(i64, String)]) -> Reply {
+        let has_numbers = matches!(self.kind, Hash | SortedSet);
+        let both = |(number, name): &(i64, String)| [Some(bulk(name)), has_numbers.then(|| bulk(number))];
+        Reply::Array(elements.iter().flat_map(both).flatten().collect())
+    }
+
+    /// Runs a random command. Returns it, with commas between its arguments, and its reply.
+    fn step(&mut self, random: &mut Random) -> (String, Reply) {
+        let (key, len) = (self.key.clone(), self.elements.len());
+        let (name, number) = (name_of(random.below(self.size * 3 / 2)), random.below(100) as i64 - 50);
+        let at = self.elements.iter().position(|(_, other)| *other == name);
+        let old = at.map(|at| self.elements[at].0);
+        let sum = old.unwrap_or(0) + number;
+        let from = random.below(len.max(1) as u64) as usize;
+        let (last, few) = (from + 2, from..len.min(from + 3));
+        let ok = Reply::Simple("OK".into());
+        match (self.kind, random.below(10)) {
+            _ if len == 0 => (self.fill(), count(self.size as usize)),
+            _ if random.below(150) == 0 => {
+                self.elements.clear();
+                (format!("DEL,{key}"), count(1))
+            }
+            (Hash, 0..=2) => (format!("HSET,{key},{name},{number}"), self.put(at, number, &name)),
+            (Hash, 3..=4) => {
+                self.put(at, sum, &name);
+                (format!("HINCRBY,{key},{name},{number}"), Reply::Integer(sum))
+            }
+            (Hash, 5..=7) => (format!("HDEL,{key},{name}"), self.remove(at)),
+            (Hash, 8) => (format!("HGET,{key},{name}"), old.map_or(Reply::Null, bulk)),
+            (Hash, _) => (format!("HLEN,{key}"), count(len)),
+            (Set, 0..=2) => (format!("SADD,{key},{name}"), self.put(at, 0, &name)),
+            (Set, 3..=4) => (format!("SREM,{key},{name}"), self.remove(at)),
+            (Set, 5..=7) => (format!("SISMEMBER,{key},{name}"), count(at.iter().count())),
+            (Set, _) => (format!("SCARD,{key}"), count(len)),
+            (List, choice @ 0..=2) => {
+                let (command, at) = if choice == 0 { ("LPUSH", 0) } else { ("RPUSH", len) };
+                self.elements.insert(at, (0, name.clone()));
+                (format!("{command},{key},{name}"), count(len + 1))
+            }
+            (List, 3) => (format!("LPOP,{key}"), bulk(self.elements.remove(0).1)),
+            (List, 4) => (format!("RPOP,{key}"), bulk(self.elements.remove(len - 1).1)),
+            (List, 5) => {
+                self.elements[from].1 = name.clone();
+                (format!("LSET,{key},{from},{name}"), ok)
+            }
+            (List, 6) => {
+                at.inspect(|&at| self.elements.insert(at, (0, name_of(0))));
+                let reply = at.map_or(Reply::Integer(-1), |_| count(len + 1));
+                (format!("LINSERT,{key},BEFORE,{name},{}", name_of(0)), reply)
+            }
+            (List, 7) => (format!("LREM,{key},1,{name}"), self.remove(at)),
+            (List, 8) => {
+                self.elements.remove(0);
+                (format!("LTRIM,{key},1,-1"), ok)
+            }
+            (List, _) => (format!("LRANGE,{key},{from},{last}"), self.listed(&self.elements[few])),
+            (SortedSet, 0..=2) => (format!("ZADD,{key},{number},{name}"), self.put(at, number, &name)),
+            (SortedSet, 3..=4) => {
+                self.put(at, sum, &name);
+                (format!("ZINCRBY,{key},{number},{name}"), bulk(sum))
+            }
+            (_, 5) => (format!("ZREM,{key},{name}"), self.remove(at)),
+            (_, 6) => {
+                let lowest = self.elements.remove(0);
+                (format!("ZPOPMIN,{key}"), self.listed(&[lowest]))
+            }
+            (_, 7) => {
+                (format!("ZREMRANGEBYRANK,{key},{from},{last}"), count(self.elements.drain(few).count()))
+            }
+            (_, 8) => (format!("ZRANK,{key},{name}"), at.map_or(Reply::Null, count)),
+            _ => (format!("ZRANGE,{key},{from},{last},WITHSCORES"), self.listed(&self.elements[few])),
+        }
+    }
+
+    /// The command that reads all elements.
+    fn read(&self) -> String {
+        match self.kind {
+            Hash => format!("HGETALL,{}", self.key),
+            List => format!("LRANGE,{},0,-1", self.key),
+            Set => format!("SMEMBERS,{}", self.key),
+            _ => format!("ZRANGE,{},0,-1,WITHSCORES", self.key),
+        }
+    }
+
+    /// Whether this is its reply to [`Model::read`].
+    fn is(&self, reply: &Reply) -> bool {
+        let Reply::Array(found) = reply else { return false };
+        let mut elements: Vec<&[Reply]> = found.chunks(if self.kind == Hash { 2 } else { 1 }).collect();
+        if matches!(self.kind, Hash | Set) {
+            elements
+                .sort_by_key(|element| if let Reply::Bulk(name) = &element[0] { Some(name) } else { None });
+        }
+        Reply::Array(elements.concat()) == self.listed(&self.elements)
+    }
+}
+
+struct Run {
+    cluster: Cluster,
+    random: Random,
+    models: Vec<Model>,
+    /// The node that goes next. It has no clients: nobody would learn when their writes have ended.
+    victim: NodeId,
+    number: u64,
+    in_doubt: u64,
+    seed: u64,
+}
+
+impl Run {
+    /// Sends a command to any node. Returns its number, and its reply if that came at once.
+    fn send(&mut self, command: &str) -> (u64, Option<Vec<u8>>) {
+        let mut nodes = self.cluster.live();
+        nodes.retain(|&node| node != self.victim && self.cluster.engine(node).is_ready());
+        let node = self.random.pick(&nodes).expect("a node");
+        let args: Vec<&[u8]> = command.split(',').map(str::as_bytes).collect();
+        self.number += 1;
+        (self.number, submit(&mut self.cluster, node, self.number, &args))
+    }
+
+    fn reply(&mut self, (number, at_once): (u64, Option<Vec<u8>>)) -> Reply {
+        let reply = at_once.or_else(|| arrived(&mut self.cluster, number)).expect("an answer");
+        Reply::parse(&reply, &ReplyLimits::default()).expect("a reply").expect("whole").0
+    }
+
+    fn read(&mut self, model: &Model) -> Reply {
+        for _ in 0..20 {
+            let sent = self.send(&model.read());
+            match self.reply(sent) {
+                Reply::Error(_) => self.cluster.run(SECOND_US),
+                reply => return reply,
+            }
+        }
+        panic!("seed {}: {} can't be read", self.seed, model.key)
+    }
+
+    /// Sends a command for each key. `fault` happens while they are in flight.
+    fn step(&mut self, fault: impl FnOnce(&mut Cluster)) {
+        let mut under_way = Vec::new();
+        for mut after in self.models.clone() {
+            let (command, expected) = after.step(&mut self.random);
+            under_way.push((self.send(&command), command, expected, after));
+        }
+        self.cluster.run(self.random.below(1_000));
+        fault(&mut self.cluster);
+        for (at, (sent, command, expected, after)) in under_way.into_iter().enumerate() {
+            let (reply, seed) = (self.reply(sent), self.seed);
+            match reply.error().and_then(|error| error.split(' ').next()) {
+                Some("TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS") => continue,
+                Some("INDOUBT") => {
+                    self.in_doubt += 1;
+                    let found = self.read(&after);
+                    if self.models[at].is(&found) {
+                        continue;
+                    }
+                    assert!(after.is(&found), "seed {seed}: {command:.80} was done in part");
+                }
+                _ => assert_eq!(reply, expected, "seed {seed}: {command:.80}"),
+            }
+            self.models[at] = after;
+        }
+    }
+
+    /// Sends commands until all partitions have their copies, and no node is leaving. Then compares everything.
+    fn settle(&mut self, nodes: usize) {
+        let end_us = self.cluster.now().mono_us + 60 * SECOND_US;
+        for steps in 0.. {
+            if steps >= 20 && self.cluster.live().len() == nodes && whole(&self.cluster) {
+                break;
+            }
+            assert!(self.cluster.now().mono_us < end_us, "seed {}: it doesn't settle", self.seed);
+            self.step(|_| {});
+            // Copies are made in the first moments; after them the cluster mostly waits.
+            self.cluster.run(if steps < 100 { 0 } else { SECOND_US / 5 });
+        }
+        for model in self.models.clone() {
+            let found = self.read(&model);
+            assert!(model.is(&found), "seed {}: {} differs", self.seed, model.key);
+        }
+    }
+}
+
+#[test]
+fn collections_behave_as_their_model_while_nodes_come_and_go() {
+    let mut in_doubt = 0;
+    for seed in 0..5 {
+        let config = EngineConfig {
+            chunk_bytes: 1_000,
+            snapshot_window_bytes: 4_000,
+            digest_period_us: 1_000_000,
+            ..EngineConfig::default()
+        };
+        let (cluster, nodes) = formed_with(seed, config, SETTINGS, 3);
+        let shapes = [Hash, List, Set, SortedSet].into_iter().flat_map(|kind| SIZES.map(|size| (kind, size)));
+        let model =
+            |(kind, size)| Model { key: format!("{kind:?} {size} {seed}"), kind, size, elements: Vec::new() };
+        let (models, random) = (shapes.map(model).collect(), Random::new(seed));
+        let mut run = Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, seed };
+        for round in 0..4 {
+            run.victim = run.random.pick(&run.cluster.live()).expect("a node");
+            run.step(|cluster| _ = cluster.start());
+            run.settle(4);
+            let victim = run.victim;
+            run.step(
+                |cluster| if (seed + round) % 2 == 0 { cluster.leave(victim) } else { cluster.crash(victim) },
+            );
+            run.settle(3);
+            for node in run.cluster.live() {
+                let stats = run.cluster.engine(node).stats();
+                assert_eq!((stats.digest_mismatches, stats.snapshot_mismatches), (0, 0), "seed {seed}");
+            }
+        }
+        in_doubt += run.in_doubt;
+    }
+    assert!(in_doubt > 0, "no write was in flight when its node died");
+}
