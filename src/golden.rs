@@ -1,21 +1,27 @@
-//! The encodings of the first release, byte by byte. `tests/golden/level-2.txt` has a line for each sample, with its
-//! kind, its bytes in hexadecimal, and the decoded value as text. This build must decode the same values from the
-//! bytes, and encode them to the same bytes.
+//! The encodings of each level, byte by byte. The files in `tests/golden` have a line for each sample, with its kind, its
+//! bytes in hexadecimal, and the decoded value as text. This build must decode the same values from the bytes, and encode
+//! them to the same bytes.
 //!
-//! The released build wrote the file: this module and its dependencies were added to commit c85414a, and `record` was
-//! run. Samples are random bytes that the build decodes as a message, a record or another kind, and encodes to the
-//! same bytes.
+//! The released build wrote `level-2.txt`: this module and its dependencies were added to commit c85414a, and `record` was
+//! run. `level-3.txt` has what is new since; until that level is released, `cargo test --lib golden::record -- --ignored`
+//! writes it again. Samples are random bytes that the build decodes as a message, a record or another kind, and encodes to
+//! the same bytes.
 
 use crate::drivers::quic::Hello;
 use crate::drivers::raft;
 use crate::engine::client_wire::{ClusterView, frame};
-use crate::engine::ids::NodeId;
+use crate::engine::ids::{Level, MapId, NodeId, Version};
+use crate::engine::record::Effect;
+use crate::engine::store::EntryKind;
+use crate::engine::store::elements::{Change, Element, packed};
+use crate::engine::store::value::sorted_set::Score;
 use crate::engine::table::{Table, TableChange};
 use crate::engine::{membership, message, record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
 use std::fmt::Debug;
+use std::ops::Range;
 
 /// The decoded value, encoded again and as text; `None` if the bytes can't be decoded.
 type Recoded = Option<(Vec<u8>, String)>;
@@ -73,34 +79,77 @@ fn between_voters(bytes: &[u8]) -> Recoded {
     Some(([mark, &out[..]].concat(), String::new()))
 }
 
-/// A kind of encoded value: its name, the function that decodes and encodes it, and its possible first bytes.
-type Kind = (&'static str, fn(&[u8]) -> Recoded, Vec<Vec<u8>>);
+/// A kind of encoded value: its name, and the function that decodes and encodes it.
+type Kind = (&'static str, fn(&[u8]) -> Recoded);
 
-/// All kinds that are sent. The first byte is mostly the number of a variant.
-fn kinds() -> [Kind; 11] {
-    let variants = |count: u8| (0..count).map(|first| vec![first]).collect::<Vec<_>>();
-    let of_record = [&variants(6)[..], &[vec![0xFF]]].concat();
+/// All kinds that are sent.
+const KINDS: [Kind; 11] = [
+    ("message", between_engines),
+    ("records", between_engines),
+    ("change", plain::<TableChange>),
+    ("table", plain::<Table>),
+    ("record", a_record),
+    ("hello", plain::<Hello>),
+    ("from-client", from_client),
+    ("to-client", to_client),
+    ("view", a_view),
+    ("gossip", membership::recode),
+    ("of-voter", between_voters),
+];
+
+fn recode(name: &str, bytes: &[u8]) -> Recoded {
+    let (_, recode) = KINDS.iter().find(|(kind, _)| *kind == name).expect("a kind");
+    recode(bytes)
+}
+
+/// The first bytes of all that is new at level 3, by kind. The last of them is mostly the number of a variant.
+fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
+    const REPORT: u8 = 19;
+    const TABLE: u8 = 14;
+    let variants =
+        |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
+    let messages: [Vec<_>; 3] =
+        [variants(&[], 23..48), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, 3]]];
     [
-        ("message", between_engines, variants(30)),
-        ("records", between_engines, vec![vec![0xFF, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
-        ("change", plain::<TableChange>, variants(20)),
-        ("table", plain::<Table>, vec![vec![1]]),
-        ("record", a_record, of_record),
-        ("hello", plain::<Hello>, vec![vec![2, 2]]),
-        ("from-client", from_client, variants(16)),
-        ("to-client", to_client, (16..32).map(|first| vec![first]).collect()),
-        ("view", a_view, vec![vec![1]]),
-        ("gossip", membership::recode, (0..3).map(|kind| vec![0xA1, kind]).collect()),
-        (
-            "of-voter",
-            between_voters,
-            [
-                &[vec![0], vec![0xFD], vec![0xFE], vec![0xFF]],
-                &(1..6).map(|kind| vec![1, kind]).collect::<Vec<_>>()[..],
-            ]
-            .concat(),
-        ),
+        ("message", messages.concat()),
+        ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
+        ("change", variants(&[], 17..32)),
+        ("table", vec![vec![0, 3]]),
+        ("record", new_records()),
+        ("hello", vec![vec![2, 3]]),
     ]
+}
+
+/// Whole records: random bytes would hardly be elements.
+fn new_records() -> Vec<Vec<u8>> {
+    let (map, key, expire_at_ms, version) = (MapId::of_database(1), &b"key"[..], 5_000, Version(7));
+    let mut effects =
+        vec![Effect::Share { map, key, source_map: MapId(2), source: b"from", expire_at_ms, version }];
+    let (ordinal, score) = ((1u64 << 63).to_be_bytes(), Score::of(-2.5));
+    let elements = [
+        (EntryKind::Hash, Element::new(b"field", b"value")),
+        (EntryKind::Hash, Element { expire_at_ms: 4_000, ..Element::new(b"field", b"value") }),
+        (EntryKind::List, Element::new(&ordinal, b"item")),
+        (EntryKind::Set, Element::new(b"member", b"")),
+        (EntryKind::SortedSet, Element::new(b"member", score.as_bytes())),
+    ];
+    let values = elements.map(|(kind, element)| {
+        let mut value = Vec::new();
+        packed::push(&Change::Put(element), &mut value);
+        let mut changes = value.clone();
+        packed::push(&Change::Remove(b"old name"), &mut changes);
+        (kind, value, changes)
+    });
+    for &(kind, ref value, ref changes) in &values {
+        effects.push(Effect::Put { map, key, value, kind, expire_at_ms, version });
+        effects.push(Effect::Change { map, key, changes, kind, expire_at_ms, version });
+    }
+    let encoded = |effect| {
+        let mut bytes = Vec::new();
+        record::encode(effect, &mut bytes);
+        bytes
+    };
+    effects.iter().map(encoded).collect()
 }
 
 fn hexadecimal(bytes: &[u8]) -> String {
@@ -116,7 +165,7 @@ fn samples() -> String {
         (seed >> 33) % below
     };
     let mut text = String::new();
-    for (name, recode, beginnings) in kinds() {
+    for (name, beginnings) in beginnings() {
         for beginning in beginnings {
             let mut found = BTreeSet::new();
             for _ in 0..ROUNDS {
@@ -129,8 +178,8 @@ fn samples() -> String {
                 let bytes: Vec<u8> = beginning.iter().copied().chain(rest).collect();
                 // Tables of no cluster are never sent.
                 if let Some((bytes, said)) =
-                    recode(&bytes).filter(|(_, said)| !said.contains("Table { incarnation: i0,"))
-                    && recode(&bytes) == Some((bytes.clone(), said.clone()))
+                    recode(name, &bytes).filter(|(_, said)| !said.contains("Table { incarnation: i0,"))
+                    && recode(name, &bytes) == Some((bytes.clone(), said.clone()))
                 {
                     found.insert(format!("{name} {} {said}\n", hexadecimal(&bytes)));
                 }
@@ -144,7 +193,11 @@ fn samples() -> String {
 #[test]
 #[ignore = "writes the file: for a build that is to be recorded"]
 fn record() {
-    std::fs::write("tests/golden/level-2.txt", samples()).unwrap();
+    std::fs::write(path(Level(3)), samples()).unwrap();
+}
+
+fn path(level: Level) -> String {
+    format!("{}/tests/golden/level-{level}.txt", env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Fields that this build's types have in addition, with their values at the first level.
@@ -159,10 +212,13 @@ fn without_added(said: &str) -> String {
     ADDED.iter().fold(said.to_owned(), |said, added| said.replace(added, ""))
 }
 
-#[test]
-fn what_the_first_release_says_is_understood_and_said_the_same_way() {
-    let recorded = include_str!("../tests/golden/level-2.txt");
-    let kinds = kinds();
+fn recorded(level: Level) -> String {
+    std::fs::read_to_string(path(level)).expect("a file for each level")
+}
+
+/// Compares this build with the samples of a level. `as_then` turns its text for a value into that of the level.
+fn compare(level: Level, as_then: fn(&str) -> String) {
+    let recorded = recorded(level);
     let mut differ = Vec::new();
     for line in recorded.lines() {
         let mut parts = line.splitn(3, ' ');
@@ -170,13 +226,36 @@ fn what_the_first_release_says_is_understood_and_said_the_same_way() {
         let (name, hex, said) = (part(), part(), part());
         let bytes: Vec<u8> =
             (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
-        let (_, recode, _) = kinds.iter().find(|(kind, ..)| *kind == name).expect("a kind");
-        match recode(&bytes) {
-            Some((again, now)) if again == bytes && without_added(&now) == said => {}
+        match recode(name, &bytes) {
+            Some((again, now)) if again == bytes && as_then(&now) == said => {}
             Some((again, now)) => differ.push(format!("{line}\n  is now {} {now}", hexadecimal(&again))),
             None => differ.push(format!("{line}\n  is no longer understood")),
         }
     }
     assert!(recorded.lines().count() > 100);
     assert!(differ.is_empty(), "{} of the samples:\n{}", differ.len(), differ.join("\n"));
+}
+
+#[test]
+fn what_the_first_release_says_is_understood_and_said_the_same_way() {
+    compare(Level::FIRST, without_added);
+}
+
+#[test]
+fn what_is_new_at_level_3_is_understood_and_said_as_recorded() {
+    compare(Level(3), str::to_owned);
+}
+
+#[test]
+fn each_message_report_and_change_has_a_sample() {
+    let all = recorded(Level::FIRST) + &recorded(Level(3));
+    for (name, head) in [("message", &[][..]), ("message", &[19, 1]), ("change", &[])] {
+        for variant in 0..128 {
+            let beginning = [head, &[variant]].concat();
+            let exists =
+                [0, 1].iter().any(|&rest| recode(name, &[&beginning[..], &[rest; 200]].concat()).is_some());
+            let line = format!("{name} {}", hexadecimal(&beginning));
+            assert!(!exists || all.lines().any(|sample| sample.starts_with(&line)), "no sample of {line}");
+        }
+    }
 }
