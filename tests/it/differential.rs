@@ -9,6 +9,7 @@ use crate::harness::tools;
 use crate::harness::wait::eventually;
 use command_stream::{CommandStream, encode, is_timed, is_unordered};
 use ringdove::engine::command::resolve;
+use ringdove::engine::resp::ReplyLimits;
 use ringdove::types::Reply;
 use std::net::{SocketAddr, TcpListener};
 use std::process::{Child, Command, Stdio};
@@ -80,36 +81,110 @@ fn sorted(reply: Reply) -> Reply {
     }
 }
 
+/// Splits an array, a set or a map into its first line and its entries.
+fn entries(reply: &[u8]) -> Option<(&[u8], Vec<&[u8]>)> {
+    let line = reply.iter().position(|&byte| byte == b'\n').filter(|_| b"*~%".contains(&reply[0]))?;
+    let (head, mut rest) = reply.split_at(line + 1);
+    let mut entries = Vec::new();
+    while let Ok(Some((_, taken))) = Reply::parse(rest, &ReplyLimits::default()) {
+        entries.push(rest.split_off(..taken)?);
+    }
+    Some((head, entries))
+}
+
+/// The bytes of a reply to a command, sorted where Redis promises no order.
+fn in_order(command: &[&str], reply: &[u8]) -> Vec<u8> {
+    let Some((head, mut parts)) = entries(reply).filter(|_| is_unordered(command)) else {
+        return reply.to_vec();
+    };
+    if let (true, [cursor, page]) = (command[0].ends_with("SCAN"), &parts[..]) {
+        let like = if command[0] == "ZSCAN" { &["ZRANDMEMBER", "WITHSCORES"][..] } else { &["KEYS"] };
+        return [head, cursor, &in_order(like, page)].concat();
+    }
+    // In RESP2 a member and its score are two entries.
+    let is_flat = command.contains(&"WITHSCORES") && parts.iter().all(|part| part[0] == b'$');
+    match is_flat {
+        true => parts.as_chunks_mut::<2>().0.sort(),
+        false => parts.sort(),
+    }
+    [head, &parts.concat()].concat()
+}
+
+/// A connection to Redis and one to ringdove, which are sent the same commands.
+struct Both {
+    connections: [Resp; 2],
+    label: String,
+    said: Vec<String>,
+    /// The commands of the open transaction.
+    queued: Vec<Vec<&'static str>>,
+}
+
+impl Both {
+    /// Both servers are emptied.
+    fn new(redis: &RedisServer, ours: Resp, proto: &'static str, seed: u64) -> Both {
+        let mut connections = [Resp::connect(redis.1).unwrap(), ours];
+        for resp in &mut connections {
+            for command in [&["HELLO", proto][..], &["FLUSHALL"]] {
+                let reply = resp.call(command).unwrap();
+                assert!(reply.error().is_none(), "{reply:?}");
+            }
+        }
+        Both { connections, label: format!("RESP{proto}, seed {seed}"), said: Vec::new(), queued: Vec::new() }
+    }
+
+    /// Sends a command, and compares the bytes of the replies.
+    fn say(&mut self, command: &[&'static str]) {
+        self.said.push(command.join(" "));
+        let [expected, actual] = self.connections.each_mut().map(|resp| {
+            resp.send(&encode(command)).unwrap();
+            let reply = resp.reply_bytes().unwrap();
+            match entries(&reply) {
+                Some((head, parts)) if command == ["EXEC"] && parts.len() == self.queued.len() => {
+                    let parts =
+                        self.queued.iter().zip(parts).flat_map(|(command, part)| in_order(command, part));
+                    head.iter().copied().chain(parts).collect()
+                }
+                _ => in_order(command, &reply),
+            }
+        });
+        if expected == b"+QUEUED\r\n" {
+            self.queued.push(command.to_vec());
+        } else if ["EXEC", "DISCARD"].contains(&command[0]) {
+            self.queued.clear();
+        }
+        assert!(
+            actual == expected || is_timed(command),
+            "{}: ringdove says {}, Redis {}, to the last of:\n{}",
+            self.label,
+            actual.escape_ascii(),
+            expected.escape_ascii(),
+            self.said[self.said.len().saturating_sub(30)..].join("\n")
+        );
+    }
+}
+
+/// Redis with as many databases as ringdove.
+fn redis_server() -> Option<RedisServer> {
+    Some(RedisServer::in_folder(&tools::find(&["redis-server"])?, &std::env::temp_dir(), "16"))
+}
+
+/// Whether a command names database 0, which is another than the selected one.
+fn leaves_the_database(command: &[&str]) -> bool {
+    command[0] == "SELECT" || (command[0] == "COPY" && command.contains(&"DB"))
+}
+
 #[test]
 fn replies_equal_those_of_a_redis_server() {
-    let Some(program) = tools::find(&["redis-server"]) else { return };
+    let Some(redis) = redis_server() else { return };
     let cluster = Cluster::start(1);
-    let redis = RedisServer::start(&program);
     for proto in ["2", "3"] {
         for seed in 0..SEEDS {
-            let mut theirs = Resp::connect(redis.1).unwrap();
-            let mut ours = cluster.connect(0);
-            for resp in [&mut theirs, &mut ours] {
-                let hello = resp.call(&["HELLO", proto]).unwrap();
-                assert!(hello.error().is_none(), "{hello:?}");
-                assert!(resp.words("FLUSHALL").unwrap().error().is_none());
-            }
-            let mut said: Vec<String> = Vec::new();
-            for command in CommandStream::new(seed).take(COMMANDS_PER_SEED) {
-                said.push(command.join(" "));
-                let bytes = encode(&command);
-                theirs.send(&bytes).unwrap();
-                ours.send(&bytes).unwrap();
-                let (mut expected, mut actual) = (theirs.reply().unwrap(), ours.reply().unwrap());
-                if is_unordered(&command) {
-                    (expected, actual) = (sorted(expected), sorted(actual));
-                }
-                assert!(
-                    actual == expected || is_timed(&command),
-                    "RESP{proto}, seed {seed}: ringdove says {actual:?}, Redis {expected:?}, to the last of:\n{}",
-                    said[said.len().saturating_sub(8)..].join("\n")
-                );
-            }
+            let mut both = Both::new(&redis, cluster.connect(0), proto, seed);
+            let database = ["0", "5"][seed as usize % 2];
+            both.say(&["SELECT", database]);
+            let commands =
+                CommandStream::new(seed).filter(|command| database == "0" || !leaves_the_database(command));
+            commands.take(COMMANDS_PER_SEED).for_each(|command| both.say(&command));
         }
     }
 }
@@ -190,33 +265,23 @@ fn dumps_are_moved_to_and_from_a_redis_server() {
 /// Transactions of the same commands, some on watched keys.
 #[test]
 fn transactions_are_those_of_a_redis_server() {
-    let Some(program) = tools::find(&["redis-server"]) else { return };
+    let Some(redis) = redis_server() else { return };
     let cluster = Cluster::start(1);
-    let redis = RedisServer::start(&program);
-    for (proto, seed) in [("2", 100), ("3", 101), ("2", 102), ("3", 103)] {
-        let (mut theirs, mut ours) = (Resp::connect(redis.1).unwrap(), cluster.connect(0));
-        let mut said: Vec<String> = Vec::new();
-        let mut say = |command: &[&str]| {
-            said.push(command.join(" "));
-            let [expected, actual] = [&mut theirs, &mut ours].map(|resp| {
-                resp.send(&encode(command)).unwrap();
-                sorted(resp.reply().unwrap())
-            });
-            assert!(
-                actual == expected || command[0] == "HELLO",
-                "RESP{proto}, seed {seed}: ringdove says {actual:?}, Redis {expected:?}, after:\n{}",
-                said[said.len().saturating_sub(30)..].join("\n")
-            );
-        };
-        say(&["HELLO", proto]);
-        say(&["FLUSHALL"]);
+    for (proto, seed, database) in [("2", 100, "0"), ("3", 101, "0"), ("2", 102, "5"), ("3", 103, "5")] {
+        let mut both = Both::new(&redis, cluster.connect(0), proto, seed);
+        let mut say = |command: &[&'static str]| both.say(command);
+        say(&["SELECT", database]);
         // For these commands, an additional argument is a key of another slot.
         let has_other_slot = |command: &[&str]| {
             ["MGET", "DEL", "UNLINK", "EXISTS", "TOUCH"].contains(&command[0])
                 && command[1..].iter().any(|key| !key.starts_with("{t}"))
         };
-        let commands =
-            CommandStream::new(seed).filter(|command| !is_timed(command) && !has_other_slot(command));
+        let fits = |command: &[&str]| match database {
+            "0" => !has_other_slot(command) && command[0] != "KEYS",
+            _ => !leaves_the_database(command),
+        };
+        let commands = CommandStream::new(seed)
+            .filter(|command| !is_timed(command) && command[0] != "SCAN" && fits(command));
         for (number, command) in commands.take(COMMANDS_PER_SEED).enumerate() {
             match (number * 7 + number / 13) % 29 {
                 0 | 3 => say(&["MULTI"]),
@@ -243,22 +308,8 @@ fn reads_of_several_slots_are_those_of_a_redis_server() {
     let cluster = Cluster::start(3);
     let redis = RedisServer::start(&program);
     for (proto, seed) in [("2", 200), ("3", 201)] {
-        let (mut theirs, mut ours) = (Resp::connect(redis.1).unwrap(), cluster.connect(seed as usize % 3));
-        let (mut said, mut combined): (Vec<String>, _) = (Vec::new(), 0);
-        let mut say = |command: &[&str]| {
-            said.push(command.join(" "));
-            let [expected, actual] = [&mut theirs, &mut ours].map(|resp| {
-                resp.send(&encode(command)).unwrap();
-                sorted(resp.reply().unwrap())
-            });
-            assert!(
-                actual == expected || is_timed(command) || command[0] == "HELLO",
-                "RESP{proto}, seed {seed}: ringdove says {actual:?}, Redis {expected:?}, to the last of:\n{}",
-                said[said.len().saturating_sub(30)..].join("\n")
-            );
-        };
-        say(&["HELLO", proto]);
-        say(&["FLUSHALL"]);
+        let (mut both, mut combined) =
+            (Both::new(&redis, cluster.connect(seed as usize % 3), proto, seed), 0);
         for command in CommandStream::new(seed).take(2 * COMMANDS_PER_SEED) {
             let command: Vec<&str> = command.iter().map(|arg| arg.trim_start_matches("{t}")).collect();
             let args: Vec<&[u8]> = command.iter().map(|arg| arg.as_bytes()).collect();
@@ -268,7 +319,7 @@ fn reads_of_several_slots_are_those_of_a_redis_server() {
             let has_patterns = command[0].to_uppercase().starts_with("SORT")
                 && command.iter().any(|arg| ["BY", "GET"].contains(&&*arg.to_uppercase()));
             if keys < 2 && !has_patterns {
-                say(&command);
+                both.say(&command);
                 combined +=
                     u32::from(["SINTER", "SUNION", "SDIFF", "ZUNION", "PFCOUNT"].contains(&command[0]));
             }

@@ -50,6 +50,7 @@ const INTEGERS: [&str; 16] = [
 ];
 const FLOATS: [&str; 12] =
     ["0.1", "0.2", "-1.5", "3.0e3", "1e-17", "x", "inf", "nan", "100000000000", "-0", ".5", "1e20"];
+const TIMEOUTS: [&str; 4] = ["0.001", "0.001", "x", "-1"];
 /// Far enough in the future, or in the past, that no test sees them pass.
 const SECONDS: [&str; 8] =
     ["1000", "2000", "5000", "0", "-1", "x", "9223372036854775807", "9223372036854775"];
@@ -201,7 +202,8 @@ impl CommandStream {
         let (item, pivot, end) =
             (self.pick(&FIELDS), self.pick(&FIELDS), self.pick(&["LEFT", "right", "up"]));
         let count = self.pick(&["0", "1", "2", "-1", "-2", "5", "x"]);
-        match self.below(24) {
+        let timeout = self.pick(&TIMEOUTS);
+        match self.below(26) {
             0..3 => vec!["RPUSH", key, item, pivot, item],
             3..5 => vec!["LPUSH", key, item, integer],
             5 => vec![self.pick(&["LPUSHX", "RPUSHX"]), key, item],
@@ -219,8 +221,10 @@ impl CommandStream {
             20 => vec!["RPOPLPUSH", key, other],
             21 => vec!["LMPOP", self.pick(&["2", "1", "0", "x"]), key, other, end, "COUNT", count],
             // They have something to wait for, or wait for a moment.
-            22 => vec![self.pick(&["BLPOP", "BRPOP"]), key, other, self.pick(&["0.001", "x", "-1"])],
-            _ => vec!["BLMOVE", key, other, end, "LEFT", self.pick(&["0.001", "x", "-1"])],
+            22 => vec![self.pick(&["BLPOP", "BRPOP"]), key, other, timeout],
+            23 => vec!["BRPOPLPUSH", key, other, timeout],
+            24 => vec!["BLMPOP", "0.001", self.pick(&["2", "2", "0"]), key, other, end, "COUNT", count],
+            _ => vec!["BLMOVE", key, other, end, "LEFT", timeout],
         }
     }
 
@@ -232,11 +236,12 @@ impl CommandStream {
         });
         let (member, second) = (self.pick(&FIELDS), self.pick(&FIELDS));
         let [score, more] = [0; 2].map(|_| self.pick(&["1", "2", "-3", "2.5", "inf", "-inf", "x", "10"]));
-        let [low, high] = [0; 2].map(|_| self.pick(&["-inf", "+inf", "(1", "2", "0", "(2.5", "x"]));
-        let [first, last] = [0; 2].map(|_| self.pick(&["-", "+", "[a", "(b", "[ab", "x"]));
+        let [low, high] = [0; 2]
+            .map(|_| self.pick(&["-inf", "+inf", "(1", "2", "0", "(2.5", "x", "", "(", "1e400", "nan"]));
         let [start, stop] = [0; 2].map(|_| self.pick(&["0", "1", "-1", "-2", "5", "x"]));
         let store = self.one_in(3);
-        match self.below(26) {
+        let end = self.pick(&["MIN", "max", "mid"]);
+        match self.below(32) {
             0..4 => vec!["ZADD", key, score, member, more, second],
             4..6 => {
                 let options = ["NX", "XX", "GT", "LT", "CH", "incr"];
@@ -259,15 +264,7 @@ impl CommandStream {
             18 => vec!["ZREVRANGE", key, start, stop, "WITHSCORES"],
             19 => vec!["ZCOUNT", key, low, high],
             20 => vec![self.pick(&["ZREMRANGEBYRANK", "ZREMRANGEBYSCORE"]), key, start, stop],
-            21 => vec![
-                "ZMPOP",
-                self.pick(&["2", "1", "0"]),
-                key,
-                other,
-                self.pick(&["MIN", "max", "mid"]),
-                "COUNT",
-                "2",
-            ],
+            21 => vec!["ZMPOP", self.pick(&["2", "1", "0"]), key, other, end, "COUNT", "2"],
             22 if store => {
                 vec![self.pick(&["ZUNIONSTORE", "ZINTERSTORE", "ZDIFFSTORE"]), key, "2", key, other]
             }
@@ -283,9 +280,50 @@ impl CommandStream {
                 "WITHSCORES",
             ],
             24 => vec!["ZRANGESTORE", key, other, start, stop],
-            // Names are compared among members of one score.
+            25 => vec![self.pick(&["BZPOPMIN", "BZPOPMAX"]), key, other, self.pick(&TIMEOUTS)],
+            26 => vec!["BZMPOP", "0.001", self.pick(&["2", "2", "0"]), key, other, end, "COUNT", stop],
+            27 => vec!["ZINTERCARD", "2", key, other, "LIMIT", self.pick(&["0", "1", "-1", "x"])],
+            // Any other count has a random reply.
+            28 => vec!["ZRANDMEMBER", key, self.pick(&["100", "0", "x"]), "WITHSCORES"],
+            29 => vec!["ZSCAN", key, "0", "COUNT", "100", "MATCH", self.pick(&["*", "a*"])],
+            30 => vec!["ZRANGE", key, start, stop, "LIMIT", "0", self.pick(&["-1", "1"])],
             _ if store => vec!["DEL", key],
-            _ => vec![self.pick(&["ZRANGEBYLEX", "ZLEXCOUNT"]), "{t}none", first, last],
+            _ => vec!["ZADD", key, "nan", member],
+        }
+    }
+
+    /// A command on a sorted set whose members have one score: only there can names be compared.
+    fn on_names(&mut self) -> Vec<&'static str> {
+        let key = "{t}names";
+        let [first, last] =
+            [0; 2].map(|_| self.pick(&["-", "+", "-", "+", "[a", "(b", "[ab", "(", "[c", "x"]));
+        let [offset, count] = [0; 2].map(|_| self.pick(&["0", "1", "2", "-1"]));
+        let range = self.pick(&["ZRANGEBYLEX", "ZREVRANGEBYLEX"]);
+        match self.below(9) {
+            0..3 => vec!["ZADD", key, "0", self.pick(&FIELDS), "0", self.pick(&FIELDS)],
+            3 => vec![range, key, first, last],
+            4 => vec![range, key, first, last, "LIMIT", offset, count],
+            5 => vec!["ZRANGE", key, first, last, "BYLEX"],
+            6 => vec!["ZRANGE", key, first, last, "BYLEX", "REV", "LIMIT", offset, count],
+            7 => vec!["ZLEXCOUNT", key, first, last],
+            _ => vec!["ZREMRANGEBYLEX", key, first, last],
+        }
+    }
+
+    /// A command on all keys. One SCAN covers them.
+    fn on_all_keys(&mut self) -> Vec<&'static str> {
+        let pattern = self.pick(&["*", "*[a-f]", "*x?", "*[^a-m]", "none"]);
+        match self.below(3) {
+            0 => vec!["KEYS", pattern],
+            1 => vec!["SCAN", "0", "COUNT", "100000", "MATCH", pattern],
+            _ => vec![
+                "SCAN",
+                "0",
+                "COUNT",
+                "100000",
+                "TYPE",
+                self.pick(&["string", "hash", "list", "set", "zset"]),
+            ],
         }
     }
 
@@ -401,7 +439,7 @@ impl Iterator for CommandStream {
     fn next(&mut self) -> Option<Vec<&'static str>> {
         let (key, other) = (self.pick(&KEYS), self.pick(&KEYS));
         let (value, integer) = (self.pick(&VALUES), self.pick(&INTEGERS));
-        let mut args = match self.below(156) {
+        let mut args = match self.below(168) {
             0..6 => {
                 let mut args = vec!["SET", key, value];
                 for _ in 0..self.below(3) {
@@ -486,10 +524,13 @@ impl Iterator for CommandStream {
             129..141 => self.on_places(),
             141..151 => self.on_an_order(key, other),
             151..155 => self.on_a_dump(),
+            155..159 => self.on_a_sorted_set(),
+            159..165 => self.on_names(),
+            165..167 => self.on_all_keys(),
             _ => vec![self.pick(&["FOO", "OBJECT", "client", "CONFIG"]), value],
         };
         // Now and then an argument too few or too many.
-        let is_random = ["SPOP", "SRANDMEMBER", "BLPOP", "BRPOP"].contains(&args[0]);
+        let is_random = ["SPOP", "SRANDMEMBER", "BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"].contains(&args[0]);
         if self.one_in(50) && !is_random {
             args.pop();
         } else if self.one_in(50) && !args[0].starts_with('B') && !args[0].ends_with("RANK") {
@@ -512,9 +553,22 @@ pub fn is_timed(command: &[&str]) -> bool {
     ["TTL", "PTTL", "EXPIRETIME", "PEXPIRETIME", "DBSIZE", "EXPIRE", "PEXPIRE"].contains(&command[0])
 }
 
-/// Whether the reply lists the members of sets, which have no order.
+/// Whether the reply lists keys or members for which Redis promises no order.
 pub fn is_unordered(command: &[&str]) -> bool {
-    ["SMEMBERS", "SINTER", "SUNION", "SDIFF", "SSCAN", "SPOP", "SRANDMEMBER"].contains(&command[0])
+    [
+        "SMEMBERS",
+        "SINTER",
+        "SUNION",
+        "SDIFF",
+        "SSCAN",
+        "SPOP",
+        "SRANDMEMBER",
+        "ZRANDMEMBER",
+        "ZSCAN",
+        "KEYS",
+        "SCAN",
+    ]
+    .contains(&command[0])
 }
 
 /// The command as an array of bulk strings.

@@ -36,12 +36,22 @@ impl Resp {
 
     /// The next reply; an error of kind `UnexpectedEof` when the node closed.
     pub fn reply(&mut self) -> Result<Reply> {
+        let (reply, taken) = self.peek()?;
+        self.unread.drain(..taken);
+        Ok(reply)
+    }
+
+    /// The next reply, as it was sent.
+    pub fn reply_bytes(&mut self) -> Result<Vec<u8>> {
+        let (_, taken) = self.peek()?;
+        Ok(self.unread.drain(..taken).collect())
+    }
+
+    /// Reads until a reply is complete. Returns it and its length.
+    fn peek(&mut self) -> Result<(Reply, usize)> {
         loop {
             match Reply::parse(&self.unread, &ReplyLimits::default()) {
-                Ok(Some((reply, taken))) => {
-                    self.unread.drain(..taken);
-                    return Ok(reply);
-                }
+                Ok(Some(found)) => return Ok(found),
                 Ok(None) => {}
                 Err(error) => return Err(Error::new(ErrorKind::InvalidData, error)),
             }
