@@ -82,7 +82,8 @@ impl<V: Value, C: Caller> List<V, C> {
             // To Redis's commands, no time means for ever.
             return reply::value(self.place.call(at_once, &[]).await?);
         }
-        let seconds = format!("{:.3}", wait.as_secs_f64());
+        // Nodes refuse times that Redis refuses, and wait for some weeks at most.
+        let seconds = format!("{:.3}", wait.as_secs_f64().min(f64::from(u32::MAX)));
         match reply::pair(self.place.call(waiting, &[seconds.as_bytes()]).await?)? {
             Some((_key, item)) => reply::present(item).map(Some),
             None => Ok(None),
@@ -105,6 +106,15 @@ impl<V: Value, C: Caller> List<V, C> {
         let positions = [first, last].map(|position| position.to_string());
         let items = self.place.call("LRANGE", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?;
         reply::array(items)?.into_iter().map(reply::present).collect()
+    }
+
+    /// Removes all items but those from the position `first` to `last`, both included.
+    ///
+    /// # Errors
+    /// As [`push_front`](Self::push_front).
+    pub async fn trim(&self, first: i64, last: i64) -> Result<(), Error> {
+        let positions = [first, last].map(|position| position.to_string());
+        reply::ok(self.place.call("LTRIM", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?)
     }
 
     /// The number of items.

@@ -56,6 +56,8 @@ pub mod linearizability;
 mod long_value_tests;
 #[cfg(test)]
 mod loss_tests;
+#[cfg(test)]
+mod model_tests;
 pub mod network;
 #[cfg(test)]
 mod notifying_tests;
@@ -69,6 +71,8 @@ mod pair_tests;
 pub mod partial;
 #[cfg(test)]
 mod pause_tests;
+#[cfg(test)]
+mod pop_tests;
 #[cfg(test)]
 mod publishing_tests;
 pub mod random;

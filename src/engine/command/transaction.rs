@@ -9,6 +9,7 @@ pub(super) mod size;
 
 pub use list::CommandList;
 
+use super::blocking::Sources;
 use super::execution::{Execution, Request, execute};
 use super::key_spec::KeySpec;
 use super::number::{database, parse_integer};
@@ -89,10 +90,20 @@ pub fn place_of(
         Route::PerKey(_) | Route::Copies => {
             Ok(common_slot(spec, args, spread).map_or(Place::Apart, Place::Slot))
         }
-        Route::PerPartition(_) => Ok(Place::Apart),
+        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Place::Apart, Place::Slot)),
         Route::Session(_) | Route::Slot | Route::Key => {
             Err(Refusal::err("Command not allowed inside a transaction"))
         }
+    }
+}
+
+/// The slot in which a command on all keys runs as a whole, if there is one. SCAN has none: a partition's reply to it isn't
+/// that of the command.
+fn only_slot(spec: &CommandSpec, spread: Spread) -> Option<Slot> {
+    match spec.name {
+        "dbsize" | "keys" | "randomkey" | "flushdb" => spread.together(),
+        "flushall" if spread.partitions == 1 => spread.together(),
+        _ => None,
     }
 }
 
@@ -195,7 +206,9 @@ fn run_part(e: &mut Execution<'_, '_>, spec: &'static CommandSpec, args: &[&[u8]
         return;
     }
     let (counted, logged) = (e.keys.lookups_and_hits(), e.keys.logged());
-    execute(spec, Request { args, map: e.map, proto, key_hash: None, long: None }, e.keys, e.reply.out);
+    let request =
+        Request { args, map: e.map, proto, key_hash: None, long: None, sources: Sources::AllAtOnce };
+    execute(spec, request, e.keys, e.reply.out);
     if !spec.flags.has(Flags::READONLY) {
         e.keys.count_as(counted);
     }

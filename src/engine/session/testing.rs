@@ -175,7 +175,14 @@ impl TestNode {
         let mut keys = Keyspace::new(shard, &mut self.arena, hlc, log, context);
         execute(
             op.spec,
-            Request { args: op.args, map: op.map, proto: op.proto, key_hash: op.key_hash, long: op.long },
+            Request {
+                args: op.args,
+                map: op.map,
+                proto: op.proto,
+                key_hash: op.key_hash,
+                long: op.long,
+                sources: crate::engine::command::Sources::All,
+            },
             &mut keys,
             out,
         );
@@ -202,7 +209,7 @@ impl Facts for TestNode {
         Stats {
             keys: 5,
             databases: std::array::from_fn(|number| if number == 0 { 3 } else { u64::from(number == 4) * 2 }),
-            keys_expiring: 1,
+            expiring: std::array::from_fn(|number| if number == 0 { 1 } else { u64::from(number == 4) * 2 }),
             memory_policy: "noeviction",
             memory_used_bytes: 1_536,
             ..Stats::default()
