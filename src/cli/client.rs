@@ -7,7 +7,7 @@
 use super::{Failure, Outcome, accept_loss, backup, block_on, leave};
 use clap::{Args, Subcommand};
 use ringdove::config::{self, Credentials, HostPort, Millis};
-use ringdove::drivers::pki::Role;
+use ringdove::drivers::pki::{Role, Trust};
 use ringdove::engine::resp::Reply;
 use ringdove::{Client, ClientConfig, Event};
 use std::ffi::{OsStr, OsString};
@@ -26,10 +26,10 @@ pub struct Connection {
     /// Any member's QUIC address; repeat it for more [default: 127.0.0.1:7379]
     #[arg(long, value_name = "HOST:PORT", help_heading = "Connection")]
     quic: Vec<HostPort>,
-    /// File with the cluster's secret (or RINGDOVE_SECRET)
+    /// File with the cluster's secret (or RINGDOVE_SECRET_FILE, or the secret itself in RINGDOVE_SECRET)
     #[arg(long, value_name = "FILE", value_parser = config::path(), help_heading = "Connection")]
     secret_file: Option<PathBuf>,
-    /// Directory with ca.pem, client.pem and client.key, instead of a secret
+    /// Directory with ca.pem, client.pem and client.key, instead of a secret (or RINGDOVE_CERTS)
     #[arg(long, value_name = "DIR", value_parser = config::path(), help_heading = "Connection")]
     certs: Option<PathBuf>,
     /// How long to try
@@ -42,17 +42,27 @@ impl Connection {
     ///
     /// Fails if the secret or the certificates can't be used.
     pub fn config(&self) -> Result<ClientConfig, Failure> {
-        let secret = match (&self.secret_file, &self.certs) {
-            (None, None) => config::environment_secret()?,
-            _ => None,
-        };
-        let credentials = Credentials::choose(self.secret_file.as_deref(), secret, self.certs.as_deref())?;
         let mut seeds: Vec<String> = self.quic.iter().map(HostPort::to_string).collect();
         if seeds.is_empty() {
             seeds.push("127.0.0.1:7379".to_owned());
         }
-        let trust = credentials.trust(Role::Client)?;
-        Ok(ClientConfig::new(seeds).trust(trust).deadline(Duration::from(self.timeout)))
+        Ok(ClientConfig::new(seeds).trust(self.trust()?).deadline(self.timeout()))
+    }
+
+    /// The trust from the flags, or else from the environment.
+    ///
+    /// Fails if the secret or the certificates can't be used.
+    pub fn trust(&self) -> Result<Trust, Failure> {
+        let credentials = match (self.secret_file.as_deref(), self.certs.as_deref()) {
+            (None, None) => config::client_credentials(std::env::vars_os())?,
+            (secret_file, certs) => Credentials::choose(secret_file, None, certs)?,
+        };
+        Ok(credentials.trust(Role::Client)?)
+    }
+
+    /// How long to try.
+    pub fn timeout(&self) -> Duration {
+        self.timeout.into()
     }
 
     /// The same, with another node's address.

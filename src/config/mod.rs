@@ -35,7 +35,7 @@ pub use self::{
     names::place_of_secret,
     settings::path,
     text::visible,
-    variables::{environment_secret, ignored_variables},
+    variables::{client_credentials, ignored_variables},
 };
 
 pub use crate::drivers::journal::SyncPolicy;

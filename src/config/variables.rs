@@ -4,7 +4,7 @@
 
 use super::names::{PREFIX, known, misspelt, place_of_secret, unknown, variable_of};
 use super::text::{cleaned, cleaned_path, items};
-use super::{ConfigError, Settings};
+use super::{ConfigError, Credentials, Settings};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 
@@ -14,7 +14,7 @@ const CONFIG: &str = "CONFIG";
 pub(super) const SECRET_VARIABLE: &str = "RINGDOVE_SECRET";
 const SECRET: &str = "SECRET";
 /// Settings that protect the node: an empty variable for one of them is most likely a mistake.
-const PROTECTING: [&str; 2] = ["secret_file", "require_pass_file"];
+const PROTECTING: [&str; 3] = ["secret_file", "certs", "require_pass_file"];
 
 /// The settings from the environment.
 #[derive(Default)]
@@ -88,16 +88,25 @@ fn empty(variable: &str) -> ConfigError {
     ConfigError::Variable { variable: variable.to_owned(), reason }
 }
 
-/// The cluster's secret from `RINGDOVE_SECRET`, for a client that was given no other credentials.
+/// The credentials of a client that has none in its flags: `RINGDOVE_SECRET`, or else `RINGDOVE_SECRET_FILE` or
+/// `RINGDOVE_CERTS`. The secret itself wins, as clients of version 0.1.0 read nothing else.
 ///
 /// # Errors
 ///
-/// [`ConfigError::Variable`] if it is empty or not UTF-8.
-pub fn environment_secret() -> Result<Option<String>, ConfigError> {
-    let Some(value) = std::env::var_os(SECRET_VARIABLE) else { return Ok(None) };
-    let variables = Variables::read([(SECRET_VARIABLE.into(), value)])?;
-    variables.check_missing(&Settings::default())?;
-    Ok(variables.secret)
+/// [`ConfigError::Variable`] if a variable can't be used, or `RINGDOVE_SECRET` is empty and no other one is set.
+pub fn client_credentials(
+    environment: impl IntoIterator<Item = (OsString, OsString)>,
+) -> Result<Credentials, ConfigError> {
+    let is_wanted = |variable: &OsStr| matches!(name_of(variable), Some(SECRET | "SECRET_FILE" | "CERTS"));
+    let mut variables = Variables::read(environment.into_iter().filter(|(variable, _)| is_wanted(variable)))?;
+    variables.missing.retain(|variable| variable == SECRET_VARIABLE);
+    variables.check_missing(&variables.settings)?;
+    let Settings { secret_file, certs, .. } = &variables.settings;
+    let (key, chosen) = match variables.secret {
+        Some(secret) => ("secret", Credentials::choose(None, Some(secret), None)),
+        None => ("secret_file", Credentials::choose(secret_file.as_deref(), None, certs.as_deref())),
+    };
+    chosen.map_err(|error| ConfigError::Variable { variable: variable_of(key), reason: error.to_string() })
 }
 
 /// A warning for each variable that has our prefix but names no setting, unless it is known to belong to other

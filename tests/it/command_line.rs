@@ -228,3 +228,14 @@ fn an_address_at_which_nothing_listens_is_not_advertised() {
         "{text}"
     );
 }
+
+#[test]
+fn a_client_reads_the_secret_file_that_the_environment_names() {
+    let mut file = tempfile::NamedTempFile::new().unwrap();
+    writeln!(file, "correct horse battery staple").unwrap();
+    let cluster = Cluster::with_flags(1, &["--secret-file", file.path().to_str().unwrap()]);
+    let mut command = ringdove();
+    command.args(["count", "--quic", &cluster.nodes[0].quic.to_string()]);
+    let output = command.env("RINGDOVE_SECRET_FILE", file.path()).output().expect("the program runs");
+    assert!(output.status.success(), "{output:?}");
+}
