@@ -132,6 +132,9 @@ pub enum DataCommand {
     AcceptLoss(At<accept_loss::AcceptLossArgs>),
     /// Let the node at --quic hand its partitions over, leave the cluster for good and stop. A node that is only stopped
     /// hands them over, too, unless it has a data folder: then it stays a member, and returns with its data
+    ///
+    /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
+    /// folder.
     Leave(At<leave::LeaveArgs>),
     /// Copy all keys of a running cluster to a file, in the format of Redis's dump.rdb
     ///

@@ -1,42 +1,72 @@
 //! `ringdove leave`: a node hands its partitions over and leaves the cluster for good.
 
-use super::client::{Connection, reply_of};
-use super::{Failure, Outcome};
+use super::client::Connection;
+use super::one_node::OneNode;
+use super::{Failure, Outcome, block_on};
 use clap::Args;
+use ringdove::drivers::node::farewell::LEFT;
 use ringdove::engine::resp::Reply;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;
+use tokio::time::timeout;
 
 const ASK_AGAIN: Duration = Duration::from_millis(500);
+/// The id of the request for the node's last reply.
+const LAST: u64 = 0;
 
 #[derive(Args)]
 pub struct LeaveArgs {}
 
 pub fn run(connection: &Connection, _: &LeaveArgs) -> Outcome {
-    if connection.seeds().contains(", ") {
-        return Err(Failure("name one node with --quic: the one that is to leave".to_owned()));
-    }
-    let mut held = None;
+    block_on(async {
+        let mut node = OneNode::connect(connection).await?;
+        let left = leave(&mut node, connection.timeout()).await;
+        node.close().await;
+        left
+    })?;
+    writeln!(io::stderr(), "the node has left the cluster and stops; its data folder can be deleted")?;
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Asks the node to leave, and prints its progress until it confirms that it has left.
+async fn leave(node: &mut OneNode, patience: Duration) -> Result<(), Failure> {
+    node.send(LAST, LEFT).await;
+    let (mut id, mut held) = (LAST, None);
     loop {
-        match reply_of(connection, &[b"RD.LEAVE"]) {
-            Ok(Reply::Integer(partitions)) => {
+        id += 1;
+        node.send(id, b"RD.LEAVE").await;
+        let silent = |_| Err(Failure(format!("it has not answered for {patience:?}")));
+        match timeout(patience, node.reply()).await.unwrap_or_else(silent).map_err(unconfirmed)? {
+            (LAST, reply) => return verdict(reply),
+            (_, Reply::Integer(partitions)) => {
                 if held.replace(partitions) != Some(partitions) {
                     writeln!(io::stderr(), "{partitions} partitions to hand over")?;
                 }
             }
-            Ok(Reply::Error(refusal)) => return Err(Failure(refusal.to_string())),
-            Ok(_) => return Err(Failure("RD.LEAVE answered something else than a number".to_owned())),
-            // It ends once it has left.
-            Err(_) if held.is_some() => {
-                writeln!(
-                    io::stderr(),
-                    "the node has left the cluster and stopped; its data folder can be deleted"
-                )?;
-                return Ok(ExitCode::SUCCESS);
-            }
-            Err(failure) => return Err(failure),
+            // It has left just now, and its last reply follows.
+            (_, Reply::Error(_)) if held.is_some() => {}
+            (_, Reply::Error(refusal)) => return Err(Failure(refusal)),
+            _ => return Err(Failure("RD.LEAVE answered something else than a number".to_owned())),
         }
-        std::thread::sleep(ASK_AGAIN);
+        if let Ok(last) = timeout(ASK_AGAIN, node.reply()).await {
+            return verdict(last.map_err(unconfirmed)?.1);
+        }
     }
+}
+
+/// The meaning of the node's last reply.
+fn verdict(reply: Reply) -> Result<(), Failure> {
+    match reply {
+        Reply::Simple(_) => Ok(()),
+        Reply::Error(reason) => Err(unconfirmed(Failure(reason.trim_start_matches("ERR ").to_owned()))),
+        _ => Err(unconfirmed(Failure("its last reply is of an unknown kind".to_owned()))),
+    }
+}
+
+fn unconfirmed(reason: Failure) -> Failure {
+    Failure(format!(
+        "the node has not confirmed that all its data is on other nodes: {reason}. Keep its data folder, which may \
+         hold the only copy of some keys. See `ringdove status`; once the node runs again, repeat this command"
+    ))
 }

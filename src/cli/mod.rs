@@ -9,6 +9,7 @@ mod dev;
 mod http;
 mod leave;
 mod node;
+mod one_node;
 mod printing;
 mod progress;
 mod ready;

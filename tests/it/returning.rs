@@ -275,7 +275,7 @@ fn a_node_leaves_for_good_and_a_copied_folder_is_noticed() {
     let said = twin.lines.all().join("\n");
     assert!(!status.success() && said.contains("copy of this data folder"), "{said}");
 
-    let quic = group.nodes[2].quic.to_string();
+    let quic = format!("localhost:{}", group.nodes[2].quic.port());
     let said = run("leave", &["--quic", &quic]);
     assert!(said.contains("has left the cluster"), "{said}");
     assert!(group.nodes[2].wait(STOP_DEADLINE).success());

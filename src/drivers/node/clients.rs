@@ -1,6 +1,7 @@
 //! Clients over QUIC: one [`ClientSession`] and one task per connection.
 
 use super::NodeCore;
+use super::farewell::Farewell;
 use super::reply_queue::ReplyQueue;
 use crate::drivers::quic::ClientConnection;
 use crate::engine::client_wire::{
@@ -42,6 +43,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
     let mut session = ClientSession::new(limits, first_view);
     let mut calls = Calls::default();
     let mut maps = AwaitedMaps::default();
+    let mut farewell = Farewell::new(core.clone());
     let mut out = Vec::new();
     let mut owed = None;
     let result = loop {
@@ -79,6 +81,10 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
             },
             () = sink.wake() => input = &[],
             () = std::future::ready(()), if session.is_behind() || sink.messages().bytes() > 0 => input = &[],
+            () = farewell.due(), if farewell.is_awaited() => {
+                farewell.answer(&mut session);
+                continue;
+            }
             changed = tables.changed() => {
                 if changed.is_err() {
                     break Ok(());
@@ -97,7 +103,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
         let (mut has_replies, maps_awaited) = (false, maps.0.len());
         let received = core.with(|engine, now| {
             let mut host =
-                Host { calls: &mut calls, maps: &mut maps, sink: EngineSink { engine, now, sink: number } };
+                Host { calls: &mut calls, maps: &mut maps, farewell: &mut farewell, sink: EngineSink { engine, now, sink: number } };
             while let Some((operation, reply)) = sink.next() {
                 has_replies = true;
                 if let Some((ticket, reply)) = host.calls.reply(operation, reply, &mut host.sink) {
@@ -186,6 +192,7 @@ fn told(outcome: Outcome, reply: &[u8]) -> &[u8] {
 struct Host<'a> {
     calls: &'a mut Calls,
     maps: &'a mut AwaitedMaps,
+    farewell: &'a mut Farewell,
     sink: EngineSink<'a>,
 }
 
@@ -195,6 +202,9 @@ impl ClientHost for Host<'_> {
     }
 
     fn submit(&mut self, ticket: Ticket, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
+        if self.farewell.takes(ticket, &request.args) {
+            return None;
+        }
         let RequestHead { map, exactly_once, .. } = request.head;
         let table = self.sink.engine.table();
         let is_known = match map.database() {

@@ -4,7 +4,7 @@
 //! - this file: [`NodeCore`], the state that all tasks share; the flusher and the ticker;
 //! - [`links`]: the QUIC mesh's events become the engine's inputs;
 //! - [`resp`]: connections of Redis clients, with their TLS `handshakes`, the `requests` of slow ones and the
-//!   `messages` of subscribers; [`clients`]: those of QUIC clients;
+//!   `messages` of subscribers; [`clients`]: those of QUIC clients, with the [`farewell`] of a node that leaves;
 //! - [`reply_queue`]: replies and messages until they are taken;
 //! - [`maps`]: creates named maps;
 //! - [`admin`]: answers for the admin server, with those about the `data_folder`;
@@ -21,6 +21,7 @@ pub mod agreed;
 pub mod certificates;
 pub mod clients;
 mod data_folder;
+pub mod farewell;
 mod freeing;
 mod handshakes;
 pub mod journaling;
@@ -81,6 +82,8 @@ struct Shared {
     log_orders: mpsc::UnboundedSender<LogOrder>,
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
+    /// Has a receiver for each client that waits for the last reply.
+    farewells: watch::Sender<()>,
     end: watch::Sender<Option<String>>,
     /// Whether there is a data folder.
     keeps_data: bool,
@@ -134,6 +137,7 @@ impl NodeCore {
             log_orders,
             tables,
             left,
+            farewells: watch::Sender::default(),
             end: watch::Sender::default(),
             keeps_data,
             replaying: RefCell::default(),

@@ -4,7 +4,7 @@ use super::certificates::Certificates;
 use super::journaling::LoadOptions;
 use super::links::NodeLinks;
 use super::resp::RespFront;
-use super::{NodeCore, admin, advertise, agreed, clients, seeds};
+use super::{NodeCore, admin, advertise, agreed, clients, farewell, seeds};
 use crate::config::{CredentialsError, NodeConfig};
 use crate::drivers::admin_http;
 use crate::drivers::clock::Clock;
@@ -319,6 +319,7 @@ impl RunningNode {
     /// node holds is lost, unless it has a data folder. Returns false if the last writes may be missing there.
     pub async fn stop(self) -> bool {
         self.accepting.abort();
+        farewell::deliver(&self.core).await;
         match self.core.has_failed() {
             // No reply can leave: other nodes have to take over at once.
             true => {

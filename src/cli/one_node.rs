@@ -1,0 +1,140 @@
+//! A connection to exactly one node, for commands that must not reach another. The library's client takes any node that
+//! answers.
+
+use super::Failure;
+use super::client::Connection;
+use bytes::{Buf, BytesMut};
+use futures_util::future::join_all;
+use ringdove::drivers::quic::{ClientConnection, ClientDialer};
+use ringdove::engine::client_wire::{FromNode, Outcome, RequestHead, frame};
+use ringdove::engine::ids::{MapId, NodeId};
+use ringdove::engine::resp::{Reply, ReplyLimits};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::io::AsyncReadExt;
+use tokio::time::{Instant, timeout};
+
+/// Time limit of one attempt to connect, and the pause before the next.
+const DIAL_TIME: Duration = Duration::from_secs(2);
+const DIAL_PAUSE: Duration = Duration::from_millis(250);
+/// The longest frame that is taken from the node, in bytes: more than a view of the largest cluster.
+const FRAME_BYTES_MAX: usize = 16 << 20;
+
+/// The connection. It is never dialled again, so it ends with the node's process.
+pub struct OneNode {
+    dialer: ClientDialer,
+    link: ClientConnection,
+    input: BytesMut,
+}
+
+impl OneNode {
+    /// Resolves the address once, and connects.
+    ///
+    /// Fails if no node answers, or if the address may lead to several.
+    pub async fn connect(connection: &Connection) -> Result<OneNode, Failure> {
+        let name = connection.seeds();
+        if name.contains(", ") {
+            return Err(Failure("name one node with --quic".to_owned()));
+        }
+        let dialer = ClientDialer::bind(&connection.trust()?, rand::random(), "")?.silence_max(connection.timeout());
+        let found = tokio::net::lookup_host(&name).await.map_err(|error| Failure(format!("{name}: {error}")))?;
+        let addresses: BTreeSet<SocketAddr> = found.collect();
+        let began = Instant::now();
+        loop {
+            let dial = async |address: &SocketAddr| match timeout(DIAL_TIME, dialer.connect(*address)).await {
+                Ok(dialled) => dialled.map_err(|error| format!("{address}: {error}")),
+                Err(_) => Err(format!("{address}: no answer")),
+            };
+            let links = join_all(addresses.iter().map(dial)).await;
+            let nodes = links.iter().map(|link| link.as_ref().ok().map(|link| link.hello.node));
+            if !is_one_node(&addresses.iter().copied().zip(nodes).collect::<Vec<_>>()) {
+                let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
+                return Err(Failure(format!(
+                    "{name} leads to several nodes ({}), so nothing was done: give --quic the address of one",
+                    addresses.join(", ")
+                )));
+            }
+            let mut reasons = Vec::new();
+            for link in links {
+                match link {
+                    Ok(link) => return Ok(OneNode { dialer, link, input: BytesMut::new() }),
+                    Err(reason) => reasons.push(reason),
+                }
+            }
+            if began.elapsed() >= connection.timeout() {
+                return Err(Failure(format!("the node could not be reached: {}", reasons.join("; "))));
+            }
+            tokio::time::sleep(DIAL_PAUSE).await;
+        }
+    }
+
+    /// Sends a command without arguments. If the connection is lost, [`OneNode::reply`] says so.
+    pub async fn send(&mut self, id: u64, command: &[u8]) {
+        let mut request = Vec::new();
+        let head = RequestHead { id, map: MapId(0), partition: None, exactly_once: None };
+        frame::encode_request(&mut request, &head, &[command]);
+        let _lost = self.link.send.write_all(&request).await;
+    }
+
+    /// The next reply with the id of its request, or why there is none. Nothing is lost if the wait is cancelled.
+    pub async fn reply(&mut self) -> Result<(u64, Reply), Failure> {
+        loop {
+            while let Some((raw, taken)) = frame::split(&self.input, FRAME_BYTES_MAX)? {
+                let reply = match raw.from_node()? {
+                    FromNode::Response { id, outcome: Outcome::Ok, reply } => {
+                        Reply::parse(reply, &ReplyLimits::default())?.map(|(reply, _)| (id, reply))
+                    }
+                    FromNode::Response { id, reply, .. } => {
+                        Some((id, Reply::Error(String::from_utf8_lossy(reply).into_owned())))
+                    }
+                    _ => None,
+                };
+                self.input.advance(taken);
+                if let Some(reply) = reply {
+                    return Ok(reply);
+                }
+            }
+            if !matches!(self.link.recv.read_buf(&mut self.input).await, Ok(1..)) {
+                return Err(Failure("the connection to it has ended".to_owned()));
+            }
+        }
+    }
+
+    /// Tells the node that the connection ends.
+    pub async fn close(self) {
+        self.dialer.close().await;
+    }
+}
+
+/// Whether the addresses of a name are those of one node at most, given who answers at each. A silent address may be
+/// that of another node, unless it is the only one of its IP version: a node needn't listen on both of `localhost`.
+fn is_one_node(answers: &[(SocketAddr, Option<NodeId>)]) -> bool {
+    let nodes: BTreeSet<NodeId> = answers.iter().filter_map(|(_, node)| *node).collect();
+    let is_alone = |address: &SocketAddr| {
+        answers.iter().filter(|(other, _)| other.is_ipv4() == address.is_ipv4()).count() == 1
+    };
+    match nodes.len() {
+        0 => true,
+        1 => answers.iter().all(|(address, node)| node.is_some() || is_alone(address)),
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_of_several_nodes_is_told_from_a_node_with_several_addresses() {
+        let is_one = |answers: &[(&str, Option<u64>)]| {
+            let parsed = answers.iter().map(|(address, node)| (address.parse().unwrap(), node.map(NodeId)));
+            is_one_node(&parsed.collect::<Vec<_>>())
+        };
+        assert!(is_one(&[("127.0.0.1:1", Some(7)), ("[::1]:1", None)]));
+        assert!(is_one(&[("127.0.0.1:1", Some(7)), ("127.0.0.2:1", Some(7)), ("[::1]:1", Some(7))]));
+        assert!(!is_one(&[("127.0.0.1:1", Some(7)), ("[::1]:1", Some(9))]));
+        assert!(!is_one(&[("127.0.0.1:1", Some(7)), ("127.0.0.2:1", Some(9))]));
+        assert!(!is_one(&[("127.0.0.1:1", Some(7)), ("127.0.0.2:1", None)]), "the other may be down");
+    }
+}
