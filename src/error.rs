@@ -15,8 +15,9 @@ pub enum Error {
     /// Fewer live replicas than the cluster requires for a write.
     #[error("fewer live copies than a write needs")]
     NoReplicas,
-    /// The cluster has no majority, or the key's partition has no primary.
-    #[error("the cluster is down: no majority, or no primary")]
+    /// The cluster has no majority, or the key's partition has no primary. That includes an offline partition, unless
+    /// the client [tells it apart](crate::ClientConfig::tell_offline).
+    #[error("the cluster is down: no majority, or no primary, or the key's partition is offline (see `ringdove status`)")]
     ClusterDown,
     /// Memory is full and the policy evicts nothing.
     #[error("out of memory: {0}")]
@@ -60,6 +61,13 @@ pub enum Error {
     /// The command ran, but its reply isn't of the expected kind.
     #[error("unexpected reply: {0}")]
     UnexpectedReply(String),
+    /// The key's partition is offline, and not expected back. Only for a client that
+    /// [tells it apart](crate::ClientConfig::tell_offline) from [`Error::ClusterDown`].
+    #[error(
+        "a partition is offline: no live node has all of its data. If the nodes that had it are gone for good, see \
+         `ringdove accept-loss --help`"
+    )]
+    Offline,
 }
 
 /// Whether a write that failed was done.
@@ -80,6 +88,7 @@ impl Error {
             Error::TryAgain
             | Error::NoReplicas
             | Error::ClusterDown
+            | Error::Offline
             | Error::OutOfMemory(_)
             | Error::WrongType
             | Error::NotAuthorised(_)

@@ -46,7 +46,7 @@ impl Connection {
         if seeds.is_empty() {
             seeds.push("127.0.0.1:7379".to_owned());
         }
-        Ok(ClientConfig::new(seeds).trust(self.trust()?).deadline(self.timeout()))
+        Ok(ClientConfig::new(seeds).trust(self.trust()?).deadline(self.timeout()).tell_offline())
     }
 
     /// The trust from the flags, or else from the environment.

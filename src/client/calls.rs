@@ -9,7 +9,7 @@ use super::routing::Routing;
 use crate::drivers::pki::{Secret, Trust};
 use crate::drivers::quic::ClientDialer;
 use crate::engine::client_wire::frame::{
-    ARGS_MAX, MAP_NAME_BYTES_MAX, RequestHead, frame_bytes_max, request_bytes,
+    ARGS_MAX, MAP_NAME_BYTES_MAX, OFFLINE, RequestHead, frame_bytes_max, request_bytes,
 };
 use crate::engine::client_wire::{ClusterView, Outcome, Refusal};
 use crate::engine::ids::{ClientId, MapId, PartitionId};
@@ -42,7 +42,8 @@ const DOUBTS_MAX: u32 = 4;
 ///
 /// Each command goes directly to the primary of its key, and many commands share one connection. A
 /// command that can't be answered now (its partition is moving to another node, or a node died) is
-/// retried until the deadline. Writes to a single partition are numbered, so that a repeated write
+/// retried until the deadline, unless its partition is offline and not expected back.
+/// Writes to a single partition are numbered, so that a repeated write
 /// runs only once. Other writes (`MSET` or `DEL` of keys of several slots, `FLUSHALL`) run in
 /// parts, and are not sent again once a part may have run.
 #[derive(Clone)]
@@ -54,6 +55,8 @@ struct Inner {
     nodes: Nodes,
     numbering: Numbering,
     deadline: Duration,
+    /// The error for an offline partition.
+    offline: Error,
     in_flight: Semaphore,
     in_flight_units: Semaphore,
     units_max: u32,
@@ -129,6 +132,7 @@ impl Client {
                 nodes: Nodes::new(&config, dialer),
                 numbering: Numbering::new(ClientId(rand::random())),
                 deadline: config.deadline,
+                offline: if config.tells_offline { Error::Offline } else { Error::ClusterDown },
                 in_flight: Semaphore::new(config.in_flight_max),
                 in_flight_units: Semaphore::new(units),
                 units_max: u32::try_from(units).unwrap_or(u32::MAX),
@@ -373,6 +377,12 @@ impl Attempts<'_> {
                     self.last = Some(Error::TryAgain);
                     return Next::Again(self.next_pause());
                 }
+                if outcome == Outcome::Refused(Refusal::ClusterDown) && explanation == OFFLINE {
+                    // Other parts of a write that isn't repeatable may have run.
+                    self.in_doubt = in_doubt_before || !self.repeatable;
+                    self.last = Some(inner.offline.clone());
+                    return Next::Done(Err(self.give_up()));
+                }
                 self.after_outcome(outcome, explanation, link.address(), in_doubt_before)
             }
             Answer::Lost { sent } => {
@@ -474,7 +484,7 @@ impl Attempts<'_> {
         pause.mul_f64(rand::random_range(0.5..1.0))
     }
 
-    /// The error to return when the deadline passes.
+    /// The error to return when no further try is made.
     fn give_up(&mut self) -> Error {
         let write = self.number.is_some() || !self.repeatable;
         if write && self.in_doubt {

@@ -23,6 +23,7 @@ pub struct ClientConfig {
     pub(super) silence_max: Duration,
     pub(super) in_flight_max: usize,
     pub(super) in_flight_bytes_max: usize,
+    pub(super) tells_offline: bool,
 }
 
 impl ClientConfig {
@@ -38,6 +39,7 @@ impl ClientConfig {
             silence_max: Duration::from_secs(3),
             in_flight_max: 1_024,
             in_flight_bytes_max: 64 << 20,
+            tells_offline: false,
         }
     }
 
@@ -60,6 +62,14 @@ impl ClientConfig {
     /// replace a dead node.
     pub fn deadline(mut self, deadline: Duration) -> ClientConfig {
         self.deadline = deadline;
+        self
+    }
+
+    /// Lets commands on an offline partition that is not expected back fail with [`Error::Offline`](crate::Error::Offline).
+    /// Default: with [`Error::ClusterDown`](crate::Error::ClusterDown), as programs for version 0.1.0 expect. Either
+    /// way they fail at once.
+    pub fn tell_offline(mut self) -> ClientConfig {
+        self.tells_offline = true;
         self
     }
 

@@ -42,6 +42,8 @@ pub(crate) enum Fault {
     LoseReply,
     /// The command does not run, and this is the outcome.
     Answer(Outcome),
+    /// The command does not run: its partition is offline, and not expected back.
+    Offline,
     /// The command runs, and this is the outcome nevertheless.
     AnswerAfter(Outcome),
     /// The node falls silent, pings included.
@@ -328,6 +330,11 @@ impl ClientHost for Host {
             }
             Some(Fault::Answer(outcome)) => {
                 self.done.push((ticket, Done::Reply(outcome, Vec::new())));
+                return None;
+            }
+            Some(Fault::Offline) => {
+                let outcome = Outcome::Refused(Refusal::ClusterDown);
+                self.done.push((ticket, Done::Reply(outcome, crate::engine::client_wire::frame::OFFLINE.into())));
                 return None;
             }
             Some(Fault::Upload(time)) => self.upload = Some(time),

@@ -160,6 +160,19 @@ async fn a_lost_write_that_can_not_be_asked_about_is_in_doubt() {
 }
 
 #[tokio::test]
+async fn an_offline_partition_is_not_waited_for() {
+    let cluster = FakeCluster::new(1);
+    let client = cluster.client().await;
+    cluster.inject([Fault::Offline]);
+    assert_eq!(run(&client, "GET a").await, Err(Error::ClusterDown));
+    let client = cluster.client_with(cluster.config().tell_offline()).await;
+    cluster.inject([Fault::Offline, Fault::Offline, Fault::LoseReply, Fault::Offline]);
+    assert_eq!(run(&client, "SET a 1").await, Err(Error::Offline));
+    assert_eq!(run(&client, "MSET a 1 b 2").await, Err(Error::InDoubt));
+    assert_eq!(run(&client, "SET a 1").await, Err(Error::InDoubt));
+}
+
+#[tokio::test]
 async fn a_forgotten_write_is_in_doubt_at_once() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;

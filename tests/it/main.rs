@@ -36,6 +36,7 @@ mod levels;
 mod manual;
 mod monitoring;
 mod notifications;
+mod offline;
 mod olric;
 mod outages;
 mod pubsub;

@@ -2,11 +2,13 @@
 
 use super::NodeCore;
 use super::farewell::Farewell;
+use super::offline::Offline;
 use super::reply_queue::ReplyQueue;
 use crate::drivers::quic::ClientConnection;
 use crate::engine::client_wire::{
     ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits, Ticket,
 };
+use crate::engine::client_wire::frame::OFFLINE;
 use crate::engine::ids::{Level, PartitionId};
 use crate::engine::message::Unavailable;
 use crate::engine::op::Fate;
@@ -103,12 +105,12 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
         let (mut has_replies, maps_awaited) = (false, maps.0.len());
         let received = core.with(|engine, now| {
             let mut host =
-                Host { calls: &mut calls, maps: &mut maps, farewell: &mut farewell, sink: EngineSink { engine, now, sink: number } };
+                Host { calls: &mut calls, maps: &mut maps, farewell: &mut farewell, offline: core.0.offline.get(), sink: EngineSink { engine, now, sink: number } };
             while let Some((operation, reply)) = sink.next() {
                 has_replies = true;
                 if let Some((ticket, reply)) = host.calls.reply(operation, reply, &mut host.sink) {
                     let outcome = outcome_of(reply.fate());
-                    session.complete(Ticket(ticket), outcome, told(outcome, &reply));
+                    session.complete(Ticket(ticket), outcome, host.told(outcome, &reply));
                 }
             }
             let received = session.receive(input, &mut host);
@@ -180,20 +182,27 @@ fn outcome_of(fate: Fate) -> Outcome {
     }
 }
 
-/// The text that is sent with an outcome: the reply, or the error as an explanation.
-fn told(outcome: Outcome, reply: &[u8]) -> &[u8] {
-    match outcome {
-        Outcome::Ok => reply,
-        _ => reply.strip_prefix(b"-").unwrap_or(reply).trim_ascii_end(),
-    }
-}
-
 /// Carries out a session's requests on the engine.
 struct Host<'a> {
     calls: &'a mut Calls,
     maps: &'a mut AwaitedMaps,
     farewell: &'a mut Farewell,
+    offline: Offline,
     sink: EngineSink<'a>,
+}
+
+impl Host<'_> {
+    /// The text that is sent with an outcome: the reply, or the error as an explanation.
+    fn told<'r>(&self, outcome: Outcome, reply: &'r [u8]) -> &'r [u8] {
+        if outcome == Outcome::Ok {
+            return reply;
+        }
+        let error = reply.strip_prefix(b"-").unwrap_or(reply).trim_ascii_end();
+        // Only the leader knows which members have data folders. Usually all have one, or none.
+        let config = self.sink.engine.config();
+        let return_us = if config.keeps_journal { config.rebuild_after_us } else { 0 };
+        if self.offline.lasts(error, return_us, self.sink.now.mono_us) { OFFLINE.as_bytes() } else { error }
+    }
 }
 
 impl ClientHost for Host<'_> {
@@ -220,7 +229,7 @@ impl ClientHost for Host<'_> {
         let fate = self.calls.submit(&call, &mut self.sink, reply).fate()?;
         let outcome = outcome_of(fate);
         if outcome != Outcome::Ok {
-            let told = told(outcome, &reply[reply_at..]).to_vec();
+            let told = self.told(outcome, &reply[reply_at..]).to_vec();
             reply.truncate(reply_at);
             reply.extend_from_slice(&told);
         }

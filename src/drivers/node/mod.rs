@@ -4,7 +4,8 @@
 //! - this file: [`NodeCore`], the state that all tasks share; the flusher and the ticker;
 //! - [`links`]: the QUIC mesh's events become the engine's inputs;
 //! - [`resp`]: connections of Redis clients, with their TLS `handshakes`, the `requests` of slow ones and the
-//!   `messages` of subscribers; [`clients`]: those of QUIC clients, with the [`farewell`] of a node that leaves;
+//!   `messages` of subscribers; [`clients`]: those of QUIC clients, with the [`farewell`] of a node that leaves
+//!   and the refusal for `offline` partitions;
 //! - [`reply_queue`]: replies and messages until they are taken;
 //! - [`maps`]: creates named maps;
 //! - [`admin`]: answers for the admin server, with those about the `data_folder`;
@@ -28,6 +29,7 @@ pub mod journaling;
 pub mod links;
 pub mod maps;
 mod messages;
+mod offline;
 mod parameters;
 mod password;
 pub mod reply_queue;
@@ -85,6 +87,7 @@ struct Shared {
     /// Has a receiver for each client that waits for the last reply.
     farewells: watch::Sender<()>,
     end: watch::Sender<Option<String>>,
+    offline: Cell<offline::Offline>,
     /// Whether there is a data folder.
     keeps_data: bool,
     /// How far the journal has been read, once that has begun.
@@ -139,6 +142,7 @@ impl NodeCore {
             left,
             farewells: watch::Sender::default(),
             end: watch::Sender::default(),
+            offline: Cell::default(),
             keeps_data,
             replaying: RefCell::default(),
             journal: OnceCell::new(),
@@ -369,6 +373,7 @@ impl NodeCore {
                     mesh.set_incarnation(settled);
                     mesh.end_outdated();
                 }
+                self.0.offline.set(self.0.offline.get().after(&table, self.mono_us()));
                 self.0.tables.send_replace(table);
             }
             Output::Removed => self.end(

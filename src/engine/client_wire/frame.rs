@@ -125,6 +125,10 @@ pub enum Outcome {
     Refused(Refusal),
 }
 
+/// The explanation of [`Refusal::ClusterDown`] for an offline partition that is not expected back: the client needn't try
+/// again. Clients of version 0.1.0 ignore it.
+pub const OFFLINE: &str = "OFFLINE";
+
 /// Why a request was not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {

@@ -1,0 +1,48 @@
+//! Tells QUIC clients when it is of no use to wait for an offline partition.
+//!
+//! Partitions are offline for a moment after many failures, and for as long as nodes with data folders take to restart.
+//! Clients wait for those until their deadlines.
+
+use crate::engine::table::Table;
+
+/// The beginning of the refusal for an offline partition.
+const REFUSAL: &[u8] = b"CLUSTERDOWN This key's partition is offline";
+/// Time for the cluster to recover an offline partition from the remaining copies.
+const RECOVERY_US: u64 = 5_000_000;
+
+/// The partitions that are offline, and since when.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Offline {
+    count: usize,
+    /// When their number last changed.
+    since_us: u64,
+}
+
+impl Offline {
+    /// The state after a new partition table.
+    pub fn after(self, table: &Table, now_us: u64) -> Offline {
+        let count = table.partition_ids().filter(|&id| table.is_dead(id)).count();
+        if count == self.count { self } else { Offline { count, since_us: now_us } }
+    }
+
+    /// Whether `refusal` is that for an offline partition which is not expected back. `return_us` is the time that nodes
+    /// get to return with their data folders.
+    pub fn lasts(self, refusal: &[u8], return_us: u64, now_us: u64) -> bool {
+        let waited_us = now_us.saturating_sub(self.since_us);
+        self.count > 0 && waited_us >= return_us.max(RECOVERY_US) && refusal.starts_with(REFUSAL)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn recovery_and_returning_nodes_get_their_time() {
+        let offline = Offline { count: 3, since_us: 1_000_000 };
+        assert!(!offline.lasts(REFUSAL, 0, 5_000_000) && offline.lasts(REFUSAL, 0, 6_000_000));
+        assert!(!offline.lasts(REFUSAL, 60_000_000, 60_000_000) && offline.lasts(REFUSAL, 60_000_000, 61_000_000));
+        assert!(!offline.lasts(b"CLUSTERDOWN No majority", 0, u64::MAX));
+        assert!(!Offline::default().lasts(REFUSAL, 0, u64::MAX));
+    }
+}
