@@ -70,7 +70,10 @@ fn shown(line: &str, key: Option<&str>) -> String {
     let line = line.trim_end();
     let named = key.or_else(|| name_in(line).filter(|name| known(name).is_some()));
     let setting = named.and_then(|name| known(name).or_else(|| misspelt(name)));
-    let is_harmless = setting.is_some_and(|setting| !setting.ends_with("_file"))
+    let is_of_secret = |setting: &str| {
+        setting.ends_with("_file") || matches!(setting, "certs" | "resp_tls_cert" | "resp_tls_key")
+    };
+    let is_harmless = setting.is_some_and(|setting| !is_of_secret(setting))
         && line
             .split(|c: char| !c.is_alphanumeric() && !matches!(c, '-' | '_'))
             .all(|word| place_of_secret(word).is_none());

@@ -299,3 +299,29 @@ fn parameters_are_checked_as_at_the_start() {
     }
     assert!(resp.words("CONFIG SET maxmemory 512mb").unwrap().error().is_none());
 }
+
+#[test]
+fn a_private_key_in_place_of_a_path_is_not_shown() {
+    let folder = tempfile::tempdir().unwrap();
+    files::init(folder.path()).unwrap();
+    let (cert, key_file) = (folder.path().join(files::CA_CERTIFICATE), folder.path().join(files::CA_KEY));
+    let key = fs::read_to_string(&key_file).unwrap();
+    let (cert, key_file, key) = (cert.to_str().unwrap(), key_file.to_str().unwrap(), key.as_str());
+    let config = folder.path().join("ringdove.toml");
+    fs::write(&config, format!("resp-tls-key = \"{}", key.replace('\n', " "))).unwrap();
+    let tls = |cert, key| vec![("RESP_TLS", "yes"), ("RESP_TLS_CERT", cert), ("RESP_TLS_KEY", key)];
+    for (variables, flags) in [
+        (tls(cert, key), &[][..]),
+        (tls(key, key_file), &[]),
+        (vec![("CERTS", key)], &[]),
+        (vec![], &["--resp-tls-key", key]),
+        (vec![], &["--config", config.to_str().unwrap()]),
+    ] {
+        let mut command = ringdove();
+        command.args(["node", "--resp", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
+        command.envs(variables.iter().map(|(name, value)| (format!("RINGDOVE_{name}"), value)));
+        let output = command.args(flags).output().expect("the program runs");
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && !said.contains(key.lines().nth(1).unwrap()), "{said}");
+    }
+}

@@ -6,6 +6,7 @@
 use super::authority::{Authority, Issued};
 use super::expiry::accepted_until;
 use super::{Role, TlsError, Trust};
+use crate::config::text::shown_path;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -29,7 +30,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, thiserror::Error)]
 pub enum FilesError {
     /// A file can't be read or written.
-    #[error("{}: {error}", path.display())]
+    #[error("{}: {error}", shown(path))]
     Io {
         /// The file.
         path: PathBuf,
@@ -37,7 +38,7 @@ pub enum FilesError {
         error: io::Error,
     },
     /// A file doesn't hold the certificate or key that it should.
-    #[error("{}: {reason}", path.display())]
+    #[error("{}: {reason}", shown(path))]
     Content {
         /// The file.
         path: PathBuf,
@@ -50,6 +51,16 @@ pub enum FilesError {
     /// The certificate can't be used.
     #[error(transparent)]
     Tls(#[from] TlsError),
+}
+
+/// A path for messages. A setting may hold a private key itself by mistake, in place of its file or folder.
+fn shown(path: &Path) -> String {
+    let shown = shown_path(path);
+    // Of a folder's files, only the folder is from the setting.
+    match path.ends_with(CA_CERTIFICATE) && !shown.ends_with(CA_CERTIFICATE) {
+        true => format!("{CA_CERTIFICATE} in the folder of certificates {}", shown.display()),
+        false => shown.display().to_string(),
+    }
 }
 
 /// Makes a new authority in `dir`: `ca.pem` and `ca.key`. Never overwrites one.
