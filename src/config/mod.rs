@@ -6,6 +6,7 @@
 //! - `settings`: one layer of optional settings, as flags or any other source give them;
 //! - `sources`: which source wins, and where each value comes from; `variables` and `file` are two of them;
 //! - `names`: the names of settings, and suggestions for misspelt ones;
+//! - `log_filter`: other names of log levels;
 //! - `changes`: how a setting is changed while nodes run;
 //! - `text`: cleans up values, and shows them in messages;
 //! - this file: the validated configuration.
@@ -13,6 +14,7 @@
 mod changes;
 mod credentials;
 mod file;
+pub(crate) mod log_filter;
 mod names;
 mod settings;
 mod sources;
@@ -479,6 +481,12 @@ impl NodeConfig {
         }
         if self.eviction != Eviction::NoEviction && self.memory_bytes_max == 0 {
             warnings.push(format!("--eviction {} never acts without --max-memory", self.eviction.as_str()));
+        }
+        for word in log_filter::unknown_words(&self.log_filter) {
+            warnings.push(format!(
+                "--log: {} is no level and no part of ringdove: use error, warn, info, debug or trace",
+                text::Quoted(word)
+            ));
         }
         warnings
     }

@@ -1,8 +1,7 @@
 //! Log lines on standard error.
 
 use super::{json_lines, output, terminal};
-use crate::config::{LogFormat, NodeConfig};
-use std::borrow::Cow;
+use crate::config::{LogFormat, NodeConfig, log_filter};
 use tracing_subscriber::EnvFilter;
 
 /// Sends the process's log to standard error, as the configuration says. The first call in a
@@ -33,11 +32,13 @@ pub fn init(config: &NodeConfig) {
 /// The directives of a filter. A level alone applies to ringdove; messages of its dependencies
 /// below a warning have to be requested, as in `info,openraft=debug`. Openraft warns of every
 /// request that a dead peer doesn't answer, which ringdove logs once by itself.
-fn directives(filter: &str) -> Cow<'_, str> {
-    if filter.contains(['=', ',']) || matches!(filter, "off" | "error") {
-        return filter.into();
+fn directives(filter: &str) -> String {
+    let is_detailed = filter.contains(['=', ',']);
+    let filter = log_filter::translated(filter);
+    if is_detailed || matches!(filter.as_str(), "off" | "error") {
+        return filter;
     }
-    format!("{filter},openraft=error,foca=warn,quinn=warn,quinn_proto=warn,rustls=warn").into()
+    format!("{filter},openraft=error,foca=warn,quinn=warn,quinn_proto=warn,rustls=warn")
 }
 
 #[cfg(test)]

@@ -239,3 +239,16 @@ fn a_client_reads_the_secret_file_that_the_environment_names() {
     let output = command.env("RINGDOVE_SECRET_FILE", file.path()).output().expect("the program runs");
     assert!(output.status.success(), "{output:?}");
 }
+
+#[test]
+fn a_log_level_of_another_name_does_not_silence_the_log() {
+    for (level, expected) in [("WARNING", "never acts"), ("verbose", "DEBUG"), ("loud", "`loud` is no level")] {
+        let cluster = Cluster::with_flags(1, &["--log", level, "--eviction", "allkeys-lru"]);
+        let lines = &cluster.nodes[0].lines;
+        let output = ringdove().args(["count", "--quic", &cluster.nodes[0].quic.to_string()]).output();
+        assert!(output.expect("the program runs").status.success());
+        eventually(expected, Duration::from_secs(20), || {
+            lines.find(|line| line.contains(expected).then_some(())).ok_or(lines.all().join("\n"))
+        });
+    }
+}

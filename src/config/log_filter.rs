@@ -1,0 +1,61 @@
+//! The bare words of a log filter. `EnvFilter` takes each one that is no level of its own for a target, and then logs
+//! nothing else.
+
+use tracing::level_filters::LevelFilter;
+
+/// The crates whose names are targets.
+const TARGETS: [&str; 9] = ["ringdove", "openraft", "foca", "quinn", "rustls", "tokio", "axum", "hyper", "tracing"];
+
+/// The filter as `EnvFilter` needs it: other names of levels are translated. Unknown words stay, as they may be targets
+/// of an embedding program, but they don't turn the default level off.
+pub fn translated(filter: &str) -> String {
+    let mut directives: Vec<&str> = filter.split(',').map(|word| level(word).unwrap_or(word)).collect();
+    if unknown_words(filter).next().is_some() && !filter.split(',').any(|word| level(word).is_some()) {
+        directives.insert(0, "info");
+    }
+    directives.join(",")
+}
+
+/// The bare words that are neither levels nor known targets.
+pub fn unknown_words(filter: &str) -> impl Iterator<Item = &str> {
+    let is_bare = |word: &str| !word.is_empty() && !word.contains(['=', ':', '[', ']', '{', '}']);
+    let is_target = |word: &str| TARGETS.iter().any(|target| word.starts_with(target));
+    filter.split(',').filter(move |word| is_bare(word) && !is_target(word) && level(word).is_none())
+}
+
+/// The level of this name, be it that of Redis, syslog or other programs.
+fn level(word: &str) -> Option<&str> {
+    Some(match word.trim().to_ascii_lowercase().as_str() {
+        "off" | "nothing" | "none" | "silent" => "off",
+        "error" | "err" | "fatal" | "critical" | "crit" => "error",
+        "warn" | "warning" => "warn",
+        "info" | "notice" | "information" | "informational" => "info",
+        "debug" | "verbose" => "debug",
+        "trace" | "all" => "trace",
+        // A level's number.
+        _ if !word.is_empty() && word.parse::<LevelFilter>().is_ok() => word,
+        _ => return None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_word_silences_the_log_by_mistake() {
+        for (filter, expected, unknown) in [
+            ("warning", "warn", 0),
+            ("VERBOSE", "debug", 0),
+            ("Notice,ringdove::drivers=debug", "info,ringdove::drivers=debug", 0),
+            ("nothing", "off", 0),
+            ("3", "3", 0),
+            ("ringdove", "ringdove", 0),
+            ("my_program=debug", "my_program=debug", 0),
+            ("loud", "info,loud", 1),
+            ("warn,loud", "warn,loud", 1),
+        ] {
+            assert_eq!((&*translated(filter), unknown_words(filter).count()), (expected, unknown), "{filter}");
+        }
+    }
+}
