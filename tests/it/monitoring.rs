@@ -200,3 +200,20 @@ fn the_next_node_is_stopped_when_all_copies_are_complete() {
         }
     });
 }
+
+#[test]
+fn the_peak_of_memory_counts_although_nobody_looked() {
+    let cluster = Cluster::start(1);
+    let mut resp = cluster.connect(0);
+    for command in ["SETRANGE large 8000000 x", "PEXPIRE large 2000"] {
+        assert!(resp.words(command).unwrap().error().is_none());
+    }
+    eventually("it has expired", Duration::from_secs(20), || match resp.words("EXISTS large").unwrap() {
+        Reply::Integer(0) => Ok(()),
+        reply => Err(format!("{reply:?}")),
+    });
+    resp.words("FLUSHALL").unwrap();
+    let memory = text(&mut resp, "INFO memory");
+    let peak = memory.lines().find_map(|line| line.strip_prefix("used_memory_peak:")).expect("a peak");
+    assert!(peak.parse::<u64>().unwrap() > 8_000_000, "{memory}");
+}

@@ -88,6 +88,8 @@ struct Shared {
     farewells: watch::Sender<()>,
     end: watch::Sender<Option<String>>,
     offline: Cell<offline::Offline>,
+    /// The most entry memory that was seen, in bytes.
+    memory_peak_bytes: Cell<u64>,
     /// Whether there is a data folder.
     keeps_data: bool,
     /// How far the journal has been read, once that has begun.
@@ -143,6 +145,7 @@ impl NodeCore {
             farewells: watch::Sender::default(),
             end: watch::Sender::default(),
             offline: Cell::default(),
+            memory_peak_bytes: Cell::new(0),
             keeps_data,
             replaying: RefCell::default(),
             journal: OnceCell::new(),
@@ -261,6 +264,12 @@ impl NodeCore {
         self.0.engine.borrow_mut().set_clients(clients);
     }
 
+    /// Notes the entry memory that is in use now, and returns its peak, in bytes.
+    fn sample_memory(&self, used_bytes: u64) -> u64 {
+        self.0.memory_peak_bytes.update(|peak| peak.max(used_bytes));
+        self.0.memory_peak_bytes.get()
+    }
+
     /// Flushes the engine whenever there was input.
     pub async fn run_flusher(self) {
         loop {
@@ -277,7 +286,10 @@ impl NodeCore {
             let wait_us = || self.look(|_, now| wake_us.saturating_sub(now.mono_us));
             freeing.run_until(&self, self.mono_us() + wait_us()).await;
             tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
-            self.with(|engine, now| engine.tick(now));
+            self.with(|engine, now| {
+                self.sample_memory(engine.bytes_used());
+                engine.tick(now);
+            });
             // Heartbeats are due by time, not by input.
             self.0.flush.notify();
         }

@@ -95,7 +95,6 @@ struct Counters {
     commands: Cell<u64>,
     input_bytes: Cell<u64>,
     output_bytes: Cell<u64>,
-    memory_peak_bytes: Cell<u64>,
     /// Connections, including those that haven't completed their TLS handshake.
     connections: Cell<usize>,
     /// Bytes that are held until clients read their replies.

@@ -101,7 +101,6 @@ impl Facts for RespHost<'_> {
         let (counters, sinks) = (&self.front.counters, self.front.sinks.borrow());
         let stats = self.sink.engine.stats();
         let used = self.sink.engine.bytes_used();
-        counters.memory_peak_bytes.set(counters.memory_peak_bytes.get().max(used));
         let process = process::usage();
         let config = self.sink.engine.config();
         let databases = self.sink.engine.keys_of_databases();
@@ -115,7 +114,7 @@ impl Facts for RespHost<'_> {
             clients_blocked: self.others(&sinks).filter(|connection| connection.is_waiting()).count() as u64,
             clients_max: u64::from(self.front.clients_max),
             memory_used_bytes: used,
-            memory_peak_bytes: counters.memory_peak_bytes.get(),
+            memory_peak_bytes: self.front.core.sample_memory(used),
             memory_resident_bytes: process.resident_bytes,
             memory_max_bytes: config.bytes_max,
             memory_policy: config.eviction.as_str(),
