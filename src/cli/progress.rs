@@ -1,10 +1,12 @@
 //! Progress on standard error: on a terminal one line that is overwritten, else one line per step, or now and then.
 
-use std::io::{IsTerminal, Write};
+use ringdove::drivers::terminal;
+use std::io::Write;
 use std::time::{Duration, Instant};
 
 pub struct Progress {
     start: Instant,
+    /// Whether a line can be overwritten.
     is_terminal: bool,
     /// When the state was last reported.
     reported: Instant,
@@ -13,7 +15,7 @@ pub struct Progress {
 impl Progress {
     pub fn new() -> Progress {
         let start = Instant::now();
-        Progress { start, is_terminal: std::io::stderr().is_terminal(), reported: start }
+        Progress { start, is_terminal: terminal::moves_cursor(&std::io::stderr()), reported: start }
     }
 
     /// Reports the state of long work, if the last report is old enough.

@@ -5,13 +5,16 @@ use crate::harness::cluster::Cluster;
 use crate::harness::process::{Process, ringdove, start};
 use crate::harness::resp::Resp;
 use crate::harness::tools;
+use crate::harness::wait::eventually;
 use ringdove::map::SetOptions;
 use ringdove::types::Reply;
 use ringdove::{Client, ClientConfig};
+use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
+use std::io::Write;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -187,4 +190,60 @@ fn a_file_that_is_damaged_or_something_else_changes_nothing() {
     assert_eq!(cluster.connect(0).words("DBSIZE").expect("a reply"), Reply::Integer(0));
     let (saved, said) = run("backup", &folder.path().join("missing/all.rdb"), node, &[]);
     assert!(!saved && said.contains("missing/all.rdb"), "{said}");
+}
+
+#[test]
+fn a_backup_is_written_through_a_link_and_loaded_from_a_pipe() {
+    let cluster = Cluster::start(1);
+    let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
+    let folder = tempfile::tempdir().expect("a folder");
+    let (link, file) = (folder.path().join("link.rdb"), folder.path().join("all.rdb"));
+    std::os::unix::fs::symlink("all.rdb", &link).expect("a link");
+    client.words("SET text dove").expect("a reply");
+    client.words("SET short lived PX 3000").expect("a reply");
+    let (saved, said) = run("backup", &link, node, &[]);
+    assert!(saved && said.contains("2 keys") && link.is_symlink(), "{said}");
+    eventually("it has expired", Duration::from_secs(20), || match client.words("EXISTS short") {
+        Ok(Reply::Integer(0)) => Ok(()),
+        reply => Err(format!("{reply:?}")),
+    });
+    for name in ["-", "/dev/stdin"] {
+        client.words("FLUSHALL").expect("a reply");
+        let mut command = ringdove();
+        command.args(["restore", name, "--quic", &node.quic.to_string()]).env("TMPDIR", folder.path());
+        let mut restore = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
+        restore.stdin.take().expect("piped").write_all(&fs::read(&file).expect("a file")).expect("a pipe");
+        let said = String::from_utf8(restore.wait_with_output().expect("it ends").stderr).expect("UTF-8");
+        assert!(said.contains("restored 1 keys") && said.contains("1 more had expired"), "{said}");
+        assert_eq!(client.words("GET text").expect("a reply"), Reply::Bulk(b"dove".to_vec()));
+    }
+    assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 2, "nothing else is left");
+}
+
+#[test]
+fn an_interrupted_backup_leaves_no_file() {
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
+    let quic = silent.local_addr().expect("an address").to_string();
+    let folder = tempfile::tempdir().expect("a folder");
+    let files = || fs::read_dir(folder.path()).expect("a folder").count();
+    let mut command = ringdove();
+    command.arg("backup").arg(folder.path().join("all.rdb")).args(["--quic", &quic, "--timeout", "60s"]);
+    let backup = command.stderr(Stdio::piped()).spawn().expect("it starts");
+    eventually("it has begun", Duration::from_secs(20), || (files() == 1).then_some(()).ok_or(String::new()));
+    kill_process(Pid::from_child(&backup), Signal::INT).expect("our own child");
+    let output = backup.wait_with_output().expect("it ends");
+    assert_eq!((output.status.code(), files()), (Some(1), 0), "{output:?}");
+}
+
+#[test]
+fn a_dumb_terminal_gets_no_escape_sequences() {
+    let Some(script) = tools::find(&["script"]) else { return };
+    let cluster = Cluster::start(1);
+    let line = format!("{:?} backup /dev/null --quic {}", ringdove().get_program(), cluster.nodes[0].quic);
+    for (term, has_escapes) in [("xterm", true), ("dumb", false)] {
+        let mut command = Command::new(&script);
+        command.args(["-qec", &line, "/dev/null"]).env("TERM", term).stdin(Stdio::null());
+        let output = command.output().expect("it runs");
+        assert!(output.status.success() && output.stdout.contains(&0x1b) == has_escapes, "{output:?}");
+    }
 }

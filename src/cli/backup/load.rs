@@ -1,6 +1,7 @@
 //! `ringdove restore`.
 
 use super::patiently;
+use super::source::Source;
 use crate::cli::client::{Connection, with_client};
 use crate::cli::progress::Progress;
 use crate::cli::{Failure, Outcome};
@@ -16,9 +17,10 @@ use ringdove::engine::resp::Reply;
 use ringdove::{Caller, Client, Error};
 use std::collections::BTreeMap;
 use std::fs::File;
-use std::io::BufReader;
-use std::path::PathBuf;
+use std::io::{BufReader, Read};
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::UNIX_EPOCH;
 
 /// Entries on their way at the same time, and their bytes.
 const AT_ONCE: usize = 256;
@@ -28,7 +30,7 @@ const PIECE_BYTES: usize = 64 << 10;
 
 #[derive(Args)]
 pub struct LoadArgs {
-    /// The backup, or a dump.rdb of Redis
+    /// The backup, or a dump.rdb of Redis. `-` is standard input; a pipe is copied to a temporary file first
     #[arg(value_parser = path())]
     file: PathBuf,
     /// Load it though the cluster has keys. Those that the file has, too, are replaced
@@ -52,6 +54,14 @@ struct Contents {
     others: BTreeMap<&'static str, u64>,
 }
 
+/// The numbers of keys that have been written.
+#[derive(Default)]
+struct Loaded {
+    keys: u64,
+    /// Those of them that had expired: they only delete a key of their name.
+    expired: u64,
+}
+
 /// A map of the cluster that entries go to.
 #[derive(Clone, Copy)]
 struct Target {
@@ -61,8 +71,7 @@ struct Target {
 }
 
 impl LoadArgs {
-    fn open(&self) -> Result<FileReader<BufReader<File>>, Failure> {
-        let file = File::open(&self.file).map_err(|error| self.failed(&error.into()))?;
+    fn reader<R: Read>(&self, file: R) -> Result<FileReader<BufReader<R>>, Failure> {
         FileReader::new(BufReader::with_capacity(1 << 20, file)).map_err(|error| self.failed(&error))
     }
 
@@ -71,12 +80,15 @@ impl LoadArgs {
     }
 
     fn shown(&self) -> String {
-        visible(&self.file.to_string_lossy())
+        match self.file == Path::new("-") {
+            true => "standard input".to_owned(),
+            false => visible(&self.file.to_string_lossy()),
+        }
     }
 
     /// Reads the whole file, so that a damaged one changes nothing.
-    fn check(&self) -> Result<Contents, Failure> {
-        let (mut reader, mut contents) = (self.open()?, Contents::default());
+    fn check(&self, source: &mut Source) -> Result<Contents, Failure> {
+        let (mut reader, mut contents) = (self.reader(source)?, Contents::default());
         while let Some(part) = reader.next_part().map_err(|error| self.failed(&error))? {
             match part {
                 Part::Entry(entry) => {
@@ -110,57 +122,67 @@ impl LoadArgs {
 }
 
 pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
-    let contents = args.check()?;
+    let mut source = Source::open(&args.file).map_err(|error| args.failed(&error.into()))?;
+    let contents = args.check(&mut source)?;
+    let file = source.again().map_err(|error| args.failed(&error.into()))?;
+    let mut loaded = Loaded::default();
     with_client(connection, async |client| {
         let targets = targets(&client, &contents).await?;
         if !args.over {
             check_empty(&client, &targets).await?;
         }
         let mut progress = Progress::new();
-        let mut loaded = 0;
-        let entries = load_entries(&client, args, &contents, &targets, &mut loaded, &mut progress);
+        let entries = load_entries(&client, args, file, &contents, &targets, &mut loaded, &mut progress);
         entries.await.map_err(|Failure(why)| {
             Failure(format!(
-                "{why}. {loaded} of {} keys are loaded; to go on, run it again with --over",
+                "{why}. {} of {} keys are loaded; to go on, run it again with --over",
+                loaded.keys,
                 contents.keys
             ))
         })?;
         progress.clear();
         Ok(())
     })?;
-    eprintln!("ringdove: restored {} keys from {}", contents.keys, args.shown());
+    let expired = match loaded.expired {
+        0 => String::new(),
+        count => format!("; {count} more had expired"),
+    };
+    eprintln!("ringdove: restored {} keys from {}{expired}", loaded.keys - loaded.expired, args.shown());
     Ok(ExitCode::SUCCESS)
 }
 
 async fn load_entries(
     client: &Client,
     args: &LoadArgs,
+    file: File,
     contents: &Contents,
     targets: &BTreeMap<u64, Target>,
-    loaded: &mut u64,
+    loaded: &mut Loaded,
     progress: &mut Progress,
 ) -> Result<(), Failure> {
-    let mut reader = args.open()?;
+    let mut reader = args.reader(file)?;
     let (mut under_way, mut bytes) = (FuturesUnordered::new(), 0);
     while let Some(part) = reader.next_part().map_err(|error| args.failed(&error))? {
         let Part::Entry(entry) = part else { continue };
         let target =
             targets.get(&entry.database).ok_or_else(|| Failure("the file has changed".to_owned()))?;
+        let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+        loaded.expired += u64::from((1..=now_ms).contains(&entry.expire_at_ms));
         bytes += entry.value.len();
         under_way.push(restore(client, *target, entry));
         while under_way.len() >= AT_ONCE || bytes > BYTES_AT_ONCE {
             let Some(done) = under_way.next().await else { break };
             bytes -= done?;
-            *loaded += 1;
+            loaded.keys += 1;
         }
         progress.state(|| {
             let percent = reader.at * 100 / contents.bytes.max(1);
-            format!("{loaded} of {} keys, {percent} %", contents.keys)
+            format!("{} of {} keys, {percent} %", loaded.keys, contents.keys)
         });
     }
     while let Some(done) = under_way.next().await {
         done?;
-        *loaded += 1;
+        loaded.keys += 1;
     }
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 mod load;
 mod save;
+mod source;
 
 pub use load::{LoadArgs, load};
 pub use save::{SaveArgs, save};

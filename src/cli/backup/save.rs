@@ -1,9 +1,10 @@
 //! `ringdove backup`.
 
 use super::patiently;
-use crate::cli::client::{Connection, with_client};
+use crate::cli::client::Connection;
 use crate::cli::progress::Progress;
-use crate::cli::{Failure, Outcome};
+use crate::cli::signals::Signals;
+use crate::cli::{Failure, Outcome, block_on};
 use clap::Args;
 use ringdove::config::{ByteSize, path, visible};
 use ringdove::engine::rdb::file::{FileWriter, LARGE, is_map, map_of};
@@ -40,20 +41,40 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
     let shown = visible(&args.file.to_string_lossy());
     let failed = |error: io::Error| Failure(format!("{shown}: {error}"));
     let saved = if args.file == Path::new("-") {
-        copy(connection, io::stdout().lock())?.0
+        block_on(copy(connection, io::stdout().lock()))?.0
     } else if fs::metadata(&args.file).is_ok_and(|found| !found.is_file()) {
         // A pipe or a device.
         let file = OpenOptions::new().write(true).open(&args.file).map_err(failed)?;
-        copy(connection, file)?.0
+        block_on(copy(connection, file))?.0
     } else {
-        let unfinished = Unfinished::create(&args.file).map_err(failed)?;
-        let (saved, file) = copy(connection, &unfinished.file)?;
-        file.sync_all().map_err(failed)?;
-        unfinished.publish(&args.file).map_err(failed)?;
-        saved
+        let wanted = behind_links(&args.file).map_err(failed)?;
+        block_on(async {
+            // Caught, so that the unfinished file is removed.
+            let mut signals = Signals::catch()?;
+            let unfinished = Unfinished::create(&wanted).map_err(failed)?;
+            let (saved, file) = tokio::select! {
+                copied = copy(connection, &unfinished.file) => copied?,
+                () = signals.next() => return Err(Failure(format!("interrupted: {shown} was not written"))),
+            };
+            file.sync_all().map_err(failed)?;
+            unfinished.publish(&wanted).map_err(failed)?;
+            Ok(saved)
+        })?
     };
     eprintln!("ringdove: {} keys, {} in {shown}", saved.keys, ByteSize(saved.bytes));
     Ok(ExitCode::SUCCESS)
+}
+
+/// The file that a path leads to through symbolic links. It needn't exist yet.
+fn behind_links(path: &Path) -> io::Result<PathBuf> {
+    const LINKS_MAX: usize = 40;
+    let mut path = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        let Ok(target) = fs::read_link(&path) else { return Ok(path) };
+        path.pop();
+        path.push(target);
+    }
+    Err(io::Error::other("its symbolic links form a loop"))
 }
 
 /// A file that gets its name when it is complete, and is removed otherwise.
@@ -86,53 +107,52 @@ impl Drop for Unfinished {
     }
 }
 
-fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), Failure> {
-    with_client(connection, async |client| {
-        let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-        let fields =
-            [("ringdove-ver", env!("CARGO_PKG_VERSION")), ("ctime", &since_1970.as_secs().to_string())];
-        let mut writer = FileWriter::new(BufWriter::with_capacity(1 << 20, out), &fields)?;
-        let partitions = u64::from(client.view().await?.partition_count());
-        let (mut saved, mut progress, mut maps) = (Saved::default(), Progress::new(), HashSet::new());
-        let mut cursor = b"0".to_vec();
-        loop {
-            let (next, mut records) = page(&client, &cursor).await?;
-            records.sort_by_key(|(database, _)| *database);
-            for (database, record) in &records {
-                match record.first() {
-                    Some(&LARGE) => {
-                        if let Some(entry) = large(&client, *database, &record[1..]).await? {
-                            writer.entry(*database, &entry)?;
-                            saved.keys += 1;
-                        }
-                    }
-                    // Each page defines the maps of its entries.
-                    _ if is_map(record) => {
-                        if maps.insert(record.clone()) {
-                            writer.entry(*database, record)?;
-                        }
-                    }
-                    _ => {
-                        writer.entry(*database, record)?;
+async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), Failure> {
+    let client = Client::connect(connection.config()?).await?;
+    let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let fields =
+        [("ringdove-ver", env!("CARGO_PKG_VERSION")), ("ctime", &since_1970.as_secs().to_string())];
+    let mut writer = FileWriter::new(BufWriter::with_capacity(1 << 20, out), &fields)?;
+    let partitions = u64::from(client.view().await?.partition_count());
+    let (mut saved, mut progress, mut maps) = (Saved::default(), Progress::new(), HashSet::new());
+    let mut cursor = b"0".to_vec();
+    loop {
+        let (next, mut records) = page(&client, &cursor).await?;
+        records.sort_by_key(|(database, _)| *database);
+        for (database, record) in &records {
+            match record.first() {
+                Some(&LARGE) => {
+                    if let Some(entry) = large(&client, *database, &record[1..]).await? {
+                        writer.entry(*database, &entry)?;
                         saved.keys += 1;
                     }
                 }
+                // Each page defines the maps of its entries.
+                _ if is_map(record) => {
+                    if maps.insert(record.clone()) {
+                        writer.entry(*database, record)?;
+                    }
+                }
+                _ => {
+                    writer.entry(*database, record)?;
+                    saved.keys += 1;
+                }
             }
-            progress.state(|| {
-                let at: u64 = std::str::from_utf8(&next).ok().and_then(|at| at.parse().ok()).unwrap_or(0);
-                let percent = u128::from(at) * 100 / (u128::from(partitions.max(1)) << CURSOR_BITS);
-                format!("{} keys, {}, {percent} %", saved.keys, ByteSize(writer.bytes))
-            });
-            if next == b"0" {
-                break;
-            }
-            cursor = next;
         }
-        progress.clear();
-        saved.bytes = writer.bytes;
-        let out = writer.end()?.into_inner().map_err(io::IntoInnerError::into_error)?;
-        Ok((saved, out))
-    })
+        progress.state(|| {
+            let at: u64 = std::str::from_utf8(&next).ok().and_then(|at| at.parse().ok()).unwrap_or(0);
+            let percent = u128::from(at) * 100 / (u128::from(partitions.max(1)) << CURSOR_BITS);
+            format!("{} keys, {}, {percent} %", saved.keys, ByteSize(writer.bytes))
+        });
+        if next == b"0" {
+            break;
+        }
+        cursor = next;
+    }
+    progress.clear();
+    saved.bytes = writer.bytes;
+    let out = writer.end()?.into_inner().map_err(io::IntoInnerError::into_error)?;
+    Ok((saved, out))
 }
 
 /// The next cursor, and records with the numbers of their databases.
