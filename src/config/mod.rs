@@ -401,6 +401,7 @@ impl NodeConfig {
         if self.memory_bytes_max > ARENA_BYTES_MAX {
             return conflict("max_memory", "a node holds 127 GiB at most: start several on this machine");
         }
+        self.data.as_deref().map_or(Ok(()), check_data)?;
         let needs_data = [
             ("sync", self.sync == SyncPolicy::Always),
             ("data_moved", self.data_moved),
@@ -567,6 +568,15 @@ fn size_setting(
     let Some(ByteSize(bytes)) = given else { return Ok(default) };
     check_size(key, bytes, limit)?;
     Ok(bytes as u32)
+}
+
+/// Refuses names that would make a folder in an unexpected place.
+fn check_data(folder: &Path) -> Result<(), Conflict> {
+    match folder.as_os_str().as_encoded_bytes() {
+        [] => conflict("data", "`data` is empty: name a folder, or leave it out to keep the data in memory only"),
+        [b'~', ..] => conflict("data", "`data` begins with `~`, which no shell has expanded: write the whole path"),
+        _ => Ok(()),
+    }
 }
 
 fn check_size(key: &'static str, bytes: u64, limit: u32) -> Result<(), Conflict> {

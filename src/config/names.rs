@@ -23,9 +23,13 @@ pub fn variable_of(key: &str) -> String {
     format!("{PREFIX}{}", key.to_ascii_uppercase())
 }
 
-/// The setting that `name` most likely means: it differs by typing errors, an abbreviation or the order of its words.
+/// The setting that `name` most likely means: it differs by typing errors, an abbreviation or the order of its words,
+/// or it is a usual name for the data folder.
 pub fn misspelt(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase().replace('-', "_");
+    if matches!(name.replace('_', "").strip_prefix("data"), Some("dir" | "directory" | "folder" | "path")) {
+        return Some("data");
+    }
     let sorted = |name: &str| {
         let mut words: Vec<_> = name.split('_').map(str::to_owned).collect();
         words.sort();

@@ -198,7 +198,7 @@ fn variables_are_refused_by_name() {
     let refused = |name, value| load(&[], &[(name, value)]).unwrap_err();
     assert_eq!(
         refused("RINGDOVE_REPLICA", "3"),
-        "RINGDOVE_REPLICA: unknown setting `replica`; did you mean `replicas`?"
+        "RINGDOVE_REPLICA: unknown setting `replica`; did you mean `replicas`? Its variable is RINGDOVE_REPLICAS"
     );
     assert!(
         refused("RINGDOVE_REPLICAS", "9")
@@ -466,4 +466,13 @@ fn a_client_finds_its_credentials_in_the_variables_of_a_node() {
     let itself = ("RINGDOVE_SECRET", "correct horse battery staple");
     assert!(matches!(chosen(&[itself, certs, ("RINGDOVE_SECRET_FILE", "/no/where")]), Ok(Credentials::Secret(_))));
     assert!(chosen(&[("RINGDOVE_CERTS", ""), ("RINGDOVE_SECRET_FILE", "")]).unwrap().is_development());
+}
+
+#[test]
+fn a_data_folder_that_can_not_be_meant_is_refused_by_name() {
+    assert!(refusal("data = ''").starts_with("FILE, line 1: `data` is empty"));
+    assert!(load(&["--data", " "], &[]).unwrap_err().starts_with("--data: `data` is empty"));
+    assert!(load(&[], &[("RINGDOVE_DATA", "~/d")]).unwrap_err().starts_with("RINGDOVE_DATA: `data` begins with `~`"));
+    assert!(load(&["--data", "./~"], &[]).is_ok());
+    assert!(load(&[], &[("RINGDOVE_DATA_DIR", "d")]).unwrap_err().ends_with("Its variable is RINGDOVE_DATA"));
 }

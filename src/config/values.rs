@@ -299,7 +299,7 @@ impl FromStr for Eviction {
         let shown = Quoted(text);
         Eviction::ALL
             .into_iter()
-            .find(|policy| policy.as_str() == text)
+            .find(|policy| policy.as_str().eq_ignore_ascii_case(text))
             .ok_or_else(|| format!("{shown} is not one of noeviction, allkeys-lru, volatile-ttl"))
     }
 }
@@ -325,7 +325,7 @@ impl FromStr for Survival {
     fn from_str(text: &str) -> Result<Survival, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "auto" => Ok(Survival::Auto),
             "majority" => Ok(Survival::Majority),
             "takeover" => Ok(Survival::Takeover),
@@ -350,7 +350,7 @@ impl FromStr for LogFormat {
     fn from_str(text: &str) -> Result<LogFormat, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             "text" => Ok(LogFormat::Text),
             "plain" => Ok(LogFormat::Plain),
             _ => Err(format!("{shown} is not one of text, plain")),
@@ -387,7 +387,7 @@ impl FromStr for LineFormat {
         let text = cleaned(text);
         match text.parse::<LogFormat>() {
             Ok(format) => Ok(format.into()),
-            Err(_) if text == "json" => Ok(LineFormat::Json),
+            Err(_) if text.eq_ignore_ascii_case("json") => Ok(LineFormat::Json),
             Err(_) => Err(format!("{} is not one of text, plain, json", Quoted(text))),
         }
     }
@@ -498,6 +498,9 @@ mod tests {
         assert_eq!("off".parse(), Ok(Switch(false)));
         assert_eq!("allkeys-lru".parse(), Ok(Eviction::AllKeysLru));
         assert_eq!("takeover".parse(), Ok(Survival::Takeover));
+        assert_eq!("ALLKEYS-LRU".parse(), Ok(Eviction::AllKeysLru));
+        assert_eq!("Majority".parse(), Ok(Survival::Majority));
+        assert_eq!(["PLAIN", "Json"].map(str::parse), [Ok(LineFormat::Plain), Ok(LineFormat::Json)]);
         assert!("ringdove=loud".parse::<LogFilter>().is_err());
     }
 }

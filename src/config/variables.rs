@@ -43,7 +43,7 @@ impl Variables {
             let key = known(&name.to_ascii_lowercase());
             if key.is_none() && name != SECRET {
                 match judge(name, &value) {
-                    Verdict::Misspelt => return Err(refused(unknown("setting", &name.to_ascii_lowercase()))),
+                    Verdict::Misspelt => return Err(refused(misspelling(name))),
                     Verdict::Foreign | Verdict::Unknown => continue,
                 }
             }
@@ -80,6 +80,15 @@ impl Variables {
             None => Ok(()),
             Some(variable) => Err(empty(variable)),
         }
+    }
+}
+
+/// Why a variable of this name is refused, with the variable that may be meant.
+fn misspelling(name: &str) -> String {
+    let reason = unknown("setting", &name.to_ascii_lowercase());
+    match misspelt(name).filter(|_| place_of_secret(name).is_none()) {
+        Some(key) => format!("{reason} Its variable is {}", variable_of(key)),
+        None => reason,
     }
 }
 
@@ -189,12 +198,12 @@ mod tests {
         ] {
             check(name, value, Verdict::Foreign);
         }
-        for name in ["PORT", "RESP_PORT", "HOME", "VERSION", "DATA_DIR", "LOG_LEVEL", "REPLICA_COUNT", ""] {
+        for name in ["PORT", "RESP_PORT", "HOME", "VERSION", "LOG_LEVEL", "REPLICA_COUNT", ""] {
             check(name, "7", Verdict::Unknown);
         }
         check("MAX_MEMRY", "", Verdict::Foreign);
         check("PASSWORD", "", Verdict::Misspelt);
-        for name in ["MAX_MEMRY", "REPLICA", "SEEDS", "PASSWORD", "REQUIRE_PASS", "SECRT"] {
+        for name in ["MAX_MEMRY", "REPLICA", "SEEDS", "PASSWORD", "REQUIRE_PASS", "SECRT", "DATA_DIR", "DATADIR"] {
             check(name, "7", Verdict::Misspelt);
         }
     }

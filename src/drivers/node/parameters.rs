@@ -104,7 +104,7 @@ mod tests {
         let mut config = NodeConfig::default();
         for (name, value) in [
             ("maxmemory", "\"512mb\"\r"),
-            ("MAXMEMORY-policy", "allkeys-lru"),
+            ("MAXMEMORY-policy", "ALLKEYS-LRU"),
             ("requirepass", "hunter2"),
             ("ringdove-redirect", "yes"),
         ] {
