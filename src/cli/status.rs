@@ -257,6 +257,9 @@ fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         None if folder.unsynced_bytes == 0 => writeln!(text, ", all on the disk")?,
         None => writeln!(text, ", on the disk but for the last {:.1} s", seconds(folder.unsynced_ms))?,
     }
+    if let Some(synced_ms) = folder.synced_ms {
+        writeln!(text, "last sync: {:.1} s ago", seconds(synced_ms))?;
+    }
     if let (Some(bytes), Some(free_bytes)) = (folder.disk_bytes, folder.disk_free_bytes) {
         writeln!(text, "disk: {} of {} free", ByteSize(free_bytes), ByteSize(bytes))?;
     }
@@ -405,9 +408,10 @@ mod tests {
 
         if let Some(folder) = &mut status.data_folder {
             folder.replay.is_done = true;
+            folder.synced_ms = Some(400);
         }
         let text = render(&status);
-        let expected = "\ndata folder: /data, 8 MiB, all on the disk\ndisk: 1 GiB of 4 GiB free\n\
+        let expected = "\ndata folder: /data, 8 MiB, all on the disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\
             journal: 8 MiB read in 1.5 s at the start; compaction: under way, 5 MiB rewritten since the start\n";
         assert!(text.ends_with(expected), "{text}");
     }

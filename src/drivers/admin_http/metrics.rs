@@ -238,6 +238,13 @@ fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
         "How long the oldest write may have waited to be on the disk itself.",
         folder.unsynced_ms as f64 / 1e3,
     );
+    if let Some(synced_ms) = folder.synced_ms {
+        single(
+            "ringdove_journal_sync_age_seconds",
+            "How long ago the last sync was: all that was written before is on the disk itself.",
+            synced_ms as f64 / 1e3,
+        );
+    }
     single("ringdove_journal_sync_seconds", "Duration of the last sync.", folder.sync_us as f64 / 1e6);
     single(
         "ringdove_journal_faulty",
@@ -337,5 +344,35 @@ mod tests {
         }
         assert!(text.contains("ringdove_members{status=\"up\"} 3\n"));
         assert!(text.contains("ringdove_partitions{role=\"primary\"} "));
+    }
+
+    #[test]
+    fn the_journal_has_these_metrics() {
+        let folder = DataFolderView {
+            sync: Some("everysec".to_owned()),
+            bytes: 4_096,
+            unsynced_ms: 250,
+            synced_ms: Some(1_500),
+            sync_us: 2_000,
+            ..DataFolderView::default()
+        };
+        let mut metrics = Metrics::default();
+        describe_data_folder(&folder, &mut metrics);
+        let text = metrics.into_text();
+        assert_eq!(
+            text.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>(),
+            [
+                "ringdove_journal_bytes 4096",
+                "ringdove_journal_unsynced_seconds 0.25",
+                "ringdove_journal_sync_age_seconds 1.5",
+                "ringdove_journal_sync_seconds 0.002",
+                "ringdove_journal_faulty 0",
+                "ringdove_journal_replay_left_bytes 0",
+                "ringdove_journal_replay_seconds 0",
+                "ringdove_journal_rewriting 0",
+                "ringdove_journal_rewritten_bytes_total 0",
+                "ringdove_journal_info{sync=\"everysec\"} 1",
+            ]
+        );
     }
 }
