@@ -17,7 +17,9 @@ pub enum Error {
     NoReplicas,
     /// The cluster has no majority, or the key's partition has no primary. That includes an offline partition, unless
     /// the client [tells it apart](crate::ClientConfig::tell_offline).
-    #[error("the cluster is down: no majority, or no primary, or the key's partition is offline (see `ringdove status`)")]
+    #[error(
+        "the cluster is down: no majority, or no primary, or the key's partition is offline (see `ringdove status`)"
+    )]
     ClusterDown,
     /// Memory is full and the policy evicts nothing.
     #[error("out of memory: {0}")]

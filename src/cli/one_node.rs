@@ -37,8 +37,10 @@ impl OneNode {
         if name.contains(", ") {
             return Err(Failure("name one node with --quic".to_owned()));
         }
-        let dialer = ClientDialer::bind(&connection.trust()?, rand::random(), "")?.silence_max(connection.timeout());
-        let found = tokio::net::lookup_host(&name).await.map_err(|error| Failure(format!("{name}: {error}")))?;
+        let dialer =
+            ClientDialer::bind(&connection.trust()?, rand::random(), "")?.silence_max(connection.timeout());
+        let found =
+            tokio::net::lookup_host(&name).await.map_err(|error| Failure(format!("{name}: {error}")))?;
         let addresses: BTreeSet<SocketAddr> = found.collect();
         let began = Instant::now();
         loop {

@@ -15,7 +15,8 @@ fn explained(mut error: clap::Error) -> clap::Error {
         && argument.starts_with("--")
     {
         if argument.starts_with("-----") {
-            let reason = "an argument is the content of a key or certificate, where the name of its file is needed\n";
+            let reason =
+                "an argument is the content of a key or certificate, where the name of its file is needed\n";
             return clap::Error::raw(ErrorKind::UnknownArgument, reason);
         }
         let name = argument.trim_start_matches('-').split('=').next().unwrap_or_default();

@@ -334,7 +334,8 @@ impl ClientHost for Host {
             }
             Some(Fault::Offline) => {
                 let outcome = Outcome::Refused(Refusal::ClusterDown);
-                self.done.push((ticket, Done::Reply(outcome, crate::engine::client_wire::frame::OFFLINE.into())));
+                self.done
+                    .push((ticket, Done::Reply(outcome, crate::engine::client_wire::frame::OFFLINE.into())));
                 return None;
             }
             Some(Fault::Upload(time)) => self.upload = Some(time),

@@ -4,7 +4,8 @@
 use tracing::level_filters::LevelFilter;
 
 /// The crates whose names are targets.
-const TARGETS: [&str; 9] = ["ringdove", "openraft", "foca", "quinn", "rustls", "tokio", "axum", "hyper", "tracing"];
+const TARGETS: [&str; 9] =
+    ["ringdove", "openraft", "foca", "quinn", "rustls", "tokio", "axum", "hyper", "tracing"];
 
 /// The filter as `EnvFilter` needs it: other names of levels are translated. Unknown words stay, as they may be targets
 /// of an embedding program, but they don't turn the default level off.
@@ -55,7 +56,11 @@ mod tests {
             ("loud", "info,loud", 1),
             ("warn,loud", "warn,loud", 1),
         ] {
-            assert_eq!((&*translated(filter), unknown_words(filter).count()), (expected, unknown), "{filter}");
+            assert_eq!(
+                (&*translated(filter), unknown_words(filter).count()),
+                (expected, unknown),
+                "{filter}"
+            );
         }
     }
 }

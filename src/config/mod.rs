@@ -573,8 +573,13 @@ fn size_setting(
 /// Refuses names that would make a folder in an unexpected place.
 fn check_data(folder: &Path) -> Result<(), Conflict> {
     match folder.as_os_str().as_encoded_bytes() {
-        [] => conflict("data", "`data` is empty: name a folder, or leave it out to keep the data in memory only"),
-        [b'~', ..] => conflict("data", "`data` begins with `~`, which no shell has expanded: write the whole path"),
+        [] => conflict(
+            "data",
+            "`data` is empty: name a folder, or leave it out to keep the data in memory only",
+        ),
+        [b'~', ..] => {
+            conflict("data", "`data` begins with `~`, which no shell has expanded: write the whole path")
+        }
         _ => Ok(()),
     }
 }

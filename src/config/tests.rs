@@ -387,13 +387,17 @@ fn no_message_about_a_flag_or_a_variable_shows_a_secret() {
 #[test]
 fn an_empty_variable_is_an_unset_one() {
     for empty in ["", " ", "\r", "\"\"", "''\r\n", "\u{feff}"] {
-        let all =
-            Settings::KEYS.iter().copied().filter(|key| !matches!(*key, "secret_file" | "certs" | "require_pass_file"));
+        let all = Settings::KEYS
+            .iter()
+            .copied()
+            .filter(|key| !matches!(*key, "secret_file" | "certs" | "require_pass_file"));
         let variables: Vec<String> =
             all.chain(["config"]).map(|key| format!("RINGDOVE_{}", key.to_uppercase())).collect();
         let variables: Vec<(&str, &str)> = variables.iter().map(|name| (name.as_str(), empty)).collect();
         assert_eq!(shown(&load(&[], &variables).unwrap()), shown(&NodeConfig::default()), "{empty:?}");
-        for variable in ["RINGDOVE_SECRET", "RINGDOVE_SECRET_FILE", "RINGDOVE_CERTS", "RINGDOVE_REQUIRE_PASS_FILE"] {
+        for variable in
+            ["RINGDOVE_SECRET", "RINGDOVE_SECRET_FILE", "RINGDOVE_CERTS", "RINGDOVE_REQUIRE_PASS_FILE"]
+        {
             let reason = load(&[], &[(variable, empty)]).unwrap_err();
             assert!(reason.starts_with(&format!("{variable}: is empty")), "{reason}");
         }
@@ -457,14 +461,20 @@ fn a_client_finds_its_credentials_in_the_variables_of_a_node() {
         client_credentials(environment).map_err(|error| error.to_string())
     };
     let secret = file("correct horse battery staple");
-    let (in_file, certs) = (("RINGDOVE_SECRET_FILE", secret.path().to_str().unwrap()), ("RINGDOVE_CERTS", "/c"));
+    let (in_file, certs) =
+        (("RINGDOVE_SECRET_FILE", secret.path().to_str().unwrap()), ("RINGDOVE_CERTS", "/c"));
     assert!(matches!(chosen(&[in_file, ("RINGDOVE_SECRET", "")]), Ok(Credentials::Secret(_))));
     assert!(matches!(chosen(&[certs, ("RINGDOVE_SECRT", "x")]), Ok(Credentials::Certificates(_))));
     assert!(chosen(&[in_file, certs]).unwrap_err().contains("not both"));
-    assert!(chosen(&[("RINGDOVE_SECRET_FILE", "/no/where")]).unwrap_err().starts_with("RINGDOVE_SECRET_FILE: "));
+    assert!(
+        chosen(&[("RINGDOVE_SECRET_FILE", "/no/where")]).unwrap_err().starts_with("RINGDOVE_SECRET_FILE: ")
+    );
     // As in version 0.1.0.
     let itself = ("RINGDOVE_SECRET", "correct horse battery staple");
-    assert!(matches!(chosen(&[itself, certs, ("RINGDOVE_SECRET_FILE", "/no/where")]), Ok(Credentials::Secret(_))));
+    assert!(matches!(
+        chosen(&[itself, certs, ("RINGDOVE_SECRET_FILE", "/no/where")]),
+        Ok(Credentials::Secret(_))
+    ));
     assert!(chosen(&[("RINGDOVE_CERTS", ""), ("RINGDOVE_SECRET_FILE", "")]).unwrap().is_development());
 }
 
@@ -472,7 +482,11 @@ fn a_client_finds_its_credentials_in_the_variables_of_a_node() {
 fn a_data_folder_that_can_not_be_meant_is_refused_by_name() {
     assert!(refusal("data = ''").starts_with("FILE, line 1: `data` is empty"));
     assert!(load(&["--data", " "], &[]).unwrap_err().starts_with("--data: `data` is empty"));
-    assert!(load(&[], &[("RINGDOVE_DATA", "~/d")]).unwrap_err().starts_with("RINGDOVE_DATA: `data` begins with `~`"));
+    assert!(
+        load(&[], &[("RINGDOVE_DATA", "~/d")])
+            .unwrap_err()
+            .starts_with("RINGDOVE_DATA: `data` begins with `~`")
+    );
     assert!(load(&["--data", "./~"], &[]).is_ok());
     assert!(load(&[], &[("RINGDOVE_DATA_DIR", "d")]).unwrap_err().ends_with("Its variable is RINGDOVE_DATA"));
 }

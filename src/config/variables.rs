@@ -203,7 +203,9 @@ mod tests {
         }
         check("MAX_MEMRY", "", Verdict::Foreign);
         check("PASSWORD", "", Verdict::Misspelt);
-        for name in ["MAX_MEMRY", "REPLICA", "SEEDS", "PASSWORD", "REQUIRE_PASS", "SECRT", "DATA_DIR", "DATADIR"] {
+        for name in
+            ["MAX_MEMRY", "REPLICA", "SEEDS", "PASSWORD", "REQUIRE_PASS", "SECRT", "DATA_DIR", "DATADIR"]
+        {
             check(name, "7", Verdict::Misspelt);
         }
     }

@@ -136,8 +136,7 @@ pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
         entries.await.map_err(|Failure(why)| {
             Failure(format!(
                 "{why}. {} of {} keys are loaded; to go on, run it again with --over",
-                loaded.keys,
-                contents.keys
+                loaded.keys, contents.keys
             ))
         })?;
         progress.clear();

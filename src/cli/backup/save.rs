@@ -110,8 +110,7 @@ impl Drop for Unfinished {
 async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), Failure> {
     let client = Client::connect(connection.config()?).await?;
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    let fields =
-        [("ringdove-ver", env!("CARGO_PKG_VERSION")), ("ctime", &since_1970.as_secs().to_string())];
+    let fields = [("ringdove-ver", env!("CARGO_PKG_VERSION")), ("ctime", &since_1970.as_secs().to_string())];
     let mut writer = FileWriter::new(BufWriter::with_capacity(1 << 20, out), &fields)?;
     let partitions = u64::from(client.view().await?.partition_count());
     let (mut saved, mut progress, mut maps) = (Saved::default(), Progress::new(), HashSet::new());

@@ -18,7 +18,8 @@ impl Source {
     /// Opens a file; `-` is standard input.
     pub fn open(path: &Path) -> io::Result<Source> {
         let is_stdin = path == Path::new("-");
-        let input = if is_stdin { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(path)? };
+        let input =
+            if is_stdin { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(path)? };
         if input.is_terminal() {
             return Err(io::Error::other("it is a terminal: name a file, or use a pipe"));
         }
@@ -57,5 +58,8 @@ fn temporary_file() -> io::Result<File> {
 
 fn not_copied(error: io::Error) -> io::Error {
     let folder = std::env::temp_dir();
-    io::Error::other(format!("it can't be copied to {} (TMPDIR names another folder): {error}", folder.display()))
+    io::Error::other(format!(
+        "it can't be copied to {} (TMPDIR names another folder): {error}",
+        folder.display()
+    ))
 }

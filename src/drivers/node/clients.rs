@@ -5,10 +5,10 @@ use super::farewell::Farewell;
 use super::offline::Offline;
 use super::reply_queue::ReplyQueue;
 use crate::drivers::quic::ClientConnection;
+use crate::engine::client_wire::frame::OFFLINE;
 use crate::engine::client_wire::{
     ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits, Ticket,
 };
-use crate::engine::client_wire::frame::OFFLINE;
 use crate::engine::ids::{Level, PartitionId};
 use crate::engine::message::Unavailable;
 use crate::engine::op::Fate;
@@ -104,8 +104,13 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
         }
         let (mut has_replies, maps_awaited) = (false, maps.0.len());
         let received = core.with(|engine, now| {
-            let mut host =
-                Host { calls: &mut calls, maps: &mut maps, farewell: &mut farewell, offline: core.0.offline.get(), sink: EngineSink { engine, now, sink: number } };
+            let mut host = Host {
+                calls: &mut calls,
+                maps: &mut maps,
+                farewell: &mut farewell,
+                offline: core.0.offline.get(),
+                sink: EngineSink { engine, now, sink: number },
+            };
             while let Some((operation, reply)) = sink.next() {
                 has_replies = true;
                 if let Some((ticket, reply)) = host.calls.reply(operation, reply, &mut host.sink) {

@@ -41,7 +41,9 @@ mod tests {
     fn recovery_and_returning_nodes_get_their_time() {
         let offline = Offline { count: 3, since_us: 1_000_000 };
         assert!(!offline.lasts(REFUSAL, 0, 5_000_000) && offline.lasts(REFUSAL, 0, 6_000_000));
-        assert!(!offline.lasts(REFUSAL, 60_000_000, 60_000_000) && offline.lasts(REFUSAL, 60_000_000, 61_000_000));
+        assert!(
+            !offline.lasts(REFUSAL, 60_000_000, 60_000_000) && offline.lasts(REFUSAL, 60_000_000, 61_000_000)
+        );
         assert!(!offline.lasts(b"CLUSTERDOWN No majority", 0, u64::MAX));
         assert!(!Offline::default().lasts(REFUSAL, 0, u64::MAX));
     }
