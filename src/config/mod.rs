@@ -6,6 +6,7 @@
 //! - `settings`: one layer of optional settings, as flags or any other source give them;
 //! - `sources`: which source wins, and where each value comes from; `variables` and `file` are two of them;
 //! - `names`: the names of settings, and suggestions for misspelt ones;
+//! - `log_filter`: other names of log levels;
 //! - `changes`: how a setting is changed while nodes run;
 //! - `text`: cleans up values, and shows them in messages;
 //! - this file: the validated configuration.
@@ -13,6 +14,7 @@
 mod changes;
 mod credentials;
 mod file;
+pub(crate) mod log_filter;
 mod names;
 mod settings;
 mod sources;
@@ -35,7 +37,7 @@ pub use self::{
     names::place_of_secret,
     settings::path,
     text::visible,
-    variables::{environment_secret, ignored_variables},
+    variables::{client_credentials, ignored_variables},
 };
 
 pub use crate::drivers::journal::SyncPolicy;
@@ -399,6 +401,7 @@ impl NodeConfig {
         if self.memory_bytes_max > ARENA_BYTES_MAX {
             return conflict("max_memory", "a node holds 127 GiB at most: start several on this machine");
         }
+        self.data.as_deref().map_or(Ok(()), check_data)?;
         let needs_data = [
             ("sync", self.sync == SyncPolicy::Always),
             ("data_moved", self.data_moved),
@@ -480,6 +483,12 @@ impl NodeConfig {
         if self.eviction != Eviction::NoEviction && self.memory_bytes_max == 0 {
             warnings.push(format!("--eviction {} never acts without --max-memory", self.eviction.as_str()));
         }
+        for word in log_filter::unknown_words(&self.log_filter) {
+            warnings.push(format!(
+                "--log: {} is no level and no part of ringdove: use error, warn, info, debug or trace",
+                text::Quoted(word)
+            ));
+        }
         warnings
     }
 
@@ -559,6 +568,20 @@ fn size_setting(
     let Some(ByteSize(bytes)) = given else { return Ok(default) };
     check_size(key, bytes, limit)?;
     Ok(bytes as u32)
+}
+
+/// Refuses names that would make a folder in an unexpected place.
+fn check_data(folder: &Path) -> Result<(), Conflict> {
+    match folder.as_os_str().as_encoded_bytes() {
+        [] => conflict(
+            "data",
+            "`data` is empty: name a folder, or leave it out to keep the data in memory only",
+        ),
+        [b'~', ..] => {
+            conflict("data", "`data` begins with `~`, which no shell has expanded: write the whole path")
+        }
+        _ => Ok(()),
+    }
 }
 
 fn check_size(key: &'static str, bytes: u64, limit: u32) -> Result<(), Conflict> {

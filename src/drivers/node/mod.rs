@@ -4,7 +4,8 @@
 //! - this file: [`NodeCore`], the state that all tasks share; the flusher and the ticker;
 //! - [`links`]: the QUIC mesh's events become the engine's inputs;
 //! - [`resp`]: connections of Redis clients, with their TLS `handshakes`, the `requests` of slow ones and the
-//!   `messages` of subscribers; [`clients`]: those of QUIC clients;
+//!   `messages` of subscribers; [`clients`]: those of QUIC clients, with the [`farewell`] of a node that leaves
+//!   and the refusal for `offline` partitions;
 //! - [`reply_queue`]: replies and messages until they are taken;
 //! - [`maps`]: creates named maps;
 //! - [`admin`]: answers for the admin server, with those about the `data_folder`;
@@ -21,12 +22,14 @@ pub mod agreed;
 pub mod certificates;
 pub mod clients;
 mod data_folder;
+pub mod farewell;
 mod freeing;
 mod handshakes;
 pub mod journaling;
 pub mod links;
 pub mod maps;
 mod messages;
+mod offline;
 mod parameters;
 mod password;
 pub mod reply_queue;
@@ -81,7 +84,12 @@ struct Shared {
     log_orders: mpsc::UnboundedSender<LogOrder>,
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
+    /// Has a receiver for each client that waits for the last reply.
+    farewells: watch::Sender<()>,
     end: watch::Sender<Option<String>>,
+    offline: Cell<offline::Offline>,
+    /// The most entry memory that was seen, in bytes.
+    memory_peak_bytes: Cell<u64>,
     /// Whether there is a data folder.
     keeps_data: bool,
     /// How far the journal has been read, once that has begun.
@@ -134,7 +142,10 @@ impl NodeCore {
             log_orders,
             tables,
             left,
+            farewells: watch::Sender::default(),
             end: watch::Sender::default(),
+            offline: Cell::default(),
+            memory_peak_bytes: Cell::new(0),
             keeps_data,
             replaying: RefCell::default(),
             journal: OnceCell::new(),
@@ -253,6 +264,12 @@ impl NodeCore {
         self.0.engine.borrow_mut().set_clients(clients);
     }
 
+    /// Notes the entry memory that is in use now, and returns its peak, in bytes.
+    fn sample_memory(&self, used_bytes: u64) -> u64 {
+        self.0.memory_peak_bytes.update(|peak| peak.max(used_bytes));
+        self.0.memory_peak_bytes.get()
+    }
+
     /// Flushes the engine whenever there was input.
     pub async fn run_flusher(self) {
         loop {
@@ -269,7 +286,10 @@ impl NodeCore {
             let wait_us = || self.look(|_, now| wake_us.saturating_sub(now.mono_us));
             freeing.run_until(&self, self.mono_us() + wait_us()).await;
             tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
-            self.with(|engine, now| engine.tick(now));
+            self.with(|engine, now| {
+                self.sample_memory(engine.bytes_used());
+                engine.tick(now);
+            });
             // Heartbeats are due by time, not by input.
             self.0.flush.notify();
         }
@@ -365,6 +385,7 @@ impl NodeCore {
                     mesh.set_incarnation(settled);
                     mesh.end_outdated();
                 }
+                self.0.offline.set(self.0.offline.get().after(&table, self.mono_us()));
                 self.0.tables.send_replace(table);
             }
             Output::Removed => self.end(
