@@ -78,6 +78,11 @@ pub enum Mutant {
     ReplyUnsynced,
     /// A copied data folder counts as the one that the node wrote.
     TrustCopies,
+    /// A start reads on behind a part of the journal that a power cut has taken. This is a bug of the simulated driver.
+    ReplayPastHole,
+    /// A node that returns promises a later epoch while leases of its earlier process may be valid. Whole clusters don't
+    /// notice, as members are declared down later than that; a test in `interface/seals.rs` does.
+    ForgetEarlierLeases,
     /// Writes may fill all of the memory, though the copies of a lost node will need some of it.
     NoReserve,
 }

@@ -145,6 +145,9 @@ impl Disk {
             if !frame.goes_on {
                 complete = (frames.len(), at);
             }
+            if mutation.is(Mutant::ReplayPastHole) {
+                at = (at..self.bytes.len()).find(|&at| frame_at(at).is_some()).unwrap_or(at);
+            }
         }
         self.bytes.truncate(complete.1);
         self.synced = self.end();

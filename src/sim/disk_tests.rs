@@ -185,6 +185,27 @@ fn a_power_cut_takes_only_the_last_moments() {
     }
 }
 
+/// A node writes one key after the other, and loses power. Returns how many of these writes are there though an earlier one is
+/// missing.
+fn writes_behind_a_hole(seed: u64, mutation: Mutation) -> usize {
+    let (mut cluster, nodes) = cluster_with(seed, 1, 2, mutation);
+    cluster.run(2 * SECOND_US);
+    write(&mut cluster, nodes[0], 1);
+    cluster.cut_power(nodes[0]);
+    let node = cluster.start_on(seat(0));
+    assert!(cluster.run_until(60 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
+    let is_new =
+        |i| call(&mut cluster, node, 5_000_000 + i, &[b"GET", format!("k{i}").as_bytes()]) == b"$2\r\nv1\r\n";
+    (0..KEYS).map(is_new).skip_while(|&is_new| is_new).filter(|&is_new| is_new).count()
+}
+
+#[test]
+fn a_power_cut_leaves_no_write_without_those_before_it() {
+    for seed in 0..20 {
+        assert_eq!(writes_behind_a_hole(seed, Mutation::default()), 0, "seed {seed}");
+    }
+}
+
 /// Both nodes with the only copies of some partitions are killed, and one returns before the others notice.
 #[test]
 fn a_node_that_returns_at_once_keeps_its_copies() {
@@ -598,4 +619,8 @@ fn the_mutants_lose_writes() {
     assert!(loses(killed_right_after_copying, Mutant::ReportUnsaved));
     assert!(loses(a_folder_is_lost, Mutant::ForgetReceived));
     assert!(loses(an_old_copy_returns, Mutant::TrustCopies));
+    // Or the replay notices the hole, and refuses.
+    let past_hole =
+        |seed| std::panic::catch_unwind(|| writes_behind_a_hole(seed, Mutation::of(Mutant::ReplayPastHole)));
+    assert!((0..20).any(|seed| !matches!(past_hole(seed), Ok(0))));
 }

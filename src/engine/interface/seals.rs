@@ -115,10 +115,25 @@ mod tests {
     use crate::engine::table::Member;
     use crate::engine::time::Now;
 
-    /// A process doesn't know which leases the one before it has granted.
     #[test]
     fn a_promise_waits_for_the_leases_of_an_earlier_process() {
-        let (me, config) = (NodeId(1), EngineConfig::default());
+        promises_wait(EngineConfig::default());
+    }
+
+    #[test]
+    #[cfg(feature = "mutants")]
+    #[should_panic(expected = "µs")]
+    fn a_promise_that_does_not_wait_is_noticed() {
+        use crate::engine::mutants::{Mutant, Mutation};
+        promises_wait(EngineConfig {
+            mutation: Mutation::of(Mutant::ForgetEarlierLeases),
+            ..EngineConfig::default()
+        });
+    }
+
+    /// A process doesn't know which leases the one before it has granted.
+    fn promises_wait(config: EngineConfig) {
+        let me = NodeId(1);
         let start = Now { mono_us: 100_000_000, wall_ms: 1_700_000_000_000 };
         let sealed = |earlier: Vec<NodeId>| {
             let member = Member::up(me, "n1".to_owned(), ([127, 0, 0, 1], 7_000).into());

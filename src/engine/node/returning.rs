@@ -236,6 +236,7 @@ impl Node {
     pub(in crate::engine) fn earlier_leases_end_us(&self) -> u64 {
         match self.back.processes() {
             [] => 0,
+            _ if self.facts.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
             _ => self.started_us + self.facts.config.peers.lease_us,
         }
     }
