@@ -18,8 +18,6 @@ use tokio::task::spawn_local;
 
 /// Chunks taken from a stream in one read.
 const CHUNKS_PER_READ: usize = 64;
-/// Frames that the engine takes at once, with one write of the journal: as many batches are in flight under load.
-const FRAMES_PER_STEP: usize = 2;
 /// How long a duplicate link is still read before its dialler closes it: by then the other side
 /// uses the preferred one.
 const RETIREMENT: Duration = Duration::from_millis(500);
@@ -250,9 +248,7 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
     let class = Class::from_tag(tag[0]).ok_or_else(|| format!("unknown stream {}", tag[0]))?;
     let mut decoder = FrameDecoder::new(class.frame_bytes_max());
     let mut chunks: [Bytes; CHUNKS_PER_READ] = array::from_fn(|_| Bytes::new());
-    let (mut frames, mut step, mut turn) = (Vec::new(), Vec::new(), Turn::default());
-    // One read may have hundreds of chunks of a snapshot, or their acknowledgements, each of which has the next one made.
-    let frames_per_step = if class == Class::Bulk { 1 } else { FRAMES_PER_STEP };
+    let (mut frames, mut turn) = (Vec::new(), Turn::default());
     while let Ok(Some(read)) = stream.read_chunks(&mut chunks).await {
         let mut broken = Ok(());
         for chunk in &mut chunks[..read] {
@@ -266,9 +262,13 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
             && link.is_up.get()
             && let Some(handler) = shared.handler()
         {
-            step.extend(frames.drain(..frames_per_step.min(frames.len())));
-            turn.step(|| handler.frames(peer, class, &mut step)).await;
-            step.clear();
+            if class == Class::Bulk {
+                // One read may have hundreds of thousands of elements.
+                turn.step(|| handler.frames(peer, class, &mut vec![frames.remove(0)])).await;
+            } else {
+                turn.step(|| handler.frames(peer, class, &mut frames)).await;
+                frames.clear();
+            }
         }
         frames.clear();
         broken.map_err(|error| error.to_string())?;
