@@ -39,6 +39,7 @@ impl Lane {
         for id in state.needs_tick.take() {
             let partition = &mut partitions[id.index() / lanes];
             partition.tick_primary(state);
+            partition.tick_passing(state);
             if partition.wants_tick() {
                 state.needs_tick.insert(id);
             }

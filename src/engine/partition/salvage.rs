@@ -156,6 +156,7 @@ impl Partition {
             let bytes = records.len() + end.map_or(0, |end| end.dedup.len());
             passing.unacked.insert(number, bytes);
             lane.snapshot_sent(node, bytes, bytes);
+            lane.mark_for_tick(partition);
             let records = &records[..];
             lane.outbox.send_bulk(
                 node,
@@ -185,6 +186,18 @@ impl Partition {
     /// Bytes of an overlay sent and not yet acknowledged.
     pub fn overlay_in_flight_bytes(&self) -> usize {
         self.passing.as_ref().map_or(0, |passing| passing.unacked.values().sum())
+    }
+
+    /// Gives up an overlay that has stalled and is no longer ordered: its parts would keep all snapshots for that node out
+    /// of the window.
+    pub fn tick_passing(&mut self, lane: &mut LaneState) {
+        let Some(passing) = self.passing.as_ref().filter(|passing| !passing.unacked.is_empty()) else {
+            return;
+        };
+        match lane.facts.now.mono_us < passing.progress_us + lane.facts.config.snapshot_timeout_us {
+            true => lane.mark_for_tick(self.id),
+            false => self.drop_passing(lane),
+        }
     }
 
     /// Stops sending an overlay.
