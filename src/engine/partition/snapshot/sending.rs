@@ -222,13 +222,14 @@ impl Partition {
         follower.acked = follower.sent;
         follower.progress_us = cx.lane.facts.now.mono_us;
         follower.lagging_since_us = None;
-        // Records between the attach and now are in the tail only if another replica still lacks
-        // them. Otherwise a new attempt begins here, and its snapshot covers them.
+        // Records between the attach and now can be sent if none of them is committed: an attached learner has all
+        // that are. Otherwise a new attempt begins here, and its snapshot covers them.
         let sent = follower.sent;
-        if sent < primary.sent_last(cx.copy) {
-            if cx.copy.tail.from(sent.next()).is_none() {
-                return primary.restart_snapshot(&mut cx, index);
-            }
+        let is_behind = sent < primary.sent_last(cx.copy);
+        if sent < cx.copy.commit || (is_behind && cx.copy.tail.from(sent.next()).is_none()) {
+            return primary.restart_snapshot(&mut cx, index);
+        }
+        if is_behind {
             primary.resend(&mut cx, index);
         }
         primary.pump(&mut cx, index);
