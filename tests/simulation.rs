@@ -21,6 +21,15 @@ fn every_seed_keeps_every_promise() {
     assert_eq!(report.totals.undecided, 0, "histories must be decidable: {report}");
 }
 
+/// Regressions: an overlay that stalled kept its window for ever; a learner of a single copy attached behind the commit; the
+/// last replies of a node that started over counted for its next incarnation.
+#[test]
+fn seeds_that_found_faults_pass() {
+    for seed in [8_477, 10_045, 10_773, 14_036] {
+        assert_eq!(Scenario::new(seed).run().err(), None, "seed {seed}");
+    }
+}
+
 #[test]
 fn a_seed_decides_everything() {
     for seed in [3, 50] {

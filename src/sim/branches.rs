@@ -8,6 +8,7 @@
 use super::cluster::Cluster;
 use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use crate::engine::partition::Role;
+use crate::engine::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where and when an operation was acknowledged.
@@ -77,10 +78,15 @@ impl Branches {
     /// Notes that an operation on a partition was answered by `node`.
     pub fn acknowledged(&mut self, cluster: &Cluster, node: NodeId, partition: PartitionId) -> Mark {
         self.look_for_takeovers(cluster);
-        let incarnation = cluster.engine(node).table().incarnation;
-        let primary = self.primaries_of(cluster, incarnation, partition);
+        let Table { incarnation, carried_by, .. } = **cluster.engine(node).table();
         self.clock += 1;
         let at = self.clock;
+        // The input with which a node starts over may have committed its last writes before that.
+        let (former, left_at) = cluster.nodes[&node].former;
+        if left_at == cluster.events_count && former.0 != 0 && carried_by != Some(node) {
+            return Mark { partition, at, incarnation: former, primary: Some(node) };
+        }
+        let primary = self.primaries_of(cluster, incarnation, partition);
         if let Some(primary) = primary {
             self.share(cluster, primary, partition);
         }

@@ -100,6 +100,8 @@ pub struct SimNode {
     pub clock: Clock,
     /// The machine whose disk it uses, if it has a data folder.
     pub disk: Option<u16>,
+    /// The incarnation that it left last, and the [count of events](Cluster::events_count) at that moment.
+    pub former: (Incarnation, u64),
     /// What the engine has put out, until the disk has the journal up to this position.
     held: VecDeque<(usize, Vec<Output>)>,
     maintained: BTreeSet<NodeId>,
@@ -309,6 +311,7 @@ impl Cluster {
             left: false,
             clock: seat.clock,
             disk,
+            former: (Incarnation(0), 0),
             held: VecDeque::new(),
             maintained: BTreeSet::new(),
             seeds: None,
@@ -504,8 +507,12 @@ impl Cluster {
             return R::default();
         };
         let now = sim.engine.clocks(sim.clock.read(true_us));
+        let before = sim.engine.table().incarnation;
         let result = input(&mut sim.engine, now);
         sim.engine.flush(now);
+        if sim.engine.table().incarnation != before {
+            sim.former = (before, self.events_count);
+        }
         let mut waits_for = None;
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
             disk.write(&mut sim.engine);
