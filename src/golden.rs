@@ -3,7 +3,7 @@
 //! them to the same bytes.
 //!
 //! The released build wrote `level-2.txt`: this module and its dependencies were added to commit c85414a, and `record` was
-//! run. `level-3.txt` has what is new since; until that level is released, `cargo test --lib golden::record -- --ignored`
+//! run. `level-3.txt` has the later additions; until that level is released, `cargo test --lib golden::record -- --ignored`
 //! writes it again. Samples are random bytes that the build decodes as a message, a record or another kind, and encodes to
 //! the same bytes.
 

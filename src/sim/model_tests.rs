@@ -12,7 +12,7 @@ use crate::engine::table::{ClusterSettings, Survival};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
-/// Collections begin with so many elements. The large ones take many chunks of a snapshot.
+/// The initial numbers of elements of the collections. The large ones take many chunks of a snapshot.
 const SIZES: [u64; 2] = [4, 1_000];
 
 /// A collection. Each element has a name and a number: the value of a field, a score, or else 0.
@@ -168,7 +168,7 @@ struct Run {
     cluster: Cluster,
     random: Random,
     models: Vec<Model>,
-    /// The node that goes next. It has no clients: nobody would learn when their writes have ended.
+    /// The node that goes next. It has no clients: the test could not tell when their writes have ended.
     victim: NodeId,
     number: u64,
     in_doubt: u64,

@@ -55,7 +55,7 @@ fn first_restarts_while_second_copies(cluster: &mut Cluster, seed: u64) -> NodeI
     second
 }
 
-/// Regression: the second could not take over, and nobody admitted the first.
+/// Regression: the second could not take over, and no leader admitted the first.
 #[test]
 fn a_node_without_complete_copies_lets_the_other_of_two_in_again() {
     for seed in 0..5 {

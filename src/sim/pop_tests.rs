@@ -164,7 +164,7 @@ fn a_value_of_another_type_ends_no_wait() {
     }
 }
 
-/// Regression: a client took from the first of its keys that had an element, before those who had waited longer.
+/// Regression: a client took from the first of its keys that had an element, ahead of earlier clients.
 #[test]
 fn a_client_takes_from_the_key_that_woke_it() {
     const B_THEN_A: &str = "RD.EXEC GROW 0 0 3 RPUSH b 1 3 RPUSH a 2";

@@ -10,7 +10,7 @@ use std::path::Path;
 /// The input. Reading it is the first reading.
 pub struct Source {
     input: File,
-    /// The copy of what has been read, unless the input can be read again.
+    /// The copy of the bytes read so far, unless the input can be read again.
     spool: Option<File>,
 }
 
@@ -29,7 +29,7 @@ impl Source {
         Ok(Source { input, spool })
     }
 
-    /// What has been read, from its beginning.
+    /// The input for the second reading, at its beginning.
     pub fn again(self) -> io::Result<File> {
         let mut file = self.spool.unwrap_or(self.input);
         file.rewind()?;

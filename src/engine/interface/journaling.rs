@@ -86,8 +86,8 @@ impl Engine {
         };
         let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
         let is_whole = condition == Condition::Whole || replay.is_stopped;
-        // A node that runs alone has no other data than the copy. But the original may have been joined by other nodes
-        // later, which must not take the copy for their own future: it continues as another cluster.
+        // A node that runs alone has no other data than the copy. But other nodes may have joined the original later.
+        // The copy continues as another cluster, so that they don't take it for a later incarnation of theirs.
         let is_alone =
             !self.node.is_given_seeds() && table.members.keys().all(|member| processes.contains(member));
         if condition == Condition::Copied && is_alone {

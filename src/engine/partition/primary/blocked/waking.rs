@@ -20,10 +20,10 @@ const ASK_AGAIN_US: u64 = 1_000_000;
 /// Pops of one key whose nodes are asked at the same time.
 const ASKED_MAX: usize = 64;
 
-/// What is known of the node of a pop's client.
+/// Whether the node of a pop's client is known to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// Nothing.
+    /// It wasn't asked.
     Unknown,
     /// It was asked because of this key. Elements are kept for it until this time.
     Asked { key: u64, until_us: u64 },
