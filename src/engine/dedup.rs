@@ -21,6 +21,10 @@
 //!   times are readings of the partition's hybrid clock, which never goes back. No two machines'
 //!   clocks are compared.
 //!
+//! That clock may jump forward, as after a frozen machine resumes. A jump is no idle time: all
+//! clients count as used at its end. Only clients that were forgotten for lack of room just before
+//! it are not covered.
+//!
 //! A forgotten request is answered as in doubt, never executed again.
 
 use super::ids::ClientId;
@@ -36,6 +40,9 @@ pub const REPLY_BYTES_MAX: usize = 64 << 10;
 const LISTED_EVERY_MS: u64 = 1_000;
 /// Maximum number of idle clients forgotten with each update, so that no write pays for many.
 const FORGET_BATCH: usize = 4;
+/// Two readings of the clock that are further apart than this may have a jump between them. A table
+/// is told the time much more often.
+const JUMP_MS: u64 = 60_000;
 /// Approximate bytes that a client takes besides its replies.
 const CLIENT_BYTES: usize = 128;
 /// Approximate bytes that a kept reply takes besides its own.
@@ -117,6 +124,10 @@ pub struct DedupTable {
     bytes: usize,
     /// The latest last use of any client forgotten; `None` if none ever was.
     forgot_ms: Option<u64>,
+    /// The latest reading of the clock.
+    latest_ms: u64,
+    /// The reading after the latest jump.
+    jumped_ms: u64,
 }
 
 /// The exactly-once state of one client.
@@ -145,7 +156,8 @@ fn kept(reply: &[u8]) -> &[u8] {
 impl DedupTable {
     /// An empty table.
     pub fn new(limits: DedupLimits) -> DedupTable {
-        DedupTable { limits, clients: BTreeMap::new(), by_use: BTreeSet::new(), bytes: 0, forgot_ms: None }
+        let (clients, by_use) = (BTreeMap::new(), BTreeSet::new());
+        DedupTable { limits, clients, by_use, bytes: 0, forgot_ms: None, latest_ms: 0, jumped_ms: 0 }
     }
 
     /// Whether the write may run. `now_ms` is the reading of the partition's hybrid clock in wall
@@ -208,10 +220,14 @@ impl DedupTable {
     /// Forgets at most `count_max` clients that were last used more than the idle time before
     /// `now_ms`; returns how many. A copy may do so on its own: its verdicts stay correct.
     pub fn forget_idle(&mut self, now_ms: u64, count_max: usize) -> usize {
+        if now_ms > self.latest_ms.saturating_add(JUMP_MS) {
+            self.jumped_ms = now_ms;
+        }
+        self.latest_ms = self.latest_ms.max(now_ms);
         let mut forgotten = 0;
         while forgotten < count_max
             && let Some(&(listed_ms, client)) = self.by_use.first()
-            && listed_ms.saturating_add(LISTED_EVERY_MS + self.limits.idle_ms) < now_ms
+            && listed_ms.max(self.jumped_ms).saturating_add(LISTED_EVERY_MS + self.limits.idle_ms) < now_ms
         {
             self.forget(client);
             forgotten += 1;
@@ -261,7 +277,7 @@ impl DedupTable {
         out.extend_from_slice(&forgot.to_le_bytes());
         out.extend_from_slice(&(self.clients.len() as u32).to_le_bytes());
         for (client, window) in &self.clients {
-            for number in [client.0, window.since_ms, window.used_ms, window.floor] {
+            for number in [client.0, window.since_ms, window.used_ms.max(self.jumped_ms), window.floor] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
             out.extend_from_slice(&(window.ran.len() as u32).to_le_bytes());
@@ -302,6 +318,8 @@ impl DedupTable {
 
     /// Makes sure that a client is known since `since_ms` and was used at `at_ms`.
     fn touch(&mut self, client: ClientId, since_ms: u64, at_ms: u64) -> &mut Window {
+        // The clock of the other copy may not have jumped yet.
+        let at_ms = if at_ms.saturating_add(JUMP_MS) < self.latest_ms { self.latest_ms } else { at_ms };
         let window = self.clients.entry(client).or_insert_with(|| {
             self.bytes += CLIENT_BYTES;
             self.by_use.insert((at_ms, client));
@@ -336,7 +354,7 @@ impl DedupTable {
         if let Some(mut window) = self.clients.remove(&client) {
             self.by_use.remove(&(window.listed_ms, client));
             self.bytes -= window.raise_floor(u64::MAX) + CLIENT_BYTES;
-            self.forgot_ms = self.forgot_ms.max(Some(window.used_ms));
+            self.forgot_ms = self.forgot_ms.max(Some(window.used_ms.max(self.jumped_ms)));
         }
     }
 }
@@ -467,6 +485,11 @@ mod tests {
         table.record(&DedupUpdate::of(&tag(client, request), at_ms, reply));
     }
 
+    /// Lets time pass without a jump; returns how many clients are forgotten.
+    fn wait(table: &mut DedupTable, from_ms: u64, until_ms: u64) -> usize {
+        (from_ms..until_ms).step_by(10_000).chain([until_ms]).map(|ms| table.forget_idle(ms, 10)).sum()
+    }
+
     fn encoded(table: &DedupTable) -> Vec<u8> {
         let mut bytes = Vec::new();
         table.encode(&mut bytes);
@@ -520,13 +543,35 @@ mod tests {
         let mut table = table();
         run(&mut table, ALICE, 0, 1_000, b"+OK\r\n");
         let later = 1_000 + LISTED_EVERY_MS + table.limits.idle_ms + 1;
-        assert_eq!(table.forget_idle(later - 1, 10), 0);
+        assert_eq!(wait(&mut table, 1_000, later - 1), 0);
         assert_eq!(table.forget_idle(later, 10), 1);
         let mut again = tag(ALICE, 0);
         again.age_ms = u32::try_from(later - 1_000).expect("small");
         assert_eq!(table.check(&again, later), Verdict::Forgotten);
         assert_eq!(table.check(&tag(ALICE, 1), later), Verdict::Fresh);
         assert_eq!(table.check(&tag(BOB, 0), later), Verdict::Fresh);
+    }
+
+    /// Regression (seed 19633): the client was forgotten as idle, and its request seemed sent after that.
+    #[test]
+    fn a_jump_of_the_clock_is_no_idle_time() {
+        let (before_ms, after_ms) = (1_000, 3_600_000);
+        let again = RequestTag { age_ms: 8_000, ..tag(ALICE, 0) };
+        let mut primary = table();
+        run(&mut primary, ALICE, 0, before_ms, b":5\r\n");
+        let sent_before = DedupTable::decode(&encoded(&primary), DedupLimits::default()).unwrap();
+        primary.forget_idle(after_ms, 10);
+        // These have the later time already when they hear of the write.
+        let (mut backup, mut learner) = (table(), table());
+        wait(&mut backup, before_ms, after_ms);
+        run(&mut backup, ALICE, 0, before_ms, b":5\r\n");
+        wait(&mut learner, before_ms, after_ms);
+        learner.merge(&sent_before);
+        for mut table in [primary, backup, learner] {
+            assert_eq!(wait(&mut table, after_ms, after_ms + 8_000), 0);
+            assert_eq!(table.check(&again, after_ms + 8_000), Verdict::Duplicate(b":5\r\n"));
+            assert_eq!(wait(&mut table, after_ms, 2 * after_ms), 1);
+        }
     }
 
     #[test]
