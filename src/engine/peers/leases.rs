@@ -3,9 +3,16 @@
 //! batch; the granting node counts it from the receipt, which is later. So no lease is in use after its grant has run
 //! out.
 
-use super::Peers;
+use super::{Peer, Peers};
 use crate::engine::ids::{Epoch, NodeId, PartitionId, TableVersion};
 use crate::engine::message::{self, Ack, Batch, Message, Refusal};
+
+impl Peer {
+    /// Whether it gets no lease because this node has promised a later epoch of the partition.
+    pub fn is_sealed(&self, partition: PartitionId) -> bool {
+        self.sealed.contains_key(&partition)
+    }
+}
 
 impl Peers {
     /// Answers a batch of `node`, with a read lease if it may have one.

@@ -12,6 +12,8 @@ use std::collections::BTreeMap;
 pub(super) struct Promises {
     latest: BTreeMap<(NodeId, PartitionId), (Incarnation, Epoch, Epoch)>,
     sealed: BTreeMap<(NodeId, PartitionId), Sealed>,
+    /// Epochs promised in an earlier incarnation. No controller relies on these before it has asked again.
+    inherited: BTreeMap<(NodeId, PartitionId), Epoch>,
 }
 
 /// A promise for an epoch that has not begun yet.
@@ -39,11 +41,19 @@ impl Promises {
             ));
         }
         let key = (node, partition.id);
-        if partition.promised == partition.epoch || partition.is_primary() {
+        if !same_life {
+            self.inherited.insert(key, before.1);
+        }
+        let deposed = partition.primary();
+        let is_asked = seen.engine.peers().get(deposed).is_some_and(|peer| peer.is_sealed(partition.id));
+        if is_asked {
+            self.inherited.remove(&key);
+        }
+        let is_inherited = self.inherited.get(&key) == Some(&partition.promised);
+        if partition.promised == partition.epoch || partition.is_primary() || is_inherited {
             self.sealed.remove(&key);
             return Ok(());
         }
-        let deposed = partition.primary();
         let granted_until_us = seen.engine.peers().granted_until_us(deposed);
         let promised = (incarnation, partition.promised);
         let fresh = Sealed { promised, deposed, granted_until_us };
