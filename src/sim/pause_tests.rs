@@ -5,7 +5,7 @@ use super::network::NetworkConfig;
 use super::testing::{SECOND_US, arrived, call, formed, submit, whole};
 use crate::engine::config::EngineConfig;
 use crate::engine::ids::NodeId;
-use crate::engine::table::{ClusterSettings, Survival};
+use crate::engine::table::{ClusterSettings, CopyCounts, Survival};
 use std::collections::BTreeMap;
 
 /// Writes at all nodes, one per millisecond, and how long each took.
@@ -109,6 +109,24 @@ fn a_backup_that_hears_late_of_a_reign_delays_no_write_for_long() {
     let longest = load.taken_us.iter().copied().max().unwrap_or_default();
     println!("longest {longest} µs");
     assert!(longest < 300_000, "longest {longest} µs");
+}
+
+/// Regression: records were committed during every attempt to attach the learner, so each began again.
+#[test]
+fn a_busy_partition_gets_a_copy_on_a_distant_node() {
+    let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let (mut cluster, nodes) = formed(23, settings, 3);
+    let held = cluster.agreed().expect("a table").partitions[0].clone();
+    let distant = nodes.into_iter().find(|&node| !held.holds(node)).expect("a node without a copy");
+    cluster.network.slow_down(distant, 10_000);
+    let copies = CopyCounts { replicas: 3, min_copies: 2 };
+    assert!(cluster.input(held.primary, |engine, _| engine.set_copies(copies)));
+    let mut load = Load { number: 0, open_us: BTreeMap::new(), taken_us: Vec::new() };
+    let has_copy =
+        |cluster: &Cluster| cluster.agreed().is_some_and(|table| table.partitions[0].isr.len() == 3);
+    assert!(load.run(&mut cluster, &[held.primary], has_copy));
+    let longest = load.taken_us.iter().copied().max().expect("writes");
+    assert!(longest < 200_000, "longest {longest} µs");
 }
 
 /// Regression: a primary of two nodes that had been paused removed the other one for its silence, and served old

@@ -100,9 +100,14 @@ impl PeerFacts {
         self.get(node).map_or(0, |peer| peer.granted_until_us)
     }
 
+    /// Whether `node` has reported this partition table, or a newer one.
+    pub fn has_table(&self, node: NodeId, version: TableVersion) -> bool {
+        self.get(node).is_some_and(|peer| peer.table_version >= version)
+    }
+
     /// Whether `node` has reported a table as new as the latest that ended an epoch.
     pub fn knows_epochs(&self, node: NodeId) -> bool {
-        self.get(node).is_some_and(|peer| peer.table_version >= self.epochs_version)
+        self.has_table(node, self.epochs_version)
     }
 }
 

@@ -454,8 +454,10 @@ impl Primary {
         if !self.old_leases.is_empty() {
             self.drop_expired_leases(lane);
         }
-        self.old_leases.iter().all(|old_lease| old_lease.in_sync)
-            && (!self.is_short(lane) || self.followers.iter().all(|follower| follower.is_attached()))
+        let is_awaited = |follower: &Follower| {
+            !follower.is_attached() && (follower.holds_commits(lane.facts.now.mono_us) || self.is_short(lane))
+        };
+        self.old_leases.iter().all(|old_lease| old_lease.in_sync) && !self.followers.iter().any(is_awaited)
     }
 
     /// Whether an earlier primary may still read on a lease from this node. Until then no learner becomes complete: a

@@ -135,7 +135,7 @@ impl Follower {
     /// Whether it has received the table that it lacked when it refused records. If not, sends it a heartbeat.
     pub(super) fn has_learned(&mut self, lane: &mut LaneState) -> bool {
         let Some(version) = self.lacks_table else { return false };
-        let learned = lane.peers.get(self.node).is_some_and(|peer| peer.table_version >= version);
+        let learned = lane.peers.has_table(self.node, version);
         if learned {
             self.sent_again_for = version;
             self.lacks_table = None;

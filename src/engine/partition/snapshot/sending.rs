@@ -10,6 +10,8 @@ use crate::engine::partition::{Copy, Partition};
 use std::collections::BTreeMap;
 
 const ATTACH_REPEAT_US: u64 = 200_000;
+/// The longest time that commits wait for a learner to attach.
+const COMMITS_HELD_US: u64 = 1_000_000;
 const END_REPEAT_US: u64 = 200_000;
 const COMPLETE_REPEAT_US: u64 = 300_000;
 
@@ -17,6 +19,8 @@ const COMPLETE_REPEAT_US: u64 = 300_000;
 #[derive(Debug, Default)]
 pub struct Sending {
     attached_us: u64,
+    /// Until when nothing commits, unless the learner attaches before.
+    holds_commits_until_us: u64,
     source: Source,
     next_chunk: u32,
     unacked: BTreeMap<u32, usize>,
@@ -72,9 +76,13 @@ impl Primary {
 
     /// Asks the learner to attach. Within an attempt the message is repeated unchanged.
     fn attach(&mut self, cx: &mut Context<'_>, index: usize) {
-        let Follower { node, attempt, sent: after, ref mut stage, .. } = self.followers[index];
+        let Follower { node, since, attempt, sent: after, ref mut stage, .. } = self.followers[index];
         let Stage::Attaching(sending) = stage else { return };
         sending.attached_us = cx.lane.facts.now.mono_us;
+        if !cx.lane.peers.has_table(node, since) {
+            // The answer to it comes first, and names the learner's table.
+            cx.lane.outbox.send_heartbeat_now(node);
+        }
         cx.lane.outbox.send(node, &Message::Attach { partition: cx.id, epoch: cx.epoch, attempt, after });
     }
 
@@ -170,6 +178,12 @@ impl Primary {
 }
 
 impl Follower {
+    /// Whether commits wait for this learner to attach.
+    #[inline]
+    pub(in crate::engine::partition) fn holds_commits(&self, now_us: u64) -> bool {
+        matches!(&self.stage, Stage::Attaching(sending) if now_us < sending.holds_commits_until_us)
+    }
+
     /// The learner has an old copy.
     pub(super) fn outline(&mut self) {
         if let Stage::Attaching(sending) = &mut self.stage {
@@ -215,7 +229,9 @@ impl Partition {
             return;
         };
         let follower = &mut primary.followers[index];
-        if follower.is_attached() {
+        // Under an older table it may be a learner of an earlier attachment. The tables in between would end that, and
+        // drop what it has acknowledged.
+        if follower.is_attached() || !cx.lane.peers.has_table(from, follower.since) {
             return;
         }
         follower.stage.advance();
@@ -227,7 +243,12 @@ impl Partition {
         let sent = follower.sent;
         let is_behind = sent < primary.sent_last(cx.copy);
         if sent < cx.copy.commit || (is_behind && cx.copy.tail.from(sent.next()).is_none()) {
-            return primary.restart_snapshot(&mut cx, index);
+            primary.restart_snapshot(&mut cx, index);
+            // A busy partition would commit during every attempt.
+            if let Stage::Attaching(sending) = &mut primary.followers[index].stage {
+                sending.holds_commits_until_us = cx.lane.facts.now.mono_us + COMMITS_HELD_US;
+            }
+            return;
         }
         if is_behind {
             primary.resend(&mut cx, index);
