@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 pub struct Progress {
     start: Instant,
     /// Whether a line can be overwritten.
-    is_terminal: bool,
+    overwrites: bool,
     /// When the state was last reported.
     reported: Instant,
 }
@@ -15,12 +15,12 @@ pub struct Progress {
 impl Progress {
     pub fn new() -> Progress {
         let start = Instant::now();
-        Progress { start, is_terminal: terminal::moves_cursor(&std::io::stderr()), reported: start }
+        Progress { start, overwrites: terminal::moves_cursor(&std::io::stderr()), reported: start }
     }
 
     /// Reports the state of long work, if the last report is old enough.
     pub fn state(&mut self, what: impl FnOnce() -> String) {
-        let interval = Duration::from_millis(if self.is_terminal { 200 } else { 10_000 });
+        let interval = Duration::from_millis(if self.overwrites { 200 } else { 10_000 });
         if self.reported.elapsed() >= interval {
             self.reported = Instant::now();
             self.step(&what());
@@ -29,7 +29,7 @@ impl Progress {
 
     /// Reports the start of a step.
     pub fn step(&self, what: &str) {
-        if self.is_terminal {
+        if self.overwrites {
             self.write_over(what);
         } else {
             eprintln!("{:>5} s  {what}", self.start.elapsed().as_secs());
@@ -38,14 +38,14 @@ impl Progress {
 
     /// Reports the start of a run, only on a terminal.
     pub fn run(&self, what: &str, run: usize, of: usize) {
-        if self.is_terminal {
+        if self.overwrites {
             self.write_over(&format!("{what}: run {run} of {of}"));
         }
     }
 
     /// Clears the progress line before other output.
     pub fn clear(&self) {
-        if self.is_terminal {
+        if self.overwrites {
             eprint!("\r\x1b[K");
         }
     }

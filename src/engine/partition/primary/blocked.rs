@@ -16,7 +16,7 @@ use crate::engine::message::{ForwardOutcome, Unavailable};
 use crate::engine::op::{Op, OwnedOp, ReplyBytes};
 use crate::engine::partition::{Partition, Role};
 use crate::engine::store::KeyRef;
-use queue::{BlockedOp, Turn};
+use queue::{BlockedOp, Position};
 use smallvec::SmallVec;
 use waking::Presence;
 
@@ -61,13 +61,14 @@ impl Primary {
         };
         let blocked = self.blocked.get_or_insert_default();
         // Locks are given in the order in which they were asked for at this primary.
-        let turn = blocked.new_turn(if pops.is_some() { arrived_us(cx.lane, op, deadline_us) } else { 0 });
+        let position =
+            blocked.new_position(if pops.is_some() { arrived_us(cx.lane, op, deadline_us) } else { 0 });
         let presence = if is_behind { Presence::heard(cx.lane.facts.now.mono_us) } else { Presence::Unknown };
         let (op, again_us) =
             (OwnedOp::new(op, &cx.lane.facts.table.places), again_us(cx.lane, deadline_us, look));
-        blocked.push(turn, BlockedOp { reply_to, op, deadline_us, keys, pops, presence, again_us });
+        blocked.push(position, BlockedOp { reply_to, op, deadline_us, keys, pops, presence, again_us });
         if is_behind {
-            blocked.note_keys_of(turn);
+            blocked.note_keys_of(position);
         }
         cx.lane.mark_for_tick(cx.id);
         Executed::Waiting(0)
@@ -92,7 +93,7 @@ impl Primary {
             }
             served += 1;
             let next = blocked.next_pop(cx, key).or_else(|| blocked.line(key, None).next());
-            if next.is_none_or(|turn| !self.run_again(cx, turn, Sources::Only(key)))
+            if next.is_none_or(|position| !self.run_again(cx, position, Sources::Only(key)))
                 && let Some(blocked) = &mut self.blocked
             {
                 blocked.written.pop_front();
@@ -117,13 +118,13 @@ impl Primary {
     }
 
     /// Runs an operation again. Returns false if it has to continue to wait.
-    fn run_again(&mut self, cx: &mut Context<'_>, turn: Turn, sources: Sources) -> bool {
-        let taken = self.blocked.as_mut().and_then(|blocked| blocked.remove(turn));
+    fn run_again(&mut self, cx: &mut Context<'_>, position: Position, sources: Sources) -> bool {
+        let taken = self.blocked.as_mut().and_then(|blocked| blocked.remove(position));
         let Some(waiting) = taken else { return true };
         let again_us = self.try_again(cx, &waiting, sources);
         let blocked = self.blocked.get_or_insert_default();
         match again_us {
-            Some(again_us) => blocked.push(turn, BlockedOp { again_us, ..waiting }),
+            Some(again_us) => blocked.push(position, BlockedOp { again_us, ..waiting }),
             None => blocked.note_ended(&waiting),
         }
         again_us.is_none()
@@ -151,14 +152,14 @@ impl Primary {
     }
 
     /// Looks at an operation whose time to look again has come.
-    fn look_at(&mut self, cx: &mut Context<'_>, turn: Turn) {
+    fn look_at(&mut self, cx: &mut Context<'_>, position: Position) {
         let Some(blocked) = &mut self.blocked else { return };
-        let Some(waiting) = blocked.ops.get(&turn) else { return };
+        let Some(waiting) = blocked.ops.get(&position) else { return };
         if waiting.pops.is_some() && Primary::may_wait(cx.lane, waiting.deadline_us) {
-            return blocked.look_at_pop(cx.lane, turn);
+            return blocked.look_at_pop(cx.lane, position);
         }
-        let sources = blocked.last_chance(cx, turn);
-        self.run_again(cx, turn, sources);
+        let sources = blocked.last_chance(cx, position);
+        self.run_again(cx, position, sources);
     }
 }
 
@@ -192,8 +193,8 @@ impl Partition {
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(blocked) = &mut primary.blocked else { return };
-        for turn in blocked.take_due(cx.lane.facts.now.mono_us) {
-            primary.look_at(&mut cx, turn);
+        for position in blocked.take_due(cx.lane.facts.now.mono_us) {
+            primary.look_at(&mut cx, position);
         }
         primary.serve(&mut cx);
         if primary.blocked.as_ref().is_some_and(|blocked| blocked.ops.is_empty()) {
@@ -218,8 +219,8 @@ impl Partition {
         let Role::Primary(primary) = &mut self.role else { return };
         let Some(blocked) = &mut primary.blocked else { return };
         let gone = blocked.ops.iter().filter(|(_, blocked)| is_gone(blocked.reply_to));
-        for turn in gone.map(|(&turn, _)| turn).collect::<Vec<_>>() {
-            if let Some(ended) = blocked.remove(turn) {
+        for position in gone.map(|(&position, _)| position).collect::<Vec<_>>() {
+            if let Some(ended) = blocked.remove(position) {
                 blocked.note_ended(&ended);
                 let reason = Unavailable::ChangingHands;
                 refuse_waiter(lane, self.id, ended.reply_to, ReleaseCondition::Leases, reason);

@@ -2,7 +2,7 @@
 //! up only after seconds. So the primary first asks that node ([`Message::Wake`]), and pops when it has answered
 //! ([`Message::Claim`]). Meanwhile the element is kept from later pops that wait.
 
-use super::queue::{Blocked, BlockedOp, Turn};
+use super::queue::{Blocked, BlockedOp, Position};
 use crate::engine::command::Sources;
 use crate::engine::ids::NodeId;
 use crate::engine::lane::LaneState;
@@ -66,23 +66,23 @@ impl Blocked {
 
     /// The pop that may take from a key now. If the next one in line can't yet, asks the nodes of as many pops as there
     /// are elements.
-    pub(super) fn next_pop(&mut self, cx: &mut Context<'_>, key: u64) -> Option<Turn> {
+    pub(super) fn next_pop(&mut self, cx: &mut Context<'_>, key: u64) -> Option<Position> {
         let (kind, elements) = collection(cx, key)?;
         let now_us = cx.lane.facts.now.mono_us;
-        let (mut kept, mut asked) = (0, SmallVec::<[(Turn, Presence); 4]>::new());
+        let (mut kept, mut asked) = (0, SmallVec::<[(Position, Presence); 4]>::new());
         let mut next = None;
-        for turn in self.line(key, Some(kind)) {
-            let Some(blocked) = self.ops.get(&turn) else { continue };
+        for position in self.line(key, Some(kind)) {
+            let Some(blocked) = self.ops.get(&position) else { continue };
             match blocked.presence {
                 Presence::Silent { until_us } => {
                     if now_us >= until_us {
-                        asked.push((turn, Presence::Silent { until_us: now_us + ASK_AGAIN_US }));
+                        asked.push((position, Presence::Silent { until_us: now_us + ASK_AGAIN_US }));
                     }
                     continue;
                 }
-                _ if blocked.is_present(now_us) && kept == 0 => next = Some(turn),
+                _ if blocked.is_present(now_us) && kept == 0 => next = Some(position),
                 Presence::Unknown | Presence::Claimed { .. } if !blocked.is_present(now_us) => {
-                    asked.push((turn, Presence::Asked { key, until_us: now_us + KEPT_US }));
+                    asked.push((position, Presence::Asked { key, until_us: now_us + KEPT_US }));
                 }
                 _ => {}
             }
@@ -91,49 +91,49 @@ impl Blocked {
                 break;
             }
         }
-        asked.into_iter().for_each(|(turn, presence)| self.ask(cx.lane, turn, presence));
+        asked.into_iter().for_each(|(position, presence)| self.ask(cx.lane, position, presence));
         next
     }
 
     /// Asks the node of a pop whether its client still waits.
-    fn ask(&mut self, lane: &mut LaneState, turn: Turn, presence: Presence) {
-        let Some(blocked) = self.ops.get_mut(&turn) else { return };
+    fn ask(&mut self, lane: &mut LaneState, position: Position, presence: Presence) {
+        let Some(blocked) = self.ops.get_mut(&position) else { return };
         if let ReplyTo::Node(node, id) = blocked.reply_to {
             lane.outbox.send(node, &Message::Wake { id });
         }
         blocked.presence = presence;
         if let Presence::Asked { until_us, .. } | Presence::Silent { until_us } = presence {
-            self.look_again(turn, until_us);
+            self.look_again(position, until_us);
         }
     }
 
     /// `node` has answered for the operation with this number. Returns false if that doesn't wait here.
     pub(super) fn claim(&mut self, node: NodeId, id: u64, now_us: u64) -> bool {
-        let Some(turn) = self.forwarded(node, id) else { return false };
-        let Some(blocked) = self.ops.get_mut(&turn) else { return false };
+        let Some(position) = self.forwarded(node, id) else { return false };
+        let Some(blocked) = self.ops.get_mut(&position) else { return false };
         // As in Redis, it takes from the key that was written first.
         if let Presence::Asked { key, .. } = std::mem::replace(&mut blocked.presence, Presence::heard(now_us))
         {
             self.written.push_back(key);
         }
-        self.note_keys_of(turn);
+        self.note_keys_of(position);
         true
     }
 
     /// Looks at a pop that may still wait: its node may have been silent for too long, or it couldn't run before.
-    pub(super) fn look_at_pop(&mut self, lane: &mut LaneState, turn: Turn) {
-        let Some(blocked) = self.ops.get_mut(&turn) else { return };
+    pub(super) fn look_at_pop(&mut self, lane: &mut LaneState, position: Position) {
+        let Some(blocked) = self.ops.get_mut(&position) else { return };
         let (now_us, ends_us) = (lane.facts.now.mono_us, lane.facts.waits_until_us(blocked.deadline_us));
         blocked.again_us = ends_us;
         match (blocked.presence, blocked.reply_to) {
             (Presence::Asked { until_us, .. } | Presence::Silent { until_us }, _) if now_us < until_us => {
-                self.look_again(turn, until_us);
+                self.look_again(position, until_us);
             }
             (Presence::Asked { .. }, ReplyTo::Node(node, _)) => self.pass_over(lane, node),
             _ => {}
         }
-        self.look_again(turn, ends_us);
-        self.note_keys_of(turn);
+        self.look_again(position, ends_us);
+        self.note_keys_of(position);
     }
 
     /// Lets other pops go before all those of a silent node, each until the node answers for it. Otherwise an element would
@@ -147,19 +147,19 @@ impl Blocked {
                 && !matches!(blocked.presence, Presence::Silent { .. })
         };
         let passed = self.ops.iter().filter(|(_, blocked)| is_passed(blocked));
-        for turn in passed.map(|(&turn, _)| turn).collect::<Vec<_>>() {
-            self.ask(lane, turn, Presence::Silent { until_us: now_us + ASK_AGAIN_US });
-            self.note_keys_of(turn);
+        for position in passed.map(|(&position, _)| position).collect::<Vec<_>>() {
+            self.ask(lane, position, Presence::Silent { until_us: now_us + ASK_AGAIN_US });
+            self.note_keys_of(position);
         }
     }
 
     /// Where a pop whose time is up may still take from: a key with more elements than there are pops before it.
-    pub(super) fn last_chance(&self, cx: &Context<'_>, turn: Turn) -> Sources {
-        let present = self.ops.get(&turn).filter(|blocked| blocked.is_present(cx.lane.facts.now.mono_us));
+    pub(super) fn last_chance(&self, cx: &Context<'_>, position: Position) -> Sources {
+        let present = self.ops.get(&position).filter(|blocked| blocked.is_present(cx.lane.facts.now.mono_us));
         let Some(BlockedOp { keys, pops, .. }) = present else { return Sources::None };
         let has_enough = |&&key: &&u64| {
             collection(cx, key).is_some_and(|(kind, elements)| {
-                Some(kind) == *pops && self.line(key, *pops).take(elements).any(|other| other == turn)
+                Some(kind) == *pops && self.line(key, *pops).take(elements).any(|other| other == position)
             })
         };
         keys.iter().find(has_enough).map_or(Sources::None, |&key| Sources::Only(key))
