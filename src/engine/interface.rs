@@ -34,6 +34,7 @@ use super::op::{Fate, Op, OwnedOp, ReplyBytes, Submitted, Ticket};
 use super::partition::Partition;
 use super::partition::primary::ReplyTo;
 use super::pubsub::Delivery;
+use super::quorum::Voters;
 use super::table::{Member, Table, TableEntry};
 use super::time::Now;
 use bytes::Bytes;
@@ -263,7 +264,7 @@ impl Engine {
     }
 
     /// The Raft leader and the voters, as this node's Raft instance reports them.
-    pub fn leadership(&mut self, now: Now, term: u64, leader: Option<NodeId>, voters: Vec<NodeId>) {
+    pub fn leadership(&mut self, now: Now, term: u64, leader: Option<NodeId>, voters: Voters) {
         self.node.facts.now = now;
         // A new leader begins with the latest table, which is not sent to it again.
         self.finish_installing();

@@ -26,6 +26,7 @@ pub mod op;
 pub mod partition;
 pub mod peers;
 pub mod pubsub;
+pub mod quorum;
 pub mod rdb;
 pub mod record;
 pub mod resp;

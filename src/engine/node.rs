@@ -56,6 +56,7 @@ use super::notifications::Classes;
 use super::op::{Failure, ReplyBytes, Ticket};
 use super::peers::Peers;
 use super::pubsub::{Registry, UnderWay};
+use super::quorum::Voters;
 use super::router::Router;
 use super::stats::Stats;
 use super::table::{CopyCounts, MapDefinition, Member, MemberStatus, Swap};
@@ -149,6 +150,8 @@ pub struct Node {
     stranger_told_us: Option<u64>,
     /// Members at whose address another process answers.
     pub(super) replaced: BTreeSet<NodeId>,
+    /// The Raft voters, as far as this node knows.
+    voters: Voters,
     /// Since when no Raft leader can decide.
     undecided_us: Option<u64>,
     /// Agreements between members that run and nodes that have returned.
@@ -232,6 +235,7 @@ impl Node {
             has_majority: None,
             stranger_told_us: None,
             replaced: BTreeSet::new(),
+            voters: Voters::default(),
             undecided_us: None,
             completing: completing::Completing::default(),
             level_ready_us: None,
@@ -382,8 +386,9 @@ impl Node {
     }
 
     /// The Raft leader and the voters, as this node's Raft instance reports them.
-    pub(super) fn leadership(&mut self, now: Now, term: u64, leader: Option<NodeId>, voters: Vec<NodeId>) {
-        self.controller.set_voters(now, voters);
+    pub(super) fn leadership(&mut self, now: Now, term: u64, leader: Option<NodeId>, voters: Voters) {
+        self.controller.set_voters(now, voters.all());
+        self.voters = voters;
         let me = self.facts.me;
         let leading = leader == Some(me);
         // If this node was elected, that overrides the leader that others have reported.

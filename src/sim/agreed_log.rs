@@ -8,6 +8,7 @@
 use super::cluster::{Cluster, Event};
 use super::counts::counts;
 use crate::engine::ids::{Incarnation, NodeId};
+use crate::engine::quorum::Voters;
 use crate::engine::table::{Table, TableChange, TableEntry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,8 @@ pub struct LogConfig {
     pub duplicate_per_million: u32,
     /// Until this time nothing commits and no leader is elected.
     pub unavailable_until_us: u64,
+    /// Whether changes of the voters stop halfway, where both the old and the new voters have to agree.
+    pub stays_joint: bool,
 }
 
 counts! {
@@ -53,6 +56,8 @@ pub struct AgreedLog {
     pub table: Arc<Table>,
     /// The voters.
     pub voters: Vec<NodeId>,
+    /// The voters before a change that has stopped halfway.
+    pub outgoing: Option<Vec<NodeId>>,
     /// The leader.
     pub leader: Option<NodeId>,
     /// Grows with each election.
@@ -76,6 +81,7 @@ impl AgreedLog {
         AgreedLog {
             table,
             voters: vec![node],
+            outgoing: None,
             leader: Some(node),
             term: 1,
             election_us: None,
@@ -85,6 +91,11 @@ impl AgreedLog {
             told: BTreeMap::new(),
             sent: BTreeMap::new(),
         }
+    }
+
+    /// The voters, as nodes are told them.
+    pub(super) fn quorum(&self) -> Voters {
+        Voters::joint(self.outgoing.iter().chain([&self.voters]).cloned())
     }
 
     /// Deposes the leader; another voter is elected at once, if one can be.
@@ -109,8 +120,10 @@ impl Cluster {
     /// Whether `node` reaches a majority of the voters of an incarnation.
     pub(super) fn has_majority(&self, incarnation: Incarnation, node: NodeId) -> bool {
         let Some(log) = self.logs.get(&incarnation) else { return false };
-        let near = log.voters.iter().filter(|&&voter| self.converse(node, voter)).count();
-        near * 2 > log.voters.len()
+        let reaches_most = |voters: &Vec<NodeId>| {
+            voters.iter().filter(|&&voter| self.converse(node, voter)).count() * 2 > voters.len()
+        };
+        reaches_most(&log.voters) && log.outgoing.as_ref().is_none_or(reaches_most)
     }
 
     pub(super) fn form_log(&mut self, node: NodeId, table: Table) {
@@ -218,6 +231,7 @@ impl Cluster {
                 return;
             }
             tracing::debug!(?voters, "voters changed");
+            log.outgoing = self.log_config.stays_joint.then_some(before);
             log.voters = voters;
             if !log.voters.contains(&node) {
                 log.leader = None;

@@ -765,7 +765,7 @@ impl Cluster {
                 }
             }
             Event::Lead(incarnation, node, term, leader) => {
-                let voters = self.logs.get(&incarnation).map(|log| log.voters.clone()).unwrap_or_default();
+                let voters = self.logs.get(&incarnation).map(AgreedLog::quorum).unwrap_or_default();
                 if self.engine(node).table().incarnation == incarnation {
                     self.input(node, |engine, now| {
                         engine.leadership(now, term, leader, voters);

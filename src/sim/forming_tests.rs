@@ -7,6 +7,7 @@ use super::network::NetworkConfig;
 use super::testing::{SECOND_US, call, formed, whole};
 use crate::engine::config::EngineConfig;
 use crate::engine::ids::NodeId;
+use crate::engine::node::Loss;
 use crate::engine::table::{ClusterSettings, Survival};
 
 const SETTINGS: ClusterSettings =
@@ -80,4 +81,34 @@ fn a_node_that_has_long_been_alone_gives_nothing_up() {
     cluster.run(10 * SECOND_US);
     assert_eq!(call(&mut cluster, alone, 2, &[b"GET", b"own"]), b"$1\r\n1\r\n");
     assert_eq!(cluster.engine(nodes[0]).table().members.len(), 2);
+}
+
+/// Regression: the two others were a majority of the new voters, and waited for an election that needs the old one.
+#[test]
+fn the_first_node_dies_while_one_voter_becomes_three() {
+    for seed in 0..20 {
+        let (mut cluster, nodes) = formed(seed, SETTINGS, 2);
+        assert_eq!(call(&mut cluster, nodes[1], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
+        cluster.proves_deaths = true;
+        cluster.log_config.stays_joint = true;
+        let third = cluster.start();
+        let is_joint = |cluster: &Cluster| cluster.latest_log().is_some_and(|log| log.outgoing.is_some());
+        assert!(cluster.run_until(10 * SECOND_US, is_joint));
+        cluster.run(SECOND_US / 10);
+        cluster.log_config.stays_joint = false;
+        cluster.crash(nodes[0]);
+        let again = match seed % 2 {
+            0 => cluster.start_on(Seat { machine: 0, weight: 100, clock: Clock::TRUE }),
+            _ => {
+                let is_accepted = |cluster: &mut Cluster, node| {
+                    cluster.input(node, |engine, now| engine.accept_loss(now, Loss::Members).is_ok())
+                };
+                cluster.run(10 * SECOND_US);
+                assert!(is_accepted(&mut cluster, nodes[1].min(third)), "seed {seed}");
+                cluster.start()
+            }
+        };
+        assert!(cluster.run_until(15 * SECOND_US, |cluster| cluster.engine(again).is_ready()), "seed {seed}");
+        assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n");
+    }
 }

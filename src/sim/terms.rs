@@ -129,7 +129,7 @@ impl Terms {
         let log = LogConfig {
             slow_us_max: [0, 0, 300_000, 1_500_000][random.below(4) as usize],
             duplicate_per_million: [0, 20_000][random.below(2) as usize],
-            unavailable_until_us: 0,
+            ..LogConfig::default()
         };
         let settings = ClusterSettings {
             partitions: [4, 8, 16][random.below(3) as usize],

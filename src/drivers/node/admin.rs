@@ -195,8 +195,8 @@ fn cluster(engine: &Engine, log: &AgreedLog, started_with: ClusterSettings, rate
         let copies = assignment.isr.iter().filter(|&&node| serves(node)).count();
         under += u32::from(copies < copies_wanted);
     }
-    let voters = leadership.voters.clone();
-    let reachable = voters.iter().filter(|&&voter| voter == me || engine.peers().linked(voter)).count();
+    let voters = leadership.voters.all();
+    let is_reachable = |voter| voter == me || engine.peers().linked(voter);
     let members = table
         .members
         .values()
@@ -255,7 +255,7 @@ fn cluster(engine: &Engine, log: &AgreedLog, started_with: ClusterSettings, rate
         leader: engine.peers().leader.map(|leader| leader.to_string()),
         has_majority: engine.can_decide()
             && engine.peers().leader.is_some()
-            && (voters.is_empty() || reachable * 2 > voters.len()),
+            && (voters.is_empty() || leadership.voters.have_majority(is_reachable)),
         voters: voters.iter().map(NodeId::to_string).collect(),
         settings: settings_status(&table.settings),
         ignored_settings: (table.incarnation.0 != 0 && started_with != table.settings)

@@ -9,6 +9,7 @@ use super::voters::{self, DesiredVoters};
 use super::wire::{GroupId, Refusal, Request, encode_response};
 use crate::engine::ids::{Incarnation, NodeId, TableVersion};
 
+use crate::engine::quorum::Voters;
 use crate::engine::table::{Applied, Table, TableEntry};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
@@ -66,8 +67,8 @@ pub struct Leadership {
     pub leader: Option<NodeId>,
     /// The current term. Terms grow within a group and start again in another.
     pub term: u64,
-    /// The voters of the last membership seen, in order.
-    pub voters: Vec<NodeId>,
+    /// The voters of the last membership seen.
+    pub voters: Voters,
     /// Whether this node is the leader.
     pub is_me: bool,
 }
@@ -578,10 +579,11 @@ async fn publish_leadership(raft: Raft, leadership: watch::Sender<Leadership>) {
     loop {
         let now = {
             let metrics = metrics.borrow_and_update();
+            let sets = metrics.membership_config.membership().get_joint_config();
             Leadership {
                 leader: metrics.current_leader,
                 term: metrics.vote.leader_id.term,
-                voters: metrics.membership_config.voter_ids().collect(),
+                voters: Voters::joint(sets.iter().map(|set| set.iter().copied().collect())),
                 is_me: metrics.state == ServerState::Leader && metrics.current_leader == Some(me),
             }
         };

@@ -90,7 +90,7 @@ impl Lone {
                     Output::Form(table) => {
                         self.raft = Some(*table);
                         let me = self.engine.me();
-                        self.engine.leadership(now, 1, Some(me), vec![me]);
+                        self.engine.leadership(now, 1, Some(me), vec![me].into());
                     }
                     Output::Propose(entry) => drop(self.raft.as_mut().expect("a table").apply(&entry)),
                     _ => continue,
@@ -218,7 +218,7 @@ impl Lone {
         // Before anything expires, or is written.
         let Some(Output::Form(table)) = self.engine.poll() else { panic!("no cluster is formed") };
         self.raft = Some(*table.clone());
-        self.engine.leadership(now, 1, Some(NodeId(number)), vec![NodeId(number)]);
+        self.engine.leadership(now, 1, Some(NodeId(number)), vec![NodeId(number)].into());
         self.engine.table_committed(now, Arc::new(*table));
         let expected = self.history.last().map(|(_, contents)| contents.clone());
         assert_eq!(Some(self.contents()), expected, "after {end} bytes");

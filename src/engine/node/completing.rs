@@ -53,9 +53,7 @@ impl Node {
         if table.level < Level(3) || !self.lacks_leader() {
             return false;
         }
-        let voters = self.controller.voters();
-        let may_vote = |&&voter: &&NodeId| !self.answers(voter) && !self.has_ended(voter);
-        if voters.iter().filter(may_vote).count() * 2 > voters.len() {
+        if self.voters.may_have_majority(|voter| !self.answers(voter) && !self.has_ended(voter)) {
             // The others may have a leader.
             return false;
         }

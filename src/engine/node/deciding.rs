@@ -32,9 +32,7 @@ impl Node {
 
     /// Checks whether there is a Raft leader that can commit entries.
     pub(in crate::engine) fn tick_deciding(&mut self, now: Now) {
-        let voters = self.controller.voters();
-        let answering = voters.iter().filter(|&&voter| self.answers(voter)).count();
-        self.peers.is_quorate = !self.leading || answering * 2 > voters.len();
+        self.peers.is_quorate = !self.leading || self.voters.have_majority(|voter| self.answers(voter));
         self.undecided_us = match self.is_led() {
             true => None,
             false => Some(self.undecided_us.unwrap_or(now.mono_us)),

@@ -4,6 +4,7 @@ use super::{Node, Output};
 use crate::engine::ids::{Epoch, Incarnation, NodeId, TableVersion};
 use crate::engine::membership::GossipId;
 use crate::engine::message::{Message, TableStep};
+use crate::engine::quorum::Voters;
 use crate::engine::table::{Assignment, MemberStatus, Table};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -284,6 +285,7 @@ impl Node {
             // This node has no part in the Raft log of the previous incarnation any more.
             self.outputs.push_back(Output::Rejoined);
             self.controller.set_voters(self.facts.now, Vec::new());
+            self.voters = Voters::default();
             if self.leading {
                 self.leading = false;
                 self.controller.resign();

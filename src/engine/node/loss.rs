@@ -162,8 +162,7 @@ impl Node {
         let now_us = self.facts.now.mono_us;
         // A link to a dead node lasts a while.
         let answers = |node| self.answers(node);
-        let voters = self.controller.voters();
-        if voters.iter().filter(|&&voter| answers(voter)).count() * 2 > voters.len() {
+        if self.voters.have_majority(answers) {
             // The voters that answer elect a leader.
             return Err(LossRefusal::TooEarly);
         }

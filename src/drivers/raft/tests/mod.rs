@@ -24,7 +24,7 @@ async fn a_single_voter_leads_at_once() {
     assert_eq!(*log.read_table().await.unwrap(), *published);
     let leadership = log.leadership().borrow().clone();
     assert!(leadership.is_me);
-    assert_eq!(leadership.voters, [NodeId(1)]);
+    assert_eq!(leadership.voters.all(), [NodeId(1)]);
     assert_eq!(log.status().role, Role::Leader);
     log.shutdown().await;
     assert_eq!(log.propose(entry("b")).await.unwrap_err(), ProposeError::Stopped);
@@ -160,7 +160,7 @@ async fn a_leader_that_leaves_hands_over() {
     cluster.grow(leader, &[2, 3]).await;
     cluster.log(1).shutdown().await;
     cluster.log(leader).propose(entry("after")).await.unwrap();
-    assert_eq!(cluster.log(leader).leadership().borrow().voters, [NodeId(2), NodeId(3)]);
+    assert_eq!(cluster.log(leader).leadership().borrow().voters.all(), [NodeId(2), NodeId(3)]);
 }
 
 #[tokio::test]
@@ -182,7 +182,7 @@ async fn an_unreachable_newcomer_never_votes_and_can_be_given_up() {
     cluster.isolate(3);
     cluster.log(1).set_voters(cluster.addresses(&[1, 2, 3])).unwrap();
     cluster.wait_for_attempts_to(3, 5).await;
-    assert_eq!(cluster.log(1).leadership().borrow().voters, [NodeId(1)]);
+    assert_eq!(cluster.log(1).leadership().borrow().voters.all(), [NodeId(1)]);
     cluster.log(1).propose(entry("alone")).await.unwrap();
     cluster.grow(1, &[1, 2]).await;
     cluster.log(1).propose(entry("together")).await.unwrap();
@@ -216,7 +216,7 @@ async fn foreign_groups_are_refused() {
     cluster.wait_for_attempts_to(2, 3).await;
     assert_eq!(cluster.table_of(2), before);
     assert!(cluster.log(2).leadership().borrow().is_me);
-    assert_eq!(cluster.log(1).leadership().borrow().voters, [NodeId(1)]);
+    assert_eq!(cluster.log(1).leadership().borrow().voters.all(), [NodeId(1)]);
     assert_eq!(cluster.log(3).status().group.map(|group| group.founder), Some(NodeId(1)));
     assert!(cluster.refusals() > 0);
 }
