@@ -552,7 +552,7 @@ mod tests {
         assert_eq!(table.check(&tag(BOB, 0), later), Verdict::Fresh);
     }
 
-    /// Regression (seed 19633): the client was forgotten as idle, and its request seemed sent after that.
+    /// Regression: the client was forgotten as idle, and its request seemed sent after that.
     #[test]
     fn a_jump_of_the_clock_is_no_idle_time() {
         let (before_ms, after_ms) = (1_000, 3_600_000);

@@ -310,3 +310,37 @@ impl Partition {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::config::EngineConfig;
+    use crate::engine::ids::{Epoch, PartitionId};
+    use crate::engine::lane::PeerFact;
+    use crate::engine::table::Assignment;
+
+    /// Regression: a node that had been paused completed a copy as a learner of long ago, and dropped it with the
+    /// partition tables that it had missed.
+    #[test]
+    fn a_learner_attaches_only_under_the_table_that_made_it_one() {
+        let (me, learner, since) = (NodeId(1), NodeId(2), TableVersion(13));
+        let mut lane = LaneState::new(me, EngineConfig::default(), 1);
+        let mut partition = Partition::new(PartitionId(0));
+        let assignment = Assignment {
+            epoch: Epoch(1),
+            origin: Epoch(1),
+            primary: me,
+            isr: vec![me],
+            learners: vec![learner],
+            since: [(learner, since)].into(),
+            former: Vec::new(),
+        };
+        partition.install(&mut lane, &assignment);
+        for (table_version, copies) in [(TableVersion(3), 1), (since, 2)] {
+            lane.peers.tell(learner, Some(PeerFact { linked: true, table_version, ..PeerFact::default() }));
+            let attempt = partition.as_primary(&mut lane).expect("the primary").0.followers[0].attempt;
+            partition.attached(&mut lane, learner, attempt);
+            assert_eq!(partition.as_primary(&mut lane).expect("the primary").0.ack_set_len(), copies);
+        }
+    }
+}
