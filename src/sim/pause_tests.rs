@@ -118,10 +118,14 @@ fn a_busy_partition_gets_a_copy_on_a_distant_node() {
     let (mut cluster, nodes) = formed(23, settings, 3);
     let held = cluster.agreed().expect("a table").partitions[0].clone();
     let distant = nodes.into_iter().find(|&node| !held.holds(node)).expect("a node without a copy");
-    cluster.network.slow_down(distant, 10_000);
+    cluster.network.slow_down(distant, 550_000);
     let copies = CopyCounts { replicas: 3, min_copies: 2 };
     assert!(cluster.input(held.primary, |engine, _| engine.set_copies(copies)));
     let mut load = Load { number: 0, open_us: BTreeMap::new(), taken_us: Vec::new() };
+    // Writes don't wait for a node that is too slow to attach.
+    let until_us = cluster.now().mono_us + 6 * SECOND_US;
+    assert!(load.run(&mut cluster, &[held.primary], |cluster| cluster.now().mono_us >= until_us));
+    cluster.network.slow_down(distant, 10_000);
     let has_copy =
         |cluster: &Cluster| cluster.agreed().is_some_and(|table| table.partitions[0].isr.len() == 3);
     assert!(load.run(&mut cluster, &[held.primary], has_copy));

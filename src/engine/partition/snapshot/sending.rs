@@ -234,9 +234,12 @@ impl Partition {
         if follower.is_attached() || !cx.lane.peers.has_table(from, follower.since) {
             return;
         }
+        let now_us = cx.lane.facts.now.mono_us;
+        let is_prompt =
+            follower.sending().is_some_and(|sending| now_us < sending.started_us + COMMITS_HELD_US / 2);
         follower.stage.advance();
         follower.acked = follower.sent;
-        follower.progress_us = cx.lane.facts.now.mono_us;
+        follower.progress_us = now_us;
         follower.lagging_since_us = None;
         // Records between the attach and now can be sent if none of them is committed: an attached learner has all
         // that are. Otherwise a new attempt begins here, and its snapshot covers them.
@@ -244,9 +247,9 @@ impl Partition {
         let is_behind = sent < primary.sent_last(cx.copy);
         if sent < cx.copy.commit || (is_behind && cx.copy.tail.from(sent.next()).is_none()) {
             primary.restart_snapshot(&mut cx, index);
-            // A busy partition would commit during every attempt.
-            if let Stage::Attaching(sending) = &mut primary.followers[index].stage {
-                sending.holds_commits_until_us = cx.lane.facts.now.mono_us + COMMITS_HELD_US;
+            // A busy partition would commit during every attempt. For a slow learner, commits would wait in vain.
+            if is_prompt && let Stage::Attaching(sending) = &mut primary.followers[index].stage {
+                sending.holds_commits_until_us = now_us + COMMITS_HELD_US;
             }
             return;
         }
@@ -256,6 +259,7 @@ impl Partition {
         primary.pump(&mut cx, index);
         cx.lane.mark_for_tick(cx.id);
         cx.lane.outbox.wake(cx.id);
+        self.advance_commit(lane);
     }
 
     /// A chunk was applied: the window has room again.
