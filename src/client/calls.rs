@@ -21,7 +21,7 @@ use crate::map::{Caller, Key, Map, MapOptions, Raw, Value};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
@@ -85,7 +85,7 @@ struct Attempts<'a> {
     /// Whether it may be sent again after it may have run.
     repeatable: bool,
     number: Option<Number<'a>>,
-    first_sent: Option<Instant>,
+    first_sent: Option<(Instant, SystemTime)>,
     /// Whether it may have run: it was sent, and no answer says otherwise.
     in_doubt: bool,
     /// Number of in-doubt answers.
@@ -399,12 +399,11 @@ impl Attempts<'_> {
     }
 
     fn send(&mut self, link: &Link) -> Option<Pending> {
-        let now = Instant::now();
         match &self.call {
             Call::OpenMap { name, defaults } => link.open_map(name, *defaults),
             Call::Command { map, args } => {
-                let first_sent = *self.first_sent.get_or_insert(now);
-                let exactly_once = self.number.as_ref().map(|number| number.tag(now - first_sent));
+                let first_sent = *self.first_sent.get_or_insert_with(|| (Instant::now(), SystemTime::now()));
+                let exactly_once = self.number.as_ref().map(|number| number.tag(age_of(first_sent)));
                 let partition = self.partition.filter(|_| self.whole);
                 let head = RequestHead { id: 0, map: *map, partition, exactly_once };
                 link.send(head, args)
@@ -495,8 +494,26 @@ impl Attempts<'_> {
     }
 }
 
+/// The time since a moment. The monotonic clock stands still while the machine sleeps, and a request that seems younger
+/// than it is could run twice.
+fn age_of((instant, wall): (Instant, SystemTime)) -> Duration {
+    instant.elapsed().max(wall.elapsed().unwrap_or_default())
+}
+
 impl Caller for Client {
     fn call(&self, map: MapId, args: &[&[u8]]) -> impl Future<Output = Result<Reply, Error>> + Send {
         self.call_map(map, args)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_age_of_a_request_includes_the_time_that_the_machine_slept() {
+        let hour = Duration::from_secs(3_600);
+        assert!(age_of((Instant::now(), SystemTime::now() - hour)) >= hour);
+        assert!(age_of((Instant::now(), SystemTime::now() + hour)) < hour, "a clock that was set back");
     }
 }

@@ -21,9 +21,8 @@
 //!   times are readings of the partition's hybrid clock, which never goes back. No two machines'
 //!   clocks are compared.
 //!
-//! That clock may jump forward, as after a frozen machine resumes. A jump is no idle time: all
-//! clients count as used at its end. Only clients that were forgotten for lack of room just before
-//! it are not covered.
+//! That clock may jump forward, as after a frozen machine resumes. A jump is no idle time, which
+//! begins again after it. But it hides the trace of a client that is forgotten for lack of room.
 //!
 //! A forgotten request is answered as in doubt, never executed again.
 
@@ -126,7 +125,7 @@ pub struct DedupTable {
     forgot_ms: Option<u64>,
     /// The latest reading of the clock.
     latest_ms: u64,
-    /// The reading after the latest jump.
+    /// The reading after the latest jump, here or at another copy: no client is idle before it.
     jumped_ms: u64,
 }
 
@@ -277,7 +276,7 @@ impl DedupTable {
         out.extend_from_slice(&forgot.to_le_bytes());
         out.extend_from_slice(&(self.clients.len() as u32).to_le_bytes());
         for (client, window) in &self.clients {
-            for number in [client.0, window.since_ms, window.used_ms.max(self.jumped_ms), window.floor] {
+            for number in [client.0, window.since_ms, window.used_ms, window.floor] {
                 out.extend_from_slice(&number.to_le_bytes());
             }
             out.extend_from_slice(&(window.ran.len() as u32).to_le_bytes());
@@ -319,7 +318,9 @@ impl DedupTable {
     /// Makes sure that a client is known since `since_ms` and was used at `at_ms`.
     fn touch(&mut self, client: ClientId, since_ms: u64, at_ms: u64) -> &mut Window {
         // The clock of the other copy may not have jumped yet.
-        let at_ms = if at_ms.saturating_add(JUMP_MS) < self.latest_ms { self.latest_ms } else { at_ms };
+        if at_ms.saturating_add(JUMP_MS) < self.latest_ms {
+            self.jumped_ms = self.latest_ms;
+        }
         let window = self.clients.entry(client).or_insert_with(|| {
             self.bytes += CLIENT_BYTES;
             self.by_use.insert((at_ms, client));
@@ -354,7 +355,7 @@ impl DedupTable {
         if let Some(mut window) = self.clients.remove(&client) {
             self.by_use.remove(&(window.listed_ms, client));
             self.bytes -= window.raise_floor(u64::MAX) + CLIENT_BYTES;
-            self.forgot_ms = self.forgot_ms.max(Some(window.used_ms.max(self.jumped_ms)));
+            self.forgot_ms = self.forgot_ms.max(Some(window.used_ms));
         }
     }
 }
