@@ -52,17 +52,31 @@ impl Elements {
     /// The index of the group that covers a place, and a guess at the index of the piece.
     #[inline]
     fn approach(&self, place: &[u8]) -> Option<(usize, usize)> {
-        let (groups, is_hashed) = (&self.groups[..], self.order != Order::Name);
+        let groups = &self.groups[..];
         let is_above = |group: &Group| packed::is_before(place, &group.from);
         let at = match groups {
-            _ if is_hashed => covering(groups, interpolated(place, 0..u64::MAX, groups.len()), is_above),
+            [] => return None,
+            _ if self.order != Order::Name => self.hashed_group(place),
             // Lists are used at their ends.
             [_, second, ..] if is_above(second) => return Some((0, 0)),
             [.., last] if !is_above(last) => return Some((groups.len() - 1, last.pieces.len() - 1)),
             _ => groups.partition_point(|group| !is_above(group)).saturating_sub(1),
         };
-        let (group, end) = (groups.get(at)?, groups.get(at + 1).map_or(u64::MAX, |next| head(&next.from)));
-        Some((at, interpolated(place, head(&group.from)..end, group.pieces.len())))
+        Some((at, self.guess(at, place)))
+    }
+
+    /// The index of the group that covers a place in the order by hash.
+    #[inline]
+    fn hashed_group(&self, place: &[u8]) -> usize {
+        let guess = (u128::from(head(place)) * self.groups.len() as u128) >> u64::BITS;
+        covering(&self.groups, guess as usize, |group| packed::is_before(place, &group.from))
+    }
+
+    /// A guess at the index of the piece that covers a place, in the group at an index.
+    #[inline]
+    fn guess(&self, at: usize, place: &[u8]) -> usize {
+        let end = self.groups.get(at + 1).map_or(u64::MAX, |next| head(&next.from));
+        interpolated(place, head(&self.groups[at].from)..end, self.groups[at].pieces.len())
     }
 
     /// The indexes of the group and the piece that cover a place; `None` if there are no pieces.
@@ -75,13 +89,16 @@ impl Elements {
     pub fn prefetch<'a>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8])>) {
         // The pieces of one group are probably in a cache.
         let far = lookups.filter(|(elements, _)| elements.groups.len() > 1 && elements.order != Order::Name);
-        let mut guesses = far.filter_map(|(elements, name)| {
+        let mut groups = far.map(|(elements, name)| {
             let place = packed::hashed_place(name);
-            let (at, guess) = elements.approach(&place)?;
-            Some((&elements.groups[at], place, guess))
+            (elements, elements.hashed_group(&place), place)
         });
         loop {
-            let next: ArrayVec<_, PREFETCHED_MAX> = guesses.by_ref().take(PREFETCHED_MAX).collect();
+            // A guess reads the group's number of pieces. Apart from the search, those misses overlap as well.
+            let next: ArrayVec<_, PREFETCHED_MAX> = groups.by_ref().take(PREFETCHED_MAX).collect();
+            let guesses =
+                next.iter().map(|&(all, at, place)| (&all.groups[at], place, all.guess(at, &place)));
+            let next: ArrayVec<_, PREFETCHED_MAX> = guesses.collect();
             let mut read = 0;
             for &(group, _, guess) in &next {
                 let near = group.pieces[guess.saturating_sub(2)..].iter().take(6);
