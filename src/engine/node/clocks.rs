@@ -109,7 +109,8 @@ impl Node {
         }
         let now = self.facts.now;
         if !self.time.join(now, table.incarnation) {
-            let Some(from) = from else { return false };
+            // Of a node whose link is gone, neither the build nor the time is known.
+            let Some(from) = from.filter(|&from| self.peers.linked(from)) else { return false };
             if self.peers.level(from) >= Level::TIME {
                 self.ask_time(from);
                 self.pull_table(from);
