@@ -265,7 +265,9 @@ impl Leading {
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
         self.swaps.conclude(&mut draft);
-        self.salvage.mourn(now, &self.table, |node| observed.is_given_up(now, node));
+        // An earlier leader may have removed an eligible replica's member. Only a data folder can bring its copy back.
+        let is_removed = |node| !self.table.members.contains_key(&node) && !observed.knows_folders();
+        self.salvage.mourn(now, &self.table, |node| observed.is_given_up(now, node) || is_removed(node));
         for (partition, epoch) in self.salvage.conclude(now, config, observed, &mut draft) {
             if let [primary, backups @ ..] = self.goal.of(partition) {
                 let (primary, backups) = (*primary, backups.to_vec());

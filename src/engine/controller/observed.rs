@@ -130,10 +130,15 @@ impl Observed {
             && !self.displaced.contains(&node)
     }
 
+    /// Whether any node is known to have a data folder.
+    pub(super) fn knows_folders(&self) -> bool {
+        !self.keepers.is_empty()
+    }
+
     /// Whether the last complete copies may be given up with the data of a member's process. A data folder may still return
     /// at another address, as in a Kubernetes cluster.
     pub(super) fn is_given_up(&self, now: Now, node: NodeId) -> bool {
-        let may_move = !self.keepers.is_empty()
+        let may_move = self.knows_folders()
             && self.replaced_us.get(&node).is_some_and(|since_us| now.mono_us < since_us + MOVES_WITHIN_US);
         self.is_lost(now, node) && !may_move
     }
