@@ -2,7 +2,9 @@
 //!
 //! A failure prints the seed and the command that replays it.
 
+use ringdove::engine::mutants::Mutation;
 use ringdove::sim::campaign::Campaign;
+use ringdove::sim::operations;
 use ringdove::sim::scenario::Scenario;
 
 /// The number of seeds; `RINGDOVE_SIM_SEEDS` overrides it. The nightly run is
@@ -25,9 +27,10 @@ fn every_seed_keeps_every_promise() {
 /// last replies of a node that started over counted for its next incarnation.
 #[test]
 fn seeds_that_found_faults_pass() {
-    for seed in [8_477, 10_045, 10_773, 14_036] {
+    for seed in [5_717, 6_313, 8_477, 10_045, 10_773, 14_036] {
         assert_eq!(Scenario::new(seed).run().err(), None, "seed {seed}");
     }
+    assert_eq!(operations::run(8_345, Mutation::default()).err(), None);
 }
 
 #[test]

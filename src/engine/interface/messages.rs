@@ -106,6 +106,8 @@ impl Engine {
             }
             // Its program is too old for this cluster: the link is about to be closed.
             Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}
+            // It asks again.
+            Message::Join { .. } if self.node.is_outranked() => {}
             Message::Join { member, relayed } => {
                 if self.node.leading {
                     self.node.controller.join(now, *member);

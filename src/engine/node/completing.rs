@@ -10,6 +10,8 @@
 //!
 //! A node that agrees writes the proposed incarnation to its journal, and later ones are only begun above it. So of two
 //! incarnations, that with most of the nodes counts: the founder of the other one may have been alone in it, and yields.
+//! If such a founder is still alone, and meets nodes that have agreed to a later incarnation, it begins one above that
+//! before it admits them.
 
 use super::Node;
 use super::loss::{LossRefusal, Remaining};
@@ -50,6 +52,14 @@ impl Node {
     pub(in crate::engine) fn tick_completing(&mut self, now: Now) -> bool {
         let table = self.facts.table.clone();
         let me = self.facts.me;
+        if self.is_outranked() {
+            let returned = self.returned_to_cluster();
+            if let Some(incarnation) = self.unites_with(now, &returned) {
+                tracing::warn!(%incarnation, "others have agreed to a later incarnation of the cluster: beginning one above it");
+                self.begin_incarnation(table.completed_by(incarnation, me, |node| node == me, |_| true));
+            }
+            return true;
+        }
         if table.level < Level(3) || !self.lacks_leader() {
             return false;
         }
@@ -102,6 +112,27 @@ impl Node {
         true
     }
 
+    /// Whether this node is alone in the incarnation that it has begun, and a returned node has agreed to a later one. With
+    /// that node it could accept writes, which the founder of the later one would replace.
+    pub(in crate::engine) fn is_outranked(&self) -> bool {
+        let (me, table) = (self.facts.me, &self.facts.table);
+        let is_later =
+            |promised: Incarnation| promised > table.incarnation && promised.same_lineage(table.incarnation);
+        self.leading
+            && table.carried_by == Some(me)
+            && table.goes_by_majority()
+            && !self.is_too_late(table)
+            && table.live_members().all(|member| member.node == me)
+            && self.other_returned().any(|(_, folder)| is_later(folder.promised))
+    }
+
+    /// The nodes that have returned with a folder of this node's cluster, and wait to be admitted.
+    fn returned_to_cluster(&self) -> BTreeSet<NodeId> {
+        let own = self.facts.table.incarnation;
+        let returned = self.other_returned().filter(|(_, folder)| folder.incarnation.same_lineage(own));
+        returned.map(|(node, _)| node).collect()
+    }
+
     /// The next incarnation, if these nodes, which have returned, have just agreed that this one begins it. If not, they are
     /// asked.
     pub(super) fn unites_with(&mut self, now: Now, returned: &BTreeSet<NodeId>) -> Option<Incarnation> {
@@ -148,7 +179,8 @@ impl Node {
         let now_us = self.facts.now.mono_us;
         let stated = self.peers.get(from).and_then(|peer| peer.stated);
         let may_continue = |&stated: &Incarnation| match stated {
-            Incarnation(0) => self.is_behind(from),
+            // The founder of an incarnation that has begun already would not hear of the agreement in time.
+            Incarnation(0) => self.is_behind(from) && !self.has_found_later_incarnation(),
             stated => self.waits_for_cluster(stated),
         };
         let Some(stated) = stated.filter(may_continue) else { return false };

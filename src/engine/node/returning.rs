@@ -436,7 +436,7 @@ impl Node {
     }
 
     /// The nodes that have a data folder too, and no cluster at the moment.
-    fn other_returned(&self) -> impl Iterator<Item = (NodeId, &Returned)> {
+    pub(super) fn other_returned(&self) -> impl Iterator<Item = (NodeId, &Returned)> {
         let is_out = |node| {
             self.peers.get(node).is_some_and(|peer| peer.linked && peer.stated == Some(Incarnation(0)))
         };
@@ -457,6 +457,13 @@ impl Node {
         };
         // Without a home, it was in an incarnation for a moment that has ended since.
         self.is_out() && self.back.home.as_ref().is_none_or(is_first)
+    }
+
+    /// Whether a linked node is in a later incarnation of the cluster than this node's folder.
+    pub(super) fn has_found_later_incarnation(&self) -> bool {
+        let is_later =
+            |stated| self.back.home.as_ref().and_then(|home| home.compare(stated)) == Some(Ordering::Greater);
+        self.linked_members().any(|(_, stated)| is_later(stated))
     }
 
     /// The latest incarnation that this node has allowed another one to begin.
