@@ -176,18 +176,25 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     }
     e.keys.count_as(counted);
     e.reply.array(parts.len());
-    let mut unforeseen = Size::default();
-    for Part { spec, args } in parts {
+    let (mut unforeseen, mut is_full) = (Size::default(), false);
+    for part in parts {
         let before = (e.reply.out.len(), e.keys.logged_bytes());
-        run_part(e, spec, args);
-        if spec.flags.has(Flags::UNFORESEEN) {
+        // Once one reply was too long, further long reads would be made in vain.
+        let is_skipped = is_full && part.is_measured() && !part.spec.is_write();
+        if !is_skipped {
+            run_part(e, part.spec, part.args);
+        }
+        if part.is_measured() {
             let replied = e.reply.out.len() - before.0;
-            if size.replied + unforeseen.replied + replied <= OPERATION_BYTES_MAX {
+            if !is_skipped && size.replied + unforeseen.replied + replied <= OPERATION_BYTES_MAX {
                 unforeseen.replied += replied;
             } else {
+                is_full = true;
                 e.reply.out.truncate(before.0);
                 e.reply.error("ERR the reply is too long for a transaction; send fewer commands at a time");
             }
+        }
+        if part.writes_unforeseen() {
             unforeseen.written += e.keys.logged_bytes() - before.1;
         }
     }

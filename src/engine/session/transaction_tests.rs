@@ -595,6 +595,48 @@ fn collections_of_small_elements_fit_their_estimates() {
     }
 }
 
+/// Regression: each command was counted with the whole collection, and 80 of them were refused as too large.
+#[test]
+fn many_commands_on_few_elements_of_large_collections_fit() {
+    let mut node = TestNode::new(16);
+    let mut connection = node.connect();
+    let mut run = |command: &str, times: usize| {
+        let commands = format!("{command}\r\n").repeat(times);
+        connection.receive(format!("MULTI\r\n{commands}EXEC\r\n").as_bytes(), &mut node);
+        let said = sent(&mut connection);
+        said.rsplit_once("+QUEUED ").expect("a reply to EXEC").1.to_owned()
+    };
+    let long = "x".repeat(500);
+    for number in 0..2_000 {
+        let element = format!("{number}{long}");
+        run(&format!("HSET h {number} {element}"), 1);
+        run(&format!("RPUSH l {element}"), 1);
+        run(&format!("SADD s {element}"), 1);
+        run(&format!("ZADD z {number} {element}"), 1);
+    }
+    for command in [
+        "HGET h 1",
+        "HGETEX h PERSIST FIELDS 1 1",
+        "HEXPIRE h 100 FIELDS 1 2",
+        "LRANGE l 0 2",
+        "RPOPLPUSH l l",
+        "LPOP l",
+        "RPOP l 3",
+        "SPOP s",
+        "ZRANGE z 0 2 WITHSCORES",
+        "ZPOPMIN z 2",
+        "ZREMRANGEBYRANK z 0 9",
+    ] {
+        let reply = run(command, 100);
+        assert!(reply.starts_with("*100 ") && !reply.contains("-ERR"), "{command}: {reply:.80}");
+    }
+    assert!(
+        run("SPOP s 2000", 100).starts_with("-ERR the transaction is too large"),
+        "a pop's reply is never cut"
+    );
+    assert_eq!(run("SCARD s", 1), "*1 :1900");
+}
+
 /// The estimates don't know which values SORT will find.
 #[test]
 fn a_reply_that_was_not_foreseen_may_use_what_the_others_leave() {

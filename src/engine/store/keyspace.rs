@@ -17,6 +17,15 @@ use crate::engine::record::{Effect, Limits, RecordLog};
 use crate::engine::table::{MapDefaults, MapDefinition};
 use crate::engine::time::Now;
 
+/// Maximum bytes that a value takes in a reply.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ShownLen {
+    /// All of it.
+    pub whole: usize,
+    /// One of its elements.
+    pub element: usize,
+}
+
 /// The context of a command: everything it needs besides the entries.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyspaceContext<'a> {
@@ -156,13 +165,16 @@ impl<'a> Keyspace<'a> {
 
     /// Maximum bytes that the value at a key takes in a reply, even if it has expired; 0 if there is none. Doesn't count
     /// as a lookup.
-    pub fn shown_len(&self, key: &KeyRef<'_>) -> usize {
+    pub fn shown_len(&self, key: &KeyRef<'_>) -> ShownLen {
         /// What a reply has around the name and the value of an element.
         const AROUND_BYTES: usize = 32;
-        let Some((_, id)) = self.shard.find(self.arena, key) else { return 0 };
+        let Some((_, id)) = self.shard.find(self.arena, key) else { return ShownLen::default() };
         let value = self.arena.view(id).value;
-        let elements = value.collection(value.kind()).as_ref().map_or(0, Collection::len);
-        value.len() + elements * AROUND_BYTES
+        let elements = value.collection(value.kind()).as_ref().map_or(0, Collection::positions);
+        let whole = value.len() + elements * AROUND_BYTES;
+        let element =
+            value.elements.map_or(whole, |elements| elements.element_bytes_max() + 2 * AROUND_BYTES);
+        ShownLen { whole, element }
     }
 
     /// The wall time of the batch, in milliseconds.
@@ -350,6 +362,9 @@ impl<'a> Keyspace<'a> {
 
     /// Some live entry of one map; `None` if there is none.
     pub fn random_in(&self, map: MapId, entropy: u64) -> Option<EntryView<'_>> {
+        if self.shard.len_of(map) == 0 {
+            return None;
+        }
         self.random_where(entropy, |view| view.map == map)
     }
 

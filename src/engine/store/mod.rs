@@ -38,7 +38,7 @@ pub use block::PreparedBlock;
 pub use entry::{EntryView, KeyRef, prefetch as prefetch_entry};
 pub use eviction::Eviction;
 pub use expiry::Swept;
-pub use keyspace::{Keyspace, KeyspaceContext};
+pub use keyspace::{Keyspace, KeyspaceContext, ShownLen};
 pub use long::{LongInput, LongValue};
 pub use shard::{ScanLimit, Shard};
 pub use token::FencingToken;

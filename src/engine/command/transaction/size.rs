@@ -1,14 +1,18 @@
 //! The maximum bytes that a transaction may write and reply with, computed before any of it runs. The reply travels
 //! in one message, and so do the records between nodes at `Level::FIRST`.
+//!
+//! Reads of collections are left out: most take a small part of what they might. Their replies are
+//! [measured](Part::is_measured) when they have run.
 
 use super::Part;
+use crate::engine::command::number::parse_integer;
 use crate::engine::command::refusal::Refusal;
-use crate::engine::command::spec::{CommandSpec, Flags};
+use crate::engine::command::spec::{CommandSpec, Flags, Group};
 use crate::engine::hashed_map::HashedMap;
 use crate::engine::ids::MapId;
 use crate::engine::peers::OPERATION_BYTES_MAX;
 use crate::engine::record::TOGETHER_BYTES_MAX;
-use crate::engine::store::{KeyRef, Keyspace};
+use crate::engine::store::{KeyRef, Keyspace, ShownLen};
 
 /// The maximum overhead of a record, a lock or a reply beside keys and values, and the maximum length of an error.
 const AROUND_BYTES: usize = 128;
@@ -42,7 +46,7 @@ pub(super) fn check<'a>(
     let mut size = Size { written: of_watched, replied: AROUND_BYTES };
     let needs_lengths = parts.iter().any(|part| part.shows_values() || part.spec.extends(part.args));
     // The maximum length that the value of each key may have at this point.
-    let mut lengths = HashedMap::<usize>::default();
+    let mut lengths = HashedMap::<ShownLen>::default();
     for part in parts {
         let Part { spec, args } = part;
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
@@ -52,9 +56,12 @@ pub(super) fn check<'a>(
             size.written += written(spec, args, 0);
             continue;
         }
-        let (mut stored, mut longest_stored) = (0, 0);
+        let (mut stored, mut longest_stored, mut longest_element) = (0, 0, 0);
+        let elements_max = part.elements_max();
         for key in spec.keys.of(args).map(|key| KeyRef::new(map, key)) {
             let length = *lengths.entry(key.hash).or_insert_with(|| keys.shown_len(&key));
+            longest_element = longest_element.max(length.element);
+            let length = length.whole.min(length.element.saturating_mul(elements_max));
             stored += length;
             longest_stored = longest_stored.max(length);
         }
@@ -67,7 +74,11 @@ pub(super) fn check<'a>(
         if spec.is_write() {
             for key in spec.keys.of(args) {
                 let length = lengths.entry(KeyRef::new(map, key).hash).or_default();
-                *length = (*length).max(longest);
+                length.whole = length.whole.max(longest);
+                // A command on few elements writes new ones, or moves one from another key.
+                let new = bytes.max((spec.size)(args, 0)) + AROUND_BYTES;
+                let element = if elements_max == usize::MAX { longest } else { longest_element.max(new) };
+                length.element = length.element.max(element);
             }
         }
     }
@@ -89,9 +100,37 @@ pub(in crate::engine::command) fn written(spec: &CommandSpec, args: &[&[u8]], st
 }
 
 impl Part<'_> {
-    /// Whether the reply may contain stored values.
+    /// Whether the reply may contain stored values that have to be foreseen.
     fn shows_values(&self) -> bool {
+        let is_left_out = self.is_measured() && !self.spec.is_write();
         // Few SETs ask for the old value.
-        self.spec.flags.has(Flags::SHOWS) && (self.args.len() > 3 || self.spec.name != "set")
+        self.spec.flags.has(Flags::SHOWS) && !is_left_out && (self.args.len() > 3 || self.spec.name != "set")
+    }
+
+    /// Whether the reply is measured when the command has run, and replaced by an error if it is too long.
+    pub(super) fn is_measured(&self) -> bool {
+        let flags = self.spec.flags;
+        let reads_elements =
+            self.spec.group.element.is_some() && flags.has(Flags::SHOWS) && !self.spec.is_write();
+        flags.has(Flags::UNFORESEEN) || reads_elements
+    }
+
+    /// Whether its records may be longer than foreseen: those that remove elements name each.
+    pub(super) fn writes_unforeseen(&self) -> bool {
+        let flags = self.spec.flags;
+        flags.has(Flags::UNFORESEEN) || (self.spec.group.element.is_some() && !flags.has(Flags::DENYOOM))
+    }
+
+    /// The most stored elements of a key that it replies with, or writes again: those that it names, or the count of a pop.
+    fn elements_max(&self) -> usize {
+        let Part { spec, args } = self;
+        if spec.group == Group::HASH {
+            return args.len();
+        }
+        if spec.group.element.is_none() || !spec.flags.has(Flags::SHOWS) {
+            return usize::MAX;
+        }
+        let counts = args[2..].iter().filter_map(|arg| usize::try_from(parse_integer(arg)?).ok());
+        counts.max().unwrap_or(0).max(1)
     }
 }

@@ -75,6 +75,8 @@ pub struct Elements {
     /// From when on the first element that expires has expired. Too early only within [`Elements::change`].
     due_s: u32,
     is_due_too_early: bool,
+    /// The name and value of no element, present or past, have as many as 2 to this power of bytes.
+    longest_bits: u8,
 }
 
 impl Default for Elements {
@@ -89,6 +91,7 @@ impl Default for Elements {
             ranking: None,
             due_s: NEVER_S,
             is_due_too_early: false,
+            longest_bits: 0,
         }
     }
 }
@@ -215,6 +218,16 @@ impl Elements {
     pub fn bytes(&self) -> u64 {
         let ranking = self.ranking.as_ref().map_or(0, |ranking| ranking.bytes());
         ranking + self.bytes + (self.groups.capacity() * size_of::<Group>() + size_of::<Elements>()) as u64
+    }
+
+    /// A bound for the bytes of an element's name and value.
+    pub fn element_bytes_max(&self) -> usize {
+        1 << self.longest_bits
+    }
+
+    fn note_len(&mut self, element: &Element<'_>) {
+        let bits = usize::BITS - (element.name.len() + element.value.len()).leading_zeros();
+        self.longest_bits = self.longest_bits.max(bits as u8);
     }
 
     /// Equal collections have equal digests, whatever their history.
@@ -392,6 +405,9 @@ impl Elements {
 
     /// Makes one change. Returns by how much the number of elements has grown.
     fn change_one(&mut self, change: &Change<'_>) -> i32 {
+        if let Change::Put(element) = change {
+            self.note_len(element);
+        }
         let located = self.locate(packed::place_in(self.order, change.name(), &mut [0; 8]));
         let (group_at, at) = located.unwrap_or_else(|| {
             let (piece, expiries) = (Piece::new(Place::new(), &[]), Expiries::default());

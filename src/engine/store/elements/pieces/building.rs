@@ -37,6 +37,7 @@ impl Elements {
             ranking.build(names.iter().map(|name| Element::new(name, b"")).collect());
         }
         self.count = elements.len();
+        elements.iter().for_each(|element| self.note_len(element));
         self.digest = elements.iter().fold(0, |sum, element| sum.wrapping_add(element.hash()));
         let pieces = pieces_of(order, &elements);
         self.bytes = pieces.iter().map(Piece::size).sum();
