@@ -93,7 +93,7 @@ fn entries(reply: &[u8]) -> Option<(&[u8], Vec<&[u8]>)> {
 }
 
 /// The bytes of a reply to a command, sorted where Redis promises no order.
-fn in_order(command: &[&str], reply: &[u8]) -> Vec<u8> {
+pub fn in_order(command: &[&str], reply: &[u8]) -> Vec<u8> {
     let Some((head, mut parts)) = entries(reply).filter(|_| is_unordered(command)) else {
         return reply.to_vec();
     };

@@ -31,6 +31,7 @@ mod fuzz_smoke;
 mod goodbyes;
 mod instructions;
 mod joining;
+mod large_collections;
 mod leaving;
 mod levels;
 mod manual;

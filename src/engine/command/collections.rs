@@ -277,7 +277,6 @@ pub(super) fn random(
     }
     let (key, mut entropy, start) = (e.key(1), e.keys.context().entropy, e.reply.out.len());
     let collection = collection_at(e.keys, key, kind)?;
-    let len = collection.as_ref().map_or(0, Collection::len);
     let (Some(collection), Some(count)) = (collection, count) else {
         match collection.and_then(|collection| draw(&collection, &mut entropy)) {
             Some(element) => e.reply.bulk(element.name),
@@ -286,7 +285,7 @@ pub(super) fn random(
         }
         return Ok(());
     };
-    let wanted = count.unsigned_abs() as usize;
+    let (wanted, len) = (count.unsigned_abs() as usize, collection.len());
     let replies = if count < 0 { wanted } else { wanted.min(len) };
     let reply = &mut e.reply;
     let in_pairs = with_values && reply.proto == Proto::Resp3;

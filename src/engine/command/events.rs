@@ -12,6 +12,7 @@ use crate::engine::ids::Version;
 use crate::engine::notifications::Classes;
 use crate::engine::store::value::collection::Collection;
 use crate::engine::store::{EntryKind, KeyRef, Keyspace};
+use std::collections::HashSet;
 
 /// A key's entry, as far as events depend on it.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +46,8 @@ struct Done<'a> {
     places: &'a Places,
     /// Its keys, with their entries before and after it.
     keys: &'a [(KeyRef<'a>, Option<Entry>, Option<Entry>)],
+    /// For each key, whether no key before it is the same.
+    are_first: Vec<bool>,
 }
 
 /// Runs a command, and adds its events to the notifications.
@@ -68,7 +71,9 @@ pub(super) fn run_observed(
     run(spec, request, keyspace, out);
     keys.iter_mut().for_each(|(key, _, after)| *after = Entry::of(keyspace, key));
     let places = keyspace.context().places;
-    let done = Done { spec, args: request.args, places, reply: &out[start..], keys: &keys };
+    let mut seen = HashSet::new();
+    let are_first = keys.iter().map(|(key, ..)| keys.len() == 1 || seen.insert(key.key)).collect();
+    let done = Done { spec, args: request.args, places, reply: &out[start..], keys: &keys, are_first };
     done.tell(&mut |class, event, key| keyspace.notify(class, event, key));
 }
 
@@ -98,7 +103,7 @@ impl Done<'_> {
         match self.spec.name {
             "del" | "unlink" | "getdel" | "rd.unlock" => {
                 (0..self.keys.len())
-                    .filter(|&at| self.is_first(at))
+                    .filter(|&at| self.are_first[at])
                     .for_each(|at| self.tell_deleted(at, tell));
             }
             // An expiry in the past deletes the key.
@@ -195,19 +200,13 @@ impl Done<'_> {
     fn written(&self) -> impl Iterator<Item = usize> {
         let (changes, count) = (self.spec.changes, self.keys.len());
         let may_change = move |at: &usize| changes.access(*at, count) == Access::Write;
-        let is_same = |at: usize, other: usize| self.keys[at].0.key == self.keys[other].0.key;
-        let is_first = move |at: &usize| !(0..*at).filter(may_change).any(|before| is_same(before, *at));
-        (0..count).filter(may_change).filter(is_first)
-    }
-
-    /// Whether no key before this one is the same.
-    fn is_first(&self, at: usize) -> bool {
-        self.keys[..at].iter().all(|(key, ..)| key.key != self.keys[at].0.key)
+        let mut seen = HashSet::new();
+        (0..count).filter(may_change).filter(move |&at| count == 1 || seen.insert(self.keys[at].0.key))
     }
 
     fn tell_new(&self, at: usize, tell: &mut Tell<'_>) {
         if let (key, None, Some(_)) = &self.keys[at]
-            && self.is_first(at)
+            && self.are_first[at]
         {
             tell(Classes::NEW, "new", key);
         }

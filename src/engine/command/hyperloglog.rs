@@ -58,13 +58,8 @@ impl Registers {
         }
     }
 
-    /// Four registers take three bytes, the lowest bits first.
     fn dense(body: &[u8]) -> Registers {
-        let four = |bytes: &[u8; 3]| {
-            let word = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]);
-            [0, 6, 12, 18].map(|shift| (word >> shift & 63) as u8)
-        };
-        Registers(body.as_chunks::<3>().0.iter().flat_map(four).collect())
+        Registers(body.as_chunks().0.iter().flat_map(unpacked).collect())
     }
 
     /// Runs of equal values: `00nnnnnn` and `01nnnnnn nnnnnnnn` of zeros, `1vvvvvnn` of others.
@@ -116,9 +111,8 @@ impl Registers {
 
     /// Notes an element. Returns whether that changes a register.
     fn add(&mut self, element: &[u8]) -> bool {
-        let hash = murmur_hash_64a(element, 0xadc8_3b19);
-        let register = &mut self.0[hash as usize % REGISTERS];
-        let value = ((hash >> INDEX_BITS) | 1 << VALUE_BITS).trailing_zeros() as u8 + 1;
+        let (index, value) = register_of(element);
+        let register = &mut self.0[index];
         let is_larger = value > *register;
         if is_larger {
             *register = value;
@@ -144,6 +138,26 @@ impl Registers {
         z += m * sigma(of(0) / m);
         (ALPHA * m * m / z).round() as u64
     }
+}
+
+/// The index of an element's register, and the least value that the register has once the element is noted.
+fn register_of(element: &[u8]) -> (usize, u8) {
+    let hash = murmur_hash_64a(element, 0xadc8_3b19);
+    (hash as usize % REGISTERS, ((hash >> INDEX_BITS) | 1 << VALUE_BITS).trailing_zeros() as u8 + 1)
+}
+
+/// Whether a stored sketch is dense, and would not change by this element. Most elements change no large sketch.
+fn has_densely(sketch: &[u8], element: &[u8]) -> bool {
+    let (index, value) = register_of(element);
+    sketch.starts_with(b"HYLL\0")
+        && sketch.len() == HEADER + DENSE
+        && unpacked(&sketch[HEADER..].as_chunks().0[index / 4])[index % 4] >= value
+}
+
+/// Four registers take three bytes, the lowest bits first.
+fn unpacked(bytes: &[u8; 3]) -> [u8; 4] {
+    let word = u32::from_le_bytes([bytes[0], bytes[1], bytes[2], 0]);
+    [0, 6, 12, 18].map(|shift| (word >> shift & 63) as u8)
 }
 
 fn sigma(mut x: f64) -> f64 {
@@ -201,6 +215,12 @@ fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
     let mut registers = match &view {
+        Some(view)
+            if e.args.len() > 2 && e.args[2..].iter().all(|element| has_densely(view.value, element)) =>
+        {
+            e.reply.integer(0);
+            return Ok(());
+        }
         Some(view) => Registers::parse(view.value)?,
         None => Registers::new(),
     };
@@ -257,6 +277,10 @@ mod tests {
             });
             for bytes in [registers.encode(), registers.encode_densely()] {
                 prop_assert!(Registers::parse(&bytes).is_ok_and(|read| read.0 == registers.0));
+            }
+            let dense = registers.encode_densely();
+            for element in (first.wrapping_sub(50)..first.saturating_add(50)).map(u32::to_le_bytes) {
+                prop_assert_eq!(has_densely(&dense, &element), !Registers(registers.0.clone()).add(&element));
             }
             let error = (registers.count() as f64 - f64::from(elements)).abs() / f64::from(elements.max(100));
             prop_assert!(error < 0.05, "{} instead of {elements}", registers.count());

@@ -79,6 +79,17 @@ impl End {
         if self == End::Left { 0 } else { list.len().saturating_sub(1) }
     }
 
+    /// The items with their positions, from this end on.
+    fn items(self, list: Collection<'_>) -> impl Iterator<Item = (usize, Element<'_>)> {
+        /// Items can only be read forwards. From the right, this many are read at a time.
+        const STEP: usize = 256;
+        let (forwards, len) = if self == End::Left { (Some(list), 0) } else { (None, list.len()) };
+        let backwards = (0..len).step_by(STEP).rev().flat_map(move |first| {
+            (first..).zip(list.iter_from(first).take(STEP)).collect::<Vec<_>>().into_iter().rev()
+        });
+        forwards.into_iter().flat_map(|list| list.iter().enumerate()).chain(backwards)
+    }
+
     /// The next free ordinal at this end.
     fn next(self, list: Option<&Collection<'_>>) -> u64 {
         match list.and_then(|list| list.at(self.position(list))) {
@@ -287,19 +298,9 @@ fn lpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
             Some(0) => usize::MAX,
             Some(count) => count,
         };
-        let len = list.len();
-        let matches = |item: &Element<'_>| item.value == e.args[2];
-        let skipped = (rank.unsigned_abs() - 1) as usize;
-        if rank > 0 {
-            let items = list.iter_from(0).take(compared_max).enumerate();
-            let hits = items.filter(|(_, item)| matches(item)).map(|(at, _)| at);
-            found = hits.skip(skipped).take(wanted).collect();
-        } else {
-            let first = len.saturating_sub(compared_max);
-            let items = list.iter_from(first).enumerate().filter(|(_, item)| matches(item));
-            let hits: Vec<usize> = items.map(|(at, _)| first + at).collect();
-            found = hits.into_iter().rev().skip(skipped).take(wanted).collect();
-        }
+        let end = if rank > 0 { End::Left } else { End::Right };
+        let hits = end.items(list).take(compared_max).filter(|(_, item)| item.value == e.args[2]);
+        found = hits.map(|(at, _)| at).skip((rank.unsigned_abs() - 1) as usize).take(wanted).collect();
     }
     match (count, found.first()) {
         (None, Some(&at)) => e.reply.count(at as u64),
@@ -348,7 +349,8 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (mut moved, mut room) = (Vec::new(), None);
     for item in list.iter_from(at) {
         let gap = ordinal(&item).wrapping_sub(low);
-        let step_min = if moved.is_empty() { 1 } else { STEP_MIN };
+        // The more items move, the more room they get: further inserts at this place then move few.
+        let step_min = if moved.is_empty() { 1 } else { (moved.len() as u64).clamp(STEP_MIN, GAP / 4) };
         if gap / (moved.len() as u64 + 2) >= step_min {
             room = Some(gap);
             break;
@@ -374,10 +376,13 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let key = e.key(1);
     let mut changes = Changes::default();
     if let Some(list) = collection_at(e.keys, key, List)? {
-        let found = || list.iter_from(0).filter(|item| item.value == e.args[3]);
+        let end = if count < 0 { End::Right } else { End::Left };
         let wanted = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
-        let skipped = if count < 0 { found().count().saturating_sub(wanted) } else { 0 };
-        found().skip(skipped).take(wanted).for_each(|item| changes.remove(item.name));
+        let found = end.items(list).filter(|(_, item)| item.value == e.args[3]).take(wanted);
+        let mut names: Vec<&[u8]> = found.map(|(_, item)| item.name).collect();
+        // Neighbours are removed together.
+        names.sort_unstable();
+        names.into_iter().for_each(|name| changes.remove(name));
     }
     let removed = changes.make(e, key, List)?.removed;
     e.reply.count(removed as u64);

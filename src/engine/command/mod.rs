@@ -14,6 +14,7 @@ mod bits;
 mod blocking;
 mod cas;
 mod collections;
+mod combining;
 mod copies;
 mod counters;
 mod describe;

@@ -4,6 +4,7 @@ use super::collections::{
     Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, remove, scan,
     store as store_changes,
 };
+use super::combining::{Combination, Source};
 use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec, Movable};
 use super::number::parse_integer;
@@ -162,17 +163,6 @@ fn sscan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     })
 }
 
-/// How sets are combined.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Combination {
-    /// Members of all sets.
-    Inter,
-    /// Members of any set.
-    Union,
-    /// Members of the first set only.
-    Diff,
-}
-
 /// Visits the members of the combined sets, each once, until `visit` returns false.
 fn each_combined(
     e: &mut Execution<'_, '_>,
@@ -181,37 +171,12 @@ fn each_combined(
     mut visit: impl FnMut(&[u8]) -> bool,
 ) -> Result<(), Refusal> {
     // Expired sets are deleted first: then all can be read together.
-    let mut are_there = true;
     for &key in keys {
-        are_there &= collection_at(e.keys, key, Set)?.is_some();
+        collection_at(e.keys, key, Set)?;
     }
     let set_of = |key: &KeyRef<'_>| e.keys.look(*key).and_then(|entry| entry.value.collection(Set));
-    let sets: Vec<Option<Collection<'_>>> = keys.iter().map(set_of).collect();
-    let has = |set: &Option<Collection<'_>>, member: &[u8]| set.is_some_and(|set| set.get(member).is_some());
-    // An intersection is searched for in the smallest set, a difference in the first.
-    let first = match combination {
-        Combination::Inter if !are_there => return Ok(()),
-        Combination::Inter => (0..sets.len()).min_by_key(|&at| sets[at].as_ref().map_or(0, Collection::len)),
-        Combination::Union | Combination::Diff => Some(0),
-    };
-    let first = first.unwrap_or(0);
-    for (at, set) in sets.iter().enumerate().skip(first) {
-        for member in set.iter().flat_map(Collection::iter) {
-            let counts = match combination {
-                Combination::Inter => {
-                    sets.iter().enumerate().all(|(other, set)| other == at || has(set, member.name))
-                }
-                Combination::Union => !sets[..at].iter().any(|set| has(set, member.name)),
-                Combination::Diff => !sets[1..].iter().any(|set| has(set, member.name)),
-            };
-            if counts && !visit(member.name) {
-                return Ok(());
-            }
-        }
-        if combination != Combination::Union {
-            break;
-        }
-    }
+    let sets: Vec<Source<'_>> = keys.iter().map(set_of).collect();
+    combination.of(&sets).all(|member| visit(member.name));
     Ok(())
 }
 

@@ -14,6 +14,7 @@ use crate::engine::ids::{MapId, Slot};
 use crate::engine::store::EntryKind::{Hash, List, Set, SortedSet};
 use crate::engine::store::value::sorted_set::Score;
 use crate::engine::store::{KeyRef, Keyspace};
+use std::ops::Range;
 
 const G: Group = Group::GENERIC;
 const SORT: Flags = Flags::SHOWS.and(Flags::ANY_KEY).and(Flags::UNFORESEEN);
@@ -170,12 +171,10 @@ impl<'a> Options<'a> {
         Ok(ranked.into_iter().map(|(_, element)| element).collect())
     }
 
-    /// The part that LIMIT selects.
-    fn limit<'e, 'k>(&self, elements: &'e [&'k [u8]]) -> &'e [&'k [u8]] {
-        let from = usize::try_from(self.offset.max(0)).unwrap_or(usize::MAX);
-        let rest = elements.get(from..).unwrap_or_default();
-        let count = usize::try_from(self.count).unwrap_or(usize::MAX);
-        &rest[..count.min(rest.len())]
+    /// The positions that LIMIT selects among `len`.
+    fn limit(&self, len: usize) -> Range<usize> {
+        let from = usize::try_from(self.offset.max(0)).unwrap_or(usize::MAX).min(len);
+        from..from + usize::try_from(self.count).unwrap_or(usize::MAX).min(len - from)
     }
 }
 
@@ -200,23 +199,30 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), Refusal> {
     let value = keys.look(key).map(|entry| entry.value);
     let kind = value.map_or(List, |value| value.kind());
     let collection = value.and_then(|value| value.collection(kind));
-    let mut elements: Vec<&[u8]> = match (kind, &collection) {
-        (_, None) if value.is_none() => Vec::new(),
-        (List, Some(list)) => list.iter_from(0).map(|item| item.value).collect(),
-        (Set, Some(set)) => set.iter().map(|member| member.name).collect(),
-        (SortedSet, Some(set)) => set.ranked_from(0).map(|member| member.name).collect(),
-        _ => return Err(Refusal::WrongType),
+    if !matches!(kind, List | Set | SortedSet) {
+        return Err(Refusal::WrongType);
+    }
+    let read = |range: Range<usize>| -> Vec<&[u8]> {
+        let Some(all) = &collection else { return Vec::new() };
+        match kind {
+            List => all.iter_from(range.start).take(range.len()).map(|item| item.value).collect(),
+            Set => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
+            _ => all.ranked_from(range.start).take(range.len()).map(|member| member.name).collect(),
+        }
     };
     if !options.is_ordered && kind == Set && options.to.is_some() {
         // A list needs some order.
         (options.is_ordered, options.is_alphabetic, options.by) = (true, true, None);
     }
-    if options.is_ordered {
-        elements = options.order(elements, keys, e.map)?;
+    let len = collection.map_or(0, |all| all.len());
+    let selected = options.limit(len);
+    let elements = if options.is_ordered {
+        options.order(read(0..len), keys, e.map)?.drain(selected).collect()
     } else if options.is_descending && kind != Set {
-        elements.reverse();
-    }
-    let elements = options.limit(&elements);
+        read(len - selected.end..len - selected.start).into_iter().rev().collect()
+    } else {
+        read(selected)
+    };
     if options.get.is_empty() {
         options.get.push(Pattern::Element);
     }

@@ -1,18 +1,19 @@
 //! Combinations of sorted sets. Sets may take part, too: each of their members has the score 1.
 
 use super::collections::{Changes, check_reply_len, store};
+use super::combining::{Combination, Source, len_of};
 use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec, Movable};
 use super::number::parse_integer;
 use super::refusal::Refusal;
-use super::sets::Combination;
 use super::size::all_stored;
 use super::sorted_sets::{READ, Z, array_len, parse_score, write_member};
 use super::spec::{CommandSpec, Flags, Route};
 use crate::engine::store::EntryKind::{Set, SortedSet};
 use crate::engine::store::elements::Element;
+use crate::engine::store::value::collection::Collection;
 use crate::engine::store::value::sorted_set::Score;
-use crate::engine::store::{KeyRef, Value};
+use crate::engine::store::{KeyRef, Keyspace, Value};
 use std::collections::HashMap;
 
 #[rustfmt::skip] // One row per line.
@@ -61,7 +62,7 @@ impl Aggregate {
     fn of(self, one: f64, other: f64) -> f64 {
         match self {
             // Opposite infinities add up to 0.
-            Aggregate::Sum => Some(one + other).filter(|sum| !sum.is_nan()).unwrap_or(0.0),
+            Aggregate::Sum => or_zero(one + other),
             Aggregate::Min => one.min(other),
             Aggregate::Max => one.max(other),
         }
@@ -84,29 +85,47 @@ fn keys_at<'a>(e: &mut Execution<'a, '_>, at: usize) -> Result<(Vec<KeyRef<'a>>,
     }
 }
 
-type Scores = HashMap<Vec<u8>, f64>;
 /// Members by score, and by name among equal ones.
-type Ranked = Vec<(f64, Vec<u8>)>;
+type Ranked<'k> = Vec<(Score, &'k [u8])>;
 
-/// The members at a key with their scores.
-fn scores_at(e: &mut Execution<'_, '_>, key: KeyRef<'_>, weight: f64) -> Result<Scores, Refusal> {
-    let Some(view) = e.keys.get(key) else { return Ok(Scores::new()) };
-    let weighed = |score: f64| Some(score * weight).filter(|score| !score.is_nan()).unwrap_or(0.0);
-    if let Some(set) = view.value.collection(SortedSet) {
-        let member =
-            |member: Element<'_>| (member.name.to_vec(), weighed(Score::of_member(&member).number()));
-        return Ok(set.iter().map(member).collect());
-    }
-    let set = view.value.collection(Set).ok_or(Refusal::WrongType)?;
-    Ok(set.iter().map(|member| (member.name.to_vec(), weighed(1.0))).collect())
+/// A set that takes part.
+struct Weighted<'k> {
+    set: Source<'k>,
+    is_sorted: bool,
+    weight: f64,
 }
 
-/// The combined members by score, and whether the reply is to have the scores.
-fn combine(
-    e: &mut Execution<'_, '_>,
+impl<'k> Weighted<'k> {
+    fn at(keys: &'k Keyspace<'_>, key: KeyRef<'_>, weight: f64) -> Weighted<'k> {
+        let value = keys.look(key).map(|entry| entry.value);
+        let set = value.and_then(|value| value.collection(value.kind()));
+        Weighted { set, is_sorted: value.is_some_and(|value| value.kind() == SortedSet), weight }
+    }
+
+    /// The weighted score of one of its members; NaN for 0 times infinity.
+    fn score(&self, member: &Element<'_>) -> f64 {
+        self.weight * if self.is_sorted { Score::of_member(member).number() } else { 1.0 }
+    }
+}
+
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+/// The keys and options of a command.
+struct Options<'a> {
+    keys: Vec<KeyRef<'a>>,
+    weights: Vec<f64>,
+    aggregate: Aggregate,
+    with_scores: bool,
+}
+
+/// Parses the arguments from the number of keys on, which is at `at`, and counts the keys as read.
+fn options<'a>(
+    e: &mut Execution<'a, '_>,
     at: usize,
     combination: Combination,
-) -> Result<(Ranked, bool), Refusal> {
+) -> Result<Options<'a>, Refusal> {
     let (keys, mut rest) = keys_at(e, at)?;
     let (mut weights, mut aggregate, mut with_scores) = (vec![1.0; keys.len()], Aggregate::Sum, false);
     while let [word, tail @ ..] = rest {
@@ -132,40 +151,56 @@ fn combine(
             _ => return Err(Refusal::Syntax),
         }
     }
-    let mut result = scores_at(e, keys[0], weights[0])?;
-    for (&key, &weight) in keys.iter().zip(&weights).skip(1) {
-        let other = scores_at(e, key, weight)?;
-        match combination {
-            Combination::Diff => result.retain(|name, _| !other.contains_key(name)),
-            Combination::Inter => result.retain(|name, score| match other.get(name) {
-                Some(more) => {
-                    *score = aggregate.of(*score, *more);
-                    true
-                }
-                None => false,
-            }),
-            Combination::Union => {
-                for (name, more) in other {
-                    let sum = |score: &mut f64| *score = aggregate.of(*score, more);
-                    result.entry(name).and_modify(sum).or_insert(more);
+    keys.iter().for_each(|&key| _ = e.keys.get(key));
+    Ok(Options { keys, weights, aggregate, with_scores })
+}
+
+/// The combined members.
+fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combination) -> Ranked<'k> {
+    let weighted = options.keys.iter().zip(&options.weights);
+    let mut parts: Vec<Weighted<'k>> =
+        weighted.map(|(&key, &weight)| Weighted::at(keys, key, weight)).collect();
+    if combination != Combination::Diff {
+        // Redis adds scores in this order, on which the rounding depends.
+        parts.sort_by_cached_key(|part| len_of(&part.set));
+    }
+    let sets: Vec<Source<'k>> = parts.iter().map(|part| part.set).collect();
+    let mut ranked: Ranked<'k> = match combination {
+        Combination::Diff => {
+            combination.of(&sets).map(|member| (Score::of(parts[0].score(&member)), member.name)).collect()
+        }
+        Combination::Inter => {
+            let common = |member: Element<'k>| {
+                let score = parts[1..].iter().try_fold(or_zero(parts[0].score(&member)), |score, part| {
+                    Some(options.aggregate.of(score, part.score(&part.set?.get(member.name)?)))
+                });
+                Some((Score::of(score?), member.name))
+            };
+            sets[0].iter().flat_map(Collection::iter).filter_map(common).collect()
+        }
+        Combination::Union => {
+            let mut scores: HashMap<&[u8], f64> = HashMap::new();
+            for part in &parts {
+                for member in part.set.iter().flat_map(Collection::iter) {
+                    let more = or_zero(part.score(&member));
+                    let add = |score: &mut f64| *score = options.aggregate.of(*score, more);
+                    scores.entry(member.name).and_modify(add).or_insert(more);
                 }
             }
+            scores.into_iter().map(|(name, score)| (Score::of(score), name)).collect()
         }
-    }
-    let mut result: Ranked = result.into_iter().map(|(name, score)| (score, name)).collect();
-    // The order so far is random.
-    result.sort_unstable_by(|a, b| a.0.total_cmp(&b.0).then_with(|| a.1.cmp(&b.1)));
-    Ok((result, with_scores))
+    };
+    ranked.sort_unstable();
+    ranked
 }
 
 fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
-    let (members, with_scores) = combine(e, 1, combination)?;
-    let start = e.reply.out.len();
-    let len = array_len(&e.reply, members.len(), with_scores);
+    let options = options(e, 1, combination)?;
+    let (members, start) = (combine(e.keys, &options, combination), e.reply.out.len());
+    let len = array_len(&e.reply, members.len(), options.with_scores);
     e.reply.array(len);
     for (score, name) in members {
-        let score = Score::of(score);
-        write_member(&mut e.reply, &Element::new(&name, score.as_bytes()), with_scores);
+        write_member(&mut e.reply, &Element::new(name, score.as_bytes()), options.with_scores);
         check_reply_len(&mut e.reply, start)?;
     }
     Ok(())
@@ -173,11 +208,11 @@ fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refu
 
 fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
     let to = e.key(1);
-    let (members, _) = combine(e, 2, combination)?;
+    let options = options(e, 2, combination)?;
     check_unguarded(e.keys, to)?;
     let mut changes = Changes::default();
-    for (score, name) in members {
-        changes.put_known(Element::new(&name, Score::of(score).as_bytes()));
+    for (score, name) in combine(e.keys, &options, combination) {
+        changes.put_known(Element::new(name, score.as_bytes()));
     }
     store(e, to, SortedSet, changes)
 }
@@ -194,12 +229,9 @@ fn intercard(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
             _ => return Err(Refusal::Syntax),
         }
     }
-    let mut common = scores_at(e, keys[0], 1.0)?;
-    for &key in &keys[1..] {
-        let other = scores_at(e, key, 1.0)?;
-        common.retain(|name, _| other.contains_key(name));
-    }
-    let count = if limit == 0 { common.len() } else { common.len().min(limit) };
+    keys.iter().for_each(|&key| _ = e.keys.get(key));
+    let sets: Vec<Source<'_>> = keys.iter().map(|&key| Weighted::at(e.keys, key, 1.0).set).collect();
+    let count = Combination::Inter.of(&sets).take(if limit == 0 { usize::MAX } else { limit }).count();
     e.reply.count(count as u64);
     Ok(())
 }

@@ -58,6 +58,8 @@ impl Pending {
         self.few.clear();
         if !self.more.is_empty() {
             self.more.clear();
+            // Clearing takes time for each slot.
+            self.more.shrink_to(1_024);
         }
     }
 }

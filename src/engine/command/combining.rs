@@ -1,0 +1,68 @@
+//! The members of unions, intersections and differences. None takes longer than reading all its sets once; an
+//! intersection reads only the smallest.
+
+use crate::engine::store::elements::Element;
+use crate::engine::store::value::collection::Collection;
+use std::collections::HashSet;
+
+/// Up to this many sets, a member is looked up in each. With more, their members are gathered first.
+const FEW_SETS: usize = 4;
+
+/// How sets are combined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Combination {
+    /// Members of all sets.
+    Inter,
+    /// Members of any set.
+    Union,
+    /// Members of the first set only.
+    Diff,
+}
+
+/// A set or a sorted set; `None` if the key is absent.
+pub(super) type Source<'k> = Option<Collection<'k>>;
+
+/// The number of members.
+pub(super) fn len_of(set: &Source<'_>) -> usize {
+    set.as_ref().map_or(0, Collection::len)
+}
+
+fn members<'k>(set: &Source<'k>) -> impl Iterator<Item = Element<'k>> + use<'k> {
+    (*set).into_iter().flat_map(|set| set.iter())
+}
+
+fn has(set: &Source<'_>, member: &Element<'_>) -> bool {
+    set.is_some_and(|set| set.get(member.name).is_some())
+}
+
+impl Combination {
+    /// The members of the combined sets, each once. Those of a difference are elements of the first set.
+    pub(super) fn of<'s, 'k>(self, sets: &'s [Source<'k>]) -> Box<dyn Iterator<Item = Element<'k>> + 's> {
+        let Some((first, others)) = sets.split_first() else { return Box::new(std::iter::empty()) };
+        let are_few = sets.len() <= FEW_SETS;
+        match self {
+            Combination::Inter => {
+                let smallest = (0..sets.len()).min_by_key(|&at| len_of(&sets[at])).unwrap_or(0);
+                let others = move || sets[..smallest].iter().chain(&sets[smallest + 1..]);
+                Box::new(members(&sets[smallest]).filter(move |member| others().all(|set| has(set, member))))
+            }
+            Combination::Union if are_few => Box::new((0..sets.len()).flat_map(move |at| {
+                members(&sets[at]).filter(move |member| !sets[..at].iter().any(|set| has(set, member)))
+            })),
+            Combination::Union => {
+                let mut seen = HashSet::new();
+                Box::new(sets.iter().flat_map(members).filter(move |member| seen.insert(member.name)))
+            }
+            Combination::Diff => {
+                let len = len_of(first);
+                let (small, large): (Vec<_>, Vec<_>) =
+                    others.iter().partition(|set| !are_few && len_of(set) <= len);
+                let gathered: HashSet<&[u8]> =
+                    small.into_iter().flat_map(members).map(|member| member.name).collect();
+                Box::new(members(first).filter(move |member| {
+                    !gathered.contains(member.name) && !large.iter().any(|set| has(set, member))
+                }))
+            }
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Commands that need a small part of a large collection, or many small collections: the replies are those of Redis, and
+//! the work doesn't grow with what they don't need.
+
+use crate::differential::{RedisServer, in_order};
+use crate::harness::cluster::Cluster;
+use crate::harness::resp::{Resp, encode};
+use crate::harness::tools;
+use std::time::{Duration, Instant};
+
+const LARGE: usize = 100_000;
+const SETS: usize = 300;
+
+/// Fills a set, a sorted set and a list, `s`, `z` and `l` before `suffix`.
+fn fill(resp: &mut Resp, suffix: &str, numbers: std::ops::Range<usize>) {
+    for part in numbers.collect::<Vec<_>>().chunks(1_000) {
+        let members: String = part.iter().map(|number| format!(" e{number}")).collect();
+        let scored: String = part.iter().map(|number| format!(" {} e{number}", number % 7)).collect();
+        for command in [
+            format!("SADD s{suffix}{members}"),
+            format!("RPUSH l{suffix}{members}"),
+            format!("ZADD z{suffix}{scored}"),
+        ] {
+            assert!(resp.words(&command).unwrap().error().is_none());
+        }
+    }
+}
+
+/// Fills a database with collections: `large` ones, `tiny` ones, and many of 60 elements. Returns the keys of the many sets.
+fn fill_all(resp: &mut Resp, large: usize) -> String {
+    resp.words("SELECT 1").unwrap();
+    fill(resp, "large", 0..large);
+    fill(resp, "tiny", 0..5);
+    (0..SETS).for_each(|at| fill(resp, &at.to_string(), 50 * at..50 * at + 60));
+    (0..SETS).map(|at| format!("s{at}")).collect::<Vec<_>>().join(" ")
+}
+
+fn reply_to(resp: &mut Resp, command: &str) -> Vec<u8> {
+    resp.send(&encode(&command.split(' ').collect::<Vec<_>>())).unwrap();
+    resp.reply_bytes().unwrap()
+}
+
+/// The shortest time of some runs: noise makes only others longer.
+fn shortest(resp: &mut Resp, command: &str, runs: usize) -> Duration {
+    let run = |_| {
+        let start = Instant::now();
+        assert_ne!(reply_to(resp, command)[0], b'-', "{command:.60}");
+        start.elapsed()
+    };
+    (0..runs).map(run).min().unwrap()
+}
+
+#[test]
+fn the_work_is_that_of_the_elements_that_are_needed() {
+    let cluster = Cluster::start(1);
+    let mut resp = cluster.connect(0);
+    let sets = fill_all(&mut resp, LARGE);
+    for key in ["llarge", "ltiny"] {
+        resp.words(&format!("RPUSH {key}{}", " last".repeat(300))).unwrap();
+    }
+    for command in [
+        "ZINTER 2 z# stiny",
+        "ZINTERSTORE common 2 ztiny s#",
+        "ZINTERCARD 2 z# s# LIMIT 1",
+        "ZDIFF 2 ztiny z#",
+        "LPOS l# last RANK -1",
+        "LREM l# -1 last",
+        "SORT l# BY nosort DESC LIMIT 0 2",
+    ] {
+        let [large, tiny] =
+            ["large", "tiny"].map(|size| shortest(&mut resp, &command.replace('#', size), 50));
+        assert!(large < 10 * tiny, "{command}: {large:?} against {tiny:?}");
+    }
+    let reading = shortest(&mut resp, "SUNIONSTORE all slarge", 3);
+    for command in [
+        format!("SUNIONSTORE all {sets}"),
+        format!("SDIFFSTORE rest slarge {sets}"),
+        format!("ZDIFFSTORE rest {} zlarge {sets}", SETS + 1),
+    ] {
+        let taken = shortest(&mut resp, &command, 3);
+        assert!(taken < 20 * reading, "{command:.20}: {taken:?} against {reading:?}");
+    }
+}
+
+#[test]
+fn replies_equal_those_of_a_redis_server() {
+    let Some(program) = tools::find(&["redis-server"]) else { return };
+    let redis = RedisServer::in_folder(&program, &std::env::temp_dir(), "16");
+    let cluster = Cluster::start(1);
+    let mut both = [Resp::connect(redis.1).unwrap(), cluster.connect(0)];
+    let [sets, _] = both.each_mut().map(|resp| fill_all(resp, 20_000));
+    let commands = format!(
+        "SUNION {sets}
+         SDIFF slarge {sets}
+         SDIFF s1 s0 s2 s3 none slarge
+         SDIFF s1 s0 s2 s3 none stiny
+         SINTER slarge s1 s0 slarge s1
+         ZUNION {SETS} {sets} WITHSCORES
+         ZDIFF 5 z1 s0 z2 none stiny WITHSCORES
+         ZINTER 3 zlarge s1 z0 WEIGHTS 2 -1 0.5 WITHSCORES
+         ZINTER 2 zlarge ztiny WEIGHTS inf 1 WITHSCORES
+         ZINTER 2 zlarge stiny WEIGHTS inf 3 AGGREGATE MIN WITHSCORES
+         ZUNION 3 z1 ztiny z0 WEIGHTS 0.5 inf 2 AGGREGATE MAX WITHSCORES
+         ZINTERCARD 3 zlarge slarge z7
+         ZINTERCARD 2 zlarge slarge LIMIT 300
+         RPUSH llarge e255 e256 e0 e255
+         LPOS llarge e255 RANK -1 COUNT 0
+         LPOS llarge e256 RANK -2
+         LPOS llarge e0 RANK -1 COUNT 0 MAXLEN 20003
+         LREM llarge -2 e255
+         LREM llarge -5 e0
+         LRANGE llarge 0 -1
+         SORT llarge BY nosort DESC LIMIT 3 300
+         SORT zlarge BY nosort LIMIT 19990 20
+         SORT zlarge BY nosort DESC LIMIT 5 -1
+         SORT ltiny ALPHA DESC LIMIT 9 2"
+    );
+    for command in commands.lines().map(str::trim) {
+        let words: Vec<&str> = command.split(' ').collect();
+        let [expected, actual] = both.each_mut().map(|resp| in_order(&words, &reply_to(resp, command)));
+        let shown = |reply: &[u8]| reply[..reply.len().min(300)].escape_ascii().to_string();
+        assert!(
+            actual == expected,
+            "{command:.60}: ringdove says {}, Redis {}",
+            shown(&actual),
+            shown(&expected)
+        );
+    }
+}
