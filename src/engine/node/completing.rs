@@ -117,13 +117,15 @@ impl Node {
     pub(in crate::engine) fn is_outranked(&self) -> bool {
         let (me, table) = (self.facts.me, &self.facts.table);
         let is_later =
-            |promised: Incarnation| promised > table.incarnation && promised.same_lineage(table.incarnation);
+            |other: Incarnation| other > table.incarnation && other.same_lineage(table.incarnation);
         self.leading
             && table.carried_by == Some(me)
             && table.goes_by_majority()
             && !self.is_too_late(table)
             && table.live_members().all(|member| member.node == me)
             && self.other_returned().any(|(_, folder)| is_later(folder.promised))
+            // Its founder has returned as well, and would not agree.
+            && !self.other_returned().any(|(_, folder)| is_later(folder.incarnation))
     }
 
     /// The nodes that have returned with a folder of this node's cluster, and wait to be admitted.

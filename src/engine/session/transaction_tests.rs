@@ -635,6 +635,10 @@ fn many_commands_on_few_elements_of_large_collections_fit() {
         "a pop's reply is never cut"
     );
     assert_eq!(run("SCARD s", 1), "*1 :1900");
+    // The copies have all items that were moved.
+    let moves = "RPOPLPUSH {k}l {k}m\r\n".repeat(1_000) + &"COPY {k}m {k}n REPLACE\r\n".repeat(150);
+    run(&format!("RPUSH {{k}}l {long}"), 1_000);
+    assert!(run(moves.trim_end(), 1).starts_with("-ERR the transaction is too large"));
 }
 
 /// The estimates don't know which values SORT will find.

@@ -74,10 +74,14 @@ pub(super) fn check<'a>(
         if spec.is_write() {
             for key in spec.keys.of(args) {
                 let length = lengths.entry(KeyRef::new(map, key).hash).or_default();
-                length.whole = length.whole.max(longest);
-                // A command on few elements writes new ones, or moves one from another key.
                 let new = bytes.max((spec.size)(args, 0)) + AROUND_BYTES;
-                let element = if elements_max == usize::MAX { longest } else { longest_element.max(new) };
+                // A command on few elements writes new ones, or moves one from another key.
+                let (element, added) = match elements_max {
+                    usize::MAX => (longest, new),
+                    _ => (longest_element.max(new), longest),
+                };
+                let grows = spec.group.element.is_some() && spec.flags.has(Flags::DENYOOM);
+                length.whole = length.whole.saturating_add(if grows { added } else { 0 }).max(longest);
                 length.element = length.element.max(element);
             }
         }
