@@ -548,10 +548,18 @@ impl Table {
 
     /// Whether some partition has fewer complete copies than its members allow.
     pub fn is_short_of_copies(&self) -> bool {
+        self.short_of_copies().next().is_some()
+    }
+
+    /// Whether learners are making copies that a served partition lacks.
+    pub fn restores_copies(&self) -> bool {
+        self.short_of_copies().any(|held| self.is_live(held.primary) && !held.learners.is_empty())
+    }
+
+    fn short_of_copies(&self) -> impl Iterator<Item = &Arc<Assignment>> {
         let wanted = self.replicas_wanted();
-        let live =
-            |assignment: &Assignment| assignment.isr.iter().filter(|&&node| self.is_live(node)).count();
-        self.partitions.iter().any(|assignment| live(assignment) < wanted)
+        let live = |held: &Assignment| held.isr.iter().filter(|&&node| self.is_live(node)).count();
+        self.partitions.iter().filter(move |held| live(held) < wanted)
     }
 
     /// All partition ids, in order.

@@ -492,6 +492,10 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
         Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {
             reasons.push("its copies are not in sync yet".to_owned());
         }
+        // A supervisor stops the next node when this one is ready.
+        Some(_) if was_ready.0 == 0 && table.restores_copies() => {
+            reasons.push("other nodes are still restoring lost copies".to_owned());
+        }
         Some(_) => {}
     }
     if reasons.is_empty() {

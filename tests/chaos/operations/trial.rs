@@ -277,6 +277,14 @@ impl Trial {
         Ok(())
     }
 
+    /// Checks that no kill so far has taken the last complete copy of a key.
+    pub fn check_all_kept(&mut self) {
+        let lost = (0..self.keys.count).filter(|&number| !self.kept.has(&Keys::name(number))).count();
+        if lost > 0 {
+            self.fault(format!("{lost} keys had their last complete copy on a node that was killed"));
+        }
+    }
+
     /// Reads the keys that still have a complete copy at every node that runs: all must be there.
     ///
     /// # Errors

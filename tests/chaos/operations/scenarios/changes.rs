@@ -254,6 +254,7 @@ fn short_grace(trial: &mut Trial) -> Done {
         trial.wait("ready again", secs(60), |hosts| hosts.is_ready(host))?;
     }
     trial.recover()?;
+    trial.check_all_kept();
     let requests = clients.stop();
     trial.check_requests(&requests)?;
     trial.check_keys()
