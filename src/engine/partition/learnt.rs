@@ -25,14 +25,27 @@ fn attachments(lane: &LaneState, assignment: &Assignment) -> impl Iterator<Item 
     lane.facts.processes.iter().filter_map(|&process| assignment.attachment(process))
 }
 
-/// The records that a learner has received, or an earlier process of it.
-pub(super) fn received<'a>(
+/// Whether a node that is a learner itself reports what its `earlier` process has taken, instead of its `own`. A node gives one
+/// answer, which must not end before any acknowledged write; of two that end together, the longer one completes more.
+pub(super) fn counts_instead(earlier: Taken, own: Taken) -> bool {
+    match (earlier, own) {
+        (Taken::Lost, _) | (_, Taken::Nothing) => true,
+        (Taken::Nothing, _) | (_, Taken::Lost) => false,
+        (Taken::Records { after, last }, Taken::Records { after: own_after, last: own_last }) => {
+            last > own_last || (last == own_last && after <= own_after)
+        }
+    }
+}
+
+/// The records that a learner has reported: those of an earlier process, or its own.
+pub(super) fn reported<'a>(
     staging: &'a Option<Box<Staging>>,
     learnt: &'a Option<Learnt>,
+    is_learnt: bool,
 ) -> Option<&'a Staging> {
-    match (staging, learnt) {
-        (Some(staging), _) | (None, Some(Learnt::Records(staging))) => Some(staging),
-        _ => None,
+    match learnt {
+        Some(Learnt::Records(earlier)) if is_learnt => Some(earlier),
+        _ => staging.as_deref(),
     }
 }
 
@@ -58,7 +71,7 @@ impl Partition {
 
     /// The records that this learner has received, or an earlier process of it.
     pub(in crate::engine) fn received(&self) -> Option<&Staging> {
-        received(&self.staging, &self.learnt)
+        reported(&self.staging, &self.learnt, self.staging.is_none())
     }
 
     /// Whether the journal has something that is written only once: records that this learner has received, or an old copy

@@ -66,6 +66,8 @@ pub struct Partition {
     pub learnt: Option<Learnt>,
     /// The attachment as a learner that the earlier process knew of.
     pub learnt_since: Option<TableVersion>,
+    /// Whether the controller was told of `learnt`, and not of `staging`.
+    reports_learnt: bool,
     /// The parts received so far of an operation that spans several messages.
     unfinished: Unfinished,
     /// Whether this node has attached since the table lists it as a learner: writes may have waited for its acks.
@@ -274,6 +276,7 @@ impl Partition {
             staging: None,
             learnt: None,
             learnt_since: None,
+            reports_learnt: false,
             unfinished: Unfinished::default(),
             took: false,
             merging: None,

@@ -5,7 +5,7 @@
 //! module carries out its orders. Applying an overlay twice, or only a part of it, does no harm: it only makes the
 //! eligible replica newer, key by key, and no client reads it before the partition table names it as primary.
 
-use super::learnt::{Learnt, received};
+use super::learnt::{Learnt, counts_instead, reported};
 use super::snapshot::Reader;
 use super::{Copy, Partition, Role, apply_effect};
 use crate::engine::controller::{Held, Report, Taken};
@@ -78,15 +78,16 @@ impl Partition {
         let earlier = self.taken_earlier(lane);
         let was_complete =
             matches!((&self.learnt, &earlier), (Some(Learnt::All), Some(Taken::Records { .. })));
-        let current = current || was_complete;
-        let taken = match (&self.staging, &self.copy) {
-            _ if let Some(earlier) = earlier => earlier,
+        let own = match (&self.staging, &self.copy) {
             _ if !learns || !self.took => Taken::Nothing,
             (Some(staging), _) => Taken::Records { after: staging.after(), last: staging.copy.last },
             // The snapshot is complete: the copy also has all writes from before it attached.
             (None, Some(copy)) if current => Taken::Records { after: copy.last, last: copy.last },
             _ => Taken::Lost,
         };
+        let earlier = earlier.filter(|&earlier| counts_instead(earlier, own));
+        self.reports_learnt = earlier.is_some();
+        let (taken, current) = (earlier.unwrap_or(own), current || was_complete);
         Some(Held {
             partition: self.id,
             epoch,
@@ -102,7 +103,7 @@ impl Partition {
         if epoch != self.promised || epoch <= self.epoch {
             return;
         }
-        let Some(staging) = self.received() else { return };
+        let Some(staging) = reported(&self.staging, &self.learnt, self.reports_learnt) else { return };
         let now_us = lane.facts.now.mono_us;
         let under_way = self.passing.as_ref().is_some_and(|passing| {
             (passing.epoch, passing.to) == (epoch, to) && now_us < passing.progress_us + REPEAT_US
@@ -128,7 +129,7 @@ impl Partition {
     /// Sends parts of the overlay while the window to `node` has room.
     pub(super) fn pump_overlay(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some(passing) = self.passing.as_mut().filter(|passing| passing.to == node) else { return };
-        let Some(staging) = received(&self.staging, &self.learnt) else { return };
+        let Some(staging) = reported(&self.staging, &self.learnt, self.reports_learnt) else { return };
         let (partition, epoch, me) = (self.id, passing.epoch, lane.facts.me);
         while !passing.ended {
             if node != me && !lane.snapshot_room(node) {
@@ -386,6 +387,23 @@ mod tests {
             let held = partition.salvage(&mut lane, Epoch(2)).expect("an answer");
             assert_eq!((held.copy, held.current), (Some((Epoch(1), Sequence(4))), !is_back));
         }
+    }
+
+    /// Regression: the node reported the records of its earlier process, and sent its own, of which there were none.
+    #[test]
+    fn a_node_that_is_a_learner_twice_reports_the_latest_records() {
+        let records = |after, last| Taken::Records { after: Sequence(after), last: Sequence(last) };
+        let earlier = records(84, 104);
+        for (own, is_earlier) in [
+            (Taken::Nothing, true),
+            (records(104, 104), true),
+            (records(104, 105), false),
+            (records(80, 104), false),
+            (Taken::Lost, false),
+        ] {
+            assert_eq!(counts_instead(earlier, own), is_earlier, "{own:?}");
+        }
+        assert!(!counts_instead(Taken::Nothing, earlier) && counts_instead(Taken::Lost, earlier));
     }
 
     /// Regression: `partitions_recovered` missed it if the node was a learner in the first table that it saw.
