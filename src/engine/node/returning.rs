@@ -223,7 +223,8 @@ impl Node {
         let continued_alone = |node: NodeId| self.back.processes().contains(&node);
         let is_other = table.incarnation != home.table.incarnation && table.carried_by != Some(self.facts.me);
         let is_small = !home.table.goes_by_majority();
-        if is_small && is_other && home.table.carried_by.is_some_and(continued_alone) {
+        let has_agreed = self.promised() == table.incarnation;
+        if is_small && is_other && !has_agreed && home.table.carried_by.is_some_and(continued_alone) {
             let former = home.table.incarnation;
             tracing::warn!(
                 %former, now = %table.incarnation,
@@ -353,6 +354,15 @@ impl Node {
     /// Whether a member has a data folder, and returns with it, or has done so.
     pub(in crate::engine) fn may_return(&self, node: NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
+    }
+
+    /// Whether this node or another one has returned with the data folder of a process, which this node may never have met.
+    pub(in crate::engine) fn has_returned_folder(&self, process: NodeId) -> bool {
+        self.back
+            .own
+            .iter()
+            .chain(self.back.others.values())
+            .any(|folder| folder.processes.contains(&process))
     }
 
     /// The node that has returned with the data folder of this process, which has ended.
