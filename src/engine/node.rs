@@ -313,6 +313,7 @@ impl Node {
         // With this node, this many others are a majority.
         let needed = answered_us.len().div_ceil(2);
         self.facts.majority_until_us = match needed.checked_sub(1) {
+            None if self.is_deserted() => 0,
             None => u64::MAX,
             Some(index) => {
                 let (_, &mut weakest_us, _) = answered_us.select_nth_unstable_by(index, |a, b| b.cmp(a));

@@ -307,3 +307,18 @@ fn a_witness_and_one_node_may_have_continued() {
     }
     assert!(continued > 0, "no majority ever remained");
 }
+
+/// Regression: it declared the other one down, and served old values while that had continued with the third node.
+#[test]
+fn the_only_voter_reads_nothing_alone_unless_an_operator_says_so() {
+    let mut cluster = after_outage(1);
+    let nodes = start(&mut cluster, 0..2);
+    cluster.run(45 * SECOND_US);
+    let voter = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
+    cluster.crash(nodes.into_iter().find(|&node| node != voter).expect("two nodes"));
+    cluster.run(15 * SECOND_US);
+    assert!(call(&mut cluster, voter, 1 << 40, &[b"GET", b"any"]).starts_with(b"-CLUSTERDOWN"));
+    assert!(cluster.input(voter, |engine, now| engine.accept_loss(now, Loss::Members).is_ok()));
+    cluster.run(5 * SECOND_US);
+    audit(&mut cluster, voter, 0);
+}

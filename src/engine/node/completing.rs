@@ -128,6 +128,16 @@ impl Node {
             && !self.other_returned().any(|(_, folder)| is_later(folder.incarnation))
     }
 
+    /// Whether this node, as the only voter, has declared all others down and serves partitions, though members with data
+    /// folders may continue without it. It must not read then.
+    pub(in crate::engine) fn is_deserted(&self) -> bool {
+        let (me, table) = (self.facts.me, &self.facts.table);
+        table.ever_three
+            && table.live_members().all(|member| member.node == me)
+            && table.members.keys().any(|&node| node != me && self.may_return(node))
+            && table.partitions.iter().any(|held| held.primary == me)
+    }
+
     /// The nodes that have returned with a folder of this node's cluster, and wait to be admitted.
     fn returned_to_cluster(&self) -> BTreeSet<NodeId> {
         let own = self.facts.table.incarnation;
