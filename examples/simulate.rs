@@ -7,7 +7,8 @@
 //!
 //! `--members N` forms a fleet of so many nodes without data instead, kills one and tells how fast it
 //! converged. Options: `--seeds N` how many, `--start S` the first; `--seed S` just one; `--seconds T` of faults in
-//! each (60); `--operations` only restarts nodes and the like, without clients; `--threads N` (all cores); `--trace` prints what happens (with `--seed`). Exits with 1 if
+//! each (60); `--operations` only restarts nodes and the like, without clients; `--outages` skips the seeds
+//! without outages of nodes with data folders; `--threads N` (all cores); `--trace` prints what happens (with `--seed`). Exits with 1 if
 //! a promise was broken, after printing the line that replays the run and writing its trace to a file.
 
 use ringdove::sim::campaign::{self, Campaign};
@@ -20,7 +21,7 @@ use std::process::ExitCode;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--members N]";
+const USAGE: &str = "usage: simulate [--seeds N] [--start S] [--seed S] [--seconds T] [--threads N] [--trace] [--operations] [--outages] [--members N]";
 
 fn main() -> ExitCode {
     let mut campaign = Campaign { progress: true, ..Campaign::default() };
@@ -35,6 +36,10 @@ fn main() -> ExitCode {
             }
             "--operations" => {
                 campaign.only_operations = true;
+                Some(())
+            }
+            "--outages" => {
+                campaign.only_outages = true;
                 Some(())
             }
             "--members" => number().map(|value| members = value as usize),

@@ -3,6 +3,7 @@
 use super::checks::Violation;
 use super::operations::{self, OperationCounts};
 use super::scenario::{Scenario, Summary};
+use super::terms::Course;
 use crate::engine::mutants::Mutation;
 use std::fmt;
 use std::fs::{self, File};
@@ -38,6 +39,8 @@ pub struct Campaign {
     pub progress: bool,
     /// Only simulate supervisors and operators, without clients: many more seeds per second.
     pub only_operations: bool,
+    /// Skip the seeds without [outages](Course::Outages), four of five. The others find most faults.
+    pub only_outages: bool,
     /// Each seed that is a multiple of this runs twice and must leave the same trace; 0 is none.
     pub twice_every: u64,
 }
@@ -53,6 +56,7 @@ impl Default for Campaign {
             first_only: false,
             progress: false,
             only_operations: false,
+            only_outages: false,
             twice_every: 100,
         }
     }
@@ -145,6 +149,9 @@ impl Campaign {
                         let seed = next.fetch_add(1, Ordering::Relaxed);
                         if seed >= until.load(Ordering::Relaxed) {
                             break;
+                        }
+                        if self.only_outages && Scenario::new(seed).course() != Course::Outages {
+                            continue;
                         }
                         let outcome = self.run_one(seed);
                         if outcome.is_err() && self.first_only {

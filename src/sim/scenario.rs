@@ -145,6 +145,11 @@ impl Scenario {
     pub fn run(&self) -> Result<Summary, Violation> {
         Run::new(self).go(self)
     }
+
+    /// The kind of its faults.
+    pub fn course(&self) -> Course {
+        Run::new(self).course
+    }
 }
 
 struct Run {
