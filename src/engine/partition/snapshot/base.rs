@@ -112,6 +112,8 @@ impl Partition {
             staging.overlay_entries(&lane.memory.arena, &mut reader, part_bytes, &mut part);
             base.overlay(lane, self.id, &part);
         }
+        // After a gap, a collection may have the latest version without the changes in between.
+        base.is_spoilt = staging.first_version.is_some() && base.last < staging.after();
         base.is_used_up = false;
         true
     }
