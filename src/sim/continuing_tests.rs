@@ -322,3 +322,22 @@ fn the_only_voter_reads_nothing_alone_unless_an_operator_says_so() {
     cluster.run(5 * SECOND_US);
     audit(&mut cluster, voter, 0);
 }
+
+/// Regression: the restarted leader waited for the member that it had admitted, and that node for the leader.
+#[test]
+fn a_node_that_was_admitted_without_hearing_of_it_is_not_missing() {
+    let (mut cluster, nodes) = cluster(1, 2);
+    cluster.crash(nodes[1]);
+    cluster.run(10 * SECOND_US);
+    let again = cluster.start_on(seat(1));
+    cluster.network.slow_down(again, SECOND_US / 5);
+    let is_admitted = |cluster: &Cluster| cluster.agreed().is_some_and(|table| table.is_live(again));
+    assert!(cluster.run_until(10 * SECOND_US, is_admitted));
+    cluster.network.cut(nodes[0], again);
+    cluster.run(SECOND_US / 2);
+    cluster.crash(nodes[0]);
+    assert_eq!(cluster.engine(again).table().incarnation.0, 0);
+    cluster.start_on(seat(0));
+    assert!(cluster.run_until(30 * SECOND_US, whole));
+    audit(&mut cluster, again, 0);
+}

@@ -133,6 +133,8 @@ impl Node {
     pub(in crate::engine) fn is_deserted(&self) -> bool {
         let (me, table) = (self.facts.me, &self.facts.table);
         table.ever_three
+            && table.copies_needed() > 1
+            && table.missing_nodes(|node| node == me) > 1
             && table.live_members().all(|member| member.node == me)
             && table.members.keys().any(|&node| node != me && self.may_return(node))
             && table.partitions.iter().any(|held| held.primary == me)

@@ -515,9 +515,10 @@ impl Node {
         {
             return Err(Reason::Turn(quic));
         }
+        // A node that is waiting here may have been admitted without hearing of it.
         let is_back = |node: &NodeId| {
             self.back.processes().contains(node)
-                || others.iter().any(|(_, returned)| returned.processes.contains(node))
+                || others.iter().any(|(other, returned)| other == node || returned.processes.contains(node))
         };
         let missing = home.missing(is_back).len();
         // An operator may have let a member that stopped earlier continue alone.
