@@ -39,7 +39,7 @@ pub struct Campaign {
     pub progress: bool,
     /// Only simulate supervisors and operators, without clients: many more seeds per second.
     pub only_operations: bool,
-    /// Skip the seeds without [outages](Course::Outages), four of five. The others find most faults.
+    /// Skip the seeds without [outages](Course::Outages), five of six. The others find most faults.
     pub only_outages: bool,
     /// Each seed that is a multiple of this runs twice and must leave the same trace; 0 is none.
     pub twice_every: u64,
