@@ -402,8 +402,11 @@ impl Attempts<'_> {
         match &self.call {
             Call::OpenMap { name, defaults } => link.open_map(name, *defaults),
             Call::Command { map, args } => {
-                let first_sent = *self.first_sent.get_or_insert_with(|| (Instant::now(), SystemTime::now()));
-                let exactly_once = self.number.as_ref().map(|number| number.tag(age_of(first_sent)));
+                let exactly_once = self.number.as_ref().map(|number| {
+                    let age = self.first_sent.map_or(Duration::ZERO, age_of);
+                    self.first_sent.get_or_insert_with(|| (Instant::now(), SystemTime::now()));
+                    number.tag(age)
+                });
                 let partition = self.partition.filter(|_| self.whole);
                 let head = RequestHead { id: 0, map: *map, partition, exactly_once };
                 link.send(head, args)
