@@ -230,7 +230,7 @@ impl Partition {
         };
         let follower = &mut primary.followers[index];
         // Under an older table it may be a learner of an earlier attachment. The tables in between would end that, and
-        // drop what it has acknowledged.
+        // drop its acknowledged records.
         if follower.is_attached() || !cx.lane.peers.has_table(from, follower.since) {
             return;
         }
