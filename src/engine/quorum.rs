@@ -36,12 +36,6 @@ impl Voters {
     }
 }
 
-impl From<Vec<NodeId>> for Voters {
-    fn from(voters: Vec<NodeId>) -> Voters {
-        Voters::joint([voters])
-    }
-}
-
 fn is_majority(set: &[NodeId], counts: impl Fn(NodeId) -> bool) -> bool {
     set.iter().filter(|&&voter| counts(voter)).count() * 2 > set.len()
 }

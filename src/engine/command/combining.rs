@@ -27,7 +27,8 @@ pub(super) fn len_of(set: &Source<'_>) -> usize {
     set.as_ref().map_or(0, Collection::len)
 }
 
-fn members<'k>(set: &Source<'k>) -> impl Iterator<Item = Element<'k>> + use<'k> {
+/// The members; none of an absent set.
+pub(super) fn members<'k>(set: &Source<'k>) -> impl Iterator<Item = Element<'k>> + use<'k> {
     (*set).into_iter().flat_map(|set| set.iter())
 }
 

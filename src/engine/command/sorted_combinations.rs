@@ -1,7 +1,7 @@
 //! Combinations of sorted sets. Sets may take part, too: each of their members has the score 1.
 
 use super::collections::{Changes, check_reply_len, store};
-use super::combining::{Combination, Source, len_of};
+use super::combining::{Combination, Source, len_of, members};
 use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec, Movable};
 use super::number::parse_integer;
@@ -11,7 +11,6 @@ use super::sorted_sets::{READ, Z, array_len, parse_score, write_member};
 use super::spec::{CommandSpec, Flags, Route};
 use crate::engine::store::EntryKind::{Set, SortedSet};
 use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
 use crate::engine::store::value::sorted_set::Score;
 use crate::engine::store::{KeyRef, Keyspace, Value};
 use std::collections::HashMap;
@@ -176,12 +175,12 @@ fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combi
                 });
                 Some((Score::of(score?), member.name))
             };
-            sets[0].iter().flat_map(Collection::iter).filter_map(common).collect()
+            members(&sets[0]).filter_map(common).collect()
         }
         Combination::Union => {
             let mut scores: HashMap<&[u8], f64> = HashMap::new();
             for part in &parts {
-                for member in part.set.iter().flat_map(Collection::iter) {
+                for member in members(&part.set) {
                     let more = or_zero(part.score(&member));
                     let add = |score: &mut f64| *score = options.aggregate.of(*score, more);
                     scores.entry(member.name).and_modify(add).or_insert(more);

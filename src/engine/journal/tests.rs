@@ -10,6 +10,7 @@ use crate::engine::membership::MembershipConfig;
 use crate::engine::node::{Engine, Output};
 use crate::engine::op::{Op, Submitted, Ticket};
 use crate::engine::partition::Copy;
+use crate::engine::quorum::Voters;
 use crate::engine::record::{self, Effect};
 use crate::engine::resp::Proto;
 use crate::engine::store::{Arena, EntryKind};
@@ -90,7 +91,7 @@ impl Lone {
                     Output::Form(table) => {
                         self.raft = Some(*table);
                         let me = self.engine.me();
-                        self.engine.leadership(now, 1, Some(me), vec![me].into());
+                        self.engine.leadership(now, 1, Some(me), Voters::joint([vec![me]]));
                     }
                     Output::Propose(entry) => drop(self.raft.as_mut().expect("a table").apply(&entry)),
                     _ => continue,
@@ -218,7 +219,7 @@ impl Lone {
         // Before anything expires, or is written.
         let Some(Output::Form(table)) = self.engine.poll() else { panic!("no cluster is formed") };
         self.raft = Some(*table.clone());
-        self.engine.leadership(now, 1, Some(NodeId(number)), vec![NodeId(number)].into());
+        self.engine.leadership(now, 1, Some(NodeId(number)), Voters::joint([vec![NodeId(number)]]));
         self.engine.table_committed(now, Arc::new(*table));
         let expected = self.history.last().map(|(_, contents)| contents.clone());
         assert_eq!(Some(self.contents()), expected, "after {end} bytes");

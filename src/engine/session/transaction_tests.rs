@@ -476,16 +476,20 @@ fn a_lock_taken_twice_has_two_tokens() {
     );
 }
 
+/// The reply to EXEC for a transaction that repeats a command.
+fn repeated(node: &mut TestNode, connection: &mut super::Connection, command: &str, times: usize) -> String {
+    let commands = format!("{command}\r\n").repeat(times);
+    connection.receive(format!("MULTI\r\n{commands}EXEC\r\n").as_bytes(), node);
+    sent(connection).rsplit_once("+QUEUED ").expect("a reply to EXEC").1.to_owned()
+}
+
 /// A few bytes of input cause large writes: the other replicas could never have received them.
 #[test]
 fn what_no_message_holds_is_refused_before_it_runs() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     let mut run = |command: &str, times: usize| {
-        let commands = format!("{command}\r\n").repeat(times);
-        connection.receive(format!("MULTI\r\n{commands}EXEC\r\n").as_bytes(), &mut node);
-        let said = sent(&mut connection);
-        said.rsplit_once("+QUEUED ").expect("a reply to EXEC").1.chars().take(40).collect::<String>()
+        repeated(&mut node, &mut connection, command, times).chars().take(40).collect::<String>()
     };
     assert_eq!(run("SETRANGE k 1000000 x", 1), "*1 :1000001");
     for command in ["SETRANGE k 1000000 x", "APPEND k x", "COPY k k2{k} REPLACE", "GET k", "GETEX k"] {
@@ -600,12 +604,7 @@ fn collections_of_small_elements_fit_their_estimates() {
 fn many_commands_on_few_elements_of_large_collections_fit() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
-    let mut run = |command: &str, times: usize| {
-        let commands = format!("{command}\r\n").repeat(times);
-        connection.receive(format!("MULTI\r\n{commands}EXEC\r\n").as_bytes(), &mut node);
-        let said = sent(&mut connection);
-        said.rsplit_once("+QUEUED ").expect("a reply to EXEC").1.to_owned()
-    };
+    let mut run = |command: &str, times: usize| repeated(&mut node, &mut connection, command, times);
     let long = "x".repeat(500);
     for number in 0..2_000 {
         let element = format!("{number}{long}");
