@@ -82,7 +82,7 @@ pub enum Item<'a> {
         partition: PartitionId,
     },
     /// Entries of a partition. Those of collections leave the elements that are there: the journal may end before the
-    /// rest of a large one.
+    /// rest of a large one. Without records it is the mark of [`Item::spoilt`].
     Entries {
         /// The partition.
         partition: PartitionId,
@@ -205,6 +205,12 @@ pub enum ItemError {
 }
 
 impl<'a> Item<'a> {
+    /// The mark of a copy whose collections may lack elements of their versions: learners must not take its entries. It
+    /// holds until [`Item::Reached`] or [`Item::Ends`].
+    pub fn spoilt(partition: PartitionId, as_of: Sequence) -> Item<'a> {
+        Item::Entries { partition, as_of, records: &[] }
+    }
+
     /// Appends the item.
     pub fn encode(&self, out: &mut Vec<u8>) {
         let start = out.len();

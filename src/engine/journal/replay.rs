@@ -212,8 +212,8 @@ impl Replay {
             }
             Item::Entries { partition, records, .. } => {
                 let Restored { copy, begun_at, .. } = self.partition(partition)?;
-                // Those of another node's copy may be incomplete.
-                copy.is_spoilt |= begun_at.is_none();
+                // Those of another node's copy may be incomplete. Earlier builds wrote no mark before them.
+                copy.is_spoilt |= records.is_empty() || begun_at.is_none();
                 copy.replay(&mut lanes.lane_of(partition).state.memory.arena, now, records)
                     .map_err(|error| ReplayError::Record(partition, error))?;
             }

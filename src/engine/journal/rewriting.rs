@@ -125,6 +125,9 @@ impl Rewriting {
             digest: copy.shard.digest(),
             clock: copy.hlc.last(),
         });
+        if copy.is_spoilt {
+            buffer.push(&Item::spoilt(id, copy.last));
+        }
         // Kept entries are in earlier segments.
         let begun_at = copy.kept.is_none().then_some(*begun_at);
         self.end_turn(begun_at);

@@ -1,6 +1,6 @@
 //! A node alone with a journal in memory, cut off at any byte and started again.
 
-use super::{Condition, Frame, Item, Position, Replay, StoreId};
+use super::{Buffer, Condition, Frame, Item, Position, Replay, Rewriting, StoreId};
 use crate::engine::command::resolve;
 use crate::engine::config::EngineConfig;
 use crate::engine::database::Spread;
@@ -9,7 +9,7 @@ use crate::engine::lane::Lanes;
 use crate::engine::membership::MembershipConfig;
 use crate::engine::node::{Engine, Output};
 use crate::engine::op::{Op, Submitted, Ticket};
-use crate::engine::partition::Copy;
+use crate::engine::partition::{Copy, Partition};
 use crate::engine::quorum::Voters;
 use crate::engine::record::{self, Effect};
 use crate::engine::resp::Proto;
@@ -355,6 +355,35 @@ fn epoch_of_copy(lone: &Lone, process: NodeId) -> Epoch {
     let (_, copy, is_whole, _) = replay.into_copies().next().expect("a copy");
     assert!(is_whole);
     copy.epoch
+}
+
+/// Regression (seed 40380): a copy had a part of an overlay, and was written again. After a restart, a learner took a hash
+/// from it that had the latest version and half of the fields.
+#[test]
+fn a_spoilt_copy_is_still_spoilt_after_a_restart() {
+    let lone = Lone::new(1);
+    let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
+    let is_spoilt_after = |mut buffer: Buffer| {
+        let frame = Frame::read(buffer.seal(STORE, Position(0), Position(0)), STORE, Position(0));
+        let mut items = Vec::new();
+        Item::Table { node: NodeId(1), table: &table }.encode(&mut items);
+        items.extend_from_slice(frame.expect("a frame").items);
+        let (mut replay, mut lanes) = (Replay::default(), Lanes::new(NodeId(2), EngineConfig::default(), 1));
+        replay.apply(&mut lanes, lone.now, Position(0), &items).expect("a sound journal");
+        replay.into_copies().next().expect("a copy").1.is_spoilt
+    };
+    let mut partition = Partition::new(PartitionId(0));
+    for is_spoilt in [false, true] {
+        let mut buffer = Buffer::default();
+        partition.copy.insert(Copy::empty(Epoch(1))).is_spoilt = is_spoilt;
+        Rewriting::new(vec![Position(0)]).step(&partition, &Arena::new(), Position(0), 1_000, &mut buffer);
+        assert_eq!(is_spoilt_after(buffer), is_spoilt);
+    }
+    // An overlay begins while the copy is being written.
+    let mut buffer = Buffer::default();
+    buffer.push(&Item::Begins { partition: partition.id });
+    buffer.push(&Item::spoilt(partition.id, Sequence(0)));
+    assert!(is_spoilt_after(buffer));
 }
 
 /// Regression: the node refused to start if the segment with the copy had been removed from which another one had taken

@@ -503,6 +503,14 @@ impl Node {
         promised.fold(incarnation, Incarnation::max)
     }
 
+    /// Whether this node or one that waits with it has the data folder of a process.
+    fn is_back(&self, process: &NodeId) -> bool {
+        // A node that is waiting here may have been admitted without hearing of it.
+        let mut others = self.other_returned();
+        self.back.processes().contains(process)
+            || others.any(|(other, returned)| other == *process || returned.processes.contains(process))
+    }
+
     /// Whether this node continues the cluster now; if not, the reason.
     fn may_continue(&self, now: Now, home: &Home) -> Result<(), Reason> {
         let (me, table) = (self.facts.me, &home.table);
@@ -515,11 +523,7 @@ impl Node {
         {
             return Err(Reason::Turn(quic));
         }
-        // A node that is waiting here may have been admitted without hearing of it.
-        let is_back = |node: &NodeId| {
-            self.back.processes().contains(node)
-                || others.iter().any(|(other, returned)| other == node || returned.processes.contains(node))
-        };
+        let is_back = |node: &NodeId| self.is_back(node);
         let missing = home.missing(is_back).len();
         // An operator may have let a member that stopped earlier continue alone.
         let is_asking = now.mono_us < self.back.since_us + ASKING_US;
@@ -560,7 +564,7 @@ impl Node {
     /// The members that may have later data and have not returned, for humans.
     pub fn missing_members(&self) -> Vec<String> {
         let Some(home) = &self.back.home else { return Vec::new() };
-        let is_back = |node: &NodeId| self.processes().contains(node) || self.folder_of(*node).is_some();
+        let is_back = |node: &NodeId| self.is_back(node) || self.folder_of(*node).is_some();
         let missing = home.missing(is_back).into_iter();
         missing.map(|member| format!("{} ({})", member.name, member.quic)).collect()
     }

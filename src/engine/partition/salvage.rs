@@ -268,6 +268,7 @@ impl Copy {
             apply_effect(shard, hlc, dedup, &mut lane.memory.arena, lane.facts.now, &effect);
         }
         if let Some(journal) = lane.journal.as_mut().filter(|_| !records.is_empty()) {
+            journal.push(&Item::spoilt(id, self.last));
             journal.push(&Item::Entries { partition: id, as_of: self.last, records });
         }
     }
