@@ -304,7 +304,7 @@ impl Salvage {
     ) {
         let now_us = now.mono_us;
         let mut orders = Unanswered::new();
-        let (mut died, mut revived) = (Vec::new(), 0);
+        let (mut died, mut stuck, mut revived) = (Vec::new(), Vec::new(), 0);
         for (partition, assignment) in table.partition_ids().zip(&table.partitions) {
             if !table.is_dead(partition) {
                 revived += usize::from(self.asked.remove(&partition).is_some());
@@ -354,12 +354,8 @@ impl Salvage {
                     }
                 }
                 Verdict::Nothing if !std::mem::replace(&mut asked.told, true) => {
-                    tracing::error!(
-                        %partition,
-                        answers = ?asked.answers,
-                        "partition stays offline: no remaining copy is certain to be complete; reconnect a node that \
-                         held one, or see `ringdove accept-loss --help`"
-                    );
+                    tracing::debug!(%partition, answers = ?asked.answers, "partition stays offline");
+                    stuck.push(partition);
                 }
                 Verdict::Nothing | Verdict::Wait | Verdict::Recover(_) => {}
             }
@@ -370,6 +366,15 @@ impl Salvage {
                 %first,
                 "partitions offline: no node with a complete copy is up; if none returns, see \
                  `ringdove accept-loss --help`"
+            );
+        }
+        if let [first, ..] = stuck[..] {
+            tracing::error!(
+                partitions = stuck.len(),
+                %first,
+                answers = ?self.asked[&first].answers,
+                "partitions stay offline: no remaining copy is certain to be complete; reconnect a node that held one, \
+                 or see `ringdove accept-loss --help`"
             );
         }
         if revived > 0 {

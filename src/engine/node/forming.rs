@@ -91,6 +91,9 @@ impl fmt::Display for Reason {
         match self {
             Reason::Refused => f.write_str("a seed refuses this node"),
             Reason::Admission => f.write_str("a seed belongs to a cluster, which has not let this node in yet, or waits for members itself"),
+            Reason::Nodes { answered, needed } if answered >= needed => {
+                f.write_str("enough nodes have answered, and the new cluster is being formed")
+            }
             Reason::Nodes { answered, needed } => write!(
                 f,
                 "{answered} of {needed} nodes that a new cluster needs have answered, this one included"

@@ -353,16 +353,10 @@ impl Node {
 
     /// Whether a member has a data folder, and returns with it, or has done so.
     pub(in crate::engine) fn may_return(&self, node: NodeId) -> bool {
+        // A folder may name a process that this node has never met.
+        let mut folders = self.back.own.iter().chain(self.back.others.values());
         self.peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
-    }
-
-    /// Whether this node or another one has returned with the data folder of a process, which this node may never have met.
-    pub(in crate::engine) fn has_returned_folder(&self, process: NodeId) -> bool {
-        self.back
-            .own
-            .iter()
-            .chain(self.back.others.values())
-            .any(|folder| folder.processes.contains(&process))
+            || folders.any(|folder| folder.processes.contains(&node))
     }
 
     /// The node that has returned with the data folder of this process, which has ended.

@@ -153,8 +153,7 @@ impl Node {
             return false;
         }
         let alive = |node: NodeId| node == me || self.membership.is_alive(node) || self.peers.linked(node);
-        let has_folder = |node| self.may_return(node) || self.has_returned_folder(node);
-        if !controller::may_take_over(&table, me, alive, has_folder) {
+        if !controller::may_take_over(&table, me, alive, |node| self.may_return(node)) {
             self.leader_lost_us = None;
             return false;
         }
