@@ -21,7 +21,7 @@ pub(super) fn collection_at<'k>(
     kind: EntryKind,
 ) -> Result<Option<Collection<'k>>, Refusal> {
     let now_ms = keys.now_ms();
-    let collection = keys.get(key).map(|view| view.value.collection(kind).ok_or(Refusal::WrongType));
+    let collection = keys.value(key).map(|value| value.collection(kind).ok_or(Refusal::WrongType));
     Ok(collection.transpose()?.map(|collection| collection.at_time(now_ms)))
 }
 
@@ -61,8 +61,7 @@ impl Changes {
         ))
     }
 
-    /// Makes the changes. The key must be absent or have a collection of this kind. Without changes, nothing is
-    /// replicated.
+    /// Makes the changes, unless the key has a value of another kind. Without changes, nothing is checked or replicated.
     pub fn make(
         self,
         e: &mut Execution<'_, '_>,
@@ -74,7 +73,7 @@ impl Changes {
             return Ok(Changed::default());
         }
         let expire_at_ms = e.default_expiry();
-        Ok(e.keys.change(key, kind, &self.0, expire_at_ms))
+        e.keys.change(key, kind, &self.0, expire_at_ms).ok_or(Refusal::WrongType)
     }
 
     /// Replaces a collection by the one that these changes make, which expires at the same time. The memory of the old one

@@ -51,7 +51,6 @@ fn hset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     if !pairs.remainder().is_empty() {
         return Err(Refusal::Arity(e.spec.name));
     }
-    collection_at(e.keys, key, Hash)?;
     let mut changes = Changes::default();
     for pair in pairs {
         changes.put(e, Element::new(pair[0], pair[1]))?;

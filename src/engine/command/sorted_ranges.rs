@@ -104,6 +104,7 @@ enum Bound<'a> {
 }
 
 impl<'a> Bound<'a> {
+    #[inline]
     fn parse(text: &'a [u8], by: By) -> Result<Bound<'a>, Refusal> {
         match by {
             By::Rank => parse_integer(text).map(Bound::Rank).ok_or(Refusal::NotInteger),
@@ -192,7 +193,7 @@ fn zrange(e: &mut Execution<'_, '_>, at: usize, options: Options, is_general: bo
     let (key, start) = (e.key(at), e.reply.out.len());
     let set = collection_at(e.keys, key, SortedSet)?;
     let range = selected(set.as_ref(), &options, min, max);
-    let found = set.iter().flat_map(|set| set.ranked_from(range.start)).take(range.len());
+    let found = set.map(|set| set.ranked_from(range.start)).unwrap_or_default().take(range.len());
     let len = array_len(&e.reply, range.len(), options.with_scores);
     e.reply.array(len);
     let mut write = |member: Element<'_>| {
@@ -219,7 +220,7 @@ fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let set = collection_at(e.keys, from, SortedSet)?;
     let range = selected(set.as_ref(), &options, min, max);
     let mut changes = Changes::default();
-    let found = set.iter().flat_map(|set| set.ranked_from(range.start)).take(range.len());
+    let found = set.map(|set| set.ranked_from(range.start)).unwrap_or_default().take(range.len());
     found.for_each(|member| changes.put_known(member));
     store(e, to, SortedSet, changes)
 }

@@ -23,10 +23,17 @@ impl Engine {
 
     /// As [`Engine::prefetch`], and after it, for elements of these names in the collections at the keys.
     pub fn prefetch_elements(&self, names: &[(PartitionId, u64, &[u8])]) {
-        Elements::prefetch(names.iter().filter_map(|&(id, hash, name)| {
+        let elements_of = |id: PartitionId, hash| {
             let copy =
                 self.lanes.get(id.index()).filter(|partition| partition.is_primary())?.copy.as_ref()?;
-            Some((copy.shard.elements_of(self.lanes.arena_of(id), hash)?, name))
+            copy.shard.elements_of(self.lanes.arena_of(id), hash)
+        };
+        let mut last = (None, None);
+        Elements::prefetch(names.iter().filter_map(|&(id, hash, name)| {
+            if last.0 != Some(hash) {
+                last = (Some(hash), elements_of(id, hash));
+            }
+            Some((last.1?, name))
         }));
     }
 

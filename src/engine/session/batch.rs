@@ -49,6 +49,8 @@ pub(super) struct Batch<'a> {
     pub commands: ArrayVec<Ahead, COMMANDS_MAX>,
     args: ArrayVec<&'a [u8], ARGS_ROOM>,
     keys: ArrayVec<Key, COMMANDS_MAX>,
+    /// The last one of `keys`.
+    last_key: &'a [u8],
     writes: bool,
     has_collections: bool,
     /// The last command that was looked up. The next one is usually the same.
@@ -64,6 +66,7 @@ impl<'a> Batch<'a> {
             commands: ArrayVec::new(),
             args: ArrayVec::new(),
             keys: ArrayVec::new(),
+            last_key: &[],
             writes: false,
             has_collections: false,
             last,
@@ -121,8 +124,12 @@ impl<'a> Batch<'a> {
         let spec = self.spec_of(args_at, is_same);
         let args = &self.args[args_at..];
         let key = args.get(1).filter(|key| self.has_one_key && key.len() <= KEY_BYTES_MAX);
-        let key_at = key.map(|key| {
-            self.keys.push(locate(spread, key));
+        let key_at = key.map(|&key| {
+            // Commands of a collection often follow each other.
+            if !(self.has_collections && key == self.last_key && !self.keys.is_empty()) {
+                self.keys.push(locate(spread, key));
+                self.last_key = key;
+            }
             self.keys.len() as u32 - 1
         });
         let (args_at, args_end) = (args_at as u32, self.args.len() as u32);
@@ -164,9 +171,9 @@ impl<'a> Batch<'a> {
     pub(super) fn prefetch(&self, backend: &impl Backend) {
         if self.keys.len() > 1 {
             backend.prefetch(&self.keys, self.writes);
-            if self.has_collections {
-                self.prefetch_elements(backend);
-            }
+        }
+        if self.has_collections && self.commands.len() > 1 {
+            self.prefetch_elements(backend);
         }
     }
 

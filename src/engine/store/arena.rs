@@ -105,6 +105,18 @@ enum Body {
     Large(Vec<Option<Large>>),
 }
 
+/// The entry of a large collection after a change.
+pub(super) struct ChangedEntry {
+    pub changed: Changed,
+    pub digest_before: u64,
+    pub digest: u64,
+    /// Bytes that the elements took.
+    pub bytes_before: u64,
+    pub bytes: u64,
+    /// From when on the first element that expires has expired.
+    pub due_s: u32,
+}
+
 /// An entry beyond [`SMALL_BYTES_MAX`].
 #[derive(Debug)]
 struct Large {
@@ -409,8 +421,9 @@ impl Arena {
 
     #[inline(never)]
     fn large_view(&self, id: EntryId) -> EntryView<'_> {
-        let head = entry::read(self.bytes(id));
-        let value = match self.large(id).map(|large| &large.value) {
+        let large = self.large(id);
+        let head = entry::read(large.map_or(&[], |large| &large.head));
+        let value = match large.map(|large| &large.value) {
             Some(LargeValue::Bytes(long)) => Value { bytes: long.bytes(), long: Some(long), ..head.value },
             Some(LargeValue::Elements(elements)) => Value { elements: Some(elements), ..head.value },
             None => head.value,
@@ -426,25 +439,32 @@ impl Arena {
         }
     }
 
-    /// Changes the elements of a large collection. `head` has its version, expiry and last use from now on.
+    /// Changes the elements of a large collection, whose key has this hash. `head` has its version, expiry and last use from now
+    /// on. `None` if the entry is no large collection of that kind.
+    #[inline]
     pub(super) fn change_elements<'c>(
         &mut self,
         id: EntryId,
         changes: impl Iterator<Item = Change<'c>>,
         head: &EntryView<'_>,
-    ) -> Changed {
-        let Body::Large(entries) = &mut self.pages[id.page()].body else { return Changed::default() };
-        let Some(Large { head: bytes, value: LargeValue::Elements(elements) }) = &mut entries[id.slot()]
+        hash: u64,
+    ) -> Option<ChangedEntry> {
+        let Body::Large(entries) = &mut self.pages[id.page()].body else { return None };
+        let Large { head: bytes, value: LargeValue::Elements(elements) } = entries[id.slot()].as_mut()?
         else {
-            return Changed::default();
+            return None;
         };
-        let before = elements.bytes();
+        if entry::kind(bytes) != head.value.kind() {
+            return None;
+        }
+        let (digest_before, bytes_before) =
+            (entry::digest_with(bytes, hash, elements.digest()), elements.bytes());
         let changed = elements.change(changes);
         entry::set_changed(bytes, head, elements.digest());
-        let after = elements.bytes();
-        self.entry_bytes = self.entry_bytes + after - before;
-        self.large_bytes = self.large_bytes + after - before;
-        changed
+        let (digest, bytes) = (head.digest(hash, elements.digest()), elements.bytes());
+        self.entry_bytes = self.entry_bytes + bytes - bytes_before;
+        self.large_bytes = self.large_bytes + bytes - bytes_before;
+        Some(ChangedEntry { changed, digest_before, digest, bytes_before, bytes, due_s: elements.due_s() })
     }
 
     /// Frees up to `budget` pieces of large collections that were deleted. Returns whether there were any.

@@ -1,7 +1,7 @@
 //! Changes of collections: by commands, and by records at the other replicas. A collection without elements doesn't exist.
 
-use super::arena::{Arena, EntryId};
-use super::due::{Expiring, NEVER_S, due_s};
+use super::arena::{Arena, ChangedEntry, EntryId};
+use super::due::{Expiring, due_s};
 use super::elements::{
     BUILT_BYTES_MIN, Changed, Elements, Order, PIECE_BYTES_MAX, Place as ElementPlace, packed,
 };
@@ -77,16 +77,16 @@ impl Shard {
         changes: &[u8],
         hash: u64,
     ) -> Changed {
-        let same = found.filter(|&(_, id)| entry::kind(arena.bytes(id)) == head.value.kind);
-        if let Some((place, id)) = same
-            && arena.elements(id).is_some()
+        if let Some((place, id)) = found
+            && let Some(entry) = arena.change_elements(id, packed::changes(changes), head, hash)
         {
-            let done = self.change_large(arena, (place, id), head, changes, hash);
-            if done.count == 0 {
+            self.note_changed(arena, place, head, &entry);
+            if entry.changed.count == 0 {
                 self.remove(arena, place, hash);
             }
-            return done;
+            return entry.changed;
         }
+        let same = found.filter(|&(_, id)| entry::kind(arena.bytes(id)) == head.value.kind);
         let old = same.map(|(_, id)| arena.view(id).value);
         let (value, done, elements_due_s) = changed(old.as_ref(), head.value.kind, changes);
         if done.count > 0 {
@@ -98,38 +98,37 @@ impl Shard {
         done
     }
 
-    fn change_large(
-        &mut self,
-        arena: &mut Arena,
-        (place, id): (Place, EntryId),
-        head: &EntryView<'_>,
-        changes: &[u8],
-        hash: u64,
-    ) -> Changed {
-        self.digest_mut().remove(entry::digest(arena.bytes(id), hash));
-        let before = arena.size(id);
-        let done = arena.change_elements(id, packed::changes(changes), head);
-        self.digest_mut().add(entry::digest(arena.bytes(id), hash));
-        self.note_entry(arena, head.map, arena.size(id), before);
+    /// The large collection at a place has changed.
+    fn note_changed(&mut self, arena: &mut Arena, place: Place, head: &EntryView<'_>, entry: &ChangedEntry) {
+        self.digest_mut().remove(entry.digest_before);
+        self.digest_mut().add(entry.digest);
+        self.note_entry(arena, head.map, entry.bytes, entry.bytes_before);
         if self.index_mut().set_due_s(Expiring::Entry, place, due_s(head.expire_at_ms)) {
             self.note_index(arena);
         }
-        let elements_due_s = arena.elements(id).map_or(NEVER_S, Elements::due_s);
-        self.set_elements_due(arena, place, elements_due_s);
-        done
+        self.set_elements_due(arena, place, entry.due_s);
     }
 }
 
 impl Keyspace<'_> {
-    /// Changes the elements of the collection at a key, which has to be of this kind or absent. A new one expires at
-    /// `expire_at_ms` (0 is never).
-    pub fn change(&mut self, key: KeyRef<'_>, kind: EntryKind, changes: &[u8], expire_at_ms: u64) -> Changed {
-        let found = self.live_place(&key);
-        let expire_at_ms = found.map_or(expire_at_ms, |(_, id)| entry::expire_at_ms(self.arena.bytes(id)));
+    /// Changes the elements of the collection at a key. A new one expires at `expire_at_ms` (0 is never). `None`, and no
+    /// change, if the key has a value of another kind.
+    pub fn change(
+        &mut self,
+        key: KeyRef<'_>,
+        kind: EntryKind,
+        changes: &[u8],
+        expire_at_ms: u64,
+    ) -> Option<Changed> {
+        let (found, expire_at_ms) = match self.live(&key) {
+            Some(found) if found.kind != kind => return None,
+            Some(found) => (Some((found.place, found.id)), found.expire_at_ms),
+            None => (None, expire_at_ms),
+        };
         let renewed = found.map_or(0, |found| self.count_renewed(found, changes));
         let used = (now_s(self.context.now), FREQUENCY_NEW);
         let done = self.change_at(found, key, kind, changes, expire_at_ms, used);
-        Changed { added: done.added + renewed, ..done }
+        Some(Changed { added: done.added + renewed, ..done })
     }
 
     /// As [`change`](Keyspace::change), where `found` is the result of looking up the key. `used` is when the entry was
@@ -154,9 +153,13 @@ impl Keyspace<'_> {
             accessed_s,
             frequency,
         };
-        for changes in packed::parts(changes, RECORD_BYTES_MAX) {
+        let mut log = |changes| {
             let effect = Effect::Change { map, key: key.key, changes, kind, expire_at_ms, version };
             self.log.push_hashed(&effect, Some(key.hash));
+        };
+        match changes.len() {
+            1..=RECORD_BYTES_MAX => log(changes),
+            _ => packed::parts(changes, RECORD_BYTES_MAX).for_each(log),
         }
         if self.trial.is_none() {
             return self.shard.change(self.arena, found, &head, changes, key.hash);

@@ -60,10 +60,11 @@ impl KeyspaceContext<'_> {
 }
 
 /// A live entry that a lookup found, with fields of its header.
-struct Found {
-    place: Place,
-    id: EntryId,
-    kind: EntryKind,
+pub(super) struct Found {
+    pub place: Place,
+    pub id: EntryId,
+    pub kind: EntryKind,
+    pub expire_at_ms: u64,
     accessed_s: u32,
     frequency: u8,
 }
@@ -198,6 +199,17 @@ impl<'a> Keyspace<'a> {
         Some(self.arena.view(found.id))
     }
 
+    /// The value of the entry that [`get`](Keyspace::get) returns. That of a large collection needs no decoding.
+    #[inline]
+    pub fn value(&mut self, key: KeyRef<'_>) -> Option<Value<'_>> {
+        let found = self.live(&key)?;
+        self.note_use(&found, &key);
+        Some(match self.arena.elements(found.id) {
+            Some(elements) => Value { elements: Some(elements), ..Value::new(found.kind, &[]) },
+            None => self.arena.view(found.id).value,
+        })
+    }
+
     /// As [`get`](Keyspace::get), but doesn't count as a use.
     pub fn peek(&mut self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let found = self.live(&key)?;
@@ -275,11 +287,6 @@ impl<'a> Keyspace<'a> {
             Some(_) => self.log_whole(&view, key.hash, source),
         }
         version
-    }
-
-    /// The place of a live entry.
-    pub(super) fn live_place(&mut self, key: &KeyRef<'_>) -> Option<(Place, EntryId)> {
-        self.live(key).map(|found| (found.place, found.id))
     }
 
     /// Sets the absolute expiry of a live entry (0 is never). False if there is none.
@@ -458,12 +465,13 @@ impl<'a> Keyspace<'a> {
 
     /// A key's live entry and its place. An expired or idle entry is deleted.
     #[inline(always)]
-    fn live(&mut self, key: &KeyRef<'_>) -> Option<Found> {
+    pub(super) fn live(&mut self, key: &KeyRef<'_>) -> Option<Found> {
         self.lookups += 1;
         let (place, id, bytes) = self.shard.index().find(self.arena, key)?;
         let (kind, accessed_s, frequency) =
             (entry::kind(bytes), entry::accessed_s(bytes), entry::frequency(bytes));
-        if self.is_gone(key.map, entry::expire_at_ms(bytes), accessed_s) {
+        let expire_at_ms = entry::expire_at_ms(bytes);
+        if self.is_gone(key.map, expire_at_ms, accessed_s) {
             self.remove(place, key.hash);
             self.notify(Classes::EXPIRED, "expired", key);
             return None;
@@ -473,7 +481,7 @@ impl<'a> Keyspace<'a> {
             return None;
         }
         self.hits += 1;
-        Some(Found { place, id, kind, accessed_s, frequency })
+        Some(Found { place, id, kind, expire_at_ms, accessed_s, frequency })
     }
 
     /// Whether an entry is expired, or idle for too long. Last uses are stored in whole seconds: an

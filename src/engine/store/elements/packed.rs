@@ -55,8 +55,20 @@ impl<'a> Element<'a> {
 
     /// The hash of the element. Those of all elements are added up for the digest of a collection.
     pub fn hash(&self) -> u64 {
-        xxh3_64_with_seed(self.value, xxh3_64(self.name) ^ self.expire_at_ms.rotate_left(32))
+        self.hash_with(name_hash(self.name))
     }
+
+    /// As [`Element::hash`], where the [`name_hash`] is known.
+    #[inline]
+    pub fn hash_with(&self, name_hash: u64) -> u64 {
+        xxh3_64_with_seed(self.value, name_hash ^ self.expire_at_ms.rotate_left(32))
+    }
+}
+
+/// The hash of an element's name.
+#[inline]
+pub fn name_hash(name: &[u8]) -> u64 {
+    xxh3_64(name)
 }
 
 impl<'a> Change<'a> {
@@ -72,7 +84,7 @@ impl<'a> Change<'a> {
 /// The place of an element in the orders by hash. It has 8 bytes, although the last ones are 0: `is_before` is fast for these.
 #[inline]
 pub fn hashed_place(name: &[u8]) -> [u8; 8] {
-    (xxh3_64(name) & u64::MAX << (64 - ORDER_BITS)).to_be_bytes()
+    (name_hash(name) & u64::MAX << (64 - ORDER_BITS)).to_be_bytes()
 }
 
 /// The place of the element of this name.
@@ -172,8 +184,22 @@ pub fn len_of(change: &Change<'_>) -> usize {
 }
 
 /// The bytes of a change: its header, which is written to an empty one, its name and its value.
-#[inline]
+#[inline(always)]
 pub fn encode<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] {
+    match *change {
+        // Most elements: each length takes a byte.
+        Change::Put(Element { name, value, expire_at_ms: 0 })
+            if name.len() << FLAG_BITS | value.len() < 0x80 =>
+        {
+            header.push((name.len() << FLAG_BITS) as u8);
+            header.push(value.len() as u8);
+            [header, name, value]
+        }
+        _ => encode_any(change, header),
+    }
+}
+
+fn encode_any<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] {
     match *change {
         Change::Put(Element { name, value, expire_at_ms }) => {
             let flags = if expire_at_ms == 0 { 0 } else { EXPIRES };
@@ -196,15 +222,42 @@ pub fn encode<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] 
 pub fn push(change: &Change<'_>, out: &mut Vec<u8>) {
     let mut header = Header::new();
     let [header, name, value] = encode(change, &mut header);
-    out.reserve(header.len() + name.len() + value.len());
+    match header.len() + name.len() + value.len() {
+        // Most commands change one element. To grow takes twice as long.
+        len if out.capacity() == 0 => *out = Vec::with_capacity(len),
+        len => out.reserve(len),
+    }
     header.iter().for_each(|&byte| out.push(byte));
     out.extend_from_slice(name);
     out.extend_from_slice(value);
 }
 
 /// Takes the next element; `None` at the end, or if the bytes are no element.
-#[inline]
+#[inline(always)]
 fn take<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
+    match **rest {
+        // Most elements: each length takes a byte.
+        [head @ 0..0x80, value_len @ 0..0x80, ..] if usize::from(head) & (EXPIRES | REMOVED) == 0 => {
+            let (name, tail) = rest[2..].split_at_checked(usize::from(head >> FLAG_BITS))?;
+            let (value, tail) = tail.split_at_checked(usize::from(value_len))?;
+            *rest = tail;
+            Some(Change::Put(Element::new(name, value)))
+        }
+        [] => None,
+        _ => take_any(rest),
+    }
+}
+
+/// Takes the next element of a piece, which has no removed ones.
+#[inline(always)]
+pub fn take_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
+    match take(rest)? {
+        Change::Put(element) => Some(element),
+        Change::Remove(_) => None,
+    }
+}
+
+fn take_any<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
     let head = take_number(rest)?;
     let (name_len, flags) = (head >> FLAG_BITS, head & (EXPIRES | REMOVED));
     if flags & REMOVED != 0 {
@@ -238,6 +291,12 @@ fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
     let name_at = if head & EXPIRES == 0 { 0 } else { EXPIRY_BYTES };
     let name_end = name_at + (head >> FLAG_BITS);
     Some((rest.get(name_at..name_end)?, rest.get(name_end + value_len..)?))
+}
+
+/// The name of the first change.
+#[inline]
+pub fn first_name(bytes: &[u8]) -> Option<&[u8]> {
+    step(bytes).map(|(name, _)| name)
 }
 
 /// The changes from the first one on whose name is not `skipped`.
@@ -330,7 +389,7 @@ pub fn is_same(name: &[u8], other: &[u8]) -> bool {
 #[inline]
 pub fn is_before(name: &[u8], other: &[u8]) -> bool {
     match (name.first_chunk(), other.first_chunk()) {
-        (Some(first), Some(second)) if first != second => {
+        (Some(first), Some(second)) if first != second || other.len() == 8 => {
             u64::from_be_bytes(*first) < u64::from_be_bytes(*second)
         }
         _ => name < other,

@@ -10,27 +10,31 @@ use super::packed::{self, Change, Element};
 use super::{Changed, Order, PIECE_BYTES_MAX, Place};
 use crate::engine::store::ScanLimit;
 use crate::engine::store::due::NEVER_S;
-use buffer::{Buffer, OVERHEAD_BYTES};
+use bound::{Bound, Sought};
+use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
+use piece::Piece;
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::sync::Arc;
 
+mod bound;
 mod buffer;
 mod building;
 mod expiry;
+mod iter;
+mod piece;
 mod search;
 #[cfg(test)]
 mod tests;
 
 pub use building::BUILT_BYTES_MIN;
+pub use iter::Iter;
 
 /// Pieces of lists are larger: the names of items add ten bytes to each, which leaves less for everything else.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
 /// A piece that gets smaller than this is merged with a neighbour.
 const PIECE_BYTES_MIN: usize = PIECE_BYTES_MAX / 4;
-/// The length of the values that order a collection.
-const VALUE_BYTES: usize = 8;
 /// Items of lists that are removed together: they are next to each other. Others have to be sorted first.
 const ITEMS_MAX: usize = 4_096;
 const GROUP_LEN_MAX: usize = 128;
@@ -39,19 +43,9 @@ const PIECES_PASSED: usize = 16;
 const GROUP_LEN_MIN: usize = GROUP_LEN_MAX / 8;
 
 #[derive(Clone, Debug)]
-struct Piece {
-    /// The lowest place that an element of this piece can have.
-    from: Place,
-    count: u32,
-    /// From when on the first element that expires has expired.
-    due_s: u32,
-    bytes: Buffer,
-}
-
-#[derive(Clone, Debug)]
 struct Group {
     /// The lower bound of its first piece.
-    from: Place,
+    from: Bound,
     count: usize,
     expiries: Expiries,
     /// At least one.
@@ -111,57 +105,9 @@ impl PartialEq for Elements {
 
 impl Eq for Elements {}
 
-impl Piece {
-    fn new(from: Place, parts: &[&[u8]]) -> Piece {
-        let bytes = Buffer::of(parts);
-        let (count, due_s) = packed::survey(&bytes);
-        Piece { from, count: count as u32, due_s, bytes }
-    }
-
-    fn size(&self) -> u64 {
-        self.bytes.size() + size_of::<Piece>() as u64
-    }
-
-    /// Moves the upper half of the elements into a new piece; `None` if there is no place to cut.
-    fn split(&mut self, order: Order) -> Option<Piece> {
-        let (lower, upper) =
-            if order == Order::Name { self.halves_by_name() } else { self.halves_by_hash() }?;
-        *self = lower;
-        Some(upper)
-    }
-
-    fn halves_by_name(&self) -> Option<(Piece, Piece)> {
-        let middle = packed::after(&self.bytes, (self.count as usize / 2).checked_sub(1)?);
-        let mut names = packed::elements(middle).map(|element| element.name);
-        let from = bound_between(names.next()?, names.next()?);
-        let (lower, upper) = self.bytes.split_at(self.bytes.len() - packed::after(middle, 1).len());
-        Some((Piece::new(self.from.clone(), &[lower]), Piece::new(from, &[upper])))
-    }
-
-    fn halves_by_hash(&self) -> Option<(Piece, Piece)> {
-        let places = packed::elements(&self.bytes).map(|element| hashed(element.name));
-        let mut sorted = Vec::with_capacity(self.count as usize);
-        sorted.extend(places.zip(packed::parts(&self.bytes, 1)));
-        sorted.sort_unstable_by_key(|&(place, _)| place);
-        // Elements at the same place are in the same piece.
-        let cuts = (1..sorted.len()).filter(|&at| sorted[at - 1].0 != sorted[at].0);
-        let middle = cuts.min_by_key(|at| at.abs_diff(sorted.len() / 2))?;
-        let from = Place::from_slice(&sorted[middle].0.to_be_bytes());
-        let parts: Vec<&[u8]> = sorted.iter().map(|&(_, part)| part).collect();
-        Some((Piece::new(self.from.clone(), &parts[..middle]), Piece::new(from, &parts[middle..])))
-    }
-}
-
 /// The place of an element in the orders by hash, as a number.
 fn hashed(name: &[u8]) -> u64 {
     u64::from_be_bytes(packed::hashed_place(name))
-}
-
-/// A lower bound for `place` that is above `below`. It is short, to be compared fast and to need no allocation.
-fn bound_between(below: &[u8], place: &[u8]) -> Place {
-    const LEN_MIN: usize = 8;
-    let same = below.iter().zip(place).take_while(|(a, b)| a == b).count();
-    Place::from_slice(&place[..place.len().min(LEN_MIN.max(same + 1))])
 }
 
 /// The index of the item with the element at a position among `len`, and the position in that item. `count` tells how many
@@ -215,9 +161,12 @@ impl Elements {
     }
 
     /// Bytes of memory that they take.
+    #[inline]
     pub fn bytes(&self) -> u64 {
-        let ranking = self.ranking.as_ref().map_or(0, |ranking| ranking.bytes());
-        ranking + self.bytes + (self.groups.capacity() * size_of::<Group>() + size_of::<Elements>()) as u64
+        let own = |it: &Elements| {
+            it.bytes + (it.groups.capacity() * size_of::<Group>() + size_of::<Elements>()) as u64
+        };
+        own(self) + self.ranking.as_deref().map_or(0, own)
     }
 
     /// A bound for the bytes of an element's name and value.
@@ -246,27 +195,20 @@ impl Elements {
         let (at, position) = holding(&self.groups, self.count, position, |group| group.count);
         let Group { pieces, count, .. } = self.groups.get(at)?;
         let (at, position) = holding(pieces, *count, position, |piece| piece.count as usize);
-        packed::elements(packed::after(&pieces[at].bytes, position)).next()
+        pieces[at].at(position)
     }
 
     /// The elements from a position on.
-    pub fn iter_from(&self, position: usize) -> impl Iterator<Item = Element<'_>> {
+    pub fn iter_from(&self, position: usize) -> Iter<'_> {
         let (at, position) = holding(&self.groups, self.count, position, |group| group.count);
-        let mut groups = self.groups[at..].iter();
-        let (first, len) = groups.next().map_or((&[][..], 0), |group| (&group.pieces[..], group.count));
-        let (at, position) = holding(first, len, position, |piece| piece.count as usize);
-        let mut pieces = first[at..].iter().chain(groups.flat_map(|group| group.pieces.iter()));
-        let first = pieces.next().map_or(&[][..], |piece| packed::after(&piece.bytes, position));
-        packed::elements(first).chain(pieces.flat_map(|piece| packed::elements(&piece.bytes)))
+        let [group, groups @ ..] = &self.groups[at..] else { return Iter::default() };
+        let (at, position) = holding(&group.pieces, group.count, position, |piece| piece.count as usize);
+        Iter::new(group.pieces[at].after(position), &group.pieces[at + 1..], groups)
     }
 
     /// The elements by value, from a position in that order on.
-    pub fn ranked_from(&self, position: usize) -> impl Iterator<Item = Element<'_>> {
-        let ranking = self.ranking.iter().flat_map(move |ranking| ranking.iter_from(position));
-        ranking.filter_map(|entry| {
-            let (value, name) = entry.name.split_at_checked(VALUE_BYTES)?;
-            Some(Element::new(name, value))
-        })
+    pub fn ranked_from(&self, position: usize) -> Iter<'_> {
+        self.ranking.as_ref().map_or_else(Iter::default, |ranking| ranking.iter_from(position).of_ranking())
     }
 
     /// How many elements come before this value and name in the order by value.
@@ -282,9 +224,8 @@ impl Elements {
     }
 
     /// All elements.
-    pub fn iter(&self) -> impl Iterator<Item = Element<'_>> {
-        let pieces = self.groups.iter().flat_map(|group| group.pieces.iter());
-        pieces.flat_map(|piece| packed::elements(&piece.bytes))
+    pub fn iter(&self) -> Iter<'_> {
+        Iter::new(&[], &[], &self.groups)
     }
 
     /// Visits the elements from a place in the order on, piece by piece, until `visit` returns false after a piece.
@@ -301,11 +242,11 @@ impl Elements {
         let mut pieces =
             self.groups[group_at..].iter().flat_map(|group| group.pieces.iter()).skip(at).peekable();
         // The piece that contains `from` may begin before it.
-        if let Some(piece) = pieces.next_if(|piece| piece.from < *from) {
+        if let Some(piece) = pieces.next_if(|piece| *piece.from < **from) {
             let later = packed::elements(&piece.bytes);
             later.filter(|element| packed::place_of(self.order, element.name) >= *from).for_each(&mut visit);
             if !goes_on() {
-                return pieces.peek().map(|piece| piece.from.clone());
+                return pieces.peek().map(|piece| Place::from_slice(&piece.from));
             }
         }
         for piece in pieces.by_ref() {
@@ -314,7 +255,7 @@ impl Elements {
                 break;
             }
         }
-        pieces.peek().map(|piece| piece.from.clone())
+        pieces.peek().map(|piece| Place::from_slice(&piece.from))
     }
 
     /// Appends the elements from a place in the order on, up to the end of the piece that reaches a limit. Returns the place
@@ -334,7 +275,9 @@ impl Elements {
     pub fn change<'a>(&mut self, changes: impl Iterator<Item = Change<'a>>) -> Changed {
         let (mut changed, mut changes) = (Changed::default(), changes.peekable());
         while let Some(change) = changes.next() {
-            if let (Change::Remove(first), Some(Change::Remove(_))) = (change, changes.peek()) {
+            if let Change::Remove(first) = change
+                && let Some(Change::Remove(_)) = changes.peek()
+            {
                 let names_max = if self.order == Order::Name { ITEMS_MAX } else { usize::MAX };
                 let mut names = vec![first];
                 while names.len() < names_max
@@ -390,9 +333,8 @@ impl Elements {
         let end = group.pieces.get(at + 1).map(|piece| &piece.from).or(next_group);
         let is_here = |name: &&&[u8]| {
             let mut room = [0; 8];
-            let place = packed::place_in(self.order, name, &mut room);
-            from.is_none_or(|from| !packed::is_before(place, from))
-                && end.is_none_or(|end| packed::is_before(place, end))
+            let place = Sought::new(packed::place_in(self.order, name, &mut room));
+            from.is_none_or(|from| !from.is_above(place)) && end.is_none_or(|end| end.is_above(place))
         };
         let of_piece = names.iter().take_while(is_here).count().max(1);
         if of_piece == 1 {
@@ -410,11 +352,11 @@ impl Elements {
         }
         let located = self.locate(packed::place_in(self.order, change.name(), &mut [0; 8]));
         let (group_at, at) = located.unwrap_or_else(|| {
-            let (piece, expiries) = (Piece::new(Place::new(), &[]), Expiries::default());
+            let (piece, expiries) = (Piece::new(Bound::default(), &[]), Expiries::default());
             self.bytes += piece.size();
             // Most collections never have a second group.
             self.groups =
-                vec![Group { from: Place::new(), count: 0, expiries, pieces: Arc::new(vec![piece]) }];
+                vec![Group { from: Bound::default(), count: 0, expiries, pieces: Arc::new(vec![piece]) }];
             (0, 0)
         });
         self.change_at(group_at, at, change)
@@ -427,7 +369,7 @@ impl Elements {
         let pieces = Arc::make_mut(&mut group.pieces);
         let is_last = is_last_group && at + 1 == pieces.len();
         let piece = &mut pieces[at];
-        let (place, found) = packed::seek(self.order, &piece.bytes, change.name());
+        let (place, found) = piece.seek(self.order, change.name());
         if self.order == Order::Name
             && let (Change::Put(_), None) = (change, &found)
             && piece.count > 0
@@ -439,9 +381,10 @@ impl Elements {
                 return self.change_one(change);
             }
         }
+        let name_hash = packed::name_hash(change.name());
         let grown = match change {
             Change::Put(element) => {
-                self.digest = self.digest.wrapping_add(element.hash());
+                self.digest = self.digest.wrapping_add(element.hash_with(name_hash));
                 i32::from(found.is_none())
             }
             Change::Remove(_) if found.is_none() => return 0,
@@ -457,13 +400,9 @@ impl Elements {
         }
         let old_ms = found.map_or(0, |element| element.expire_at_ms);
         let new_ms = if let Change::Put(element) = change { element.expire_at_ms } else { 0 };
-        self.digest = self.digest.wrapping_sub(found.map_or(0, |element| element.hash()));
+        self.digest = self.digest.wrapping_sub(found.map_or(0, |element| element.hash_with(name_hash)));
         self.bytes -= piece.size();
-        match change {
-            Change::Put(_) => piece.bytes.replace(place, packed::encode(change, &mut packed::Header::new())),
-            Change::Remove(_) => piece.bytes.replace(place, [&[]; 3]),
-        }
-        piece.count = piece.count.wrapping_add_signed(grown);
+        piece.change(place, change);
         let len = piece.bytes.len();
         self.bytes += piece.size();
         group.count = group.count.wrapping_add_signed(grown as isize);
@@ -481,19 +420,18 @@ impl Elements {
     fn add_piece(&mut self, is_first: bool, name: &[u8]) {
         let group_at = if is_first { 0 } else { self.groups.len() - 1 };
         let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
-        let mut piece = Piece::new(Place::new(), &[]);
+        let mut piece = Piece::new(Bound::default(), &[]);
         self.bytes += piece.size();
         let at = if is_first { 0 } else { pieces.len() - 1 };
         let neighbour = if is_first { 0 } else { pieces[at].count as usize - 1 };
-        let neighbour = packed::elements(packed::after(&pieces[at].bytes, neighbour)).next();
-        let neighbour = neighbour.map_or(&[][..], |element| element.name);
+        let neighbour = pieces[at].at(neighbour).map_or(&[][..], |element| element.name);
         if is_first {
             // The first piece has the lowest bound, whatever it contains.
-            let from = bound_between(name, neighbour);
+            let from = Bound::between(name, neighbour);
             piece.from = std::mem::replace(&mut pieces[0].from, from);
             pieces.insert(0, piece);
         } else {
-            piece.from = bound_between(neighbour, name);
+            piece.from = Bound::between(neighbour, name);
             pieces.push(piece);
         }
         if pieces.len() > GROUP_LEN_MAX {

@@ -17,7 +17,8 @@ fn is_live(expire_at_ms: u64, now_ms: u64) -> bool {
 fn change(primary: &mut Primary, key: &[u8], changes: &[Change<'_>]) -> (usize, usize) {
     let mut bytes = Vec::new();
     changes.iter().for_each(|change| packed::push(change, &mut bytes));
-    let changed = primary.keyspace().change(KeyRef::new(UNNAMED, key), EntryKind::Hash, &bytes, 0);
+    let changed =
+        primary.keyspace().change(KeyRef::new(UNNAMED, key), EntryKind::Hash, &bytes, 0).expect("a hash");
     (changed.added, changed.removed)
 }
 

@@ -1,7 +1,7 @@
 //! What all collections have in common.
 
 use super::{EntryKind, Value};
-use crate::engine::store::elements::{Element, Elements, packed};
+use crate::engine::store::elements::{Element, Elements, Iter, packed};
 
 /// The longest element that Redis stores in a list pack.
 const LISTED_BYTES_MAX: usize = 64;
@@ -89,25 +89,17 @@ impl<'a> Collection<'a> {
 
     /// The elements from a position on.
     pub fn iter_from(&self, position: usize) -> impl Iterator<Item = Element<'a>> + use<'a> {
-        let (small, large) = match self.stored {
-            Stored::Small(bytes) => (bytes, None),
-            Stored::Large(elements) => (&[][..], Some(elements)),
+        let stored = match self.stored {
+            Stored::Small(bytes) => Iter::packed(packed::after(bytes, position)),
+            Stored::Large(elements) => elements.iter_from(position),
         };
-        let large = large.into_iter().flat_map(move |elements| elements.iter_from(position));
         let now_ms = self.now_ms;
-        let stored = packed::elements(small).skip(position).chain(large);
         stored.filter(move |element| !element.has_expired(now_ms))
     }
 
     /// All elements.
     pub fn iter(&self) -> impl Iterator<Item = Element<'a>> + use<'a> {
-        let (small, large) = match self.stored {
-            Stored::Small(bytes) => (bytes, None),
-            Stored::Large(elements) => (&[][..], Some(elements)),
-        };
-        let now_ms = self.now_ms;
-        let stored = packed::elements(small).chain(large.into_iter().flat_map(Elements::iter));
-        stored.filter(move |element| !element.has_expired(now_ms))
+        self.iter_from(0)
     }
 
     /// Visits elements from a cursor on, about `count` if there are as many, and returns the cursor to continue from.

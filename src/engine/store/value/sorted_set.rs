@@ -2,7 +2,7 @@
 
 use super::collection::{Collection, Stored};
 use super::{Traits, Value};
-use crate::engine::store::elements::{Element, Order, packed};
+use crate::engine::store::elements::{Element, Iter, Order, packed};
 
 pub(super) const TRAITS: Traits = Traits {
     name: "zset",
@@ -56,13 +56,11 @@ impl Score {
 
 impl<'a> Collection<'a> {
     /// The members by score, from a position in that order on.
-    pub fn ranked_from(&self, position: usize) -> impl Iterator<Item = Element<'a>> + use<'a> {
-        let (small, large) = match self.stored {
-            Stored::Small(bytes) => (bytes, None),
-            Stored::Large(elements) => (&[][..], Some(elements)),
-        };
-        let large = large.into_iter().flat_map(move |elements| elements.ranked_from(position));
-        packed::elements(small).skip(position).chain(large)
+    pub fn ranked_from(&self, position: usize) -> Iter<'a> {
+        match self.stored {
+            Stored::Small(bytes) => Iter::packed(packed::after(bytes, position)),
+            Stored::Large(elements) => elements.ranked_from(position),
+        }
     }
 
     /// How many members come before this score and name.

@@ -41,7 +41,7 @@ impl Buffer {
     pub(super) fn replace(&mut self, range: Range<usize>, new: [&[u8]; 3]) {
         let new_end = range.start + new.iter().map(|part| part.len()).sum::<usize>();
         let len = new_end + self.len - range.end;
-        if room_for(len) == self.room.len()
+        if (len == self.len || room_for(len) == self.room.len())
             && let Some(room) = Arc::get_mut(&mut self.room)
         {
             if new_end != range.end {

@@ -1,7 +1,7 @@
 //! Builds a new collection from many elements at once: in their order, so that no piece is written twice.
 
 use super::expiry::Expiries;
-use super::{Elements, GROUP_LEN_MAX, Group, OVERHEAD_BYTES, Piece, bound_between, hashed, ranked};
+use super::{Bound, Elements, GROUP_LEN_MAX, Group, OVERHEAD_BYTES, Piece, hashed, ranked};
 use crate::engine::store::due::NEVER_S;
 use crate::engine::store::elements::packed::{self, Change, Element};
 use crate::engine::store::elements::{Order, PIECE_BYTES_MAX, Place};
@@ -58,7 +58,7 @@ impl Elements {
 /// Packs elements that are in order.
 fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Piece> {
     let mut pieces = Vec::new();
-    let (mut from, mut last) = (Place::new(), Place::new());
+    let (mut from, mut last) = (Bound::default(), Place::new());
     let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX);
     for element in elements {
         let (change, place) = (Change::Put(*element), packed::place_of(order, element.name));
@@ -66,7 +66,7 @@ fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Piece> {
         if !bytes.is_empty() && bytes.len() + packed::len_of(&change) > PIECE_BYTES && place != last {
             pieces.push(Piece::new(std::mem::take(&mut from), &[&bytes]));
             bytes.clear();
-            from = bound_between(&last, &place);
+            from = Bound::between(&last, &place);
         }
         packed::push(&change, &mut bytes);
         last = place;

@@ -3,7 +3,7 @@
 //! Hashes and ordinals are spread evenly, and so are most scores within a group. So the search begins where the place would
 //! be if all pieces were alike.
 
-use super::{Elements, Group, Piece};
+use super::{Elements, GROUP_LEN_MAX, Group, Piece, Sought};
 use crate::engine::store::elements::{Order, packed};
 use crate::engine::store::entry;
 use arrayvec::ArrayVec;
@@ -12,22 +12,17 @@ use std::ops::Range;
 /// Lookups whose cache misses overlap. The pieces of more would not stay in the fastest cache.
 const PREFETCHED_MAX: usize = 16;
 
-/// The first 8 bytes of a place as a number.
+/// The index that a head would have among the `len` pieces of a group, if they were spread evenly over these heads.
 #[inline]
-fn head(place: &[u8]) -> u64 {
-    place.first_chunk().map_or(0, |head| u64::from_be_bytes(*head))
-}
-
-/// The index that a place would have among `len` items that are spread evenly over these heads.
-#[inline]
-fn interpolated(place: &[u8], heads: Range<u64>, len: usize) -> usize {
-    let step = heads.end.saturating_sub(heads.start) / len.max(1) as u64;
-    let index = head(place).saturating_sub(heads.start) / step.max(1);
-    index.min(len.saturating_sub(1) as u64) as usize
+fn interpolated(head: u64, heads: Range<u64>, len: usize) -> usize {
+    // The product has to fit.
+    const SHIFT: u32 = GROUP_LEN_MAX.ilog2() + 1;
+    let [part, all] = [head, heads.end].map(|head| head.saturating_sub(heads.start) >> SHIFT);
+    ((part * len as u64 / all.max(1)) as usize).min(len - 1)
 }
 
 /// The index of the last item that is not `above`; 0 if there is none. Looks around `guess`, in steps that double.
-#[inline]
+#[inline(always)]
 fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usize {
     let (mut low, mut high, mut step) = (guess, guess + 1, 1);
     while low > 0 && is_above(&items[low]) {
@@ -42,18 +37,18 @@ fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usiz
 }
 
 impl Group {
-    #[inline]
-    fn covering(&self, place: &[u8], guess: usize) -> usize {
-        covering(&self.pieces, guess, |piece| packed::is_before(place, &piece.from))
+    #[inline(always)]
+    fn covering(&self, place: Sought<'_>, guess: usize) -> usize {
+        covering(&self.pieces, guess, |piece| piece.from.is_above(place))
     }
 }
 
 impl Elements {
     /// The index of the group that covers a place, and a guess at the index of the piece.
-    #[inline]
-    fn approach(&self, place: &[u8]) -> Option<(usize, usize)> {
+    #[inline(always)]
+    fn approach(&self, place: Sought<'_>) -> Option<(usize, usize)> {
         let groups = &self.groups[..];
-        let is_above = |group: &Group| packed::is_before(place, &group.from);
+        let is_above = |group: &Group| group.from.is_above(place);
         let at = match groups {
             [] => return None,
             _ if self.order != Order::Name => self.hashed_group(place),
@@ -66,21 +61,22 @@ impl Elements {
     }
 
     /// The index of the group that covers a place in the order by hash.
-    #[inline]
-    fn hashed_group(&self, place: &[u8]) -> usize {
-        let guess = (u128::from(head(place)) * self.groups.len() as u128) >> u64::BITS;
-        covering(&self.groups, guess as usize, |group| packed::is_before(place, &group.from))
+    #[inline(always)]
+    fn hashed_group(&self, place: Sought<'_>) -> usize {
+        let guess = (u128::from(place.head) * self.groups.len() as u128) >> u64::BITS;
+        covering(&self.groups, guess as usize, |group| group.from.is_above(place))
     }
 
     /// A guess at the index of the piece that covers a place, in the group at an index.
-    #[inline]
-    fn guess(&self, at: usize, place: &[u8]) -> usize {
-        let end = self.groups.get(at + 1).map_or(u64::MAX, |next| head(&next.from));
-        interpolated(place, head(&self.groups[at].from)..end, self.groups[at].pieces.len())
+    #[inline(always)]
+    fn guess(&self, at: usize, place: Sought<'_>) -> usize {
+        let end = self.groups.get(at + 1).map_or(u64::MAX, |next| next.from.head());
+        interpolated(place.head, self.groups[at].from.head()..end, self.groups[at].pieces.len())
     }
 
     /// The indexes of the group and the piece that cover a place; `None` if there are no pieces.
     pub(super) fn locate(&self, place: &[u8]) -> Option<(usize, usize)> {
+        let place = Sought::new(place);
         let (at, guess) = self.approach(place)?;
         Some((at, self.groups[at].covering(place, guess)))
     }
@@ -91,24 +87,26 @@ impl Elements {
         let far = lookups.filter(|(elements, _)| elements.groups.len() > 1 && elements.order != Order::Name);
         let mut groups = far.map(|(elements, name)| {
             let place = packed::hashed_place(name);
-            (elements, elements.hashed_group(&place), place)
+            (elements, elements.hashed_group(Sought::new(&place)), place)
         });
         loop {
             // A guess reads the group's number of pieces. Apart from the search, those misses overlap as well.
             let next: ArrayVec<_, PREFETCHED_MAX> = groups.by_ref().take(PREFETCHED_MAX).collect();
-            let guesses =
-                next.iter().map(|&(all, at, place)| (&all.groups[at], place, all.guess(at, &place)));
+            let guesses = next
+                .iter()
+                .map(|&(all, at, place)| (&all.groups[at], place, all.guess(at, Sought::new(&place))));
             let next: ArrayVec<_, PREFETCHED_MAX> = guesses.collect();
             let mut read = 0;
             for &(group, _, guess) in &next {
                 let near = group.pieces[guess.saturating_sub(2)..].iter().take(6);
                 read ^= near.fold(0, |read, piece| read ^ u64::from(piece.count));
             }
-            let pieces =
-                next.iter().map(|(group, place, guess)| &group.pieces[group.covering(place, *guess)]);
+            let pieces = next
+                .iter()
+                .map(|(group, place, guess)| &group.pieces[group.covering(Sought::new(place), *guess)]);
             let pieces: ArrayVec<&Piece, PREFETCHED_MAX> = pieces.collect();
             // One byte of each first: the translation of its address takes longest.
-            read ^= pieces.iter().fold(0, |read, piece| read ^ head(&piece.bytes));
+            read ^= pieces.iter().fold(0, |read, piece| read ^ u64::from(*piece.bytes.first().unwrap_or(&0)));
             read ^= pieces.iter().fold(0, |read, piece| read ^ entry::prefetch(&piece.bytes));
             std::hint::black_box(read);
             if !next.is_full() {

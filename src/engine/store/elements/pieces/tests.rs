@@ -20,12 +20,12 @@ fn check(elements: &Elements, model: &Model) {
     elements.check_expiries();
     let pieces = || elements.groups.iter().flat_map(|group| group.pieces.iter());
     assert_eq!(elements.bytes, pieces().map(Piece::size).sum::<u64>());
-    assert!(pieces().map(|piece| &piece.from).is_sorted_by(|a, b| a < b));
+    assert!(pieces().map(|piece| &*piece.from).is_sorted_by(|a, b| a < b));
     for (group, next) in elements.groups.iter().zip(elements.groups.iter().skip(1)) {
-        assert!(group.pieces.last().expect("a piece").from < next.from);
+        assert!(*group.pieces.last().expect("a piece").from < *next.from);
     }
     for group in &elements.groups {
-        assert_eq!(group.from, group.pieces[0].from);
+        assert_eq!(*group.from, *group.pieces[0].from);
         assert_eq!(group.count, group.pieces.iter().map(|piece| piece.count as usize).sum::<usize>());
     }
 }

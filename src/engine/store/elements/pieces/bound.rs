@@ -1,0 +1,96 @@
+//! Lower bounds of pieces, which are compared as numbers.
+
+use crate::engine::store::elements::Place;
+use std::ops::Deref;
+
+/// The first 8 bytes of a place, with zeros after a shorter one. Places with different heads are in the order of these.
+#[inline]
+fn head_of(place: &[u8]) -> [u8; 8] {
+    place.first_chunk().copied().unwrap_or_else(|| std::array::from_fn(|at| *place.get(at).unwrap_or(&0)))
+}
+
+/// A place that is looked for.
+#[derive(Clone, Copy)]
+pub(super) struct Sought<'a> {
+    pub head: u64,
+    place: &'a [u8],
+}
+
+impl Sought<'_> {
+    #[inline]
+    pub(super) fn new(place: &[u8]) -> Sought<'_> {
+        Sought { head: u64::from_be_bytes(head_of(place)), place }
+    }
+}
+
+/// The lowest place that an element of a piece can have. By default it is the empty one.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Bound {
+    head: [u8; 8],
+    /// The place, unless it is the head. A head of zeros alone stands for the empty place.
+    other: Option<Box<Place>>,
+}
+
+impl Bound {
+    pub(super) fn new(place: &[u8]) -> Bound {
+        let bound = Bound { head: head_of(place), other: None };
+        if *bound == *place { bound } else { Bound { other: Some(Box::new(place.into())), ..bound } }
+    }
+
+    /// A bound for `place` that is above `below`. It is as long as a head, if that tells them apart.
+    pub(super) fn between(below: &[u8], place: &[u8]) -> Bound {
+        let same = below.iter().zip(place).take_while(|(a, b)| a == b).count();
+        Bound::new(&place[..place.len().min(size_of::<u64>().max(same + 1))])
+    }
+
+    #[inline]
+    pub(super) fn head(&self) -> u64 {
+        u64::from_be_bytes(self.head)
+    }
+
+    #[inline]
+    pub(super) fn is_above(&self, sought: Sought<'_>) -> bool {
+        if self.head() == sought.head { self.is_above_place(sought.place) } else { self.head() > sought.head }
+    }
+
+    #[cold]
+    fn is_above_place(&self, place: &[u8]) -> bool {
+        **self > *place
+    }
+}
+
+impl Deref for Bound {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match &self.other {
+            Some(place) => place,
+            None if self.head() == 0 => &[],
+            None => &self.head,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// With few different bytes, heads are often equal.
+        #[test]
+        fn bounds_are_compared_as_their_places(
+            places in vec((0..10usize, vec(0..2u8, 0..4)), 2..8),
+        ) {
+            let places: Vec<_> = places.into_iter().map(|(zeros, end)| [vec![0; zeros], end].concat()).collect();
+            for place in &places {
+                let bound = Bound::new(place);
+                prop_assert_eq!(&*bound, &place[..]);
+                for other in &places {
+                    prop_assert_eq!(bound.is_above(Sought::new(other)), place > other);
+                }
+            }
+        }
+    }
+}

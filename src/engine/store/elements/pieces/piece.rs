@@ -1,0 +1,140 @@
+//! One piece of a large collection.
+
+use super::bound::Bound;
+use super::buffer::Buffer;
+use super::hashed;
+use crate::engine::store::elements::Order;
+use crate::engine::store::elements::packed::{self, Change, Element};
+use std::ops::Range;
+
+#[derive(Clone, Debug)]
+pub(super) struct Piece {
+    pub from: Bound,
+    pub count: u32,
+    /// From when on the first element that expires has expired.
+    pub due_s: u32,
+    /// The bytes of each element, if they are known to be of one length, as ids are; otherwise 0.
+    stride: u32,
+    pub bytes: Buffer,
+}
+
+impl Piece {
+    pub(super) fn new(from: Bound, parts: &[&[u8]]) -> Piece {
+        let bytes = Buffer::of(parts);
+        let (count, due_s) = packed::survey(&bytes);
+        let stride = bytes.len() / count.max(1);
+        let is_even = packed::parts(&bytes, 1).all(|element| element.len() == stride);
+        Piece { from, count: count as u32, due_s, stride: if is_even { stride as u32 } else { 0 }, bytes }
+    }
+
+    pub(super) fn size(&self) -> u64 {
+        self.bytes.size() + size_of::<Piece>() as u64
+    }
+
+    /// The elements after the first `count`.
+    #[inline]
+    pub(super) fn after(&self, count: usize) -> &[u8] {
+        match self.stride as usize {
+            0 => packed::after(&self.bytes, count),
+            stride => self.bytes.get(count.saturating_mul(stride)..).unwrap_or_default(),
+        }
+    }
+
+    /// The element at a position.
+    #[inline]
+    pub(super) fn at(&self, position: usize) -> Option<Element<'_>> {
+        packed::elements(self.after(position)).next()
+    }
+
+    /// As [`packed::seek`].
+    #[inline]
+    pub(super) fn seek(&self, order: Order, name: &[u8]) -> (Range<usize>, Option<Element<'_>>) {
+        let skipped = if order == Order::Name && self.stride > 0 { self.bytes_before(name) } else { 0 };
+        let (place, found) = packed::seek(order, &self.bytes[skipped..], name);
+        (skipped + place.start..skipped + place.end, found)
+    }
+
+    /// The bytes of the elements before a name, perhaps without the last one. They must be ordered by name and have a stride.
+    fn bytes_before(&self, name: &[u8]) -> usize {
+        let is_before = |at| packed::first_name(self.after(at)).is_some_and(|it| packed::is_before(it, name));
+        // Lists are used at their ends.
+        let (mut low, mut high) = match self.count as usize {
+            _ if !is_before(0) => (0, 0),
+            count @ 2.. if is_before(count - 2) => return (count - 1) * self.stride as usize,
+            count => (1, count),
+        };
+        while low < high {
+            let middle = low.midpoint(high);
+            (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };
+        }
+        low * self.stride as usize
+    }
+
+    /// Makes a change at the place that [`Piece::seek`] has found.
+    #[inline]
+    pub(super) fn change(&mut self, place: Range<usize>, change: &Change<'_>) {
+        self.count -= u32::from(!place.is_empty());
+        let Change::Put(_) = change else { return self.bytes.replace(place, [&[]; 3]) };
+        let mut header = packed::Header::new();
+        let parts = packed::encode(change, &mut header);
+        let len = parts.iter().map(|part| part.len()).sum::<usize>() as u32;
+        self.stride = if self.count == 0 || len == self.stride { len } else { 0 };
+        self.count += 1;
+        self.bytes.replace(place, parts);
+    }
+
+    /// Moves the upper half of the elements into a new piece; `None` if there is no place to cut.
+    pub(super) fn split(&mut self, order: Order) -> Option<Piece> {
+        let (lower, upper) =
+            if order == Order::Name { self.halves_by_name() } else { self.halves_by_hash() }?;
+        *self = lower;
+        Some(upper)
+    }
+
+    fn halves_by_name(&self) -> Option<(Piece, Piece)> {
+        let middle = self.after((self.count as usize / 2).checked_sub(1)?);
+        let mut names = packed::elements(middle).map(|element| element.name);
+        let from = Bound::between(names.next()?, names.next()?);
+        let (lower, upper) = self.bytes.split_at(self.bytes.len() - packed::after(middle, 1).len());
+        Some((Piece::new(self.from.clone(), &[lower]), Piece::new(from, &[upper])))
+    }
+
+    fn halves_by_hash(&self) -> Option<(Piece, Piece)> {
+        let places = packed::elements(&self.bytes).map(|element| hashed(element.name));
+        let mut sorted = Vec::with_capacity(self.count as usize);
+        sorted.extend(places.zip(packed::parts(&self.bytes, 1)));
+        sorted.sort_unstable_by_key(|&(place, _)| place);
+        // Elements at the same place are in the same piece.
+        let cuts = (1..sorted.len()).filter(|&at| sorted[at - 1].0 != sorted[at].0);
+        let middle = cuts.min_by_key(|at| at.abs_diff(sorted.len() / 2))?;
+        let from = Bound::new(&sorted[middle].0.to_be_bytes());
+        let parts: Vec<&[u8]> = sorted.iter().map(|&(_, part)| part).collect();
+        Some((Piece::new(self.from.clone(), &parts[..middle]), Piece::new(from, &parts[middle..])))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    proptest! {
+        /// Most values have one length, so that pieces gain and lose their stride.
+        #[test]
+        fn a_stride_changes_no_result(steps in vec((0..24u8, 0..40usize, any::<bool>()), 0..120)) {
+            let mut piece = Piece::new(Bound::default(), &[]);
+            for (name, len, is_put) in steps {
+                let (name, value) = ([name], vec![7; if len < 38 { 4 } else { len - 35 + len % 2 }]);
+                let found = piece.seek(Order::Name, &name);
+                prop_assert_eq!(&found, &packed::seek(Order::Name, &piece.bytes, &name));
+                let change = if is_put { Change::Put(Element::new(&name, &value)) } else { Change::Remove(&name) };
+                piece.change(found.0, &change);
+                for piece in [&piece, &Piece::new(Bound::default(), &[&piece.bytes])] {
+                    let by_position = (0..=piece.count as usize).map(|position| piece.at(position));
+                    prop_assert!(by_position.eq(packed::elements(&piece.bytes).map(Some).chain([None])));
+                }
+            }
+        }
+    }
+}
