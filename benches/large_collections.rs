@@ -3,6 +3,9 @@
 //! They go to its primary, to the node that it migrates to, and to a node of another cluster, whose figures are the usual ones
 //! for a machine that is as busy. GETs are due at even distances, and those that a slow reply has delayed count with their delay.
 //!
+//! The node that it migrates to is busy all the time, and has a core of its own. Otherwise the figures are the kernel's time
+//! slices: a client or a node that shares this core waits for milliseconds.
+//!
 //! `cargo bench --bench large_collections`; `-- hash`, `list`, `set` or `zset` for one kind.
 
 mod rig;
@@ -15,8 +18,9 @@ use rig::{Failure, block_on, results};
 use std::io;
 use std::net::SocketAddr;
 use std::ops::Range;
-use std::sync::Arc;
+use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 const ELEMENTS: u64 = 10_000_000;
@@ -92,9 +96,29 @@ fn removal(kind: Kind, key: &str, numbers: Range<u64>) -> String {
     }
 }
 
+/// Binds the target to the last core, and this process and the other nodes to the rest.
+fn share_cores(target: &Node, others: [&Node; 2]) -> io::Result<()> {
+    static CORES: OnceLock<usize> = OnceLock::new();
+    let cores = *CORES.get_or_init(|| std::thread::available_parallelism().map_or(1, usize::from));
+    let bind = |cores: &str, process: Option<u32>| {
+        let process = process.ok_or_else(|| io::Error::other("a node has ended"))?.to_string();
+        let output =
+            Command::new("taskset").args(["--all-tasks", "--cpu-list", "--pid", cores, &process]).output()?;
+        let said = String::from_utf8_lossy(&output.stderr);
+        if output.status.success() { Ok(()) } else { Err(io::Error::other(said.trim())) }
+    };
+    let last_of_rest = cores.checked_sub(2).ok_or_else(|| io::Error::other("there is only one core"))?;
+    bind(&(cores - 1).to_string(), target.server.id())?;
+    let mut rest = others.map(|node| node.server.id()).into_iter().chain([Some(std::process::id())]);
+    rest.try_for_each(|process| bind(&format!("0-{last_of_rest}"), process))
+}
+
 async fn bench(kind: Kind) -> Result<(), Failure> {
     let flags = ["--replicas", "1", "--resp-redirect"];
     let (pair, other) = (Node::cluster(&[&flags, &flags]).await?, Node::start(&[]).await?);
+    if let Err(error) = share_cores(&pair[1], [&pair[0], &other]) {
+        println!("the nodes share their cores, as taskset failed: {error}");
+    }
     let nodes = [pair[0].resp, pair[1].resp, other.resp];
     let mut client = Client::connect(nodes[0])?;
     let tag = own_key(&mut client)?;

@@ -2,7 +2,7 @@
 
 use crate::engine::ids::MapId;
 use crate::engine::resp::Reply;
-use crate::engine::session::testing::{TestNode, command, run_in_map, script, script_on};
+use crate::engine::session::testing::{TestNode, command, run_in_map, script, script_on, sent};
 use std::collections::BTreeMap;
 
 #[test]
@@ -208,4 +208,17 @@ fn large_hashes_free_their_memory_in_steps() {
     assert!(full > before + 500_000);
     run_in_map(&mut node, MapId(0), &["DEL", "h"]);
     assert!(node.bytes_used() < before + 10_000, "it counts as free at once");
+}
+
+#[test]
+fn a_wrong_type_is_refused_before_a_long_field() {
+    let mut node = TestNode::new(16);
+    let mut connection = node.connect();
+    let field = "f".repeat(65_537);
+    script_on(&mut node, &mut connection, "SET s v => +OK");
+    for (key, expected) in [("s", "-WRONGTYPE"), ("h", "-ERR")] {
+        let command = format!("*4\r\n$4\r\nHSET\r\n$1\r\n{key}\r\n$65537\r\n{field}\r\n$1\r\nv\r\n");
+        connection.receive(command.as_bytes(), &mut node);
+        assert!(sent(&mut connection).starts_with(expected), "{key}");
+    }
 }

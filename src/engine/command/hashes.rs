@@ -47,15 +47,17 @@ fn integer(args: &[&[u8]], _: usize) -> usize {
 
 /// HSET, and HMSET, which only replies differently.
 fn hset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let (key, pairs) = (e.key(1), e.args[2..].chunks_exact(2));
+    let (key, mut pairs) = (e.key(1), e.args[2..].chunks_exact(2));
     if !pairs.remainder().is_empty() {
         return Err(Refusal::Arity(e.spec.name));
     }
     let mut changes = Changes::default();
-    for pair in pairs {
-        changes.put(e, Element::new(pair[0], pair[1]))?;
-    }
-    let added = changes.make(e, key, Hash)?.added;
+    let checked = pairs.try_for_each(|pair| changes.put(e, Element::new(pair[0], pair[1])));
+    let added = match checked.and_then(|()| changes.make(e, key, Hash)) {
+        Ok(changed) => changed.added,
+        // A value of another kind is the first reason, and counts as used. Other writes need no such lookup.
+        Err(refusal) => return collection_at(e.keys, key, Hash).and(Err(refusal)),
+    };
     match e.spec.name {
         "hmset" => e.reply.ok(),
         _ => e.reply.count(added as u64),

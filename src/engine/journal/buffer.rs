@@ -46,6 +46,12 @@ impl Buffer {
         item.encode(&mut self.bytes);
     }
 
+    /// Appends an item to the frame of the one before: a crash keeps both or neither.
+    pub fn push_joined(&mut self, item: &Item<'_>) {
+        debug_assert!(!self.frames.is_empty());
+        item.encode(&mut self.bytes);
+    }
+
     /// Appends the records of a message, whose operation continues in the next one if `goes_on`.
     #[inline]
     pub fn part(&mut self, item: &Item<'_>, goes_on: bool) {

@@ -126,7 +126,7 @@ impl Rewriting {
             clock: copy.hlc.last(),
         });
         if copy.is_spoilt {
-            buffer.push(&Item::spoilt(id, copy.last));
+            buffer.push_joined(&Item::spoilt(id, copy.last));
         }
         // Kept entries are in earlier segments.
         let begun_at = copy.kept.is_none().then_some(*begun_at);

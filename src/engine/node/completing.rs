@@ -136,7 +136,10 @@ impl Node {
             && table.copies_needed() > 1
             && table.missing_nodes(|node| node == me) > 1
             && table.live_members().all(|member| member.node == me)
-            && table.members.keys().any(|&node| node != me && self.may_return(node))
+            && table
+                .members
+                .keys()
+                .any(|&node| node != me && !self.processes().contains(&node) && self.may_return(node))
             && table.partitions.iter().any(|held| held.primary == me)
     }
 
