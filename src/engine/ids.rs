@@ -215,7 +215,7 @@ fn has_brace(key: &[u8]) -> bool {
         let differs = u64::from_le_bytes(*word) ^ (ONES * u64::from(b'{'));
         found | (differs.wrapping_sub(ONES) & !differs & (ONES << 7))
     });
-    found != 0 || rest.iter().any(|&byte| byte == b'{')
+    found != 0 || rest.contains(&b'{')
 }
 
 /// Bytes that [`crc16`] processes in one step.
