@@ -337,6 +337,7 @@ impl Message<'_> {
             | Message::DiskLate(_)
             | Message::Unite { .. }
             | Message::Wake { .. }
+            | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
             Message::Report { report, .. } => report.since(),

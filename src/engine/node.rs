@@ -33,6 +33,7 @@ mod raising;
 pub mod returning;
 mod routing;
 mod settings;
+mod stopping;
 mod surviving;
 mod timers;
 
@@ -99,7 +100,7 @@ pub struct Node {
     pub(in crate::engine) begins_until_us: u64,
     pub(super) leaving: bool,
     /// Whether this node is about to stop, and will return with its data.
-    pub(super) stops: bool,
+    stop: Option<stopping::Stop>,
     left: bool,
     departure: Departure,
     pub(super) pending_seals: Vec<PendingSeal>,
@@ -204,7 +205,7 @@ impl Node {
             leader_lost_us: None,
             begins_until_us: 0,
             leaving: false,
-            stops: false,
+            stop: None,
             left: false,
             departure: Departure::default(),
             pending_seals: Vec::new(),
@@ -394,7 +395,7 @@ impl Node {
         let leading = leader == Some(me);
         // If this node was elected, that overrides the leader that others have reported.
         if leading || (leader.is_some() && term >= self.peers.term) {
-            if self.peers.leader != leader && (self.leaving || self.stops) {
+            if self.peers.leader != leader && self.leaving {
                 // It has to know at once.
                 self.last_report_us = 0;
             }

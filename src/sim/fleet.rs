@@ -320,7 +320,7 @@ impl Fleet {
             }
             // No member is lost before its copies are complete again: there is no eligible replica
             // to recover from.
-            Order::Salvage { .. } | Order::Merge { .. } => {}
+            Order::Salvage { .. } | Order::Merge { .. } | Order::Stop(_) => {}
         }
     }
 

@@ -86,6 +86,8 @@ pub mod scenario;
 mod sharing_tests;
 #[cfg(test)]
 mod split_tests;
+#[cfg(test)]
+mod stop_tests;
 pub mod terms;
 pub mod testing;
 #[cfg(test)]

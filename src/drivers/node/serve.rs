@@ -297,20 +297,13 @@ impl RunningNode {
         const PATIENCE: Duration = Duration::from_millis(1_500);
         // First, as the next leader knows nothing of orders that this one has given.
         self.log.resign().await;
-        let mut tables = self.core.tables();
-        self.core.with(|engine, now| engine.prepare_stop(now));
         let (mut left, mut progress) = (usize::MAX, Instant::now());
-        loop {
-            tables.mark_unchanged();
+        while !self.core.with(|engine, now| engine.prepare_stop(now)) && progress.elapsed() < PATIENCE {
             let now_left = self.core.look(|engine, _| engine.led_with_others());
             if now_left < left {
                 (left, progress) = (now_left, Instant::now());
             }
-            if left == 0 || progress.elapsed() >= PATIENCE {
-                break;
-            }
-            // That another node leads the Raft group changes no table.
-            let _changed = tokio::time::timeout(Duration::from_millis(50), tables.changed()).await;
+            tokio::time::sleep(Duration::from_millis(5)).await;
         }
         self.core.with(|engine, now| engine.says_goodbye(now));
     }

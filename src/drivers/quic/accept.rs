@@ -120,7 +120,7 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened) {
     let Some(handler) = shared.handler() else {
         return;
     };
-    let Opened { connection, hello, mut send, .. } = opened;
+    let Opened { connection, hello, serial, mut send, .. } = opened;
     if let Some(reason) = handler.outdated(&hello) {
         shared.note_refusal(RefusalKind::Hello, connection.remote_address(), &reason);
         handshake::close(&connection, CloseCode::Version, &reason);
@@ -136,7 +136,9 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened) {
     }
     let _already_closed = send.finish();
     shared.counters.count(|c| c.links_accepted += 1);
-    shared.bring_up(connection, hello, false);
+    // The first released build doesn't number its connections.
+    let serial = if serial == 0 { shared.next_serial() } else { serial };
+    shared.bring_up(connection, hello, false, serial);
 }
 
 async fn accept_client(shared: Rc<Shared>, opened: Opened) {

@@ -101,7 +101,7 @@ impl ClientDialer {
             wall_ms: 0,
         };
         // A client is no member of a cluster, so it names none.
-        Ok(ClientDialer { endpoint, config, introduction: Introduction { hello, cluster: String::new() } })
+        Ok(ClientDialer { endpoint, config, introduction: Introduction::of(hello) })
     }
 
     /// Keeps connections on which nothing is received for at least `silence`, 10 minutes at most. 10 s if not called.

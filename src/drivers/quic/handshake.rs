@@ -234,6 +234,8 @@ pub(super) struct Opened {
     pub(super) hello: Hello,
     /// The name of the other side's cluster; empty if it has none.
     pub(super) cluster: String,
+    /// See [`Introduction::serial`].
+    pub(super) serial: u64,
     pub(super) send: SendStream,
     pub(super) recv: RecvStream,
 }
@@ -258,8 +260,8 @@ pub(super) async fn open(
             read_hello(&mut recv).await
         };
         match outcome.await {
-            Some(Ok(Introduction { hello, cluster })) => {
-                Ok(Opened { connection, hello, cluster, send, recv })
+            Some(Ok(Introduction { hello, cluster, serial })) => {
+                Ok(Opened { connection, hello, cluster, serial, send, recv })
             }
             Some(Err(error)) => {
                 close(&connection, code_of(error), &error.to_string());
@@ -279,7 +281,7 @@ pub(super) async fn open(
 /// `None`: the connection is of no use and has been closed.
 pub(super) async fn read_dialler(connection: &Connection) -> Option<(Opened, Role)> {
     let (send, mut recv) = connection.accept_bi().await.ok()?;
-    let Introduction { hello, cluster } = match read_hello(&mut recv).await {
+    let Introduction { hello, cluster, serial } = match read_hello(&mut recv).await {
         Some(Ok(introduction)) => introduction,
         Some(Err(error)) => {
             close(connection, code_of(error), &error.to_string());
@@ -299,7 +301,7 @@ pub(super) async fn read_dialler(connection: &Connection) -> Option<(Opened, Rol
         close(connection, CloseCode::Role, "this certificate is not a node's");
         return None;
     };
-    Some((Opened { connection: connection.clone(), hello, cluster, send, recv }, role))
+    Some((Opened { connection: connection.clone(), hello, cluster, serial, send, recv }, role))
 }
 
 /// Why a dialler must be refused: it is this node itself, or it expects another node.

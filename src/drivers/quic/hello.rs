@@ -6,6 +6,7 @@
 
 use crate::drivers::pki::Role;
 use crate::engine::ids::{Incarnation, Level, NodeId};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -98,13 +99,21 @@ pub(super) struct Introduction {
     /// The name of the cluster that the sender belongs to, at most [`CLUSTER_BYTES_MAX`] bytes; empty if it
     /// was given none.
     pub(super) cluster: String,
+    /// The number that a dialling node gave this connection, counting from 1; otherwise 0. Handshakes may end in a
+    /// different order on each side, so both rank the links of one dialler by it.
+    pub(super) serial: u64,
 }
 
 impl Introduction {
+    /// An introduction without a cluster name or a serial number.
+    pub(super) fn of(hello: Hello) -> Introduction {
+        Introduction { hello, cluster: String::new(), serial: 0 }
+    }
+
     /// The bytes to send, length included.
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut body = postcard::to_stdvec(&self.hello).unwrap_or_default();
-        body.extend(postcard::to_stdvec(&self.cluster).unwrap_or_default());
+        body.extend(postcard::to_stdvec(&(&self.cluster, self.serial)).unwrap_or_default());
         with_length(&body)
     }
 
@@ -113,16 +122,22 @@ impl Introduction {
     /// # Errors
     /// As [`Hello::decode`].
     pub(super) fn decode(body: &[u8]) -> Result<Introduction, HelloError> {
-        let (hello, appended) = Hello::take(body)?;
-        let mut cluster = String::new();
-        if !appended.is_empty() {
-            (cluster, _) = postcard::take_from_bytes(appended).map_err(|_| HelloError::Malformed)?;
-        }
+        let (hello, rest) = Hello::take(body)?;
+        let (cluster, rest) = appended::<String>(rest)?;
+        let (serial, _) = appended(rest)?;
         if cluster.len() > CLUSTER_BYTES_MAX {
             return Err(HelloError::Malformed);
         }
-        Ok(Introduction { hello, cluster })
+        Ok(Introduction { hello, cluster, serial })
     }
+}
+
+/// Reads a field that earlier builds don't send.
+fn appended<T: Default + DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), HelloError> {
+    if bytes.is_empty() {
+        return Ok((T::default(), bytes));
+    }
+    postcard::take_from_bytes(bytes).map_err(|_| HelloError::Malformed)
 }
 
 /// Puts the length before a hello. Only the names have no fixed bound, and the mesh bounds them at its start;
@@ -178,7 +193,7 @@ mod tests {
     /// of how many bytes each decoder leaves.
     #[test]
     fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-        const NOTED: (u16, u32) = (3, 1_430_467_019);
+        const NOTED: (u16, u32) = (3, 1_994_269_740);
         let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
         let mut random = |below: u64| {
             seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -225,21 +240,21 @@ mod tests {
         let mut long = hello();
         long.name.push('a');
         assert_eq!(Hello::decode(&long.encode()[2..]), Err(HelloError::Malformed));
-        let long = Introduction { hello: hello(), cluster: "c".repeat(CLUSTER_BYTES_MAX + 1) };
+        let long = Introduction { cluster: "c".repeat(CLUSTER_BYTES_MAX + 1), ..Introduction::of(hello()) };
         assert_eq!(Introduction::decode(&long.encode()[2..]), Err(HelloError::Malformed));
     }
 
     #[test]
     fn builds_with_and_without_the_appended_fields_understand_each_other() {
-        let introduction = Introduction { hello: hello(), cluster: "c".repeat(CLUSTER_BYTES_MAX) };
+        let introduction =
+            Introduction { hello: hello(), cluster: "c".repeat(CLUSTER_BYTES_MAX), serial: u64::MAX };
         let bytes = introduction.encode();
         assert!(bytes.len() <= 2 + HELLO_BYTES_MAX);
         assert_eq!(usize::from(u16::from_le_bytes([bytes[0], bytes[1]])), bytes.len() - 2);
         assert_eq!(Hello::decode(&bytes[2..]), Ok(hello()));
         let later = [&bytes[2..], b"a field of the future"].concat();
         assert_eq!(Introduction::decode(&later), Ok(introduction));
-        let earlier = Introduction { hello: hello(), cluster: String::new() };
-        assert_eq!(Introduction::decode(&hello().encode()[2..]), Ok(earlier));
+        assert_eq!(Introduction::decode(&hello().encode()[2..]), Ok(Introduction::of(hello())));
     }
 
     proptest! {

@@ -181,7 +181,7 @@ pub(super) struct Shared {
     handler: RefCell<Option<Rc<dyn Links>>>,
     peers: RefCell<BTreeMap<NodeId, Vec<Rc<Link>>>>,
     maintained: RefCell<BTreeMap<NodeId, Rc<Maintained>>>,
-    next_serial: Cell<u64>,
+    last_serial: Cell<u64>,
     pub(super) handshakes: Cell<usize>,
     pub(super) admission: RefCell<Admission>,
     pub(super) clients: Cell<usize>,
@@ -226,7 +226,7 @@ impl Mesh {
             handler: RefCell::new(Some(handler)),
             peers: RefCell::default(),
             maintained: RefCell::default(),
-            next_serial: Cell::new(0),
+            last_serial: Cell::new(0),
             handshakes: Cell::new(0),
             admission,
             clients: Cell::new(0),
@@ -487,7 +487,13 @@ impl Shared {
             expects,
             wall_ms: self.config.clock.leading_ms(),
         };
-        Introduction { hello, cluster: self.config.cluster.clone() }
+        Introduction { cluster: self.config.cluster.clone(), ..Introduction::of(hello) }
+    }
+
+    /// The serial number of a new connection.
+    pub(super) fn next_serial(&self) -> u64 {
+        self.last_serial.set(self.last_serial.get() + 1);
+        self.last_serial.get()
     }
 
     pub(super) fn note_refusal(&self, kind: RefusalKind, addr: SocketAddr, reason: &dyn std::fmt::Display) {
@@ -523,7 +529,7 @@ impl Shared {
         expects: Option<NodeId>,
     ) -> Result<NodeId, DialError> {
         let handler = self.handler().ok_or(DialError::Closed)?;
-        let ours = self.introduction(expects);
+        let ours = Introduction { serial: self.next_serial(), ..self.introduction(expects) };
         let timeout = self.config.dial_timeout;
         let config = self.dial_config.borrow().clone();
         let dialled = handshake::open(&self.endpoint, config, addr, &ours, timeout).await;
@@ -561,27 +567,27 @@ impl Shared {
             return Err(DialError::Refused(reason));
         }
         self.counters.count(|c| c.links_dialled += 1);
-        self.bring_up(connection, hello, true);
+        self.bring_up(connection, hello, true, ours.serial);
         Ok(peer)
     }
 
     /// Registers a link and starts its tasks.
     ///
-    /// Both sides prefer the link dialled by the lower id, and of several from one dialler the newest. Of the others,
-    /// each side closes those that it dialled after a moment; until then both sides read them.
+    /// Both sides prefer the link dialled by the lower id, and of several from one dialler that with the highest
+    /// serial number. Of the others, each side closes those that it dialled after a moment; until then both sides read
+    /// them. Frames are lost unnoticed if the sides prefer different links.
     pub(super) fn bring_up(
         self: &Rc<Self>,
         connection: quinn::Connection,
         hello: Hello,
         dialled_by_us: bool,
+        serial: u64,
     ) {
         let Some(handler) = self.handler() else {
             handshake::close(&connection, CloseCode::Shutdown, "shutting down");
             return;
         };
         let peer = hello.node;
-        let serial = self.next_serial.get();
-        self.next_serial.set(serial + 1);
         let preferred = dialled_by_us == (self.config.node < peer);
         let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial)));
         link.heard_us.set(self.now_us());

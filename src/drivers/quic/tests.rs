@@ -439,10 +439,35 @@ fn dialling_twice_from_one_side_ends_with_one_link() {
         let (a, b) = (TestNode::start(A), TestNode::start(B));
         let (first, second) = tokio::join!(b.mesh.dial(a.addr), b.mesh.dial(a.addr));
         assert_eq!((first, second), (Ok(A), Ok(A)));
+        until(|| a.mesh.0.current(B).map(|link| link.rank) == Some((false, 2))).await;
+        assert_eq!(b.mesh.0.current(A).unwrap().rank, (false, 2));
         until(|| a.mesh.connections(B) == 1 && b.mesh.connections(A) == 1).await;
         a.up(B).await;
         b.up(A).await;
         assert!(a.has_event().is_none() && b.has_event().is_none());
+    });
+}
+
+/// Regression: each side preferred the link whose handshake it had finished last. The dialler then closed the link that
+/// the other side was using, and forwarded writes on it ended in doubt.
+#[test]
+fn of_two_links_from_one_side_the_later_dial_is_used_whichever_arrives_first() {
+    run(async {
+        for (serials, used) in [([2, 1], 0), ([1, 2], 1), ([0, 0], 1)] {
+            let a = TestNode::start(A);
+            let mut links = Vec::new();
+            for serial in serials {
+                let ours = Introduction { serial, ..Introduction::of(node_hello()) };
+                links.push(open(a.addr, Role::Node, &ours).await.unwrap());
+                until(|| a.mesh.connections(B) == links.len()).await;
+            }
+            assert!(a.mesh.send(B, Class::Hot, Bytes::from_static(b"on the later dial")));
+            let arrived = tokio::select! {
+                Ok(_) = links[0].connection.accept_uni() => 0,
+                Ok(_) = links[1].connection.accept_uni() => 1,
+            };
+            assert_eq!(arrived, used, "{serials:?}");
+        }
     });
 }
 
@@ -514,13 +539,15 @@ fn a_new_trust_is_for_new_links_and_the_old_ones_stay() {
 
 /// Dials with any given hello.
 async fn dial_with(addr: SocketAddr, role: Role, hello: &Hello) -> Result<NodeId, DialError> {
+    open(addr, role, &Introduction::of(hello.clone())).await.map(|opened| opened.hello.node)
+}
+
+async fn open(addr: SocketAddr, role: Role, ours: &Introduction) -> Result<handshake::Opened, DialError> {
     let trust = trust("one secret of the test");
     let timeouts = Timeouts { idle_timeout: DEADLINE, keep_alive: DEADLINE };
     let config = transport::client_config(trust.client_config(role).unwrap(), timeouts).unwrap();
     let endpoint = quinn::Endpoint::client(any_port()).unwrap();
-    let introduction = Introduction { hello: hello.clone(), cluster: String::new() };
-    let opened = handshake::open(&endpoint, config, addr, &introduction, DEADLINE).await;
-    opened.map(|opened| opened.hello.node)
+    handshake::open(&endpoint, config, addr, ours, DEADLINE).await
 }
 
 fn node_hello() -> Hello {

@@ -4,7 +4,7 @@ use super::draft::Draft;
 use super::failover::Seals;
 use super::goal::Goal;
 use super::handover::{Handovers, successor};
-use super::message::{Report, Sealed};
+use super::message::{Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
 use super::reconcile::{assign, attach, complete_copies, prune, retire, trim};
@@ -40,6 +40,8 @@ pub(super) struct Leading {
     requests: Requests,
     /// Members that are about to stop, and return with their data.
     stopping: BTreeSet<NodeId>,
+    /// Those of them that wait for [`Order::Stop`].
+    unconfirmed: BTreeSet<NodeId>,
     pauses: Pauses,
     copying: Pace,
     /// Partitions with complete copies that are no longer needed, and since when. Those copies are removed once all
@@ -73,6 +75,7 @@ impl Leading {
             handovers: Handovers::default(),
             requests: Requests::default(),
             stopping: BTreeSet::new(),
+            unconfirmed: BTreeSet::new(),
             pauses: Pauses::default(),
             copying: Pace::default(),
             surplus_us: BTreeMap::new(),
@@ -181,7 +184,8 @@ impl Leading {
                 }
                 return;
             }
-            Report::Stop => {
+            Report::Stop if self.table.is_live(from) => {
+                self.unconfirmed.insert(from);
                 if self.stopping.insert(from) {
                     self.orders_stale = true;
                     self.wake(now, 0);
@@ -225,6 +229,9 @@ impl Leading {
         if alarm {
             self.wake(now, 0);
         }
+        if self.proposed_until_us.is_none() {
+            self.confirm_stops(outputs);
+        }
         let due = self.due_us.is_some_and(|due_us| now.mono_us >= due_us);
         if due && self.proposed_until_us.is_none() {
             self.due_us = None;
@@ -241,6 +248,19 @@ impl Leading {
             self.salvage.follow(now, config, &self.table, observed, outputs);
             self.handovers.follow(now, config, &self.table, &self.goal, &self.stopping, outputs);
             self.alarm_us = self.next_alarm_us(now, config, observed);
+        }
+    }
+
+    /// Answers the stopping members that have nothing left to hand over. No entry may be in flight: it could hand them a
+    /// partition.
+    fn confirm_stops(&mut self, outputs: &mut VecDeque<ControllerOutput>) {
+        let Leading { table, goal, stopping, unconfirmed, .. } = self;
+        let is_done = |node: &NodeId| {
+            let mut led = table.partition_ids().zip(&table.partitions).filter(|(_, it)| it.primary == *node);
+            led.all(|(partition, _)| successor(table, goal, partition, stopping).is_none())
+        };
+        for to in unconfirmed.extract_if(.., is_done) {
+            outputs.push_back(ControllerOutput::Send { to, order: Order::Stop(table.version) });
         }
     }
 
@@ -281,7 +301,7 @@ impl Leading {
         prune(hesitates, &mut draft);
         let pause_us = config.lagging_pause_ms * 1_000;
         let (goal, pauses) = (&mut self.goal, &mut self.pauses);
-        self.requests.change_partitions(now, pause_us, goal, pauses, &mut draft);
+        self.requests.change_partitions(now, pause_us, goal, pauses, &self.stopping, &mut draft);
         if !observed.holds_back {
             assign(&self.goal, &mut draft);
         }

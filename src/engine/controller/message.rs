@@ -69,7 +69,8 @@ pub enum Report {
     Notify(Classes),
     /// A program swaps two databases. From level 3 on.
     Swap(Swap),
-    /// The sender is about to stop, and will return with its data: others should be primary meanwhile. From level 3 on.
+    /// The sender is about to stop, and will return with its data: others should be primary meanwhile. It is repeated
+    /// until [`Order::Stop`] arrives. From level 3 on.
     Stop,
 }
 
@@ -153,6 +154,9 @@ pub enum Order {
         /// The eligible replica that applies the records.
         to: NodeId,
     },
+    /// The answer to [`Report::Stop`]: from this version of the partition table on, the member is primary only of
+    /// partitions that no other member can take, and is handed no further ones. From level 3 on.
+    Stop(TableVersion),
 }
 
 /// The answer to [`Order::Seal`]. It may come in parts.

@@ -173,13 +173,14 @@ impl Requests {
         pause_us: u64,
         goal: &mut Goal,
         pauses: &mut Pauses,
+        stopping: &BTreeSet<NodeId>,
         draft: &mut Draft,
     ) {
         for (&(partition, node), &(epoch, since)) in &self.completed {
             draft.push(TableChange::Complete { partition, epoch, node, since });
         }
         for (&partition, &(epoch, to)) in &self.ready {
-            if !draft.push(TableChange::Handover { partition, epoch, to }) {
+            if stopping.contains(&to) || !draft.push(TableChange::Handover { partition, epoch, to }) {
                 // The primary has queued its writes and waits for a new epoch.
                 draft.push(TableChange::CancelHandover { partition, epoch });
             }

@@ -148,12 +148,14 @@ impl Engine {
         self.tick_membership(now);
     }
 
-    /// The node is about to stop, and will return with its data: others become primary of its partitions.
-    pub fn prepare_stop(&mut self, now: Now) {
+    /// The node is about to stop, and will return with its data: others become primary of its partitions. Call it every
+    /// few milliseconds until it returns true: from then on, clients of other nodes don't notice the stop.
+    pub fn prepare_stop(&mut self, now: Now) -> bool {
         self.node.facts.now = now;
-        self.node.stops = true;
-        self.node.last_report_us = 0;
-        self.tick_membership(now);
+        let is_prepared = self.node.prepare_stop();
+        self.node.tick_voters(now);
+        self.settle();
+        is_prepared
     }
 
     /// The node stops now: the others needn't find out by its silence.
@@ -166,11 +168,7 @@ impl Engine {
 
     /// How much this node leads that another member could lead: partitions, and the Raft group.
     pub fn led_with_others(&self) -> usize {
-        let (me, table) = (self.me(), self.table());
-        let has_heir = |isr: &[NodeId]| isr.iter().any(|&node| node != me && self.node.peers.linked(node));
-        let members = table.live_members().map(|member| member.node).collect::<Vec<_>>();
-        let led = table.partitions.iter().filter(|held| held.primary == me && has_heir(&held.isr)).count();
-        led + usize::from(self.node.leading && has_heir(&members))
+        self.node.led_with_others()
     }
 
     /// As [`Engine::leave`], if another member is up. Returns how many partitions still name this node; `None` if it can't

@@ -105,6 +105,7 @@ fn is_possible_order(order: &Order) -> bool {
             partitions.iter().all(|(_, epoch)| can_be(&[epoch.0]))
         }
         Order::Handover { epoch, .. } | Order::Merge { epoch, .. } => can_be(&[epoch.0]),
+        Order::Stop(version) => can_be(&[version.0]),
     }
 }
 

@@ -47,9 +47,6 @@ impl Node {
             if self.leaving && listed.is_some() {
                 self.report(Report::Leave);
             }
-            if self.stops {
-                self.report(Report::Stop);
-            }
             // A node that is cut off drops the request: it would be outdated when the node is back.
             self.copies_wanted = self.copies_wanted.filter(|_| self.facts.sees_majority());
             if let Some(copies) = self.copies_wanted {
@@ -82,7 +79,7 @@ impl Node {
             // A node that died a moment ago is still linked: a set of voters must not depend on it.
             let lately_us = now_us.saturating_sub(self.facts.config.peers.lease_us);
             // The only voter has no other that could lead in its place.
-            let stays = !self.stops || current.len() > 1;
+            let stays = self.stop.is_none() || current.len() > 1;
             let alive = |node: NodeId| {
                 let peers = &self.peers;
                 let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;

@@ -266,6 +266,7 @@ impl Cluster {
             return;
         }
         match order {
+            Order::Stop(_) => {}
             Order::Seal { deposed, partitions } => {
                 let fake = self.nodes.get_mut(&to).expect("it works");
                 let mut answers = Vec::new();

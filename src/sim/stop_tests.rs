@@ -1,0 +1,75 @@
+//! Nodes with data folders that stop on purpose, and return.
+
+use super::cluster::Cluster;
+use super::disk_tests::{cluster, seat};
+use super::testing::{SECOND_US, submit, whole};
+use crate::engine::ids::NodeId;
+
+const STEP_US: u64 = 2_000;
+
+/// Clients that write at one node, and accept no error.
+struct Writers {
+    node: NodeId,
+    sent: u64,
+    answered: u64,
+    case: String,
+}
+
+impl Writers {
+    /// Sends a write, and lets a moment pass.
+    fn step(&mut self, cluster: &mut Cluster) {
+        self.sent += 1;
+        let key = format!("counter{}", self.sent % 50);
+        if let Some(reply) = submit(cluster, self.node, self.sent, &[b"INCR", key.as_bytes()]) {
+            self.check(&reply);
+        }
+        self.wait(cluster, STEP_US);
+    }
+
+    fn wait(&mut self, cluster: &mut Cluster, us: u64) {
+        cluster.run(us);
+        std::mem::take(&mut cluster.replies).iter().for_each(|(_, _, reply)| self.check(&reply.to_vec()));
+    }
+
+    fn check(&mut self, reply: &[u8]) {
+        assert!(reply.starts_with(b":"), "{}: {}", self.case, reply.escape_ascii());
+        self.answered += 1;
+    }
+}
+
+/// Regression: a node stopped as soon as its own table named no primary on it. Others were still forwarding writes to it,
+/// a new leader handed partitions back to it, and new primaries waited for its leases.
+#[test]
+fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
+    for (seed, count) in (0..12).flat_map(|seed| [(seed, 2), (seed, 3)]) {
+        let (mut cluster, mut nodes) = cluster(seed, count);
+        cluster.network.config.delay_us_max = 10_000;
+        for machine in (0..count).chain([0]) {
+            let (stops, stays) = (nodes[usize::from(machine)], nodes[usize::from((machine + 1) % count)]);
+            let case = format!("seed {seed}, machine {machine} of {count}");
+            let mut writers = Writers { node: stays, sent: 0, answered: 0, case: case.clone() };
+            while !cluster.input(stops, |engine, now| engine.prepare_stop(now)) {
+                // The driver lets another voter lead.
+                if count > 2 && writers.sent % 50 == 0 && cluster.engine(stops).is_leading() {
+                    cluster.depose_leader();
+                }
+                writers.step(&mut cluster);
+                assert!(writers.sent * STEP_US < 20 * SECOND_US, "{case}: it never may stop");
+            }
+            cluster.stop(stops);
+            (0..20).for_each(|_| writers.step(&mut cluster));
+            writers.wait(&mut cluster, SECOND_US);
+            assert_eq!(writers.answered, writers.sent, "{case}: writes wait");
+            nodes[usize::from(machine)] = cluster.start_on(seat(machine));
+            // The next node stops while primaries are still being moved for balance.
+            let has_copies = |cluster: &Cluster| {
+                let table = cluster.engine(nodes[usize::from(machine)]).table();
+                table.is_live(nodes[usize::from(machine)])
+                    && table.members.len() == nodes.len()
+                    && !table.is_short_of_copies()
+            };
+            assert!(cluster.run_until(30 * SECOND_US, has_copies), "{case}: {:?}", cluster.agreed());
+        }
+        assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
+    }
+}
