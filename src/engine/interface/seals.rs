@@ -22,7 +22,7 @@ impl Engine {
                 Some((partition, lane)) => partition.pass_overlay(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,
             },
-            Order::Stop(version) => self.node.stop_confirmed(version),
+            Order::Stop(version) => self.node.stop_confirmed(from, version),
             Order::Handover { partition, epoch, to } => match self.enter(partition) {
                 Some((partition, lane)) => partition.begin_handover(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,

@@ -60,9 +60,10 @@ impl Node {
         others.is_empty()
     }
 
-    /// The controller has answered the report.
-    pub(in crate::engine) fn stop_confirmed(&mut self, version: TableVersion) {
-        if let Some(stop) = &mut self.stop {
+    /// The controller at `from` has answered the report. This node's own one still answers for a moment after another
+    /// node was elected.
+    pub(in crate::engine) fn stop_confirmed(&mut self, from: NodeId, version: TableVersion) {
+        if let Some(stop) = self.stop.as_mut().filter(|_| self.peers.leader == Some(from)) {
             stop.confirmed = Some(Confirmation { term: self.peers.term, version, installed_us: None });
         }
     }

@@ -78,8 +78,8 @@ impl Node {
             current.sort_by_key(|&node| node != me);
             // A node that died a moment ago is still linked: a set of voters must not depend on it.
             let lately_us = now_us.saturating_sub(self.facts.config.peers.lease_us);
-            // The only voter has no other that could lead in its place.
-            let stays = self.stop.is_none() || current.len() > 1;
+            // The only voter has no other that could lead in its place. While it is being replaced, there are two.
+            let stays = self.stop.is_none() || current.len() > 2;
             let alive = |node: NodeId| {
                 let peers = &self.peers;
                 let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
