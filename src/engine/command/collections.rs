@@ -12,9 +12,11 @@ use crate::engine::store::elements::{Change, Changed, Element, packed};
 use crate::engine::store::value::collection::Collection;
 use crate::engine::store::value::sorted_set::Score;
 use crate::engine::store::{EntryKind, KeyRef, Keyspace};
+use arrayvec::ArrayVec;
 use std::collections::HashSet;
 
 /// The collection at a key, if there is one. Refuses a value of another kind.
+#[inline]
 pub(super) fn collection_at<'k>(
     keys: &'k mut Keyspace<'_>,
     key: KeyRef<'_>,
@@ -27,33 +29,61 @@ pub(super) fn collection_at<'k>(
 
 /// Changes to a collection that a command is about to make.
 #[derive(Default)]
-pub(super) struct Changes(Vec<u8>);
+pub(super) struct Changes {
+    /// All of them, while they fit: most commands change one short element, and allocate nothing then.
+    short: ArrayVec<u8, 64>,
+    long: Vec<u8>,
+}
 
 impl Changes {
+    #[inline(always)]
+    fn push(&mut self, change: &Change<'_>) {
+        let mut header = packed::Header::new();
+        let [header, name, value] = packed::encode(change, &mut header);
+        if self.long.is_empty() && header.len() + name.len() + value.len() <= self.short.remaining_capacity()
+        {
+            header.iter().for_each(|&byte| self.short.push(byte));
+            let _fits = self.short.try_extend_from_slice(name).and(self.short.try_extend_from_slice(value));
+        } else {
+            self.push_long(change);
+        }
+    }
+
+    fn push_long(&mut self, change: &Change<'_>) {
+        self.long.extend(self.short.drain(..));
+        packed::push(change, &mut self.long);
+    }
+
+    fn bytes(&self) -> &[u8] {
+        if self.long.is_empty() { &self.short } else { &self.long }
+    }
+
     /// Sets an element. Refuses one beyond the limits.
+    #[inline]
     pub fn put(&mut self, e: &Execution<'_, '_>, element: Element<'_>) -> Result<(), Refusal> {
         let bytes_max = e.keys.context().limits.key_bytes_max as usize;
         if element.name.len() > bytes_max {
             return Err(Refusal::ElementTooLong { bytes_max });
         }
         e.check_value_len(element.value.len())?;
-        packed::push(&Change::Put(element), &mut self.0);
+        self.push(&Change::Put(element));
         Ok(())
     }
 
     /// Removes the element of this name.
+    #[inline]
     pub fn remove(&mut self, name: &[u8]) {
-        packed::push(&Change::Remove(name), &mut self.0);
+        self.push(&Change::Remove(name));
     }
 
     /// As [`put`](Changes::put), for an element that is stored somewhere already.
     pub fn put_known(&mut self, element: Element<'_>) {
-        packed::push(&Change::Put(element), &mut self.0);
+        self.push(&Change::Put(element));
     }
 
     /// Refuses changes that not all nodes would understand.
     fn check(&self, e: &Execution<'_, '_>) -> Result<(), Refusal> {
-        if self.0.is_empty() || e.keys.context().level >= Level(3) {
+        if self.bytes().is_empty() || e.keys.context().level >= Level(3) {
             return Ok(());
         }
         Err(Refusal::err(
@@ -62,6 +92,7 @@ impl Changes {
     }
 
     /// Makes the changes, unless the key has a value of another kind. Without changes, nothing is checked or replicated.
+    #[inline(always)]
     pub fn make(
         self,
         e: &mut Execution<'_, '_>,
@@ -69,11 +100,11 @@ impl Changes {
         kind: EntryKind,
     ) -> Result<Changed, Refusal> {
         self.check(e)?;
-        if self.0.is_empty() {
+        if self.bytes().is_empty() {
             return Ok(Changed::default());
         }
         let expire_at_ms = e.default_expiry();
-        e.keys.change(key, kind, &self.0, expire_at_ms).ok_or(Refusal::WrongType)
+        e.keys.change(key, kind, self.bytes(), expire_at_ms).ok_or(Refusal::WrongType)
     }
 
     /// Replaces a collection by the one that these changes make, which expires at the same time. The memory of the old one
@@ -81,8 +112,8 @@ impl Changes {
     pub fn make_anew(self, e: &mut Execution<'_, '_>, key: KeyRef<'_>, kind: EntryKind) {
         let expire_at_ms = e.keys.peek(key).map_or(0, |view| view.expire_at_ms);
         e.keys.delete(key);
-        if !self.0.is_empty() {
-            e.keys.change(key, kind, &self.0, expire_at_ms);
+        if !self.bytes().is_empty() {
+            e.keys.change(key, kind, self.bytes(), expire_at_ms);
         }
     }
 }

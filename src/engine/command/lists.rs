@@ -12,7 +12,6 @@ use crate::engine::store::EntryKind::List;
 use crate::engine::store::KeyRef;
 use crate::engine::store::elements::Element;
 use crate::engine::store::value::collection::Collection;
-use smallvec::SmallVec;
 
 const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
@@ -153,16 +152,14 @@ fn take(e: &mut Execution<'_, '_>, key: KeyRef<'_>, end: End, count: Option<usiz
         e.reply.array(taken);
     }
     let first = if end == End::Left { 0 } else { len - taken };
-    let mut items: SmallVec<[Element<'_>; 1]> = match taken {
-        1 => list.at(first).into_iter().collect(),
-        _ => list.iter_from(first).take(taken).collect(),
-    };
-    if end == End::Right {
-        items.reverse();
-    }
-    for item in items {
+    let mut take = |item: Element<'_>| {
         e.reply.bulk(item.value);
         changes.remove(item.name);
+    };
+    match end {
+        _ if taken == 1 => list.at(first).into_iter().for_each(take),
+        End::Left => list.iter().take(taken).for_each(take),
+        End::Right => list.iter_from(first).collect::<Vec<_>>().into_iter().rev().for_each(&mut take),
     }
     check_reply_len(&mut e.reply, start)?;
     changes.make(e, key, List)?;

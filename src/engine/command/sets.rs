@@ -63,10 +63,14 @@ fn sadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let key = e.key(1);
     let set = collection_at(e.keys, key, Set)?;
     // Those that are there already are not written again: that would be replicated.
-    let is_new = |member: &&&[u8]| set.is_none_or(|set| set.get(member).is_none());
-    let new: SmallVec<[&[u8]; 4]> = e.args[2..].iter().filter(is_new).copied().collect();
+    let mut new = SmallVec::<[&[u8]; 4]>::new();
+    for &member in &e.args[2..] {
+        if set.as_ref().is_none_or(|set| set.get(member).is_none()) {
+            new.push(member);
+        }
+    }
     let mut changes = Changes::default();
-    for member in new {
+    for member in &new {
         changes.put(e, Element::new(member, b""))?;
     }
     let added = changes.make(e, key, Set)?.added;

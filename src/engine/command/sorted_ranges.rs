@@ -104,7 +104,7 @@ enum Bound<'a> {
 }
 
 impl<'a> Bound<'a> {
-    #[inline]
+    #[inline(always)]
     fn parse(text: &'a [u8], by: By) -> Result<Bound<'a>, Refusal> {
         match by {
             By::Rank => parse_integer(text).map(Bound::Rank).ok_or(Refusal::NotInteger),
@@ -151,6 +151,7 @@ fn parse_bound(text: &[u8]) -> Option<f64> {
 }
 
 /// The ranks between two bounds.
+#[inline(always)]
 fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
     if let (Bound::Rank(start), Bound::Rank(stop)) = (min, max) {
         return range_of(start, stop, set.len());
@@ -160,6 +161,7 @@ fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
 }
 
 /// The ranks that are asked for, in a set that may be absent.
+#[inline(always)]
 fn selected(set: Option<&Collection<'_>>, options: &Options, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
     let Some(set) = set else { return 0..0 };
     let mut range = span(set, min, max);
@@ -180,6 +182,7 @@ fn selected(set: Option<&Collection<'_>>, options: &Options, min: Bound<'_>, max
     }
 }
 
+#[inline(always)]
 fn bounds<'a>(args: &[&'a [u8]], options: &Options) -> Result<(Bound<'a>, Bound<'a>), Refusal> {
     let (first, second) = (Bound::parse(args[0], options.by)?, Bound::parse(args[1], options.by)?);
     // By score and name, a reverse range begins with the maximum.
@@ -187,8 +190,15 @@ fn bounds<'a>(args: &[&'a [u8]], options: &Options) -> Result<(Bound<'a>, Bound<
     Ok(if is_swapped { (second, first) } else { (first, second) })
 }
 
-fn zrange(e: &mut Execution<'_, '_>, at: usize, options: Options, is_general: bool) -> Result<(), Refusal> {
-    let options = options.parse(&e.args[at + 3..], is_general)?;
+fn zrange(
+    e: &mut Execution<'_, '_>,
+    at: usize,
+    mut options: Options,
+    is_general: bool,
+) -> Result<(), Refusal> {
+    if e.args.len() > at + 3 {
+        options = options.parse(&e.args[at + 3..], is_general)?;
+    }
     let (min, max) = bounds(&e.args[at + 1..], &options)?;
     let (key, start) = (e.key(at), e.reply.out.len());
     let set = collection_at(e.keys, key, SortedSet)?;

@@ -55,7 +55,7 @@ pub(super) fn parse_score(text: &[u8]) -> Option<f64> {
 }
 
 /// Writes a member, with its score if `with_score`: RESP3 has pairs.
-#[inline]
+#[inline(always)]
 pub(super) fn write_member(reply: &mut ReplyWriter<'_>, member: &Element<'_>, with_score: bool) {
     if with_score && reply.proto == Proto::Resp3 {
         reply.array(2);

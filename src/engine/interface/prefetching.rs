@@ -7,7 +7,7 @@ use crate::engine::message::{Message, Records};
 use crate::engine::op::EncodedOp;
 use crate::engine::partition::{Copy, Partition};
 use crate::engine::record;
-use crate::engine::store::elements::Elements;
+use crate::engine::store::elements::{Elements, Lookup, Stage};
 use crate::engine::store::prefetch_entry;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
@@ -21,20 +21,26 @@ impl Engine {
         self.prefetch_where(keys, writes, Partition::is_primary);
     }
 
-    /// As [`Engine::prefetch`], and after it, for elements of these names in the collections at the keys.
-    pub fn prefetch_elements(&self, names: &[(PartitionId, u64, &[u8])]) {
-        let elements_of = |id: PartitionId, hash| {
-            let copy =
-                self.lanes.get(id.index()).filter(|partition| partition.is_primary())?.copy.as_ref()?;
-            copy.shard.elements_of(self.lanes.arena_of(id), hash)
-        };
+    /// One step of prefetching elements, after [`Engine::prefetch`] for their keys: the lookup at this index runs its first
+    /// [`Stage`], the one before it its second, and so on. A lookup that needs no further stages is removed.
+    pub fn prefetch_elements(&self, lookups: &mut [Option<Lookup<'_>>], step: usize) {
         let mut last = (None, None);
-        Elements::prefetch(names.iter().filter_map(|&(id, hash, name)| {
-            if last.0 != Some(hash) {
-                last = (Some(hash), elements_of(id, hash));
+        let mut run = |age: usize| {
+            let Some(slot) = lookups.get_mut(step.wrapping_sub(age)) else { return };
+            let Some(Lookup { key, name, progress }) = slot else { return };
+            if last.0 != Some(key.1) {
+                last = (Some(key.1), self.elements_of(*key));
             }
-            Some((last.1?, name))
-        }));
+            if last.1.and_then(|elements| elements.prefetch(Stage::ALL[age], name, progress)).is_none() {
+                *slot = None;
+            }
+        };
+        (0..Stage::ALL.len()).for_each(&mut run);
+    }
+
+    fn elements_of(&self, (id, hash): (PartitionId, u64)) -> Option<&Elements> {
+        let copy = self.lanes.get(id.index()).filter(|partition| partition.is_primary())?.copy.as_ref()?;
+        copy.shard.elements_of(self.lanes.arena_of(id), hash)
     }
 
     fn prefetch_where(&self, keys: &[(PartitionId, u64)], writes: bool, of: impl Fn(&Partition) -> bool) {

@@ -6,6 +6,7 @@ use crate::engine::mutants::Mutation;
 use crate::engine::node::{Engine, Loss, LossRefusal};
 use crate::engine::op;
 use crate::engine::pubsub::Publication;
+use crate::engine::store::elements::Lookup;
 use crate::engine::time::Now;
 
 /// Runs commands for a front end.
@@ -27,8 +28,8 @@ pub trait Backend {
     /// Prefetches the entries of `keys` (partition and hash), which the next commands use, so that their cache misses
     /// overlap. `writes`: some of them will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}
-    /// The same for elements of these names in the collections at the keys.
-    fn prefetch_elements(&self, _names: &[(PartitionId, u64, &[u8])]) {}
+    /// One step of prefetching the elements that the next commands look up. Changes no data.
+    fn prefetch_elements(&self, _lookups: &mut [Option<Lookup<'_>>], _step: usize) {}
     /// The client is gone: its operations that wait for keys end.
     fn stop_waiting(&mut self) {}
     /// Random bits.
@@ -87,8 +88,8 @@ impl Backend for EngineSink<'_> {
         self.engine.prefetch(keys, writes);
     }
 
-    fn prefetch_elements(&self, names: &[(PartitionId, u64, &[u8])]) {
-        self.engine.prefetch_elements(names);
+    fn prefetch_elements(&self, lookups: &mut [Option<Lookup<'_>>], step: usize) {
+        self.engine.prefetch_elements(lookups, step);
     }
 
     fn stop_waiting(&mut self) {

@@ -6,6 +6,7 @@ use crate::engine::database::Spread;
 use crate::engine::ids::{MapId, PartitionId};
 use crate::engine::resp::{COMMON_ARGS_MAX, Decoded, Decoder, Front, ProtocolError, Trust};
 use crate::engine::store::KeyRef;
+use crate::engine::store::elements::{Lookup, Stage};
 use arrayvec::ArrayVec;
 
 /// Commands decoded at a time.
@@ -15,6 +16,8 @@ const ARGS_MAX: usize = 192;
 const ARGS_ROOM: usize = ARGS_MAX + COMMON_ARGS_MAX;
 /// A longer first argument is hardly a key. Its hash is computed only if it is needed.
 const KEY_BYTES_MAX: usize = 256;
+/// The prefetching of an element begins this many commands before its own.
+const STEPS_AHEAD: usize = Stage::ALL.len() - 1;
 
 /// The partition of a key, and its [`KeyRef::hash`].
 pub(super) type Key = (PartitionId, u64);
@@ -167,24 +170,41 @@ impl<'a> Batch<'a> {
         spec
     }
 
-    /// Prefetches the entries of the keys, so that the cache misses of a batch overlap.
-    pub(super) fn prefetch(&self, backend: &impl Backend) {
+    /// Prefetches the entries of the keys, so that the cache misses of a batch overlap, and begins with the elements.
+    #[inline(always)]
+    pub(super) fn prefetch(&self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
         if self.keys.len() > 1 {
             backend.prefetch(&self.keys, self.writes);
         }
         if self.has_collections && self.commands.len() > 1 {
-            self.prefetch_elements(backend);
+            self.begin_lookups(lookups, backend);
         }
     }
 
     #[inline(never)]
-    fn prefetch_elements(&self, backend: &impl Backend) {
-        let mut names = ArrayVec::<_, COMMANDS_MAX>::new();
-        names.extend(self.commands.iter().filter_map(|command| {
-            let (partition, hash) = self.key_of(command)?;
-            Some((partition, hash, command.spec?.element_in(self.args_of(command))?))
+    fn begin_lookups(&self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
+        lookups.0.extend(self.commands.iter().map(|command| {
+            let (key, name) = (self.key_of(command)?, command.spec?.element_in(self.args_of(command))?);
+            Some(Lookup { key, name, progress: Default::default() })
         }));
-        backend.prefetch_elements(&names);
+        if lookups.0.iter().all(Option::is_none) {
+            return lookups.0.clear();
+        }
+        (0..STEPS_AHEAD).for_each(|step| backend.prefetch_elements(&mut lookups.0, step));
+    }
+}
+
+/// The elements that the commands of a batch look up, by their index. Don't move it, as [`Batch`].
+#[derive(Default)]
+pub(super) struct Lookups<'a>(ArrayVec<Option<Lookup<'a>>, COMMANDS_MAX>);
+
+impl Lookups<'_> {
+    /// Continues to prefetch, before the command at this index runs.
+    #[inline(always)]
+    pub(super) fn prefetch(&mut self, next: usize, backend: &impl Backend) {
+        if !self.0.is_empty() {
+            backend.prefetch_elements(&mut self.0, next + STEPS_AHEAD);
+        }
     }
 }
 

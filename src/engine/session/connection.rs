@@ -13,7 +13,7 @@ use measuring::{Kept, KeptAt, Lap, is_measured_alone};
 
 use super::answer::{Answer, answer};
 use super::backend::Backend;
-use super::batch::{Batch, Key, Stop};
+use super::batch::{Batch, Key, Lookups, Stop};
 use super::calls::{self, Begun, Command, FanOut};
 use super::cluster;
 use super::facts::{ClientInfo, ConnectionId, Host, Op, Submitted, Ticket};
@@ -331,12 +331,14 @@ impl Connection {
             let mut batch = Batch::new(pipeline.last);
             let stop = batch.decode(decoder, &input[at..], trust, spread);
             pipeline.last = batch.last;
-            batch.prefetch(host.backend());
+            let mut lookups = Lookups::default();
+            batch.prefetch(&mut lookups, host.backend());
             let (mut begun, mut start, mut lap) = (0, at, Lap::default());
             for command in &batch.commands {
                 if !pipeline.may_begin() {
                     break;
                 }
+                lookups.prefetch(begun, host.backend());
                 // A SELECT before it may have changed the database.
                 let is_selected = pipeline.session.info.map == spread.map;
                 let key = if is_selected { batch.key_of(command) } else { None };

@@ -69,6 +69,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
 impl Shard {
     /// Changes the collection at a key, where `found` is the result of looking up the key. `head` is the entry as it is
     /// after that, without its elements. Anything but a collection of the same kind is replaced.
+    #[inline]
     pub(super) fn change(
         &mut self,
         arena: &mut Arena,
@@ -86,6 +87,19 @@ impl Shard {
             }
             return entry.changed;
         }
+        self.change_small(arena, found, head, changes, hash)
+    }
+
+    /// As [`Shard::change`], unless there is a large collection of the same kind.
+    #[inline(never)]
+    fn change_small(
+        &mut self,
+        arena: &mut Arena,
+        found: Option<(Place, EntryId)>,
+        head: &EntryView<'_>,
+        changes: &[u8],
+        hash: u64,
+    ) -> Changed {
         let same = found.filter(|&(_, id)| entry::kind(arena.bytes(id)) == head.value.kind);
         let old = same.map(|(_, id)| arena.view(id).value);
         let (value, done, elements_due_s) = changed(old.as_ref(), head.value.kind, changes);

@@ -81,7 +81,8 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The place of an element in the orders by hash. It has 8 bytes, although the last ones are 0: `is_before` is fast for these.
+/// The place of an element in the orders by hash. It has 8 bytes, although the last ones are 0: bounds of that length are
+/// compared as numbers.
 #[inline]
 pub fn hashed_place(name: &[u8]) -> [u8; 8] {
     (name_hash(name) & u64::MAX << (64 - ORDER_BITS)).to_be_bytes()
@@ -195,6 +196,10 @@ pub fn encode<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] 
             header.push(value.len() as u8);
             [header, name, value]
         }
+        Change::Remove(name) if name.len() << FLAG_BITS < 0x80 => {
+            header.push((name.len() << FLAG_BITS | REMOVED) as u8);
+            [header, name, &[]]
+        }
         _ => encode_any(change, header),
     }
 }
@@ -222,11 +227,7 @@ fn encode_any<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] 
 pub fn push(change: &Change<'_>, out: &mut Vec<u8>) {
     let mut header = Header::new();
     let [header, name, value] = encode(change, &mut header);
-    match header.len() + name.len() + value.len() {
-        // Most commands change one element. To grow takes twice as long.
-        len if out.capacity() == 0 => *out = Vec::with_capacity(len),
-        len => out.reserve(len),
-    }
+    out.reserve(header.len() + name.len() + value.len());
     header.iter().for_each(|&byte| out.push(byte));
     out.extend_from_slice(name);
     out.extend_from_slice(value);
@@ -293,12 +294,6 @@ fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((rest.get(name_at..name_end)?, rest.get(name_end + value_len..)?))
 }
 
-/// The name of the first change.
-#[inline]
-pub fn first_name(bytes: &[u8]) -> Option<&[u8]> {
-    step(bytes).map(|(name, _)| name)
-}
-
 /// The changes from the first one on whose name is not `skipped`.
 #[inline]
 fn skip_while(mut rest: &[u8], mut skipped: impl FnMut(&[u8]) -> bool) -> &[u8] {
@@ -357,12 +352,14 @@ pub fn survey(bytes: &[u8]) -> (usize, u32) {
 }
 
 /// The element of this name, with its place.
+#[inline]
 pub fn find<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Element<'a>)> {
     let (place, found) = seek(Order::Hash, bytes, name);
     found.map(|element| (place, element))
 }
 
 /// The element of this name with its place, or the place for a new one in a piece of a large collection.
+#[inline(always)]
 pub fn seek<'a>(order: Order, bytes: &'a [u8], name: &[u8]) -> (Range<usize>, Option<Element<'a>>) {
     let mut rest = match order {
         Order::Name => skip_while(bytes, |other| is_before(other, name)),

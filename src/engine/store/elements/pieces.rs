@@ -24,12 +24,14 @@ mod building;
 mod expiry;
 mod iter;
 mod piece;
+mod prefetching;
 mod search;
 #[cfg(test)]
 mod tests;
 
 pub use building::BUILT_BYTES_MIN;
 pub use iter::Iter;
+pub use prefetching::{Lookup, Stage};
 
 /// Pieces of lists are larger: the names of items add ten bytes to each, which leaves less for everything else.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
@@ -71,6 +73,8 @@ pub struct Elements {
     is_due_too_early: bool,
     /// The name and value of no element, present or past, have as many as 2 to this power of bytes.
     longest_bits: u8,
+    /// The indexes of the group and the piece that the next lookup tries first: those of the last one, or prefetched ones.
+    expected: Cell<(usize, usize)>,
 }
 
 impl Default for Elements {
@@ -86,6 +90,7 @@ impl Default for Elements {
             due_s: NEVER_S,
             is_due_too_early: false,
             longest_bits: 0,
+            expected: Cell::default(),
         }
     }
 }
@@ -112,18 +117,35 @@ fn hashed(name: &[u8]) -> u64 {
 
 /// The index of the item with the element at a position among `len`, and the position in that item. `count` tells how many
 /// elements an item has. Lists are used at both ends, so the items are counted from the nearer one.
+#[inline(always)]
 fn holding<T>(items: &[T], len: usize, position: usize, count: impl Fn(&T) -> usize) -> (usize, usize) {
+    /// Items that are passed at a time, until the position is near.
+    const STEP: usize = 8;
+    const NEAR: usize = 128;
+    let sum = |items: &[T; STEP]| items.iter().map(&count).sum::<usize>();
     if position < len / 2 {
-        let mut before = 0;
-        for (at, item) in items.iter().enumerate() {
+        let (mut before, mut rest) = (0, items);
+        while position >= before + NEAR
+            && let Some((passed, later)) = rest.split_first_chunk()
+            && position >= before + sum(passed)
+        {
+            (before, rest) = (before + sum(passed), later);
+        }
+        for (at, item) in (items.len() - rest.len()..).zip(rest) {
             if position < before + count(item) {
                 return (at, position - before);
             }
             before += count(item);
         }
     }
-    let mut before = len;
-    for (at, item) in items.iter().enumerate().rev() {
+    let (mut before, mut rest) = (len, items);
+    while position < before.saturating_sub(NEAR)
+        && let Some((earlier, passed)) = rest.split_last_chunk()
+        && position < before - sum(passed)
+    {
+        (before, rest) = (before - sum(passed), earlier);
+    }
+    for (at, item) in rest.iter().enumerate().rev() {
         before -= count(item);
         if position >= before {
             return (at, position - before);
@@ -185,12 +207,14 @@ impl Elements {
     }
 
     /// The element of this name.
+    #[inline(always)]
     pub fn get(&self, name: &[u8]) -> Option<Element<'_>> {
         let (group_at, at) = self.locate(packed::place_in(self.order, name, &mut [0; 8]))?;
         packed::find(&self.groups[group_at].pieces[at].bytes, name).map(|(_, element)| element)
     }
 
     /// The element at a position.
+    #[inline(always)]
     pub fn at(&self, position: usize) -> Option<Element<'_>> {
         let (at, position) = holding(&self.groups, self.count, position, |group| group.count);
         let Group { pieces, count, .. } = self.groups.get(at)?;
@@ -199,6 +223,7 @@ impl Elements {
     }
 
     /// The elements from a position on.
+    #[inline(always)]
     pub fn iter_from(&self, position: usize) -> Iter<'_> {
         let (at, position) = holding(&self.groups, self.count, position, |group| group.count);
         let [group, groups @ ..] = &self.groups[at..] else { return Iter::default() };
@@ -207,6 +232,7 @@ impl Elements {
     }
 
     /// The elements by value, from a position in that order on.
+    #[inline(always)]
     pub fn ranked_from(&self, position: usize) -> Iter<'_> {
         self.ranking.as_ref().map_or_else(Iter::default, |ranking| ranking.iter_from(position).of_ranking())
     }
@@ -346,20 +372,24 @@ impl Elements {
     }
 
     /// Makes one change. Returns by how much the number of elements has grown.
+    #[inline]
     fn change_one(&mut self, change: &Change<'_>) -> i32 {
         if let Change::Put(element) = change {
             self.note_len(element);
         }
         let located = self.locate(packed::place_in(self.order, change.name(), &mut [0; 8]));
-        let (group_at, at) = located.unwrap_or_else(|| {
-            let (piece, expiries) = (Piece::new(Bound::default(), &[]), Expiries::default());
-            self.bytes += piece.size();
-            // Most collections never have a second group.
-            self.groups =
-                vec![Group { from: Bound::default(), count: 0, expiries, pieces: Arc::new(vec![piece]) }];
-            (0, 0)
-        });
+        let (group_at, at) = located.unwrap_or_else(|| self.add_first_piece());
         self.change_at(group_at, at, change)
+    }
+
+    #[cold]
+    fn add_first_piece(&mut self) -> (usize, usize) {
+        let (piece, expiries) = (Piece::new(Bound::default(), &[]), Expiries::default());
+        self.bytes += piece.size();
+        // Most collections never have a second group.
+        self.groups =
+            vec![Group { from: Bound::default(), count: 0, expiries, pieces: Arc::new(vec![piece]) }];
+        (0, 0)
     }
 
     /// As [`Elements::change_one`], in the piece that covers the element.

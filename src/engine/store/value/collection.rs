@@ -70,6 +70,7 @@ impl<'a> Collection<'a> {
     }
 
     /// The element of this name.
+    #[inline(always)]
     pub fn get(&self, name: &[u8]) -> Option<Element<'a>> {
         let found = match self.stored {
             Stored::Small(bytes) => packed::find(bytes, name).map(|(_, element)| element),
@@ -79,9 +80,10 @@ impl<'a> Collection<'a> {
     }
 
     /// The element at a position, unless it was skipped.
+    #[inline(always)]
     pub fn at(&self, position: usize) -> Option<Element<'a>> {
         let found = match self.stored {
-            Stored::Small(bytes) => packed::elements(bytes).nth(position),
+            Stored::Small(bytes) => packed::take_element(&mut packed::after(bytes, position)),
             Stored::Large(elements) => elements.at(position),
         };
         found.filter(|element| !element.has_expired(self.now_ms))

@@ -56,6 +56,7 @@ impl Score {
 
 impl<'a> Collection<'a> {
     /// The members by score, from a position in that order on.
+    #[inline(always)]
     pub fn ranked_from(&self, position: usize) -> Iter<'a> {
         match self.stored {
             Stored::Small(bytes) => Iter::packed(packed::after(bytes, position)),

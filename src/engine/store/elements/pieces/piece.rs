@@ -32,7 +32,7 @@ impl Piece {
     }
 
     /// The elements after the first `count`.
-    #[inline]
+    #[inline(always)]
     pub(super) fn after(&self, count: usize) -> &[u8] {
         match self.stride as usize {
             0 => packed::after(&self.bytes, count),
@@ -41,9 +41,9 @@ impl Piece {
     }
 
     /// The element at a position.
-    #[inline]
+    #[inline(always)]
     pub(super) fn at(&self, position: usize) -> Option<Element<'_>> {
-        packed::elements(self.after(position)).next()
+        packed::take_element(&mut self.after(position))
     }
 
     /// As [`packed::seek`].
@@ -56,7 +56,7 @@ impl Piece {
 
     /// The bytes of the elements before a name, perhaps without the last one. They must be ordered by name and have a stride.
     fn bytes_before(&self, name: &[u8]) -> usize {
-        let is_before = |at| packed::first_name(self.after(at)).is_some_and(|it| packed::is_before(it, name));
+        let is_before = |at| self.is_before(at, name);
         // Lists are used at their ends.
         let (mut low, mut high) = match self.count as usize {
             _ if !is_before(0) => (0, 0),
@@ -68,6 +68,12 @@ impl Piece {
             (low, high) = if is_before(middle) { (middle + 1, high) } else { (low, middle) };
         }
         low * self.stride as usize
+    }
+
+    /// Whether there is an element at a position, and it comes before a name.
+    #[inline(always)]
+    fn is_before(&self, position: usize, name: &[u8]) -> bool {
+        self.at(position).is_some_and(|element| packed::is_before(element.name, name))
     }
 
     /// Makes a change at the place that [`Piece::seek`] has found.

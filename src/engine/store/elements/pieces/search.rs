@@ -3,14 +3,9 @@
 //! Hashes and ordinals are spread evenly, and so are most scores within a group. So the search begins where the place would
 //! be if all pieces were alike.
 
-use super::{Elements, GROUP_LEN_MAX, Group, Piece, Sought};
-use crate::engine::store::elements::{Order, packed};
-use crate::engine::store::entry;
-use arrayvec::ArrayVec;
+use super::{Elements, GROUP_LEN_MAX, Group, Sought};
+use crate::engine::store::elements::Order;
 use std::ops::Range;
-
-/// Lookups whose cache misses overlap. The pieces of more would not stay in the fastest cache.
-const PREFETCHED_MAX: usize = 16;
 
 /// The index that a head would have among the `len` pieces of a group, if they were spread evenly over these heads.
 #[inline]
@@ -38,7 +33,7 @@ fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usiz
 
 impl Group {
     #[inline(always)]
-    fn covering(&self, place: Sought<'_>, guess: usize) -> usize {
+    pub(super) fn covering(&self, place: Sought<'_>, guess: usize) -> usize {
         covering(&self.pieces, guess, |piece| piece.from.is_above(place))
     }
 }
@@ -46,7 +41,7 @@ impl Group {
 impl Elements {
     /// The index of the group that covers a place, and a guess at the index of the piece.
     #[inline(always)]
-    fn approach(&self, place: Sought<'_>) -> Option<(usize, usize)> {
+    pub(super) fn approach(&self, place: Sought<'_>) -> Option<(usize, usize)> {
         let groups = &self.groups[..];
         let is_above = |group: &Group| group.from.is_above(place);
         let at = match groups {
@@ -74,45 +69,41 @@ impl Elements {
         interpolated(place.head, self.groups[at].from.head()..end, self.groups[at].pieces.len())
     }
 
-    /// The indexes of the group and the piece that cover a place; `None` if there are no pieces.
-    pub(super) fn locate(&self, place: &[u8]) -> Option<(usize, usize)> {
-        let place = Sought::new(place);
-        let (at, guess) = self.approach(place)?;
-        Some((at, self.groups[at].covering(place, guess)))
+    /// Whether the piece at these indexes covers a place.
+    #[inline(always)]
+    fn covers(&self, (group_at, at): (usize, usize), place: Sought<'_>) -> bool {
+        let Some([piece, later @ ..]) = self.groups.get(group_at).and_then(|group| group.pieces.get(at..))
+        else {
+            return false;
+        };
+        let next_group = || self.groups.get(group_at + 1).map(|group| &group.from);
+        let end = later.first().map(|next| &next.from).or_else(next_group);
+        !piece.from.is_above(place) && end.is_none_or(|end| end.is_above(place))
     }
 
-    /// Prefetches the pieces for elements of these names, so that the cache misses of several lookups overlap.
-    pub fn prefetch<'a>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8])>) {
-        // The pieces of one group are probably in a cache.
-        let far = lookups.filter(|(elements, _)| elements.groups.len() > 1 && elements.order != Order::Name);
-        let mut groups = far.map(|(elements, name)| {
-            let place = packed::hashed_place(name);
-            (elements, elements.hashed_group(Sought::new(&place)), place)
-        });
-        loop {
-            // A guess reads the group's number of pieces. Apart from the search, those misses overlap as well.
-            let next: ArrayVec<_, PREFETCHED_MAX> = groups.by_ref().take(PREFETCHED_MAX).collect();
-            let guesses = next
-                .iter()
-                .map(|&(all, at, place)| (&all.groups[at], place, all.guess(at, Sought::new(&place))));
-            let next: ArrayVec<_, PREFETCHED_MAX> = guesses.collect();
-            let mut read = 0;
-            for &(group, _, guess) in &next {
-                let near = group.pieces[guess.saturating_sub(2)..].iter().take(6);
-                read ^= near.fold(0, |read, piece| read ^ u64::from(piece.count));
-            }
-            let pieces = next
-                .iter()
-                .map(|(group, place, guess)| &group.pieces[group.covering(Sought::new(place), *guess)]);
-            let pieces: ArrayVec<&Piece, PREFETCHED_MAX> = pieces.collect();
-            // One byte of each first: the translation of its address takes longest.
-            read ^= pieces.iter().fold(0, |read, piece| read ^ u64::from(*piece.bytes.first().unwrap_or(&0)));
-            read ^= pieces.iter().fold(0, |read, piece| read ^ entry::prefetch(&piece.bytes));
-            std::hint::black_box(read);
-            if !next.is_full() {
-                return;
-            }
+    /// The indexes of the group and the piece that cover a place; `None` if there are no pieces.
+    #[inline(always)]
+    pub(super) fn locate(&self, place: &[u8]) -> Option<(usize, usize)> {
+        let (place, expected) = (Sought::new(place), self.expected.get());
+        if self.covers(expected, place) { Some(expected) } else { self.search(place) }
+    }
+
+    #[inline(never)]
+    fn search(&self, place: Sought<'_>) -> Option<(usize, usize)> {
+        let (group_at, guess) = self.approach(place)?;
+        let group = &self.groups[group_at];
+        // The ends of a list are in a cache.
+        let is_end = (group_at, guess) == (0, 0)
+            || (group_at + 1, guess + 1) == (self.groups.len(), group.pieces.len());
+        if !is_end {
+            group.prefetch_around(guess);
         }
+        let at = group.covering(place, guess);
+        if !is_end {
+            group.pieces[at].prefetch();
+        }
+        self.expected.set((group_at, at));
+        Some((group_at, at))
     }
 }
 
