@@ -6,6 +6,7 @@ use super::dedup::RequestTag;
 use super::ids::{ClientId, MapId, PartitionId};
 use super::message::Unavailable;
 use super::resp::{LONG_BYTES_MIN, Proto};
+use super::store::elements::Hint;
 use super::store::{KeyRef, LongValue};
 use super::table::Table;
 use bytes::Bytes;
@@ -507,4 +508,14 @@ impl<'a> Reader<'a> {
     fn u64(&mut self) -> Option<u64> {
         Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
     }
+}
+/// The lookup of an element by a command that is about to run, for prefetching.
+#[derive(Clone, Copy, Debug)]
+pub struct Lookup<'a> {
+    /// The partition and the hash of the collection's key.
+    pub key: (PartitionId, u64),
+    /// The name of the element.
+    pub name: &'a [u8],
+    /// Where it will probably end, if that is far away in memory.
+    pub hint: Option<Hint>,
 }

@@ -5,6 +5,7 @@ use super::glob::glob_matches;
 use super::number::parse_integer;
 use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::scan::ScanArgs;
+use super::spec::CollectionRead;
 use crate::engine::ids::Level;
 use crate::engine::lane::next_random;
 use crate::engine::resp::{Proto, ReplyWriter};
@@ -135,11 +136,20 @@ pub(super) fn len(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), Refu
     Ok(())
 }
 
-/// HEXISTS and SISMEMBER: whether there is an element of this name.
-pub(super) fn contains(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), Refusal> {
+/// Runs a command that has a [`CollectionRead`], where an absent key is an empty collection.
+pub(super) fn read(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+    let &CollectionRead { kind, reply } = e.spec.collection_read.expect("its row names the read");
     let key = e.key(1);
-    let is_there = collection_at(e.keys, key, kind)?.is_some_and(|all| all.get(e.args[2]).is_some());
-    e.reply.integer(i64::from(is_there));
+    reply(&collection_at(e.keys, key, kind)?.unwrap_or(Collection::EMPTY), e.args, &mut e.reply)
+}
+
+/// HEXISTS and SISMEMBER: whether there is an element of this name.
+pub(super) fn contains(
+    all: &Collection<'_>,
+    args: &[&[u8]],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), Refusal> {
+    reply.integer(i64::from(all.get(args[2]).is_some()));
     Ok(())
 }
 

@@ -1,7 +1,8 @@
 //! Hashes.
 
 use super::collections::{
-    Changes, check_reply_len, collection_at, contains, len, random_with_values, remove, scan as scan_elements,
+    Changes, check_reply_len, collection_at, contains, len, random_with_values, read, remove,
+    scan as scan_elements,
 };
 use super::counters::float;
 use super::execution::Execution;
@@ -9,7 +10,7 @@ use super::extended::Extended;
 use super::number::parse_integer;
 use super::refusal::Refusal;
 use super::size::arguments;
-use super::spec::{CommandSpec, Flags, Group};
+use super::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::engine::resp::ReplyWriter;
 use crate::engine::store::EntryKind::Hash;
 use crate::engine::store::elements::Element;
@@ -25,13 +26,15 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field"),
     CommandSpec::key(H, "hmset", -4, WRITE, hset, "2.0.0", "Set multiple hash fields to multiple values"),
     CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist"),
-    CommandSpec::key(H, "hget", 3, READ_FAST, hget, "2.0.0", "Get the value of a hash field"),
+    CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")
+        .with_read(&CollectionRead { kind: Hash, reply: hget }),
     CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Get the values of all the given hash fields"),
     CommandSpec::key(H, "hgetall", 2, READ, hgetall, "2.0.0", "Get all the fields and values in a hash"),
     CommandSpec::key(H, "hkeys", 2, READ, hkeys, "2.0.0", "Get all the fields in a hash"),
     CommandSpec::key(H, "hvals", 2, READ, hvals, "2.0.0", "Get all the values in a hash"),
     CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Get the number of fields in a hash"),
-    CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), |e| contains(e, Hash), "2.0.0", "Determine if a hash field exists"),
+    CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), read, "2.0.0", "Determine if a hash field exists")
+        .with_read(&CollectionRead { kind: Hash, reply: contains }),
     CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Get the length of the value of a hash field"),
     CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Delete one or more hash fields"),
     CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Increment the integer value of a hash field by the given number").with_size(integer),
@@ -77,11 +80,10 @@ fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn hget(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let key = e.key(1);
-    match collection_at(e.keys, key, Hash)?.and_then(|hash| hash.get(e.args[2])) {
-        Some(field) => e.reply.bulk(field.value),
-        None => e.reply.null(),
+fn hget(hash: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+    match hash.get(args[2]) {
+        Some(field) => reply.bulk(field.value),
+        None => reply.null(),
     }
     Ok(())
 }

@@ -5,9 +5,10 @@ use super::collections::{Changes, check_reply_len, collection_at, len, pop_count
 use super::execution::Execution;
 use super::key_spec::{KeySpec, Movable};
 use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::size::stored_and_arguments;
-use super::spec::{CommandSpec, Flags, Group};
+use super::spec::{CollectionRead, CommandSpec, Flags, Group};
+use crate::engine::resp::ReplyWriter;
 use crate::engine::store::EntryKind::List;
 use crate::engine::store::KeyRef;
 use crate::engine::store::elements::Element;
@@ -31,7 +32,8 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list"),
     CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list"),
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
-    CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list"),
+    CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
+        .with_read(&CollectionRead { kind: List, reply: |list, args, reply| write_range(list, limits(args)?, reply) }),
     CommandSpec::key(L, "lpos", -3, Flags::READONLY, lpos, "6.0.6", "Return the index of matching elements on a list"),
     CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index"),
     CommandSpec::key(L, "linsert", 5, WRITE, linsert, "2.2.0", "Insert an element before or after another element in a list").with_size(stored_and_arguments),
@@ -236,24 +238,26 @@ fn lindex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn limits(e: &Execution<'_, '_>) -> Result<(i64, i64), Refusal> {
-    let [start, stop] = [2, 3].map(|index| parse_integer(e.args[index]).ok_or(Refusal::NotInteger));
+fn limits(args: &[&[u8]]) -> Result<(i64, i64), Refusal> {
+    let [start, stop] = [2, 3].map(|index| parse_integer(args[index]).ok_or(Refusal::NotInteger));
     Ok((start?, stop?))
 }
 
 fn lrange(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let ((from, to), key, start) = (limits(e)?, e.key(1), e.reply.out.len());
-    let Some(list) = collection_at(e.keys, key, List)? else {
-        e.reply.array(0);
-        return Ok(());
-    };
-    let range = range_of(from, to, list.len());
-    e.reply.array(range.len());
-    for item in list.iter_from(range.start).take(range.len()) {
-        e.reply.bulk(item.value);
-        check_reply_len(&mut e.reply, start)?;
-    }
-    Ok(())
+    let (limits, key) = (limits(e.args)?, e.key(1));
+    write_range(&collection_at(e.keys, key, List)?.unwrap_or(Collection::EMPTY), limits, &mut e.reply)
+}
+
+fn write_range(
+    list: &Collection<'_>,
+    (from, to): (i64, i64),
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), Refusal> {
+    let (range, start) = (range_of(from, to, list.len()), reply.out.len());
+    reply.array(range.len());
+    reply
+        .bulks(list.iter_from(range.start).take(range.len()).map(|item| item.value), start + REPLY_BYTES_MAX);
+    check_reply_len(reply, start)
 }
 
 fn lpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
@@ -387,7 +391,7 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let ((from, to), key) = (limits(e)?, e.key(1));
+    let ((from, to), key) = (limits(e.args)?, e.key(1));
     let mut changes = Changes::default();
     if let Some(list) = collection_at(e.keys, key, List)? {
         let kept = range_of(from, to, list.len());

@@ -93,6 +93,6 @@ pub use plan::{Plan, has_many_slots, plan};
 pub use refusal::Refusal;
 pub(crate) use sessions::answer_anywhere;
 pub use size::Size;
-pub use spec::{CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
+pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
 pub use table::{all, lookup, resolve};
 pub use transaction::{CommandList, Place, keys_of as transaction_keys, place_of};

@@ -1,7 +1,7 @@
 //! Sets.
 
 use super::collections::{
-    Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, remove, scan,
+    Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
     store as store_changes,
 };
 use super::combining::{Combination, Source};
@@ -10,7 +10,7 @@ use super::key_spec::{Changes as Changed, KeySpec, Movable};
 use super::number::parse_integer;
 use super::refusal::Refusal;
 use super::size::{all_stored, arguments};
-use super::spec::{CommandSpec, Flags, Group, Route};
+use super::spec::{CollectionRead, CommandSpec, Flags, Group, Route};
 use crate::engine::store::EntryKind::Set;
 use crate::engine::store::KeyRef;
 use crate::engine::store::elements::Element;
@@ -27,7 +27,8 @@ const S: Group = Group::SET;
 pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set"),
     CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Remove one or more members from a set"),
-    CommandSpec::key(S, "sismember", 3, READ_FAST, |e| contains(e, Set), "1.0.0", "Determine if a given value is a member of a set"),
+    CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Determine if a given value is a member of a set")
+        .with_read(&CollectionRead { kind: Set, reply: contains }),
     CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "Returns the membership associated with the given elements for a set"),
     CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set"),
     CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set"),

@@ -5,10 +5,11 @@ use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec};
 use super::lists::range_of;
 use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::size::stored_and_arguments;
 use super::sorted_sets::{READ, Z, array_len, write_member};
-use super::spec::{CommandSpec, Flags};
+use super::spec::{CollectionRead, CommandSpec, Flags};
+use crate::engine::resp::ReplyWriter;
 use crate::engine::store::EntryKind::SortedSet;
 use crate::engine::store::elements::{Change, Element, packed};
 use crate::engine::store::value::collection::Collection;
@@ -21,7 +22,8 @@ const GONE_RATIO: usize = 32;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, 1, Options::default(), true), "1.2.0", "Return a range of members in a sorted set"),
+    CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, 1, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
+        .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| Wanted::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
     CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
         .with_keys(KeySpec::TWO).with_changes(Changed::First).with_size(stored_and_arguments),
     CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, 1, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low"),
@@ -190,33 +192,48 @@ fn bounds<'a>(args: &[&'a [u8]], options: &Options) -> Result<(Bound<'a>, Bound<
     Ok(if is_swapped { (second, first) } else { (first, second) })
 }
 
-fn zrange(
-    e: &mut Execution<'_, '_>,
-    at: usize,
-    mut options: Options,
-    is_general: bool,
-) -> Result<(), Refusal> {
-    if e.args.len() > at + 3 {
-        options = options.parse(&e.args[at + 3..], is_general)?;
+/// The members that a command asks for.
+struct Wanted<'a> {
+    options: Options,
+    min: Bound<'a>,
+    max: Bound<'a>,
+}
+
+impl<'a> Wanted<'a> {
+    /// Reads the arguments after the key.
+    #[inline(always)]
+    fn parse(args: &[&'a [u8]], mut options: Options, is_general: bool) -> Result<Wanted<'a>, Refusal> {
+        if args.len() > 2 {
+            options = options.parse(&args[2..], is_general)?;
+        }
+        let (min, max) = bounds(args, &options)?;
+        Ok(Wanted { options, min, max })
     }
-    let (min, max) = bounds(&e.args[at + 1..], &options)?;
-    let (key, start) = (e.key(at), e.reply.out.len());
-    let set = collection_at(e.keys, key, SortedSet)?;
-    let range = selected(set.as_ref(), &options, min, max);
-    let found = set.map(|set| set.ranked_from(range.start)).unwrap_or_default().take(range.len());
-    let len = array_len(&e.reply, range.len(), options.with_scores);
-    e.reply.array(len);
-    let mut write = |member: Element<'_>| {
-        write_member(&mut e.reply, &member, options.with_scores);
-        check_reply_len(&mut e.reply, start)
-    };
-    if options.is_reverse {
-        let found: Vec<Element<'_>> = found.collect();
-        found.into_iter().rev().try_for_each(&mut write)
-    } else {
-        let mut found = found;
-        found.try_for_each(&mut write)
+
+    #[inline(always)]
+    fn write(&self, set: &Collection<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+        let Options { is_reverse, with_scores, .. } = self.options;
+        let (range, start) = (selected(Some(set), &self.options, self.min, self.max), reply.out.len());
+        let mut found = set.ranked_from(range.start).take(range.len());
+        reply.array(array_len(reply, range.len(), with_scores));
+        if !is_reverse && !with_scores {
+            reply.bulks(found.map(|member| member.name), start + REPLY_BYTES_MAX);
+            return check_reply_len(reply, start);
+        }
+        let write = |member: Element<'_>| {
+            write_member(reply, &member, with_scores);
+            check_reply_len(reply, start)
+        };
+        match is_reverse {
+            true => found.collect::<Vec<_>>().into_iter().rev().try_for_each(write),
+            false => found.try_for_each(write),
+        }
     }
+}
+
+fn zrange(e: &mut Execution<'_, '_>, at: usize, options: Options, is_general: bool) -> Result<(), Refusal> {
+    let (wanted, key) = (Wanted::parse(&e.args[at + 1..], options, is_general)?, e.key(at));
+    wanted.write(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), &mut e.reply)
 }
 
 fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {

@@ -1,12 +1,12 @@
 //! Sorted sets: adding, reading, removing. Ranges are in `sorted_ranges.rs`, combinations in `sorted_combinations.rs`.
 
 use super::blocking::timeout_ms;
-use super::collections::{Changes, collection_at, len, pop_count, random_with_values, remove, scan};
+use super::collections::{Changes, collection_at, len, pop_count, random_with_values, read, remove, scan};
 use super::execution::Execution;
 use super::key_spec::{KeySpec, Movable};
 use super::lists::pop_arguments;
 use super::refusal::Refusal;
-use super::spec::{CommandSpec, Flags, Group};
+use super::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::engine::resp::{Proto, ReplyWriter};
 use crate::engine::store::EntryKind::SortedSet;
 use crate::engine::store::KeyRef;
@@ -28,7 +28,8 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zincrby", 4, WRITE, zincrby, "1.2.0", "Increment the score of a member in a sorted set"),
     CommandSpec::key(Z, "zrem", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, SortedSet), "1.2.0", "Remove one or more members from a sorted set"),
     CommandSpec::key(Z, "zcard", 2, READ_FAST, |e| len(e, SortedSet), "1.2.0", "Get the number of members in a sorted set"),
-    CommandSpec::key(Z, "zscore", 3, READ_FAST, zscore, "1.2.0", "Get the score associated with the given member in a sorted set"),
+    CommandSpec::key(Z, "zscore", 3, READ_FAST, read, "1.2.0", "Get the score associated with the given member in a sorted set")
+        .with_read(&CollectionRead { kind: SortedSet, reply: zscore }),
     CommandSpec::key(Z, "zmscore", -3, READ_FAST, zmscore, "6.2.0", "Get the score associated with the given members in a sorted set"),
     CommandSpec::key(Z, "zrank", -3, READ_FAST, |e| rank(e, false), "2.0.0", "Determine the index of a member in a sorted set"),
     CommandSpec::key(Z, "zrevrank", -3, READ_FAST, |e| rank(e, true), "2.0.0", "Determine the index of a member in a sorted set, with scores ordered from high to low"),
@@ -190,10 +191,8 @@ fn write_score(reply: &mut ReplyWriter<'_>, set: Option<Collection<'_>>, name: &
     }
 }
 
-fn zscore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let key = e.key(1);
-    let set = collection_at(e.keys, key, SortedSet)?;
-    write_score(&mut e.reply, set, e.args[2]);
+fn zscore(set: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+    write_score(reply, Some(*set), args[2]);
     Ok(())
 }
 

@@ -2,11 +2,15 @@
 
 use super::execution::Execution;
 use super::key_spec::{Access, Changes, KeySpec};
+use super::number::parse_integer;
 use super::olric::DMapOp;
 use super::refusal::Refusal;
 use super::size::{self, Size};
 use crate::engine::pubsub::Kind;
 use crate::engine::record::VALUE_BYTES_MAX;
+use crate::engine::resp::ReplyWriter;
+use crate::engine::store::EntryKind;
+use crate::engine::store::value::collection::Collection;
 use std::ops::BitOr;
 
 /// Runs a command at its partition's primary, atomically, and writes its reply.
@@ -42,7 +46,21 @@ pub struct CommandSpec {
     pub since: &'static str,
     /// Its subcommands, if it is a container.
     pub subcommands: &'static [CommandSpec],
+    /// The short way to its reply, if it only reads one collection.
+    pub collection_read: Option<&'static CollectionRead>,
 }
+
+/// How a command replies if its key has a live collection: without a [`Keyspace`](crate::engine::store::Keyspace), which
+/// takes as long to set up as such a command runs.
+#[derive(Debug)]
+pub struct CollectionRead {
+    /// The kind of the collection.
+    pub kind: EntryKind,
+    /// Writes the reply for these arguments. After a refusal nothing is written, and the command runs as usual.
+    pub reply: Reader,
+}
+
+type Reader = fn(&Collection<'_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Refusal>;
 
 /// Properties of a command, under the names that COMMAND INFO gives them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -344,6 +362,7 @@ impl CommandSpec {
             group,
             since,
             subcommands,
+            collection_read: None,
         }
     }
 
@@ -371,6 +390,7 @@ impl CommandSpec {
             group,
             since,
             subcommands: &[],
+            collection_read: None,
         }
     }
 
@@ -386,6 +406,11 @@ impl CommandSpec {
 
     pub(super) const fn with_size(mut self, size: Size) -> CommandSpec {
         self.size = size;
+        self
+    }
+
+    pub(super) const fn with_read(mut self, read: &'static CollectionRead) -> CommandSpec {
+        self.collection_read = Some(read);
         self
     }
 
@@ -441,6 +466,14 @@ impl CommandSpec {
     #[inline]
     pub fn args_min(&self) -> usize {
         self.arity.unsigned_abs().into()
+    }
+
+    /// Whether these arguments name a few neighbouring elements by their positions.
+    pub fn is_short_range(&self, args: &[&[u8]]) -> bool {
+        const LEN_MAX: u64 = 32;
+        let (Some(_), [_, _, first, last]) = (self.collection_read, args) else { return false };
+        let ends = parse_integer(first).zip(parse_integer(last));
+        ends.is_some_and(|(first, last)| (first < 0) == (last < 0) && first.abs_diff(last) < LEN_MAX)
     }
 
     /// The argument that probably names the element which the command looks up: a hint for prefetching.

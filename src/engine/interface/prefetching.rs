@@ -4,10 +4,10 @@ use super::Engine;
 use super::frames::AHEAD_MAX;
 use crate::engine::ids::PartitionId;
 use crate::engine::message::{Message, Records};
-use crate::engine::op::EncodedOp;
+use crate::engine::op::{EncodedOp, Lookup};
 use crate::engine::partition::{Copy, Partition};
 use crate::engine::record;
-use crate::engine::store::elements::{Elements, Lookup, Stage};
+use crate::engine::store::elements::Elements;
 use crate::engine::store::prefetch_entry;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
@@ -21,21 +21,31 @@ impl Engine {
         self.prefetch_where(keys, writes, Partition::is_primary);
     }
 
-    /// One step of prefetching elements, after [`Engine::prefetch`] for their keys: the lookup at this index runs its first
-    /// [`Stage`], the one before it its second, and so on. A lookup that needs no further stages is removed.
-    pub fn prefetch_elements(&self, lookups: &mut [Option<Lookup<'_>>], step: usize) {
+    /// As [`Engine::prefetch`], and after it, for elements of large collections: gives their lookups hints.
+    pub fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
         let mut last = (None, None);
-        let mut run = |age: usize| {
-            let Some(slot) = lookups.get_mut(step.wrapping_sub(age)) else { return };
-            let Some(Lookup { key, name, progress }) = slot else { return };
+        Elements::find_hints(lookups.iter_mut().flatten().filter_map(|Lookup { key, name, hint }| {
             if last.0 != Some(key.1) {
                 last = (Some(key.1), self.elements_of(*key));
             }
-            if last.1.and_then(|elements| elements.prefetch(Stage::ALL[age], name, progress)).is_none() {
-                *slot = None;
-            }
-        };
-        (0..Stage::ALL.len()).for_each(&mut run);
+            Some((last.1?, *name, hint))
+        }));
+    }
+
+    /// Passes its hint to the lookup of the next command, and prefetches the piece for that of the command after it.
+    pub fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
+        let hinted = |lookup: Option<&Lookup<'_>>| lookup.and_then(|it| Some((it.key, it.hint?)));
+        let mut known = None;
+        if let Some((key, hint)) = hinted(next)
+            && let Some(elements) = self.elements_of(key)
+        {
+            elements.expect(hint);
+            known = Some((key, elements));
+        }
+        if let Some((key, hint)) = hinted(later) {
+            let same = known.filter(|known| known.0 == key).map(|known| known.1);
+            same.or_else(|| self.elements_of(key)).inspect(|elements| elements.prefetch(hint));
+        }
     }
 
     fn elements_of(&self, (id, hash): (PartitionId, u64)) -> Option<&Elements> {

@@ -23,7 +23,7 @@ pub use replies::Waiter;
 use super::handover::Handover;
 use super::saving::note_shared;
 use super::{Copy, Partition, Role};
-use crate::engine::command::{self, Flags, KeySpec, Request, Sources};
+use crate::engine::command::{self, CollectionRead, Flags, KeySpec, Request, Sources};
 use crate::engine::dedup::{DedupUpdate, RequestTag, Verdict};
 use crate::engine::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
 use crate::engine::lane::LaneState;
@@ -164,6 +164,11 @@ impl Partition {
         if op.spec.flags.has(Flags::PLAIN_READ) && primary.read_at_once(&mut cx, op, out) {
             return Executed::Done;
         }
+        if let Some(read) = op.spec.collection_read
+            && primary.read_collection_at_once(&mut cx, op, read, out)
+        {
+            return Executed::Done;
+        }
         if let Some(reason) = primary.obstacle_to(&cx, op) {
             return Executed::NotNow(reason);
         }
@@ -285,6 +290,15 @@ fn read_would_write(lane: &LaneState, copy: &Copy, op: &Op<'_>) -> bool {
         || (op.spec.flags.has(Flags::TRANSACTION) && command::transaction_keys(op.args).any(expired))
 }
 
+/// The first key of an operation, whose hash may be known.
+#[inline(always)]
+fn first_key<'a>(op: &Op<'_>, key: &'a [u8]) -> KeyRef<'a> {
+    match op.key_hash {
+        Some(hash) => KeyRef { map: op.map, key, hash },
+        None => KeyRef::new(op.map, key),
+    }
+}
+
 impl Primary {
     /// The fast path of a [`Flags::PLAIN_READ`], which nearly all reads take: nothing is pending and the leases
     /// are valid. Returns false if the read has to take the normal path; nothing has changed then, but for a
@@ -296,11 +310,7 @@ impl Primary {
         if op.map != MapId(0) || !self.pending.is_empty() || !self.leased(lane) {
             return false;
         }
-        let key = match op.key_hash {
-            Some(hash) => KeyRef { map: op.map, key, hash },
-            None => KeyRef::new(op.map, key),
-        };
-        let (now, entropy) = (lane.facts.now, lane.random());
+        let (key, now, entropy) = (first_key(op, key), lane.facts.now, lane.random());
         let Some(value) = copy.shard.plain_string(&mut lane.memory.arena, &key, now, entropy) else {
             return false;
         };
@@ -312,6 +322,32 @@ impl Primary {
         }
         reply.bulk(value);
         true
+    }
+
+    /// As [`Primary::read_at_once`], for a collection. Only its last use may have changed if it returns false.
+    #[inline(never)]
+    fn read_collection_at_once(
+        &self,
+        cx: &mut Context<'_>,
+        op: &Op<'_>,
+        read: &CollectionRead,
+        out: &mut Vec<u8>,
+    ) -> bool {
+        let Context { lane, copy, .. } = cx;
+        let may_idle = op.map != MapId(0) && lane.facts.table.map_defaults(op.map).idle_ms > 0;
+        if may_idle || !op.spec.accepts(op.args.len()) || !self.pending.is_empty() || !self.leased(lane) {
+            return false;
+        }
+        let (key, now, entropy) = (first_key(op, op.args[1]), lane.facts.now, lane.random());
+        let Some(collection) =
+            copy.shard.plain_collection(&mut lane.memory.arena, &key, read.kind, now, entropy)
+        else {
+            return false;
+        };
+        let is_answered = (read.reply)(&collection, op.args, &mut ReplyWriter::new(out, op.proto)).is_ok();
+        lane.stats.operations += u64::from(is_answered);
+        lane.stats.hits += u64::from(is_answered);
+        is_answered
     }
 
     /// The reason why an operation can't run now.

@@ -65,6 +65,22 @@ impl<'a> ReplyWriter<'a> {
     /// A string of any bytes.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
+        self.bulk_inlined(bytes);
+    }
+
+    /// Strings, until the output is longer than `len_max`.
+    #[inline(always)]
+    pub fn bulks<'b>(&mut self, strings: impl Iterator<Item = &'b [u8]>, len_max: usize) {
+        for bytes in strings {
+            self.bulk_inlined(bytes);
+            if self.out.len() > len_max {
+                return;
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn bulk_inlined(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len() + 24);
         match bytes.len() {
             // Most values: the compiler leaves out what other numbers need.

@@ -5,8 +5,8 @@ use crate::engine::ids::{Level, PartitionId};
 use crate::engine::mutants::Mutation;
 use crate::engine::node::{Engine, Loss, LossRefusal};
 use crate::engine::op;
+use crate::engine::op::Lookup;
 use crate::engine::pubsub::Publication;
-use crate::engine::store::elements::Lookup;
 use crate::engine::time::Now;
 
 /// Runs commands for a front end.
@@ -28,8 +28,10 @@ pub trait Backend {
     /// Prefetches the entries of `keys` (partition and hash), which the next commands use, so that their cache misses
     /// overlap. `writes`: some of them will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}
-    /// One step of prefetching the elements that the next commands look up. Changes no data.
-    fn prefetch_elements(&self, _lookups: &mut [Option<Lookup<'_>>], _step: usize) {}
+    /// The same for elements of collections: gives their lookups hints.
+    fn find_hints(&self, _lookups: &mut [Option<Lookup<'_>>]) {}
+    /// Uses the hints of the next command and of the one after it.
+    fn use_hints(&self, _next: Option<&Lookup<'_>>, _later: Option<&Lookup<'_>>) {}
     /// The client is gone: its operations that wait for keys end.
     fn stop_waiting(&mut self) {}
     /// Random bits.
@@ -88,8 +90,12 @@ impl Backend for EngineSink<'_> {
         self.engine.prefetch(keys, writes);
     }
 
-    fn prefetch_elements(&self, lookups: &mut [Option<Lookup<'_>>], step: usize) {
-        self.engine.prefetch_elements(lookups, step);
+    fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
+        self.engine.find_hints(lookups);
+    }
+
+    fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
+        self.engine.use_hints(next, later);
     }
 
     fn stop_waiting(&mut self) {

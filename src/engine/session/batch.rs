@@ -4,9 +4,9 @@ use super::backend::Backend;
 use crate::engine::command::{CommandSpec, KeySpec, Route, resolve};
 use crate::engine::database::Spread;
 use crate::engine::ids::{MapId, PartitionId};
+use crate::engine::op::Lookup;
 use crate::engine::resp::{COMMON_ARGS_MAX, Decoded, Decoder, Front, ProtocolError, Trust};
 use crate::engine::store::KeyRef;
-use crate::engine::store::elements::{Lookup, Stage};
 use arrayvec::ArrayVec;
 
 /// Commands decoded at a time.
@@ -16,8 +16,6 @@ const ARGS_MAX: usize = 192;
 const ARGS_ROOM: usize = ARGS_MAX + COMMON_ARGS_MAX;
 /// A longer first argument is hardly a key. Its hash is computed only if it is needed.
 const KEY_BYTES_MAX: usize = 256;
-/// The prefetching of an element begins this many commands before its own.
-const STEPS_AHEAD: usize = Stage::ALL.len() - 1;
 
 /// The partition of a key, and its [`KeyRef::hash`].
 pub(super) type Key = (PartitionId, u64);
@@ -185,12 +183,13 @@ impl<'a> Batch<'a> {
     fn begin_lookups(&self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
         lookups.0.extend(self.commands.iter().map(|command| {
             let (key, name) = (self.key_of(command)?, command.spec?.element_in(self.args_of(command))?);
-            Some(Lookup { key, name, progress: Default::default() })
+            Some(Lookup { key, name, hint: None })
         }));
-        if lookups.0.iter().all(Option::is_none) {
+        backend.find_hints(&mut lookups.0);
+        if lookups.0.iter().flatten().all(|lookup| lookup.hint.is_none()) {
             return lookups.0.clear();
         }
-        (0..STEPS_AHEAD).for_each(|step| backend.prefetch_elements(&mut lookups.0, step));
+        backend.use_hints(None, lookups.0[0].as_ref());
     }
 }
 
@@ -201,9 +200,10 @@ pub(super) struct Lookups<'a>(ArrayVec<Option<Lookup<'a>>, COMMANDS_MAX>);
 impl Lookups<'_> {
     /// Continues to prefetch, before the command at this index runs.
     #[inline(always)]
-    pub(super) fn prefetch(&mut self, next: usize, backend: &impl Backend) {
+    pub(super) fn prefetch(&self, next: usize, backend: &impl Backend) {
         if !self.0.is_empty() {
-            backend.prefetch_elements(&mut self.0, next + STEPS_AHEAD);
+            let at = |index: usize| self.0.get(index)?.as_ref();
+            backend.use_hints(at(next), at(next + 1));
         }
     }
 }

@@ -344,7 +344,7 @@ impl Connection {
                 let key = if is_selected { batch.key_of(command) } else { None };
                 let args = batch.args_of(command);
                 if !args.is_empty() {
-                    let is_alone = is_measured_alone(command.spec, args.len(), begun);
+                    let is_alone = is_measured_alone(command.spec, args, begun);
                     if is_alone {
                         pipeline.end_lap(&mut lap, begun, true, &batch, host);
                     }

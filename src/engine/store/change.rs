@@ -69,7 +69,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
 impl Shard {
     /// Changes the collection at a key, where `found` is the result of looking up the key. `head` is the entry as it is
     /// after that, without its elements. Anything but a collection of the same kind is replaced.
-    #[inline]
+    #[inline(always)]
     pub(super) fn change(
         &mut self,
         arena: &mut Arena,
@@ -147,6 +147,7 @@ impl Keyspace<'_> {
 
     /// As [`change`](Keyspace::change), where `found` is the result of looking up the key. `used` is when the entry was
     /// last used, and how often.
+    #[inline(always)]
     pub(super) fn change_at(
         &mut self,
         found: Option<(Place, EntryId)>,
@@ -178,11 +179,23 @@ impl Keyspace<'_> {
         if self.trial.is_none() {
             return self.shard.change(self.arena, found, &head, changes, key.hash);
         }
+        self.change_on_trial_at(found, key, &head, changes)
+    }
+
+    /// As [`Shard::change`], so that it can be undone.
+    #[cold]
+    fn change_on_trial_at(
+        &mut self,
+        found: Option<(Place, EntryId)>,
+        key: KeyRef<'_>,
+        head: &EntryView<'_>,
+        changes: &[u8],
+    ) -> Changed {
         let old = found.map(|(_, id)| self.arena.view(id).value);
-        let (value, done, elements_due_s) = changed(old.as_ref(), kind, changes);
+        let (value, done, elements_due_s) = changed(old.as_ref(), head.value.kind, changes);
         if done.count > 0 {
             let found = self.put_on_trial(found, &key);
-            let view = EntryView { value: (&value).into(), ..head };
+            let view = EntryView { value: (&value).into(), ..*head };
             self.shard.put_due(self.arena, found, &view, key.hash, elements_due_s);
         } else if let Some((place, _)) = found {
             self.take_out_on_trial(place, key.hash);

@@ -9,7 +9,7 @@ pub mod packed;
 mod pieces;
 
 pub use packed::{Change, Element};
-pub use pieces::{BUILT_BYTES_MIN, Elements, Iter, Lookup, Stage};
+pub use pieces::{BUILT_BYTES_MIN, Elements, Hint, Iter};
 
 /// The largest collection that is kept in one piece, and the largest piece of a larger one with several elements.
 pub(super) const PIECE_BYTES_MAX: usize = 1_024;

@@ -8,6 +8,8 @@ use super::entry::{self, EntryView, KeyRef};
 use super::index::{Index, IndexShape, Place};
 use super::keyspace::frequency_after_use;
 use super::segment::Segment;
+use super::value::EntryKind;
+use super::value::collection::Collection;
 use crate::engine::ids::{MapId, Version};
 use crate::engine::record::Effect;
 use crate::engine::time::Now;
@@ -72,6 +74,13 @@ pub(super) struct TakenOut {
     named: BTreeMap<MapId, usize>,
     /// Bytes of the entries.
     pub bytes: u64,
+}
+
+/// Notes a read in the bytes of an entry.
+#[inline(always)]
+fn note_use(bytes: &mut [u8], now: Now, entropy: u64) {
+    let since_s = now_s(now).saturating_sub(entry::accessed_s(bytes));
+    entry::set_used(bytes, now_s(now), frequency_after_use(entry::frequency(bytes), since_s, entropy));
 }
 
 impl Shard {
@@ -148,11 +157,33 @@ impl Shard {
     ) -> Option<&'a [u8]> {
         let (_, id, bytes) = self.index.find(arena, key)?;
         let value = entry::plain_value(bytes, now.wall_ms)?;
-        let (now_s, accessed_s, frequency) = (now_s(now), entry::accessed_s(bytes), entry::frequency(bytes));
-        let used = frequency_after_use(frequency, now_s.saturating_sub(accessed_s), entropy);
         let bytes = arena.bytes_mut(id);
-        entry::set_used(bytes, now_s, used);
+        note_use(bytes, now, entropy);
         bytes.get(value)
+    }
+
+    /// As [`plain_string`](Shard::plain_string), for a collection of this kind in a map without an idle time.
+    #[inline(always)]
+    pub fn plain_collection<'a>(
+        &self,
+        arena: &'a mut Arena,
+        key: &KeyRef<'_>,
+        kind: EntryKind,
+        now: Now,
+        entropy: u64,
+    ) -> Option<Collection<'a>> {
+        let (_, id, bytes) = self.index.find(arena, key)?;
+        let has_expired = (1..=now.wall_ms).contains(&entry::expire_at_ms(bytes));
+        // A hash all of whose fields have expired must be deleted.
+        let may_be_used_up = kind == EntryKind::Hash && self.with_expiring_elements() > 0;
+        if entry::kind(bytes) != kind || has_expired || may_be_used_up {
+            return None;
+        }
+        note_use(arena.bytes_mut(id), now, entropy);
+        match arena.elements(id) {
+            Some(elements) => Some(Collection::of(elements)),
+            None => arena.view(id).value.collection(kind),
+        }
     }
 
     /// The entry, expired or not. Doesn't count as a use.

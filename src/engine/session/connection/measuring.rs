@@ -75,16 +75,19 @@ impl Kept {
     }
 }
 
-/// Whether a command with this many arguments, at this index of its batch, is measured alone: it may take long, or those
-/// before it may have used up the turn.
+/// Whether a command, at this index of its batch, is measured alone: it may take long, or those before it may have used up
+/// the turn.
 #[inline(always)]
-pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: usize, at: usize) -> bool {
-    /// Commands on one element each that fit into a turn.
+pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: &[&[u8]], at: usize) -> bool {
+    /// Commands on few elements each that fit into a turn.
     const ELEMENTS_PER_LAP: usize = 16;
     spec.is_some_and(|spec| {
-        !spec.flags.has_any(Flags::FAST.and(Flags::BRIEF))
-            || (spec.group.element.is_some()
-                && (args > spec.args_min() || (at > 0 && at.is_multiple_of(ELEMENTS_PER_LAP))))
+        let is_brief = spec.flags.has_any(Flags::FAST.and(Flags::BRIEF));
+        if spec.group.element.is_none() {
+            return !is_brief;
+        }
+        let has_few = if is_brief { args.len() <= spec.args_min() } else { spec.is_short_range(args) };
+        !has_few || (at > 0 && at.is_multiple_of(ELEMENTS_PER_LAP))
     })
 }
 

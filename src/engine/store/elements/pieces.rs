@@ -31,7 +31,7 @@ mod tests;
 
 pub use building::BUILT_BYTES_MIN;
 pub use iter::Iter;
-pub use prefetching::{Lookup, Stage};
+pub use prefetching::Hint;
 
 /// Pieces of lists are larger: the names of items add ten bytes to each, which leaves less for everything else.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
@@ -234,7 +234,8 @@ impl Elements {
     /// The elements by value, from a position in that order on.
     #[inline(always)]
     pub fn ranked_from(&self, position: usize) -> Iter<'_> {
-        self.ranking.as_ref().map_or_else(Iter::default, |ranking| ranking.iter_from(position).of_ranking())
+        let Some(ranking) = &self.ranking else { return Iter::default() };
+        ranking.iter_from(position).of_ranking()
     }
 
     /// How many elements come before this value and name in the order by value.
@@ -400,6 +401,16 @@ impl Elements {
         let is_last = is_last_group && at + 1 == pieces.len();
         let piece = &mut pieces[at];
         let (place, found) = piece.seek(self.order, change.name());
+        let name_hash = packed::name_hash(change.name());
+        // Most changes of fields: nothing moves.
+        if let (Change::Put(new), Some(old), None) = (change, &found, &self.ranking)
+            && (new.value.len(), new.expire_at_ms) == (old.value.len(), old.expire_at_ms)
+        {
+            self.digest =
+                self.digest.wrapping_add(new.hash_with(name_hash)).wrapping_sub(old.hash_with(name_hash));
+            piece.bytes.overwrite(place.end - new.value.len(), new.value);
+            return 0;
+        }
         if self.order == Order::Name
             && let (Change::Put(_), None) = (change, &found)
             && piece.count > 0
@@ -411,7 +422,6 @@ impl Elements {
                 return self.change_one(change);
             }
         }
-        let name_hash = packed::name_hash(change.name());
         let grown = match change {
             Change::Put(element) => {
                 self.digest = self.digest.wrapping_add(element.hash_with(name_hash));

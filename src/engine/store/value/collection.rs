@@ -35,6 +35,14 @@ impl<'a> Value<'a> {
 }
 
 impl<'a> Collection<'a> {
+    /// The collection of an absent key.
+    pub const EMPTY: Collection<'static> = Collection { stored: Stored::Small(&[]), now_ms: 0 };
+
+    /// The elements of a large collection, expired ones included.
+    pub fn of(elements: &'a Elements) -> Collection<'a> {
+        Collection { stored: Stored::Large(elements), now_ms: 0 }
+    }
+
     /// Without the elements that have expired at a time in wall milliseconds.
     pub fn at_time(self, now_ms: u64) -> Collection<'a> {
         Collection { now_ms, ..self }

@@ -36,12 +36,18 @@ impl Buffer {
         (self.room.len() + OVERHEAD_BYTES) as u64
     }
 
+    /// Overwrites bytes from an offset on.
+    #[inline]
+    pub(super) fn overwrite(&mut self, at: usize, new: &[u8]) {
+        Arc::make_mut(&mut self.room)[at..at + new.len()].copy_from_slice(new);
+    }
+
     /// Replaces a range by the parts of an element.
     #[inline]
     pub(super) fn replace(&mut self, range: Range<usize>, new: [&[u8]; 3]) {
         let new_end = range.start + new.iter().map(|part| part.len()).sum::<usize>();
         let len = new_end + self.len - range.end;
-        if (len == self.len || room_for(len) == self.room.len())
+        if room_for(len) == self.room.len()
             && let Some(room) = Arc::get_mut(&mut self.room)
         {
             if new_end != range.end {

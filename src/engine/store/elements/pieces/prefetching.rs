@@ -1,82 +1,68 @@
 //! Prefetching for the lookups of later commands.
 //!
 //! A lookup in a large collection misses the caches twice: for the bounds of the pieces, and for the elements. Each miss
-//! first needs its address translated, which in a virtual machine takes as long again. So a lookup is prepared in stages,
-//! one before each earlier command, and memory is read while those commands run.
+//! first needs its address translated, which in a virtual machine takes as long again. The processor waits for
+//! translations, but does several at a time: so those of a batch are asked for together. The rest of a piece is read
+//! while the command before its own runs.
 
 use super::{Elements, Group, Piece, Sought};
-use crate::engine::ids::PartitionId;
 use crate::engine::store::elements::{Order, packed};
+use arrayvec::ArrayVec;
 use prefetch_index::prefetch_index;
 
 const CACHE_LINE_BYTES: usize = 64;
 /// For longer pieces the processor's own prefetcher reads ahead.
 const LINES_MAX: usize = 32;
+/// Lookups whose cache misses overlap.
+const OVERLAPPED_MAX: usize = 16;
 
-/// A stage of prefetching a lookup.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Stage {
-    /// The bound of the piece at which the search begins.
-    Guess,
-    /// The bounds around it.
-    Bounds,
-    /// The first and the last byte of the piece that covers the element.
-    Ends,
-    /// All its bytes.
-    Bytes,
-    /// The lookup is next: it need not search for the piece again.
-    Next,
-}
-
-impl Stage {
-    /// All stages, in their order.
-    pub const ALL: [Stage; 5] = [Stage::Guess, Stage::Bounds, Stage::Ends, Stage::Bytes, Stage::Next];
-}
-
-/// The lookup of an element by a later command.
-#[derive(Clone, Copy, Debug)]
-pub struct Lookup<'a> {
-    /// The partition and the hash of the collection's key.
-    pub key: (PartitionId, u64),
-    /// The name of the element.
-    pub name: &'a [u8],
-    /// How far it has been prefetched.
-    pub progress: Progress,
-}
-
-/// The results of a lookup's stages so far. They may be outdated, as the collection changes between two stages.
+/// Where a lookup will probably end: the indexes of a group and a piece. The collection may change before it.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Progress {
-    place: [u8; 8],
-    group_at: usize,
-    at: usize,
-}
+pub struct Hint(usize, usize);
 
 impl Elements {
-    /// Runs a stage for the element of this name. `None` if further ones are of no use.
-    #[inline(always)]
-    pub fn prefetch(&self, stage: Stage, name: &[u8], progress: &mut Progress) -> Option<()> {
-        let Progress { place, group_at, at } = progress;
-        match stage {
-            // The pieces of one group are probably in a cache.
-            Stage::Guess if self.groups.len() < 2 || self.order == Order::Name => return None,
-            Stage::Guess => {
-                *place = packed::hashed_place(name);
-                (*group_at, *at) = self.approach(Sought::new(place))?;
-                prefetch_index(&self.groups[*group_at].pieces[..], *at);
+    /// Finds the pieces for elements of these names, and prefetches their ends. A lookup gets no hint if its piece is
+    /// probably in a cache.
+    pub fn find_hints<'a>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8], &'a mut Option<Hint>)>) {
+        let far = lookups.filter(|(elements, ..)| elements.groups.len() > 1 && elements.order != Order::Name);
+        let mut guesses = far.filter_map(|(elements, name, hint)| {
+            let place = packed::hashed_place(name);
+            let (group_at, guess) = elements.approach(Sought::new(&place))?;
+            Some((&elements.groups[group_at], place, hint.insert(Hint(group_at, guess))))
+        });
+        // Each loop that misses does little else, so that more misses overlap.
+        loop {
+            let mut next = ArrayVec::<_, OVERLAPPED_MAX>::new();
+            next.extend(guesses.by_ref().take(OVERLAPPED_MAX));
+            next.iter().for_each(|(group, _, hint)| prefetch_index(&group.pieces[..], hint.1));
+            next.iter().for_each(|(group, _, hint)| group.prefetch_around(hint.1));
+            let mut pieces = [&[][..]; OVERLAPPED_MAX];
+            for ((group, place, hint), bytes) in next.iter_mut().zip(&mut pieces) {
+                hint.1 = group.covering(Sought::new(place), hint.1);
+                *bytes = &group.pieces[hint.1].bytes;
             }
-            Stage::Bounds => self.groups.get(*group_at)?.prefetch_around(*at),
-            Stage::Ends => {
-                let group = self.groups.get(*group_at).filter(|group| *at < group.pieces.len())?;
-                *at = group.covering(Sought::new(place), *at);
-                let bytes = &group.pieces[*at].bytes[..];
+            for bytes in &pieces[..next.len()] {
                 prefetch_index(bytes, 0);
                 prefetch_index(bytes, bytes.len().saturating_sub(1));
             }
-            Stage::Bytes => self.groups.get(*group_at)?.pieces.get(*at)?.prefetch(),
-            Stage::Next => self.expected.set((*group_at, *at)),
+            if !next.is_full() {
+                return;
+            }
         }
-        Some(())
+    }
+
+    /// Prefetches all elements of a piece.
+    #[inline]
+    pub fn prefetch(&self, Hint(group_at, at): Hint) {
+        if let Some(piece) = self.groups.get(group_at).and_then(|group| group.pieces.get(at)) {
+            piece.prefetch();
+        }
+    }
+
+    /// The next lookup tries this piece first.
+    #[inline]
+    pub fn expect(&self, Hint(group_at, at): Hint) {
+        self.expected.set((group_at, at));
     }
 }
 
