@@ -509,6 +509,7 @@ impl<'a> Reader<'a> {
         Some(u64::from_le_bytes(self.take(8)?.try_into().ok()?))
     }
 }
+
 /// The lookup of an element by a command that is about to run, for prefetching.
 #[derive(Clone, Copy, Debug)]
 pub struct Lookup<'a> {

@@ -126,3 +126,34 @@ fn collections_survive_the_nodes_that_had_them() {
         assert!(stats.iter().any(|stats| stats.digests_equal > 0));
     }
 }
+
+/// Reads of one collection have a short way to their replies, which must see what the usual one sees.
+#[test]
+fn reads_see_no_expired_key_or_field_and_no_other_kind() {
+    let (mut cluster, nodes) = formed_with(5, EngineConfig::default(), SETTINGS, 1);
+    let mut ask = |after_us: u64, command: &str| {
+        cluster.run(after_us);
+        let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+        String::from_utf8(call(&mut cluster, nodes[0], 1, &args)).expect("a text")
+    };
+    for (write, read, absent) in [
+        ("HSET k a 1", "HGET k a", "$-1\r\n"),
+        ("HSET k a 1", "HEXISTS k a", ":0\r\n"),
+        ("SADD k a", "SISMEMBER k a", ":0\r\n"),
+        ("ZADD k 1 a", "ZSCORE k a", "$-1\r\n"),
+        ("ZADD k 1 a", "ZRANGE k 0 9", "*0\r\n"),
+        ("RPUSH k a", "LRANGE k 0 9", "*0\r\n"),
+    ] {
+        ask(0, "SET k text");
+        assert!(ask(0, read).starts_with("-WRONGTYPE"), "{read}");
+        ask(0, "DEL k");
+        ask(0, write);
+        ask(0, "PEXPIRE k 5");
+        assert_ne!(ask(0, read), absent, "{read}");
+        assert_eq!(ask(6_000, read), absent, "{read}");
+    }
+    ask(0, "HSET k a 1 b 2");
+    ask(0, "HPEXPIRE k 5 FIELDS 1 a");
+    assert_eq!(ask(0, "HGET k a"), "$1\r\n1\r\n");
+    assert_eq!(ask(6_000, "HGET k a"), "$-1\r\n");
+}

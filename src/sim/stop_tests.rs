@@ -28,7 +28,7 @@ impl Writers {
 
     fn wait(&mut self, cluster: &mut Cluster, us: u64) {
         cluster.run(us);
-        std::mem::take(&mut cluster.replies).iter().for_each(|(_, _, reply)| self.check(&reply.to_vec()));
+        std::mem::take(&mut cluster.replies).iter().for_each(|(_, _, reply)| self.check(reply));
     }
 
     fn check(&mut self, reply: &[u8]) {
@@ -48,9 +48,9 @@ fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
             let (stops, stays) = (nodes[usize::from(machine)], nodes[usize::from((machine + 1) % count)]);
             let case = format!("seed {seed}, machine {machine} of {count}");
             let mut writers = Writers { node: stays, sent: 0, answered: 0, case: case.clone() };
-            while !cluster.input(stops, |engine, now| engine.prepare_stop(now)) {
+            while cluster.input(stops, |engine, now| engine.prepare_stop(now)) > 0 {
                 // The driver lets another voter lead.
-                if count > 2 && writers.sent % 50 == 0 && cluster.engine(stops).is_leading() {
+                if count > 2 && writers.sent.is_multiple_of(50) && cluster.engine(stops).is_leading() {
                     cluster.depose_leader();
                 }
                 writers.step(&mut cluster);

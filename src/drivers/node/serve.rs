@@ -293,15 +293,19 @@ impl RunningNode {
     /// Lets other members become primary, so that clients don't notice that this node stops. Where all nodes are stopped,
     /// none does.
     async fn hand_over_primaries(&self) {
-        /// Without any progress for this long, the others are stopping, too.
+        /// Without any progress for this long, the others are stopping too, or have no leader that knows of stops.
         const PATIENCE: Duration = Duration::from_millis(1_500);
         // First, as the next leader knows nothing of orders that this one has given.
         self.log.resign().await;
-        let (mut left, mut progress) = (usize::MAX, Instant::now());
-        while !self.core.with(|engine, now| engine.prepare_stop(now)) && progress.elapsed() < PATIENCE {
-            let now_left = self.core.look(|engine, _| engine.led_with_others());
-            if now_left < left {
-                (left, progress) = (now_left, Instant::now());
+        let deadline = Instant::now() + self.drain_timeout;
+        let (mut left_before, mut progress) = (usize::MAX, Instant::now());
+        loop {
+            let left = self.core.with(|engine, now| engine.prepare_stop(now));
+            if left != left_before {
+                (left_before, progress) = (left, Instant::now());
+            }
+            if left == 0 || Instant::now() >= deadline.min(progress + PATIENCE) {
+                break;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

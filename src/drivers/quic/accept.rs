@@ -3,6 +3,7 @@
 use super::admission::{Dialler, Verdict};
 use super::client::ClientConnection;
 use super::handshake::{self, CloseCode, DownReason, Opened};
+use super::hello::Introduction;
 use super::mesh::{Refusal, Shared};
 use super::refusals::RefusalKind;
 use crate::drivers::pki::Role;
@@ -131,13 +132,11 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened) {
         handshake::close(&connection, CloseCode::Refused, &reason);
         return;
     }
-    if send.write_all(&shared.introduction(None).encode()).await.is_err() {
+    if send.write_all(&Introduction { serial, ..shared.introduction(None) }.encode()).await.is_err() {
         return;
     }
     let _already_closed = send.finish();
     shared.counters.count(|c| c.links_accepted += 1);
-    // The first released build doesn't number its connections.
-    let serial = if serial == 0 { shared.next_serial() } else { serial };
     shared.bring_up(connection, hello, false, serial);
 }
 

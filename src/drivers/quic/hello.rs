@@ -99,8 +99,8 @@ pub(super) struct Introduction {
     /// The name of the cluster that the sender belongs to, at most [`CLUSTER_BYTES_MAX`] bytes; empty if it
     /// was given none.
     pub(super) cluster: String,
-    /// The number that a dialling node gave this connection, counting from 1; otherwise 0. Handshakes may end in a
-    /// different order on each side, so both rank the links of one dialler by it.
+    /// The number that a dialling node gave this connection, counting from 1, which the answer repeats; otherwise 0.
+    /// Handshakes may end in a different order on each side, so both rank the links of one dialler by it.
     pub(super) serial: u64,
 }
 

@@ -491,7 +491,7 @@ impl Shared {
     }
 
     /// The serial number of a new connection.
-    pub(super) fn next_serial(&self) -> u64 {
+    fn next_serial(&self) -> u64 {
         self.last_serial.set(self.last_serial.get() + 1);
         self.last_serial.get()
     }
@@ -533,7 +533,7 @@ impl Shared {
         let timeout = self.config.dial_timeout;
         let config = self.dial_config.borrow().clone();
         let dialled = handshake::open(&self.endpoint, config, addr, &ours, timeout).await;
-        let Opened { connection, hello, cluster, mut send, .. } = match dialled {
+        let Opened { connection, hello, cluster, serial, mut send, .. } = match dialled {
             Ok(opened) => opened,
             Err(error) => {
                 match error {
@@ -567,7 +567,7 @@ impl Shared {
             return Err(DialError::Refused(reason));
         }
         self.counters.count(|c| c.links_dialled += 1);
-        self.bring_up(connection, hello, true, ours.serial);
+        self.bring_up(connection, hello, true, serial);
         Ok(peer)
     }
 
@@ -588,6 +588,8 @@ impl Shared {
             return;
         };
         let peer = hello.node;
+        // The first released build sends no number, and ranks links by the ends of their handshakes.
+        let serial = if serial == 0 { self.next_serial() } else { serial };
         let preferred = dialled_by_us == (self.config.node < peer);
         let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial)));
         link.heard_us.set(self.now_us());

@@ -230,7 +230,7 @@ impl Leading {
             self.wake(now, 0);
         }
         if self.proposed_until_us.is_none() {
-            self.confirm_stops(outputs);
+            self.confirm_stops(observed.voters(), outputs);
         }
         let due = self.due_us.is_some_and(|due_us| now.mono_us >= due_us);
         if due && self.proposed_until_us.is_none() {
@@ -253,11 +253,13 @@ impl Leading {
 
     /// Answers the stopping members that have nothing left to hand over. No entry may be in flight: it could hand them a
     /// partition.
-    fn confirm_stops(&mut self, outputs: &mut VecDeque<ControllerOutput>) {
+    fn confirm_stops(&mut self, voters: &[NodeId], outputs: &mut VecDeque<ControllerOutput>) {
         let Leading { table, goal, stopping, unconfirmed, .. } = self;
         let is_done = |node: &NodeId| {
             let mut led = table.partition_ids().zip(&table.partitions).filter(|(_, it)| it.primary == *node);
-            led.all(|(partition, _)| successor(table, goal, partition, stopping).is_none())
+            // A voter that is being replaced is needed until that is committed.
+            let is_needed = voters.len() < 3 && voters.contains(node);
+            !is_needed && led.all(|(partition, _)| successor(table, goal, partition, stopping).is_none())
         };
         for to in unconfirmed.extract_if(.., is_done) {
             outputs.push_back(ControllerOutput::Send { to, order: Order::Stop(table.version) });

@@ -155,7 +155,7 @@ pub enum Order {
         to: NodeId,
     },
     /// The answer to [`Report::Stop`]: from this version of the partition table on, the member is primary only of
-    /// partitions that no other member can take, and is handed no further ones. From level 3 on.
+    /// partitions that no other member can take, and gets no further ones by a handover. From level 3 on.
     Stop(TableVersion),
 }
 

@@ -148,14 +148,15 @@ impl Engine {
         self.tick_membership(now);
     }
 
-    /// The node is about to stop, and will return with its data: others become primary of its partitions. Call it every
-    /// few milliseconds until it returns true: from then on, clients of other nodes don't notice the stop.
-    pub fn prepare_stop(&mut self, now: Now) -> bool {
+    /// The node is about to stop, and will return with its data: others become primary of its partitions. Returns how many
+    /// handovers and answers it still waits for. Call it every few milliseconds: after 0, clients of other nodes don't
+    /// notice the stop.
+    pub fn prepare_stop(&mut self, now: Now) -> usize {
         self.node.facts.now = now;
-        let is_prepared = self.node.prepare_stop();
+        let left = self.node.prepare_stop();
         self.node.tick_voters(now);
         self.settle();
-        is_prepared
+        left
     }
 
     /// The node stops now: the others needn't find out by its silence.
@@ -164,11 +165,6 @@ impl Engine {
         self.node.membership.leave(now);
         self.node.drain_membership();
         self.settle();
-    }
-
-    /// How much this node leads that another member could lead: partitions, and the Raft group.
-    pub fn led_with_others(&self) -> usize {
-        self.node.led_with_others()
     }
 
     /// As [`Engine::leave`], if another member is up. Returns how many partitions still name this node; `None` if it can't

@@ -17,63 +17,48 @@ const REPORT_REPEAT_US: u64 = 50_000;
 #[derive(Debug, Default)]
 pub(super) struct Stop {
     report_due_us: u64,
-    confirmed: Option<Confirmation>,
-}
-
-/// The answer of the controller.
-#[derive(Debug)]
-struct Confirmation {
-    /// The Raft term of its leader: the next one doesn't know of the stop.
-    term: u64,
-    version: TableVersion,
-    /// Since when this node has had that version.
-    installed_us: Option<u64>,
+    /// The Raft term of the leader that has confirmed, and the version. The next leader doesn't know of the stop.
+    confirmed: Option<(u64, TableVersion)>,
+    /// Since when this node has led nothing, and by which version of the table.
+    relieved: Option<(u64, TableVersion)>,
 }
 
 impl Node {
     /// See [`Engine::prepare_stop`](super::Engine::prepare_stop).
-    pub(in crate::engine) fn prepare_stop(&mut self) -> bool {
+    pub(in crate::engine) fn prepare_stop(&mut self) -> usize {
         let (me, now_us, table) = (self.facts.me, self.facts.now.mono_us, self.facts.table.clone());
         let others = table.live_members().map(|member| member.node);
         let mut others: Vec<NodeId> = others.filter(|&node| node != me && self.peers.linked(node)).collect();
-        let leads = self.led_with_others() > 0;
         let stop = self.stop.get_or_insert_default();
         if others.is_empty() || !table.is_live(me) {
-            return true;
+            return 0;
         }
-        let Some(confirmed) = stop.confirmed.as_mut().filter(|it| it.term == self.peers.term) else {
-            if now_us >= stop.report_due_us {
+        let has_heir = |isr: &[NodeId]| isr.iter().any(|node| others.contains(node));
+        let led = table.partitions.iter().filter(|held| held.primary == me && has_heir(&held.isr)).count();
+        let confirmed = stop.confirmed.filter(|&(term, _)| term == self.peers.term);
+        let lacks_table = confirmed.is_none_or(|(_, version)| table.version < version);
+        let left = led + usize::from(self.leading) + usize::from(lacks_table);
+        if left > 0 {
+            stop.relieved = None;
+            if confirmed.is_none() && now_us >= stop.report_due_us {
                 stop.report_due_us = now_us + REPORT_REPEAT_US;
                 self.report(Report::Stop);
             }
-            return false;
-        };
-        if leads || table.version < confirmed.version {
-            return false;
+            return left + others.len();
         }
-        let installed_us = *confirmed.installed_us.get_or_insert(now_us);
+        let (since_us, version) = *stop.relieved.get_or_insert((now_us, table.version));
         others.retain(|&node| {
-            let has_table = self.peers.get(node).is_some_and(|peer| peer.table_version >= confirmed.version);
-            !has_table || self.peers.answered_us(node) < installed_us
+            let has_table = self.peers.get(node).is_some_and(|peer| peer.table_version >= version);
+            !has_table || self.peers.answered_us(node) < since_us
         });
         others.iter().for_each(|&node| self.peers.send_heartbeat_now(node));
-        others.is_empty()
+        others.len()
     }
 
-    /// The controller at `from` has answered the report. This node's own one still answers for a moment after another
-    /// node was elected.
+    /// The controller at `from` has answered the report. This node's own one doesn't count: another node has to lead.
     pub(in crate::engine) fn stop_confirmed(&mut self, from: NodeId, version: TableVersion) {
-        if let Some(stop) = self.stop.as_mut().filter(|_| self.peers.leader == Some(from)) {
-            stop.confirmed = Some(Confirmation { term: self.peers.term, version, installed_us: None });
+        if let Some(stop) = self.stop.as_mut().filter(|_| from != self.facts.me) {
+            stop.confirmed = Some((self.peers.term, version));
         }
-    }
-
-    /// See [`Engine::led_with_others`](super::Engine::led_with_others).
-    pub(in crate::engine) fn led_with_others(&self) -> usize {
-        let (me, table) = (self.facts.me, &self.facts.table);
-        let is_heir = |node: NodeId| node != me && self.peers.linked(node);
-        let led = table.partitions.iter().filter(|held| held.primary == me);
-        let partitions = led.filter(|held| held.isr.iter().copied().any(is_heir)).count();
-        partitions + usize::from(self.leading && table.live_members().any(|member| is_heir(member.node)))
     }
 }

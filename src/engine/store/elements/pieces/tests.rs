@@ -244,3 +244,54 @@ fn a_short_field_takes_little_more_than_its_bytes() {
     let per_element = elements.bytes() as f64 / 100_000.0;
     assert!((50.0..66.0).contains(&per_element), "{per_element}");
 }
+
+/// Between a hint and its lookup, earlier commands split and merge pieces and groups.
+#[test]
+fn outdated_hints_change_no_result() {
+    let name = |number: u64| (number % 20_000).to_string().into_bytes();
+    let (mut elements, mut model) = (Elements::of(Order::Hash, &[]), Model::new());
+    let mut hinted = 0;
+    for batch in 0..40 {
+        let names: Vec<_> = (batch * 1_000..(batch + 1) * 1_000).map(name).collect();
+        let mut hints = vec![None; names.len()];
+        Elements::find_hints(names.iter().zip(&mut hints).map(|(name, hint)| (&elements, &name[..], hint)));
+        for (name, hint) in names.iter().zip(hints) {
+            if let Some(hint) = hint {
+                hinted += 1;
+                elements.prefetch(hint);
+                elements.expect(hint);
+            }
+            assert_eq!(elements.get(name).is_some(), model.contains_key(name));
+            let change = match model.remove(name) {
+                Some(_) => Change::Remove(name),
+                None => {
+                    model.insert(name.clone(), (vec![7; 30], 0));
+                    Change::Put(Element::new(name, &[7; 30]))
+                }
+            };
+            elements.change([change].into_iter());
+        }
+        check(&elements, &model);
+    }
+    assert!(hinted > 20_000, "{hinted}");
+}
+
+#[test]
+fn a_value_of_the_same_length_is_not_written_into_a_copy() {
+    let put = |value| [Change::Put(Element::new(b"field", value))].into_iter();
+    let mut elements = Elements::of(Order::Hash, &[]);
+    elements.change(put(b"old"));
+    let copy = elements.clone();
+    assert_eq!(elements.change(put(b"new")), Changed { added: 0, removed: 0, count: 1 });
+    check(&elements, &Model::from([(b"field".to_vec(), (b"new".to_vec(), 0))]));
+    check(&copy, &Model::from([(b"field".to_vec(), (b"old".to_vec(), 0))]));
+}
+
+#[test]
+fn every_position_is_found_from_either_end() {
+    for counts in [vec![0], vec![5], (0..70).map(|at| at * 7 % 41).collect(), vec![300; 17]] {
+        let len = counts.iter().sum();
+        let expected = counts.iter().enumerate().flat_map(|(at, &count)| (0..count).map(move |it| (at, it)));
+        assert!((0..len).map(|position| holding(&counts, len, position, |&count| count)).eq(expected));
+    }
+}
