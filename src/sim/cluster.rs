@@ -423,13 +423,6 @@ impl Cluster {
         }
     }
 
-    /// The process says goodbye, closes its links and ends.
-    pub fn stop(&mut self, node: NodeId) {
-        self.input(node, |engine, now| engine.says_goodbye(now));
-        self.crash(node);
-        self.close_links(node);
-    }
-
     /// The machine of a node loses power, or a sync fails: the process ends, and unsynced bytes are lost.
     pub fn cut_power(&mut self, node: NodeId) {
         self.crash(node);
@@ -668,7 +661,7 @@ impl Cluster {
         self.close_links(node);
     }
 
-    fn close_links(&mut self, node: NodeId) {
+    pub(super) fn close_links(&mut self, node: NodeId) {
         for peer in self.network.neighbours(node) {
             self.after(LINK_FLUSH_US, Event::LinkDown(peer, node));
         }
