@@ -154,14 +154,14 @@ fn take(e: &mut Execution<'_, '_>, key: KeyRef<'_>, end: End, count: Option<usiz
         e.reply.array(taken);
     }
     let first = if end == End::Left { 0 } else { len - taken };
-    let mut take = |item: Element<'_>| {
+    let take = |item: Element<'_>| {
         e.reply.bulk(item.value);
         changes.remove(item.name);
     };
     match end {
         _ if taken == 1 => list.at(first).into_iter().for_each(take),
         End::Left => list.iter().take(taken).for_each(take),
-        End::Right => list.iter_from(first).collect::<Vec<_>>().into_iter().rev().for_each(&mut take),
+        End::Right => list.iter_from(first).collect::<Vec<_>>().into_iter().rev().for_each(take),
     }
     check_reply_len(&mut e.reply, start)?;
     changes.make(e, key, List)?;

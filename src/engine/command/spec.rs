@@ -50,8 +50,8 @@ pub struct CommandSpec {
     pub collection_read: Option<&'static CollectionRead>,
 }
 
-/// How a command replies if its key has a live collection: without a [`Keyspace`](crate::engine::store::Keyspace), which
-/// takes as long to set up as such a command runs.
+/// How a command replies if its key has a live collection: without the cost of setting up a
+/// [`Keyspace`](crate::engine::store::Keyspace).
 #[derive(Debug)]
 pub struct CollectionRead {
     /// The kind of the collection.

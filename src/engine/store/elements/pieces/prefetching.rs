@@ -1,7 +1,7 @@
 //! Prefetching for the lookups of later commands.
 //!
 //! A lookup in a large collection misses the caches twice: for the bounds of the pieces, and for the elements. Each miss
-//! first needs its address translated, which in a virtual machine takes as long again. The processor waits for
+//! first needs its address translated, which is slow in a virtual machine. The processor waits for
 //! translations, but does several at a time: so those of a batch are asked for together. The rest of a piece is read
 //! while the command before its own runs.
 
