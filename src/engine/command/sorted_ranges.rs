@@ -22,15 +22,15 @@ const GONE_RATIO: usize = 32;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, 1, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
+    CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
         .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| Wanted::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
     CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
         .with_keys(KeySpec::TWO).with_changes(Changed::First).with_size(stored_and_arguments),
-    CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, 1, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low"),
-    CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, 1, Options::of(By::Score, false), false), "1.0.5", "Return a range of members in a sorted set, by score"),
-    CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, 1, Options::of(By::Score, true), false), "2.2.0", "Return a range of members in a sorted set, by score, with scores ordered from high to low"),
-    CommandSpec::key(Z, "zrangebylex", -4, READ, |e| zrange(e, 1, Options::of(By::Name, false), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range"),
-    CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, 1, Options::of(By::Name, true), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings."),
+    CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low"),
+    CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, false), false), "1.0.5", "Return a range of members in a sorted set, by score"),
+    CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, true), false), "2.2.0", "Return a range of members in a sorted set, by score, with scores ordered from high to low"),
+    CommandSpec::key(Z, "zrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, false), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range"),
+    CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, true), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings."),
     CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members in a sorted set with scores within the given values"),
     CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the number of members in a sorted set between a given lexicographical range"),
     CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes"),
@@ -162,10 +162,9 @@ fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
     start..end.max(start)
 }
 
-/// The ranks that are asked for, in a set that may be absent.
+/// The ranks that are asked for.
 #[inline(always)]
-fn selected(set: Option<&Collection<'_>>, options: &Options, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
-    let Some(set) = set else { return 0..0 };
+fn selected(set: &Collection<'_>, options: &Options, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
     let mut range = span(set, min, max);
     if options.by == By::Rank && options.is_reverse {
         range = set.len() - range.end..set.len() - range.start;
@@ -213,7 +212,7 @@ impl<'a> Wanted<'a> {
     #[inline(always)]
     fn write(&self, set: &Collection<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
         let Options { is_reverse, with_scores, .. } = self.options;
-        let (range, start) = (selected(Some(set), &self.options, self.min, self.max), reply.out.len());
+        let (range, start) = (selected(set, &self.options, self.min, self.max), reply.out.len());
         let mut found = set.ranked_from(range.start).take(range.len());
         reply.array(array_len(reply, range.len(), with_scores));
         if !is_reverse && !with_scores {
@@ -231,8 +230,8 @@ impl<'a> Wanted<'a> {
     }
 }
 
-fn zrange(e: &mut Execution<'_, '_>, at: usize, options: Options, is_general: bool) -> Result<(), Refusal> {
-    let (wanted, key) = (Wanted::parse(&e.args[at + 1..], options, is_general)?, e.key(at));
+fn zrange(e: &mut Execution<'_, '_>, options: Options, is_general: bool) -> Result<(), Refusal> {
+    let (wanted, key) = (Wanted::parse(&e.args[2..], options, is_general)?, e.key(1));
     wanted.write(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), &mut e.reply)
 }
 
@@ -244,11 +243,10 @@ fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (min, max) = bounds(&e.args[3..], &options)?;
     let (to, from) = (e.key(1), e.key(2));
     check_unguarded(e.keys, to)?;
-    let set = collection_at(e.keys, from, SortedSet)?;
-    let range = selected(set.as_ref(), &options, min, max);
+    let set = collection_at(e.keys, from, SortedSet)?.unwrap_or(Collection::EMPTY);
+    let range = selected(&set, &options, min, max);
     let mut changes = Changes::default();
-    let found = set.map(|set| set.ranked_from(range.start)).unwrap_or_default().take(range.len());
-    found.for_each(|member| changes.put_known(member));
+    set.ranked_from(range.start).take(range.len()).for_each(|member| changes.put_known(member));
     store(e, to, SortedSet, changes)
 }
 

@@ -354,14 +354,8 @@ impl Elements {
     fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> (usize, usize) {
         let located = self.locate(packed::place_in(self.order, first, &mut [0; 8]));
         let Some((group_at, at)) = located else { return (0, names.len()) };
-        let group = &self.groups[group_at];
-        let from = group.pieces.get(at).map(|piece| &piece.from);
-        let next_group = self.groups.get(group_at + 1).map(|group| &group.from);
-        let end = group.pieces.get(at + 1).map(|piece| &piece.from).or(next_group);
         let is_here = |name: &&&[u8]| {
-            let mut room = [0; 8];
-            let place = Sought::new(packed::place_in(self.order, name, &mut room));
-            from.is_none_or(|from| !from.is_above(place)) && end.is_none_or(|end| end.is_above(place))
+            self.covers((group_at, at), Sought::new(packed::place_in(self.order, name, &mut [0; 8])))
         };
         let of_piece = names.iter().take_while(is_here).count().max(1);
         if of_piece == 1 {

@@ -17,7 +17,7 @@ const LINES_MAX: usize = 32;
 const OVERLAPPED_MAX: usize = 16;
 
 /// Where a lookup will probably end: the indexes of a group and a piece. The collection may change before it.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug)]
 pub struct Hint(usize, usize);
 
 impl Elements {

@@ -71,7 +71,7 @@ impl Elements {
 
     /// Whether the piece at these indexes covers a place.
     #[inline(always)]
-    fn covers(&self, (group_at, at): (usize, usize), place: Sought<'_>) -> bool {
+    pub(super) fn covers(&self, (group_at, at): (usize, usize), place: Sought<'_>) -> bool {
         let Some([piece, later @ ..]) = self.groups.get(group_at).and_then(|group| group.pieces.get(at..))
         else {
             return false;
