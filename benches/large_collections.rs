@@ -96,6 +96,15 @@ fn removal(kind: Kind, key: &str, numbers: Range<u64>) -> String {
     }
 }
 
+/// One command that removes half of the elements, if the kind has one that doesn't name them.
+fn cut(kind: Kind, key: &str) -> Option<String> {
+    match kind {
+        Kind::Hash | Kind::Set => None,
+        Kind::List => Some(format!("LTRIM {key} {} -1", ELEMENTS / 2)),
+        Kind::SortedSet => Some(format!("ZREMRANGEBYRANK {key} 0 {}", ELEMENTS / 2 - 1)),
+    }
+}
+
 /// Binds the target to the last core, and this process and the other nodes to the rest.
 fn share_cores(target: &Node, others: [&Node; 2]) -> io::Result<()> {
     static CORES: OnceLock<usize> = OnceLock::new();
@@ -134,6 +143,10 @@ async fn bench(kind: Kind) -> Result<(), Failure> {
     watch("idle", nodes, async { Ok(()) }).await?;
     watch("grows", nodes, async { for_all(&mut client, |numbers| kind.add(&key, numbers)) }).await?;
     watch("is copied", nodes, async { client.push(&format!("COPY {key} {copy}")).send() }).await?;
+    if let Some(command) = cut(kind, &copy) {
+        watch("is halved", nodes, async { client.push(&command).send() }).await?;
+        client.push(&format!("COPY {key} {copy} REPLACE")).send()?;
+    }
     watch("shrinks", nodes, async { for_all(&mut client, |numbers| removal(kind, &copy, numbers)) }).await?;
     let migrate = async {
         client.push("CONFIG SET replicas 2").send()?;

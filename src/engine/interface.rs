@@ -300,6 +300,25 @@ impl Engine {
         }
     }
 
+    /// Runs a [series](crate::engine::command::SeriesWrite) of commands, if this node is their primary and nothing is in the way.
+    /// `None` if it hasn't run: the commands have to be submitted one by one.
+    ///
+    /// `Done`: all replies were appended to `out`. `Pending`: each comes under the ticket of its command's index.
+    pub fn submit_series(
+        &mut self,
+        now: Now,
+        ticket_of: &dyn Fn(usize) -> Ticket,
+        series: &Op<'_>,
+        out: &mut Vec<u8>,
+    ) -> Option<Submitted> {
+        self.node.facts.now = now;
+        if self.node.router.has_parked(series.partition) {
+            return None;
+        }
+        let (partition, lane) = self.enter(series.partition)?;
+        partition.execute_series(lane, series, ticket_of, out)
+    }
+
     /// Parks an operation of a local client that can't run now.
     #[inline(never)]
     fn park(
@@ -372,9 +391,9 @@ impl Engine {
         self.settle();
     }
 
-    /// Frees a little memory of deleted collections, and of copies that were given up. Returns whether there was any.
+    /// Frees a little memory of deleted collections and elements, and of copies that were given up. Returns whether there was any.
     pub fn free_some(&mut self) -> bool {
-        self.lanes.lanes_mut().iter_mut().any(|lane| lane.state.memory.free_some())
+        self.lanes.lanes_mut().iter_mut().any(|lane| lane.free_some())
     }
 
     /// Whether [`Engine::flush`] or [`Engine::poll`] have anything to do.

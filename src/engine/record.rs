@@ -17,6 +17,7 @@
 //! | 5 remember | `version u64` (0), then a [`DedupUpdate`] |
 //! | 6 change | as put, with [changes](super::store::elements::packed) of a collection as the value; from level 3 on |
 //! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source; from level 3 on |
+//! | 8 cut | `version u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
 
 use super::dedup::DedupUpdate;
 use super::ids::{MapId, Version};
@@ -42,9 +43,12 @@ const EXPIRE: u8 = 4;
 const REMEMBER: u8 = 5;
 const CHANGE: u8 = 6;
 const SHARE: u8 = 7;
+const CUT: u8 = 8;
 
 /// The longest changes in one record: those of an element with the longest name and value.
 const CHANGES_BYTES_MAX: u32 = KEY_BYTES_MAX + VALUE_BYTES_MAX + packed::AROUND_BYTES_MAX as u32;
+/// The longest end of a cut: the place after a member with a score and the longest name.
+const PLACE_BYTES_MAX: u32 = 8 + KEY_BYTES_MAX + 1;
 
 /// The effect of one record, borrowing from the buffer that it was decoded from or is to be encoded from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,6 +128,21 @@ pub enum Effect<'a> {
         /// The version of the value at the key.
         version: Version,
     },
+    /// The elements of the list or sorted set at the key whose [places](super::store::elements::Order::cut_place) are in a
+    /// range are gone. A collection without elements is gone. A copy that is being built may receive them later, so it can't
+    /// apply this.
+    Cut {
+        /// The map of the key.
+        map: MapId,
+        /// The key.
+        key: &'a [u8],
+        /// The first place of the range.
+        from: &'a [u8],
+        /// The first place after it.
+        until: &'a [u8],
+        /// The version of the collection from now on.
+        version: Version,
+    },
     /// An exactly-once write ran; follows its other effects.
     Remember(DedupUpdate<'a>),
 }
@@ -137,6 +156,7 @@ impl<'a> Effect<'a> {
             | Effect::Clear { map, .. }
             | Effect::Change { map, .. }
             | Effect::Share { map, .. }
+            | Effect::Cut { map, .. }
             | Effect::Expire { map, .. } => map,
             Effect::Remember(_) => MapId(0),
         }
@@ -149,6 +169,7 @@ impl<'a> Effect<'a> {
             | Effect::Delete { key, .. }
             | Effect::Change { key, .. }
             | Effect::Share { key, .. }
+            | Effect::Cut { key, .. }
             | Effect::Expire { key, .. } => Some(key),
             Effect::Clear { .. } | Effect::Remember(_) => None,
         }
@@ -167,6 +188,7 @@ impl<'a> Effect<'a> {
             | Effect::Clear { version, .. }
             | Effect::Change { version, .. }
             | Effect::Share { version, .. }
+            | Effect::Cut { version, .. }
             | Effect::Expire { version, .. } => version,
             Effect::Remember(_) => Version(0),
         }
@@ -249,6 +271,11 @@ pub fn encode(effect: &Effect<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(key);
             out.extend_from_slice(source);
         }
+        Effect::Cut { map, key, from, until, version } => {
+            out.extend_from_slice(&head::<12>(CUT, 0, map, version));
+            [key, from, until].iter().for_each(|part| out.extend_from_slice(&length(part)));
+            [key, from, until].iter().for_each(|part| out.extend_from_slice(part));
+        }
         Effect::Remember(update) => {
             out.extend_from_slice(&head::<12>(REMEMBER, 0, MapId(0), Version(0)));
             update.encode(out);
@@ -281,7 +308,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
     let [operation] = take(&mut rest)?;
     let [kind] = take(&mut rest)?;
     let map = MapId(u16::from_le_bytes(take(&mut rest)?));
-    if !(PUT..=SHARE).contains(&operation) {
+    if !(PUT..=CUT).contains(&operation) {
         return Err(RecordError::UnknownOperation(operation));
     }
     if !matches!(operation, PUT | CHANGE) && kind != 0 {
@@ -325,6 +352,16 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             let key = take_slice(&mut rest, key_len)?;
             let source = take_slice(&mut rest, source_len)?;
             Effect::Share { map, key, source_map, source, expire_at_ms, version }
+        }
+        CUT => {
+            let key_len = key_len(&mut rest)?;
+            let lens = [u32::from_le_bytes(take(&mut rest)?), u32::from_le_bytes(take(&mut rest)?)];
+            if let Some(&len) = lens.iter().find(|&&len| len > PLACE_BYTES_MAX) {
+                return Err(RecordError::ValueTooLong(len));
+            }
+            let key = take_slice(&mut rest, key_len)?;
+            let (from, until) = (take_slice(&mut rest, lens[0])?, take_slice(&mut rest, lens[1])?);
+            Effect::Cut { map, key, from, until, version }
         }
         REMEMBER => {
             let (update, taken) = DedupUpdate::decode(rest).map_err(|_| RecordError::Truncated)?;
@@ -406,6 +443,7 @@ mod tests {
                 expire_at_ms: 99,
                 version: Version(14),
             },
+            Effect::Cut { map: MapId(2), key: b"list", from: b"a", until: b"z\0", version: Version(15) },
         ]
     }
 
@@ -461,7 +499,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn hostile_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), operation in 0u8..9) {
+        fn hostile_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), operation in 0u8..10) {
             let mut bytes = bytes;
             if let Some(first) = bytes.first_mut() {
                 *first = operation;

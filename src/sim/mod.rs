@@ -83,6 +83,8 @@ mod refusal_tests;
 pub mod rogue;
 pub mod scenario;
 #[cfg(test)]
+mod series_tests;
+#[cfg(test)]
 mod sharing_tests;
 #[cfg(test)]
 mod split_tests;

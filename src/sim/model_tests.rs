@@ -2,18 +2,23 @@
 //! join.
 
 use super::cluster::Cluster;
+use super::disk_tests::{empty_cluster, seat};
 use super::random::Random;
 use super::testing::{SECOND_US, arrived, formed_with, submit, whole};
 use crate::engine::config::EngineConfig;
 use crate::engine::ids::NodeId;
+use crate::engine::mutants::Mutation;
 use crate::engine::resp::{Reply, ReplyLimits};
 use crate::engine::store::EntryKind::{self, Hash, List, Set, SortedSet};
 use crate::engine::table::{ClusterSettings, Survival};
+use std::collections::BTreeSet;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
 /// The initial numbers of elements of the collections. The large ones take many chunks of a snapshot.
-const SIZES: [u64; 2] = [4, 1_000];
+const SIZES: [u64; 2] = [4, 1_200];
+/// As many elements are removed by a cut, where that is possible.
+const CUT_LEN: usize = 520;
 
 /// A collection. Each element has a name and a number: the value of a field, a score, or else 0.
 #[derive(Clone, PartialEq)]
@@ -74,6 +79,45 @@ impl Model {
         Reply::Array(elements.iter().flat_map(both).flatten().collect())
     }
 
+    /// Removes many neighbours of a list or a sorted set.
+    fn cut(&mut self, random: &mut Random) -> (String, Reply) {
+        let (key, len) = (self.key.clone(), self.elements.len());
+        let first = random.below((len - CUT_LEN) as u64) as usize;
+        match (self.kind, random.below(2)) {
+            (List, 0) => {
+                let kept = first..len - CUT_LEN;
+                self.elements = self.elements[kept.clone()].to_vec();
+                (format!("LTRIM,{key},{},{}", kept.start, kept.end - 1), Reply::Simple("OK".into()))
+            }
+            (SortedSet, 0) => {
+                self.elements.drain(first..first + CUT_LEN);
+                (format!("ZREMRANGEBYRANK,{key},{first},{}", first + CUT_LEN - 1), count(CUT_LEN))
+            }
+            (kind, _) => {
+                let popped: Vec<_> = self.elements.drain(..CUT_LEN).collect();
+                (
+                    format!("{},{key},{CUT_LEN}", if kind == List { "LPOP" } else { "ZPOPMIN" }),
+                    self.listed(&popped),
+                )
+            }
+        }
+    }
+
+    /// Adds the first elements again: to a sorted set those that it lacks, which may still be in memory after a cut.
+    fn refill(&mut self) -> (String, Reply) {
+        let mut before = self.elements.clone();
+        let (command, len) = (self.fill(), before.len());
+        if self.kind == List {
+            self.elements.splice(..0, before);
+            return (command, count(self.elements.len()));
+        }
+        let names: BTreeSet<_> = self.elements.iter().map(|(_, name)| name.clone()).collect();
+        before.retain(|(_, name)| !names.contains(name));
+        self.elements.extend(before);
+        self.elements.sort();
+        (command, count(self.elements.len() - len))
+    }
+
     /// Runs a random command. Returns it, with commas between its arguments, and its reply.
     fn step(&mut self, random: &mut Random) -> (String, Reply) {
         let (key, len) = (self.key.clone(), self.elements.len());
@@ -89,6 +133,10 @@ impl Model {
             _ if random.below(150) == 0 => {
                 self.elements.clear();
                 (format!("DEL,{key}"), count(1))
+            }
+            (List | SortedSet, _) if len > 2 * CUT_LEN && random.below(8) == 0 => self.cut(random),
+            (List | SortedSet, _) if len < self.size as usize && len > 10 && random.below(8) == 0 => {
+                self.refill()
             }
             (Hash, 0..=2) => (format!("HSET,{key},{name},{number}"), self.put(at, number, &name)),
             (Hash, 3..=4) => {
@@ -281,4 +329,25 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
         in_doubt += run.in_doubt;
     }
     assert!(in_doubt > 0, "no write was in flight when its node died");
+}
+
+/// The journals are written again all the time, and their first segments removed: cuts are replayed on parts of collections.
+#[test]
+fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
+    for seed in 0..4 {
+        let (mut cluster, count) = (empty_cluster(seed, 2, Mutation::default()), 1 + seed as u16 % 2 * 2);
+        (0..count).for_each(|machine| _ = cluster.start_on(seat(machine)));
+        let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
+        let (models, random) = ([List, SortedSet].map(model).into(), Random::new(seed));
+        let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, seed };
+        for _ in 0..5 {
+            assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}");
+            run.settle(count.into());
+            for _ in 0..run.random.below(150) {
+                run.step(|cluster| cluster.run(50_000));
+            }
+            run.cluster.live().into_iter().for_each(|node| run.cluster.crash(node));
+            (0..count).for_each(|machine| _ = run.cluster.start_on(seat(machine)));
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! Renamed and copied collections, of which records say only where the elements are, while replicas come and go.
+//! Renamed, copied and cut collections, whose records don't have the elements, while replicas come and go.
 
 use super::cluster::Cluster;
 use super::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
@@ -17,7 +17,7 @@ fn is_copying(cluster: &Cluster) -> bool {
     cluster.agreed().is_some_and(|table| !table.partitions[0].learners.is_empty())
 }
 
-/// The only backup is away when a hash is renamed and copied. The next copy, which acknowledges that, lacks the hash
+/// The only backup is away when a hash is renamed and copied, and a list is cut. The next copy, which acknowledges that, lacks the hash
 /// when the primary dies: all that remains are the backup's copy and the records that the other one has received.
 #[test]
 fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
@@ -37,6 +37,8 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
         let hset: Vec<&[u8]> = [&b"HSET"[..], b"{t}a"].into_iter().chain(pairs).collect();
         let dies = primary_of(&cluster);
         assert_eq!(call(&mut cluster, dies, 1, &hset), format!(":{FIELDS}\r\n").as_bytes());
+        let rpush: Vec<&[u8]> = [&b"RPUSH"[..], b"{t}list"].into_iter().chain([&b"item"[..]; 700]).collect();
+        assert_eq!(call(&mut cluster, dies, 1, &rpush), b":700\r\n");
         for number in 100..200 {
             let key = format!("{{t}}{number}");
             call(&mut cluster, dies, number, &[b"SET", key.as_bytes(), &[7; 400]]);
@@ -50,6 +52,8 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
         assert_eq!(submit(&mut cluster, dies, 3, &[b"COPY", b"{t}b", b"{t}c"]), None);
         assert_eq!(submit(&mut cluster, dies, 4, &[b"COPY", b"{t}b", b"{t}d"]), None);
         assert_eq!(submit(&mut cluster, dies, 5, &[b"DEL", b"{t}d"]), None);
+        assert_eq!(submit(&mut cluster, dies, 10, &[b"LTRIM", b"{t}list", b"600", b"-1"]), None);
+        assert_eq!(arrived(&mut cluster, 10).as_deref(), Some(&b"+OK\r\n"[..]), "seed {seed}");
         for (number, expected) in [(2, &b"+OK\r\n"[..]), (3, b":1\r\n"), (4, b":1\r\n"), (5, b":1\r\n")] {
             assert_eq!(arrived(&mut cluster, number).as_deref(), Some(expected), "seed {seed}");
         }
@@ -68,6 +72,7 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
             let found = call(&mut cluster, asked, number, &[b"HLEN", key]);
             assert_eq!(found, format!(":{count}\r\n").as_bytes(), "seed {seed}: {}", key.escape_ascii());
         }
+        assert_eq!(call(&mut cluster, asked, 11, &[b"LLEN", b"{t}list"]), b":100\r\n", "seed {seed}");
     }
     assert!(recovered > 0, "no partition was recovered from the backup's copy");
 }

@@ -1,10 +1,14 @@
 //! Commands that need a small part of a large collection, or many small collections: the replies are those of Redis, and
-//! the work doesn't grow with what they don't need.
+//! the work doesn't grow with what they don't need. Pipelines on large collections have the replies of Redis, too.
 
 use crate::differential::{RedisServer, in_order};
 use crate::harness::cluster::Cluster;
 use crate::harness::resp::{Resp, encode};
 use crate::harness::tools;
+use crate::harness::wait::eventually;
+use rand::rngs::StdRng;
+use rand::{RngExt, SeedableRng};
+use ringdove::types::Reply;
 use std::time::{Duration, Instant};
 
 const LARGE: usize = 100_000;
@@ -124,5 +128,99 @@ fn replies_equal_those_of_a_redis_server() {
             shown(&actual),
             shown(&expected)
         );
+    }
+}
+
+/// A pipeline of random commands, most of which are like the one before.
+fn pipeline(random: &mut StdRng) -> Vec<String> {
+    let mut commands = Vec::new();
+    for _ in 0..random.random_range(1..6) {
+        let choice = random.random_range(0..24);
+        let count = if choice < 16 { random.random_range(1..40) } else { 1 };
+        // Few names, so that they repeat.
+        let (near, first) = (random.random_range(0..9_000), random.random_range(-3_000..3_000));
+        commands.extend((0..count).map(|at| {
+            let (name, last) = (format!("e{}", near + random.random_range(0..30)), first + 600 + near / 9);
+            match choice {
+                0 | 1 => format!("HSET h {name} v{}", random.random_range(0..200)),
+                2 => format!("HGET h {name}"),
+                3 => format!("HEXISTS h {name}"),
+                4 | 5 => format!("SADD s {name}"),
+                6 => format!("SISMEMBER s {name}"),
+                7 => format!("LPUSH l {name}"),
+                8 => format!("RPUSH l {name}"),
+                9 => "LPOP l".to_owned(),
+                10 => "RPOP l".to_owned(),
+                11 => format!("LRANGE l {} {}", first + at, first + 9),
+                12 => format!("ZRANGE z {} {}", first + at, first + 9),
+                13 => format!("ZSCORE z {name}"),
+                14 => format!("ZADD z {} {name}", near % 7),
+                15 => format!("HGET s {name}"),
+                16 => format!("LTRIM l {} -{}", near / 9, 1 + i32::abs(first) / 3),
+                17 => format!("ZREMRANGEBYRANK z {first} {last}"),
+                18 => format!("ZREMRANGEBYSCORE z {0} {0}", near % 7),
+                19 => format!("ZPOPMAX z {}", near / 9),
+                20 => format!("RPOP l {}", near / 9),
+                21 => "ZUNION 1 z WITHSCORES".to_owned(),
+                22 => format!("ZRANK z {name}"),
+                _ => "LLEN l".to_owned(),
+            }
+        }));
+    }
+    commands
+}
+
+/// Such commands run as series, and long ranges are removed by cuts: at a single node, and at each node of a pair.
+#[test]
+fn pipelines_have_the_replies_of_a_redis_server() {
+    let Some(program) = tools::find(&["redis-server"]) else { return };
+    for nodes in [1, 2] {
+        let redis = RedisServer::in_folder(&program, &std::env::temp_dir(), "16");
+        let cluster = Cluster::start(nodes);
+        let mut random = StdRng::seed_from_u64(nodes as u64);
+        for round in 0..12 {
+            let mut both = [Resp::connect(redis.1).unwrap(), cluster.connect(round % nodes)];
+            for resp in &mut both {
+                resp.words(&format!("HELLO {}", 2 + round / 2 % 2)).unwrap();
+                resp.words(&format!("SELECT {}", round / 4)).unwrap();
+                fill(resp, "", 0..5_000);
+            }
+            for _ in 0..40 {
+                let commands = pipeline(&mut random);
+                let encoded =
+                    commands.iter().flat_map(|command| encode(&command.split(' ').collect::<Vec<_>>()));
+                let bytes: Vec<u8> = encoded.collect();
+                both.iter_mut().for_each(|resp| resp.send(&bytes).unwrap());
+                for command in commands {
+                    let [expected, actual] = both.each_mut().map(|resp| resp.reply_bytes().unwrap());
+                    assert!(actual == expected, "round {round}, {command}: {:.300}", actual.escape_ascii());
+                }
+            }
+        }
+    }
+}
+
+#[test]
+fn half_of_a_collection_is_removed_in_less_time_than_it_is_read_and_its_memory_returns() {
+    let cluster = Cluster::start(2);
+    let mut resp = cluster.connect(0);
+    fill(&mut resp, "{k}", 0..2 * LARGE);
+    resp.words("DEL s{k}").unwrap();
+    for (key, read, removal) in
+        [("l{k}", "LRANGE", "LTRIM copy{k} 100000 -1"), ("z{k}", "ZRANGE", "ZREMRANGEBYRANK copy{k} 0 99999")]
+    {
+        let reading = shortest(&mut resp, &format!("{read} {key} 0 99999"), 3);
+        let removing = (0..5).map(|_| {
+            resp.words(&format!("COPY {key} copy{{k}} REPLACE")).unwrap();
+            shortest(&mut resp, removal, 1)
+        });
+        let removing = removing.min().unwrap();
+        assert!(removing < reading, "{removal}: {removing:?} against {reading:?}");
+        eventually("the memory is freed", Duration::from_secs(30), || {
+            match [key, "copy{k}"].map(|key| resp.words(&format!("MEMORY USAGE {key}")).unwrap()) {
+                [Reply::Integer(whole), Reply::Integer(half)] if half < whole * 7 / 10 => Ok(()),
+                bytes => Err(format!("{bytes:?}")),
+            }
+        });
     }
 }

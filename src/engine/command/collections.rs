@@ -15,6 +15,12 @@ use crate::engine::store::value::sorted_set::Score;
 use crate::engine::store::{EntryKind, KeyRef, Keyspace};
 use arrayvec::ArrayVec;
 use std::collections::HashSet;
+use std::ops::Range;
+
+/// Fewer neighbouring elements are removed one by one: a cut may have to hash the elements of two groups.
+const CUT_LEN_MIN: usize = 512;
+/// The first allocation for changes: room for those of a series of short elements.
+const LONG_BYTES: usize = 1 << 10;
 
 /// The collection at a key, if there is one. Refuses a value of another kind.
 #[inline]
@@ -39,20 +45,24 @@ pub(super) struct Changes {
 impl Changes {
     #[inline(always)]
     fn push(&mut self, change: &Change<'_>) {
-        let mut header = packed::Header::new();
-        let [header, name, value] = packed::encode(change, &mut header);
-        if self.long.is_empty() && header.len() + name.len() + value.len() <= self.short.remaining_capacity()
-        {
-            header.iter().for_each(|&byte| self.short.push(byte));
-            let _fits = self.short.try_extend_from_slice(name).and(self.short.try_extend_from_slice(value));
-        } else {
-            self.push_long(change);
+        if self.long.capacity() == 0 {
+            let mut header = packed::Header::new();
+            let [header, name, value] = packed::encode(change, &mut header);
+            if header.len() + name.len() + value.len() <= self.short.remaining_capacity() {
+                header.iter().for_each(|&byte| self.short.push(byte));
+                let _fits =
+                    self.short.try_extend_from_slice(name).and(self.short.try_extend_from_slice(value));
+                return;
+            }
+            self.make_long();
         }
+        packed::push(change, &mut self.long);
     }
 
-    fn push_long(&mut self, change: &Change<'_>) {
-        self.long.extend(self.short.drain(..));
-        packed::push(change, &mut self.long);
+    #[inline(never)]
+    fn make_long(&mut self) {
+        self.long.reserve(LONG_BYTES);
+        self.long.extend_from_slice(&self.short);
     }
 
     fn bytes(&self) -> &[u8] {
@@ -60,7 +70,7 @@ impl Changes {
     }
 
     /// Sets an element. Refuses one beyond the limits.
-    #[inline]
+    #[inline(always)]
     pub fn put(&mut self, e: &Execution<'_, '_>, element: Element<'_>) -> Result<(), Refusal> {
         let bytes_max = e.keys.context().limits.key_bytes_max as usize;
         if element.name.len() > bytes_max {
@@ -163,6 +173,22 @@ pub(super) fn remove(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), R
     let removed = changes.make(e, key, kind)?.removed;
     e.reply.count(removed as u64);
     Ok(())
+}
+
+/// Removes the items at these positions of a list, or the members of these ranks of a sorted set.
+pub(super) fn remove_range(
+    e: &mut Execution<'_, '_>,
+    key: KeyRef<'_>,
+    kind: EntryKind,
+    positions: Range<usize>,
+) -> Result<(), Refusal> {
+    if positions.is_empty() || (positions.len() >= CUT_LEN_MIN && e.keys.cut(key, positions.clone())) {
+        return Ok(());
+    }
+    let (all, mut changes) = (collection_at(e.keys, key, kind)?, Changes::default());
+    let gone = all.unwrap_or(Collection::EMPTY).iter_from(positions.start).take(positions.len());
+    gone.for_each(|element| changes.remove(element.name));
+    changes.make(e, key, kind).map(drop)
 }
 
 /// Replaces any value at a key by a collection, and returns its length.

@@ -1,11 +1,12 @@
 //! Lists. Each item has an ordinal; between two neighbours there is room for others.
 
 use super::blocking::{Sources, timeout_ms};
-use super::collections::{Changes, check_reply_len, collection_at, len, pop_count};
+use super::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
 use super::execution::Execution;
 use super::key_spec::{KeySpec, Movable};
 use super::number::parse_integer;
 use super::refusal::{REPLY_BYTES_MAX, Refusal};
+use super::series::SeriesWrite;
 use super::size::stored_and_arguments;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::engine::resp::ReplyWriter;
@@ -13,6 +14,8 @@ use crate::engine::store::EntryKind::List;
 use crate::engine::store::KeyRef;
 use crate::engine::store::elements::Element;
 use crate::engine::store::value::collection::Collection;
+use smallvec::SmallVec;
+use std::ops::Range;
 
 const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
@@ -24,12 +27,16 @@ const L: Group = Group::LIST;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list"),
-    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list"),
+    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list")
+        .with_series(&SeriesWrite { kind: List, exec: |e| push_series(e, End::Left) }),
+    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list")
+        .with_series(&SeriesWrite { kind: List, exec: |e| push_series(e, End::Right) }),
     CommandSpec::key(L, "lpushx", -3, PUSH, |e| push(e, End::Left, false), "2.2.0", "Prepend an element to a list, only if the list exists"),
     CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "Append an element to a list, only if the list exists"),
-    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list"),
-    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list"),
+    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list")
+        .with_series(&SeriesWrite { kind: List, exec: |e| pop_series(e, End::Left) }),
+    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list")
+        .with_series(&SeriesWrite { kind: List, exec: |e| pop_series(e, End::Right) }),
     CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list"),
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
     CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
@@ -55,7 +62,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
 const GAP: u64 = 1 << 16;
 /// The ordinal of the first item of a new list.
 const MIDDLE: u64 = 1 << 63;
-/// If LTRIM removes this many times as many items as it keeps, it makes a new list, which takes less time.
+/// If LTRIM can't cut, and removes this many times as many items as it keeps, it makes a new list, which takes less time.
 const GONE_RATIO: usize = 8;
 /// The room between items that had to move.
 const STEP_MIN: u64 = 64;
@@ -91,6 +98,18 @@ impl End {
         forwards.into_iter().flat_map(|list| list.iter().enumerate()).chain(backwards)
     }
 
+    /// Writes `count` items from this end on, or stops where the reply is too long. Returns their positions.
+    fn write_items(self, list: &Collection<'_>, count: usize, reply: &mut ReplyWriter<'_>) -> Range<usize> {
+        let first = if self == End::Left { 0 } else { list.len() - count };
+        let items = list.iter_from(first).take(count).map(|item| item.value);
+        let len_max = reply.out.len() + REPLY_BYTES_MAX;
+        match self {
+            End::Left => reply.bulks(items, len_max),
+            End::Right => reply.bulks(items.collect::<SmallVec<[_; 16]>>().into_iter().rev(), len_max),
+        }
+        first..first + count
+    }
+
     /// The next free ordinal at this end.
     fn next(self, list: Option<&Collection<'_>>) -> u64 {
         match list.and_then(|list| list.at(self.position(list))) {
@@ -119,7 +138,7 @@ pub(super) fn list_of<'v>(items: impl Iterator<Item = &'v [u8]>) -> Changes {
 }
 
 /// Positions from `start` to `stop`, both included; negative ones count from the end.
-pub(super) fn range_of(start: i64, stop: i64, len: usize) -> std::ops::Range<usize> {
+pub(super) fn range_of(start: i64, stop: i64, len: usize) -> Range<usize> {
     let len = len as i64;
     let from_start = |at: i64| if at < 0 { at.saturating_add(len) } else { at };
     let (start, stop) = (from_start(start).max(0), from_start(stop).min(len - 1));
@@ -133,45 +152,71 @@ fn push(e: &mut Execution<'_, '_>, end: End, creates: bool) -> Result<(), Refusa
         e.reply.integer(0);
         return Ok(());
     }
-    let mut next = end.next(list.as_ref());
+    let next = end.next(list.as_ref());
+    let len = add(e, key, end, next, e.args[2..].iter().copied())?;
+    e.reply.count(len as u64);
+    Ok(())
+}
+
+/// Adds items at an end, the first one with the ordinal `next`. Returns the length of the list.
+#[inline(always)]
+fn add<'i>(
+    e: &mut Execution<'_, '_>,
+    key: KeyRef<'_>,
+    end: End,
+    mut next: u64,
+    items: impl Iterator<Item = &'i [u8]>,
+) -> Result<usize, Refusal> {
     let mut changes = Changes::default();
-    for item in &e.args[2..] {
+    for item in items {
         changes.put(e, Element::new(&next.to_be_bytes(), item))?;
         next = end.after(next);
     }
-    let len = changes.make(e, key, List)?.count;
-    e.reply.count(len as u64);
+    Ok(changes.make(e, key, List)?.count)
+}
+
+/// A series of LPUSH or RPUSH, of one item each.
+fn push_series(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
+    let (key, commands) = (e.key(1), e.spec.commands_of(e.args));
+    let (next, count) = (end.next(collection_at(e.keys, key, List)?.as_ref()), commands.len());
+    let len = add(e, key, end, next, commands.map(|args| args[2]))?;
+    (len - count..len).for_each(|before| e.reply.count(before as u64 + 1));
     Ok(())
+}
+
+/// A series of LPOP or RPOP, of one item each.
+fn pop_series(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
+    let (key, count) = (e.key(1), e.spec.commands_of(e.args).len());
+    let list = collection_at(e.keys, key, List)?.filter(|list| list.len() >= count);
+    let taken = end.write_items(&list.ok_or(Refusal::NoSuchKey)?, count, &mut e.reply);
+    remove_range(e, key, List, taken)
 }
 
 /// Takes items from an end, writes them, and returns whether there were any. Without a `count` the reply is one item.
 fn take(e: &mut Execution<'_, '_>, key: KeyRef<'_>, end: End, count: Option<usize>) -> Result<bool, Refusal> {
     let start = e.reply.out.len();
     let Some(list) = collection_at(e.keys, key, List)? else { return Ok(false) };
-    let (len, mut changes) = (list.len(), Changes::default());
-    let taken = count.unwrap_or(1).min(len);
+    let taken = count.unwrap_or(1).min(list.len());
     if count.is_some() {
         e.reply.array(taken);
     }
-    let first = if end == End::Left { 0 } else { len - taken };
-    let take = |item: Element<'_>| {
+    if taken == 1
+        && let Some(item) = list.at(end.position(&list))
+    {
+        let mut changes = Changes::default();
         e.reply.bulk(item.value);
         changes.remove(item.name);
-    };
-    match end {
-        _ if taken == 1 => list.at(first).into_iter().for_each(take),
-        End::Left => list.iter().take(taken).for_each(take),
-        End::Right => list.iter_from(first).collect::<Vec<_>>().into_iter().rev().for_each(take),
+        return changes.make(e, key, List).map(|_| true);
     }
+    let taken = end.write_items(&list, taken, &mut e.reply);
     check_reply_len(&mut e.reply, start)?;
-    changes.make(e, key, List)?;
-    Ok(true)
+    remove_range(e, key, List, taken).map(|()| true)
 }
 
 /// Takes items from the first of these keys that has any. Writes the key and the items, or nothing.
 fn take_first(
     e: &mut Execution<'_, '_>,
-    keys: std::ops::Range<usize>,
+    keys: Range<usize>,
     end: End,
     count: Option<usize>,
 ) -> Result<bool, Refusal> {
@@ -392,21 +437,22 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 
 fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let ((from, to), key) = (limits(e.args)?, e.key(1));
-    let mut changes = Changes::default();
+    let may_cut = e.keys.may_cut();
     if let Some(list) = collection_at(e.keys, key, List)? {
-        let kept = range_of(from, to, list.len());
+        let (kept, len) = (range_of(from, to, list.len()), list.len());
         let items = || list.iter_from(kept.start).take(kept.len()).map(|item| item.value);
-        let gone = list.len() - kept.len();
+        let gone = len - kept.len();
         // Its records must not be longer than those of the removals, which have the name of each item.
-        if kept.len() * GONE_RATIO < gone && items().map(<[u8]>::len).sum::<usize>() < gone * size_of::<u64>()
+        if !may_cut
+            && kept.len() * GONE_RATIO < gone
+            && items().map(<[u8]>::len).sum::<usize>() < gone * size_of::<u64>()
         {
             list_of(items()).make_anew(e, key, List);
         } else {
-            let gone = list.iter_from(0).take(kept.start).chain(list.iter_from(kept.end));
-            gone.for_each(|item| changes.remove(item.name));
+            remove_range(e, key, List, kept.end..len)?;
+            remove_range(e, key, List, 0..kept.start)?;
         }
     }
-    changes.make(e, key, List)?;
     e.reply.ok();
     Ok(())
 }

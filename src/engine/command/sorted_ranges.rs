@@ -1,6 +1,6 @@
 //! Ranges of sorted sets, by rank, by score and by name.
 
-use super::collections::{Changes, check_reply_len, collection_at, store};
+use super::collections::{Changes, check_reply_len, collection_at, remove_range, store};
 use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec};
 use super::lists::range_of;
@@ -17,7 +17,7 @@ use crate::engine::store::value::sorted_set::Score;
 use std::ops::Range;
 
 const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
-/// If this many times as many members are removed as stay, a new set is made.
+/// If no cut is possible, and this many times as many members are removed as stay, a new set is made.
 const GONE_RATIO: usize = 32;
 
 #[rustfmt::skip] // One row per line.
@@ -261,24 +261,22 @@ fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
 
 fn remove(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
     let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
-    let key = e.key(1);
-    let mut changes = Changes::default();
-    if let Some(set) = collection_at(e.keys, key, SortedSet)? {
-        let range = span(&set, min, max);
-        let kept = || set.ranked_from(0).take(range.start).chain(set.ranked_from(range.end));
-        // A new set of the few that stay takes less time. Its records must not be longer than those of the removals, which
-        // have at least a byte each.
-        if range.len() > GONE_RATIO * (set.len() - range.len() + 1)
-            && kept().map(|member| packed::len_of(&Change::Put(member))).sum::<usize>() < range.len()
-        {
-            kept().for_each(|member| changes.put_known(member));
-            changes.make_anew(e, key, SortedSet);
-            e.reply.count(range.len() as u64);
-            return Ok(());
-        }
-        set.ranked_from(range.start).take(range.len()).for_each(|member| changes.remove(member.name));
+    let (key, may_cut) = (e.key(1), e.keys.may_cut());
+    let set = collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY);
+    let range = span(&set, min, max);
+    let kept = || set.ranked_from(0).take(range.start).chain(set.ranked_from(range.end));
+    // A new set of the few that stay takes less time. Its records must not be longer than those of the removals, which
+    // have at least a byte each.
+    if !may_cut
+        && range.len() > GONE_RATIO * (set.len() - range.len() + 1)
+        && kept().map(|member| packed::len_of(&Change::Put(member))).sum::<usize>() < range.len()
+    {
+        let mut changes = Changes::default();
+        kept().for_each(|member| changes.put_known(member));
+        changes.make_anew(e, key, SortedSet);
+    } else {
+        remove_range(e, key, SortedSet, range.clone())?;
     }
-    let removed = changes.make(e, key, SortedSet)?.removed;
-    e.reply.count(removed as u64);
+    e.reply.count(range.len() as u64);
     Ok(())
 }

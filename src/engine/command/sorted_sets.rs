@@ -1,7 +1,9 @@
 //! Sorted sets: adding, reading, removing. Ranges are in `sorted_ranges.rs`, combinations in `sorted_combinations.rs`.
 
 use super::blocking::timeout_ms;
-use super::collections::{Changes, collection_at, len, pop_count, random_with_values, read, remove, scan};
+use super::collections::{
+    Changes, collection_at, len, pop_count, random_with_values, read, remove, remove_range, scan,
+};
 use super::execution::Execution;
 use super::key_spec::{KeySpec, Movable};
 use super::lists::pop_arguments;
@@ -251,10 +253,8 @@ fn take(
     if from_end {
         taken.reverse();
     }
-    let mut changes = Changes::default();
-    taken.iter().for_each(|member| changes.remove(member.name));
     write(&mut e.reply, &taken);
-    changes.make(e, key, SortedSet)?;
+    remove_range(e, key, SortedSet, first..first + count)?;
     Ok(true)
 }
 

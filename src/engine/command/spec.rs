@@ -5,6 +5,7 @@ use super::key_spec::{Access, Changes, KeySpec};
 use super::number::parse_integer;
 use super::olric::DMapOp;
 use super::refusal::Refusal;
+use super::series::SeriesWrite;
 use super::size::{self, Size};
 use crate::engine::pubsub::Kind;
 use crate::engine::record::VALUE_BYTES_MAX;
@@ -48,6 +49,8 @@ pub struct CommandSpec {
     pub subcommands: &'static [CommandSpec],
     /// The short way to its reply, if it only reads one collection.
     pub collection_read: Option<&'static CollectionRead>,
+    /// How several such writes run together, if they can.
+    pub series_write: Option<&'static SeriesWrite>,
 }
 
 /// How a command replies if its key has a live collection: without the cost of setting up a
@@ -363,6 +366,7 @@ impl CommandSpec {
             since,
             subcommands,
             collection_read: None,
+            series_write: None,
         }
     }
 
@@ -391,6 +395,7 @@ impl CommandSpec {
             since,
             subcommands: &[],
             collection_read: None,
+            series_write: None,
         }
     }
 
@@ -411,6 +416,11 @@ impl CommandSpec {
 
     pub(super) const fn with_read(mut self, read: &'static CollectionRead) -> CommandSpec {
         self.collection_read = Some(read);
+        self
+    }
+
+    pub(super) const fn with_series(mut self, write: &'static SeriesWrite) -> CommandSpec {
+        self.series_write = Some(write);
         self
     }
 

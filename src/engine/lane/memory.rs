@@ -56,6 +56,9 @@ impl Memory {
 
     /// Whether nothing is left to be freed.
     pub fn is_tidy(&self) -> bool {
-        self.to_free.is_empty() && !self.arena.is_freeing() && !self.arena.has_draining()
+        self.to_free.is_empty()
+            && !self.arena.is_freeing()
+            && !self.arena.has_cuts()
+            && !self.arena.has_draining()
     }
 }

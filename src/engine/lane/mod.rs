@@ -46,6 +46,8 @@ pub struct Lane {
     cursor: usize,
     /// The second of the wall clock at which no expired entry was left.
     nothing_due_at_s: u64,
+    /// The partition in which memory of a cut was freed last.
+    cut_cursor: usize,
     digest_cursor: usize,
     digest_owed_us: u64,
 }
@@ -57,6 +59,7 @@ impl Lane {
             state: LaneState::new(me, config, entropy),
             cursor: 0,
             nothing_due_at_s: 0,
+            cut_cursor: 0,
             digest_cursor: 0,
             digest_owed_us: 0,
         }

@@ -46,8 +46,27 @@ impl Lane {
         }
         state.look_for_events();
         for _ in 0..FREED_STEPS {
-            state.memory.free_some();
+            self.free_some();
         }
+    }
+
+    /// Frees a little memory of deleted collections, of copies that were given up, or of cuts. Returns whether there was any.
+    pub fn free_some(&mut self) -> bool {
+        self.state.memory.free_some() || self.free_cut()
+    }
+
+    /// Frees a little memory of a cut. Returns whether there was any.
+    pub(super) fn free_cut(&mut self) -> bool {
+        let (arena, count) = (&mut self.state.memory.arena, self.partitions.len());
+        if !arena.has_cuts() {
+            return false;
+        }
+        let has_cut =
+            |&at: &usize| self.partitions[at].copy.as_mut().is_some_and(|copy| copy.shard.free_cut(arena));
+        let found = (0..count).map(|step| (self.cut_cursor + step) % count).find(has_cut);
+        self.cut_cursor = found.unwrap_or(0);
+        arena.set_has_cuts(found.is_some());
+        found.is_some()
     }
 
     /// Sends the executed effects to the followers.

@@ -230,6 +230,8 @@ impl Copy {
         while !records.is_empty() {
             let effect = record::decode(&mut records)?;
             apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &effect);
+            // Otherwise all elements that were ever cut would be in memory at the end.
+            while matches!(effect, Effect::Cut { .. }) && self.shard.free_cut(arena) {}
         }
         Ok(())
     }

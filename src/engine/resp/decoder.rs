@@ -130,6 +130,8 @@ pub struct Front<'a> {
     /// The first bytes as a number, and the bits of it that count. No input is equal to it before `Front::learn`.
     word: u128,
     mask: u128,
+    /// The bytes after those, of a long name.
+    tail: &'a [u8],
     end: usize,
     count: usize,
     name: &'a [u8],
@@ -139,24 +141,26 @@ pub struct Front<'a> {
 impl<'a> Front<'a> {
     /// Of no command: no input starts like it.
     pub const fn none() -> Front<'a> {
-        Front { word: 1, mask: 0, end: 0, count: 0, name: &[], is_same: false }
+        Front { word: 1, mask: 0, tail: &[], end: 0, count: 0, name: &[], is_same: false }
     }
 
-    /// Remembers the first bytes for [`Front::is_of`], if there are at most 16.
+    /// Remembers the first bytes for [`Front::is_of`].
     #[inline(never)] // In a pipeline, few commands need it.
-    fn learn(&mut self, buffer: &[u8]) {
+    fn learn(&mut self, buffer: &'a [u8]) {
         const BYTES: usize = size_of::<u128>();
-        if let Some(bytes) = buffer.first_chunk::<BYTES>()
-            && self.end <= BYTES
-        {
-            self.mask = u128::MAX >> (8 * (BYTES - self.end));
+        if let Some(bytes) = buffer.first_chunk::<BYTES>() {
+            self.tail = buffer.get(BYTES..self.end).unwrap_or_default();
+            self.mask = u128::MAX >> (8 * BYTES.saturating_sub(self.end));
             self.word = u128::from_le_bytes(*bytes) & self.mask;
         }
     }
 
     #[inline(always)]
     fn is_of(&self, buffer: &[u8]) -> bool {
-        buffer.first_chunk().is_some_and(|bytes| u128::from_le_bytes(*bytes) & self.mask == self.word)
+        buffer.split_first_chunk().is_some_and(|(bytes, rest)| {
+            u128::from_le_bytes(*bytes) & self.mask == self.word
+                && (self.tail.is_empty() || rest.starts_with(self.tail))
+        })
     }
 
     /// Whether the command before had the same front: the same name, in the same case, and as many arguments.
@@ -681,7 +685,7 @@ mod tests {
     fn a_common_command_is_the_same_whatever_was_before_it() {
         let bulk = |text: &str| format!("${}\r\n{text}\r\n", text.len());
         let names =
-            ["GET", "get", "SET", "DEL", "GETDEL", "GETRANGE", "A-LONGER-NAME-THAN-THE-OTHERS", "G", ""];
+            ["GET", "get", "SET", "DEL", "GETDEL", "SISMEMBER", "SISMEMBEX", "A-LONGER-NAME", "G", ""];
         let commands: Vec<(Vec<&str>, String)> = names
             .iter()
             .flat_map(|name| [vec![*name], vec![*name, "k"], vec![*name, "key", "value"]])
@@ -709,7 +713,7 @@ mod tests {
                     at += consumed;
                 }
                 recognised += usize::from(front.is_same());
-                assert!(!front.is_same() || words[0].len() <= 6, "{words:?}");
+                assert!(front.is_same() || [before, words].iter().any(|it| it[0].is_empty()), "{words:?}");
             }
         }
         assert!(recognised > commands.len() * 15, "{recognised}");

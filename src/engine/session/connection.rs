@@ -5,6 +5,7 @@ mod long;
 mod measuring;
 mod messages;
 mod olric;
+mod series;
 mod transactions;
 
 use crate::engine::database::Spread;
@@ -334,9 +335,20 @@ impl Connection {
             let mut lookups = Lookups::default();
             batch.prefetch(&mut lookups, host.backend());
             let (mut begun, mut start, mut lap) = (0, at, Lap::default());
-            for command in &batch.commands {
-                if !pipeline.may_begin() {
-                    break;
+            while let Some(command) = batch.commands.get(begun)
+                && pipeline.may_begin()
+            {
+                if command.series_len > 0 {
+                    pipeline.end_lap(&mut lap, begun, true, &batch, host);
+                    if let Some(has_replies) =
+                        pipeline.begin_series(&batch, begun, &input[at..], spread.map, host)
+                    {
+                        let end = begun + usize::from(command.series_len);
+                        (begun..end).for_each(|at| lap.note(at, has_replies));
+                        (begun, start) = (end, at + batch.commands[end - 1].end);
+                        pipeline.end_lap(&mut lap, begun, start < input.len(), &batch, host);
+                        continue;
+                    }
                 }
                 lookups.prefetch(begun, host.backend());
                 // A SELECT before it may have changed the database.

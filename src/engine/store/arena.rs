@@ -10,7 +10,7 @@
 //! through a page that holds only such entries and uses the page numbers of a whole block.
 
 use super::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
-use super::elements::{Change, Changed, Elements};
+use super::elements::{Changed, Elements};
 use super::entry::{self, EntryView, SMALL_BYTES_MAX, Shape};
 use super::long::LongValue;
 use super::shard::now_s;
@@ -229,6 +229,7 @@ pub struct Arena {
     freeing_bytes: u64,
     /// Large collections that were deleted. Freeing one at once would take too long.
     deleted: Vec<Elements>,
+    has_cuts: bool,
     draining_count: usize,
     /// Free bytes at the last search for blocks to drain.
     free_bytes_at_plan: u64,
@@ -270,6 +271,7 @@ impl Arena {
             index_bytes: 0,
             freeing_bytes: 0,
             deleted: Vec::new(),
+            has_cuts: false,
             draining_count: 0,
             free_bytes_at_plan: 0,
             maps: BTreeMap::new(),
@@ -442,10 +444,10 @@ impl Arena {
     /// Changes the elements of a large collection, whose key has this hash. `head` has its version, expiry and last use from now
     /// on. `None` if the entry is no large collection of that kind.
     #[inline]
-    pub(super) fn change_elements<'c>(
+    pub(super) fn change_elements(
         &mut self,
         id: EntryId,
-        changes: impl Iterator<Item = Change<'c>>,
+        change: impl FnOnce(&mut Elements) -> Changed,
         head: &EntryView<'_>,
         hash: u64,
     ) -> Option<ChangedEntry> {
@@ -459,12 +461,34 @@ impl Arena {
         }
         let (digest_before, bytes_before) =
             (entry::digest_with(bytes, hash, elements.digest()), elements.bytes());
-        let changed = elements.change(changes);
+        let changed = change(elements);
         entry::set_changed(bytes, head, elements.digest());
         let (digest, bytes) = (head.digest(hash, elements.digest()), elements.bytes());
         self.entry_bytes = self.entry_bytes + bytes - bytes_before;
         self.large_bytes = self.large_bytes + bytes - bytes_before;
         Some(ChangedEntry { changed, digest_before, digest, bytes_before, bytes, due_s: elements.due_s() })
+    }
+
+    /// Frees some memory of a cut in the large collection of an entry.
+    pub(super) fn free_cut(&mut self, id: EntryId) {
+        if let Body::Large(entries) = &mut self.pages[id.page()].body
+            && let Some(Large { value: LargeValue::Elements(elements), .. }) = &mut entries[id.slot()]
+        {
+            let before = elements.bytes();
+            elements.free_cut();
+            self.entry_bytes = self.entry_bytes + elements.bytes() - before;
+            self.large_bytes = self.large_bytes + elements.bytes() - before;
+        }
+    }
+
+    /// Whether some shard may have memory of [cuts](super::Shard::free_cut) to free.
+    pub fn has_cuts(&self) -> bool {
+        self.has_cuts
+    }
+
+    /// Sets that.
+    pub fn set_has_cuts(&mut self, has_cuts: bool) {
+        self.has_cuts = has_cuts;
     }
 
     /// Frees up to `budget` pieces of large collections that were deleted. Returns whether there were any.

@@ -21,7 +21,11 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
     if old.is_none() && changes.len() >= BUILT_BYTES_MIN {
         let elements = Elements::of(kind.order(), changes);
         let (count, due_s) = (elements.len(), elements.due_s());
-        return (ValueBuf::of_elements(kind, elements), Changed { added: count, removed: 0, count }, due_s);
+        return (
+            ValueBuf::of_elements(kind, elements),
+            Changed { added: count, count, ..Changed::default() },
+            due_s,
+        );
     }
     let mut done = Changed::default();
     let mut small = match old {
@@ -61,7 +65,8 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
     }
     let mut elements = Elements::of(kind.order(), &small);
     let Changed { added, removed, .. } = elements.change(rest);
-    let done = Changed { added: done.added + added, removed: done.removed + removed, count: elements.len() };
+    let done =
+        Changed { added: done.added + added, removed: done.removed + removed, count: elements.len(), ..done };
     let due_s = elements.due_s();
     (ValueBuf::of_elements(kind, elements), done, due_s)
 }
@@ -78,16 +83,31 @@ impl Shard {
         changes: &[u8],
         hash: u64,
     ) -> Changed {
-        if let Some((place, id)) = found
-            && let Some(entry) = arena.change_elements(id, packed::changes(changes), head, hash)
+        let change = |elements: &mut Elements| elements.change(packed::changes(changes));
+        if let Some(found) = found
+            && let Some(changed) = self.change_large(arena, found, head, hash, change)
         {
-            self.note_changed(arena, place, head, &entry);
-            if entry.changed.count == 0 {
-                self.remove(arena, place, hash);
-            }
-            return entry.changed;
+            return changed;
         }
         self.change_small(arena, found, head, changes, hash)
+    }
+
+    /// As [`Shard::change`]; `None`, and no change, unless the entry is a large collection of the same kind.
+    #[inline(always)]
+    pub(super) fn change_large(
+        &mut self,
+        arena: &mut Arena,
+        (place, id): (Place, EntryId),
+        head: &EntryView<'_>,
+        hash: u64,
+        change: impl FnOnce(&mut Elements) -> Changed,
+    ) -> Option<Changed> {
+        let entry = arena.change_elements(id, change, head, hash)?;
+        self.note_changed(arena, place, head, &entry);
+        if entry.changed.count == 0 {
+            self.remove(arena, place, hash);
+        }
+        Some(entry.changed)
     }
 
     /// As [`Shard::change`], unless there is a large collection of the same kind.

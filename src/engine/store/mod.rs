@@ -16,6 +16,7 @@
 mod arena;
 mod block;
 mod change;
+mod cut;
 mod digest;
 mod due;
 pub mod elements;

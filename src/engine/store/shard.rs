@@ -1,6 +1,7 @@
 //! A shard: one partition's index, digest and expiry, over the node's arena.
 
 use super::arena::{Arena, EntryId, PREFETCHED_MAX};
+use super::cut::CutKeys;
 use super::digest::Digest;
 use super::due::{Expiring, NEVER_S, due_s};
 use super::elements::Elements;
@@ -52,10 +53,7 @@ pub struct Shard {
     entry_bytes: u64,
     /// Entries by named map; all others are of the unnamed one.
     named: BTreeMap<MapId, usize>,
-    /// Index segments of cleared entries, which are freed in steps.
-    trash: Vec<Segment>,
-    /// Bytes of the entries in `trash`.
-    trash_bytes: u64,
+    trash: Option<Box<Trash>>,
     /// Bytes being freed, entries and index, as last reported to the arena.
     noted_freeing: u64,
     /// Bytes of the index, as last reported to the arena.
@@ -64,6 +62,17 @@ pub struct Shard {
     tidy_from: u32,
     /// Prefix from which the search for idle entries continues.
     idle_from: u32,
+    /// Keys whose collections may have memory of a [cut](super::cut) to free. Most shards never have any.
+    cut_keys: Option<Box<CutKeys>>,
+}
+
+/// Cleared entries, which are freed in steps.
+#[derive(Debug, Default)]
+struct Trash {
+    /// At least one.
+    segments: Vec<Segment>,
+    /// Bytes of the entries.
+    bytes: u64,
 }
 
 /// The contents of a shard, taken out of it. The entries stay in the arena.
@@ -348,6 +357,9 @@ impl Shard {
                 let view = EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency };
                 self.put(arena, &view, KeyRef::new(map, key).hash);
             }
+            Effect::Cut { map, key, from, until, version } => {
+                self.cut(arena, KeyRef::new(map, key), from..until, version, now);
+            }
             Effect::Delete { map, key, .. } => {
                 let key = KeyRef::new(map, key);
                 if let Some((place, _)) = self.find(arena, &key) {
@@ -401,7 +413,7 @@ impl Shard {
     pub fn release_some(&mut self, arena: &mut Arena, budget: usize) -> bool {
         self.discard_all(arena);
         self.empty_trash(arena, budget);
-        self.trash.is_empty()
+        self.trash.is_none()
     }
 
     /// Frees the memory of up to `budget` entries that were cleared.
@@ -416,13 +428,17 @@ impl Shard {
     /// moved.
     pub fn tidy(&mut self, arena: &mut Arena, budget: usize) -> bool {
         self.empty_trash(arena, budget);
+        if self.cut_keys.is_some() {
+            // This may have been a learner's unfinished copy when the lane last looked for cuts.
+            arena.set_has_cuts(true);
+        }
         arena.plan_draining();
         if arena.has_draining() {
             self.move_some(arena, budget.div_ceil(FREED_PER_KIB));
         } else {
             self.tidy_from = 0;
         }
-        self.trash.is_empty() && self.tidy_from == 0
+        self.trash.is_none() && self.tidy_from == 0
     }
 
     /// Continues moving entries out of draining blocks. An entry counts with its size in KiB, rounded up.
@@ -521,9 +537,13 @@ impl Shard {
         self.idle_from = prefix;
     }
 
+    pub(super) fn cut_keys_mut(&mut self) -> &mut Option<Box<CutKeys>> {
+        &mut self.cut_keys
+    }
+
     /// Whether there are cleared entries whose memory is still to be freed.
     pub fn has_trash(&self) -> bool {
-        !self.trash.is_empty()
+        self.trash.is_some()
     }
 
     /// Stores an entry, replacing any existing one. The version and the frequency are the view's.
@@ -552,6 +572,9 @@ impl Shard {
         hash: u64,
         elements_due_s: u32,
     ) {
+        if view.value.elements.is_some_and(Elements::has_cut) {
+            self.note_cut(arena, view.map, view.key);
+        }
         let value_hash = view.value.hash();
         let due_s = due_s(view.expire_at_ms);
         let Some((place, old)) = found else {
@@ -648,7 +671,12 @@ impl Shard {
     }
 
     /// Puts an entry back that was taken out.
-    pub(super) fn put_back(&mut self, arena: &Arena, id: EntryId, hash: u64) {
+    pub(super) fn put_back(&mut self, arena: &mut Arena, id: EntryId, hash: u64) {
+        if arena.elements(id).is_some_and(Elements::has_cut) {
+            let EntryView { map, key, .. } = arena.view(id);
+            let key = key.to_vec();
+            self.note_cut(arena, map, &key);
+        }
         let bytes = arena.bytes(id);
         let due_s = due_s(entry::expire_at_ms(bytes));
         let place = self.list(arena, id, entry::map(bytes), hash, entry::value_hash(bytes), due_s);
@@ -672,7 +700,7 @@ impl Shard {
             index: std::mem::take(&mut self.index),
             digest: std::mem::take(&mut self.digest),
             named: std::mem::take(&mut self.named),
-            bytes: self.entry_bytes - self.trash_bytes - out_bytes,
+            bytes: self.entry_bytes - self.trash_bytes() - out_bytes,
         }
     }
 
@@ -685,9 +713,21 @@ impl Shard {
 
     /// Discards the entries that [`take_all`](Shard::take_all) took out; their memory is freed in steps.
     pub(super) fn discard(&mut self, arena: &mut Arena, mut taken: TakenOut) {
-        self.trash.append(&mut taken.index.take());
-        self.trash_bytes += taken.bytes;
+        self.add_trash(arena, taken.index.take(), taken.bytes);
+    }
+
+    /// Adds the segments of an index, whose entries have this many bytes.
+    fn add_trash(&mut self, arena: &mut Arena, mut segments: Vec<Segment>, bytes: u64) {
+        if !segments.is_empty() {
+            let trash = self.trash.get_or_insert_default();
+            trash.segments.append(&mut segments);
+            trash.bytes += bytes;
+        }
         self.note_index(arena);
+    }
+
+    fn trash_bytes(&self) -> u64 {
+        self.trash.as_ref().map_or(0, |trash| trash.bytes)
     }
 
     /// Sets the expiry and the version of the entry at a place, which stays valid.
@@ -739,38 +779,33 @@ impl Shard {
 
     /// Empties the index; the memory is freed by [`empty_trash`](Shard::empty_trash).
     fn discard_all(&mut self, arena: &mut Arena) {
-        self.trash.append(&mut self.index.take());
-        self.trash_bytes = self.entry_bytes;
+        let segments = self.index.take();
+        self.add_trash(arena, segments, self.entry_bytes - self.trash_bytes());
         self.digest = Digest::default();
         self.named.clear();
         self.tidy_from = 0;
-        self.note_index(arena);
     }
 
     fn empty_trash(&mut self, arena: &mut Arena, budget: usize) {
-        if self.trash.is_empty() {
-            return;
-        }
+        let Some(mut trash) = self.trash.take() else { return };
         let mut left = budget;
         while left > 0
-            && let Some(segment) = self.trash.last_mut()
+            && let Some(segment) = trash.segments.last_mut()
         {
             match segment.pop() {
                 Some(id) => {
                     let map = entry::map(arena.bytes(id));
                     let size = arena.remove(id);
                     self.note_entry(arena, map, 0, size);
-                    self.trash_bytes -= size;
+                    trash.bytes -= size;
                     left -= 1;
                 }
                 None => {
-                    self.trash.pop();
+                    trash.segments.pop();
                 }
             }
         }
-        if self.trash.is_empty() {
-            self.trash = Vec::new();
-        }
+        self.trash = Some(trash).filter(|trash| !trash.segments.is_empty());
         self.note_index(arena);
     }
 
@@ -791,16 +826,14 @@ impl Shard {
     }
 
     pub(super) fn note_index(&mut self, arena: &mut Arena) {
-        let trash_bytes = match self.trash.as_slice() {
-            [] => 0,
-            trash => trash.iter().map(Segment::bytes).sum(),
-        };
+        let trash_bytes =
+            self.trash.as_ref().map_or(0, |trash| trash.segments.iter().map(Segment::bytes).sum());
         let bytes = self.index.bytes() + trash_bytes;
         if bytes != self.noted_bytes {
             arena.note_index_bytes(self.noted_bytes, bytes);
             self.noted_bytes = bytes;
         }
-        let freeing = self.trash_bytes + trash_bytes;
+        let freeing = self.trash_bytes() + trash_bytes;
         if freeing != self.noted_freeing {
             arena.note_freeing_bytes(self.noted_freeing, freeing);
             self.noted_freeing = freeing;

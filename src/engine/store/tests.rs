@@ -10,6 +10,7 @@ use crate::engine::table::{MapDefaults, MapDefinition};
 use crate::engine::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
+mod cuts;
 mod expiring_elements;
 mod sharing;
 

@@ -13,11 +13,10 @@ use std::net::SocketAddr;
 
 /// Commands in flight per client, number of commands, and the target for processor time.
 const PIPELINES: [(u32, u64, f64); 2] = [(1, 100_000, 1.0), (16, 800_000, 0.6)];
-const LPUSH: &str = "LPUSH list:0 elt:__rand_int__";
 const COMMANDS: [(&str, &str); 8] = [
     ("HSET", "HSET hash:0 elt:__rand_int__ val:__rand_int__"),
     ("HGET", "HGET hash:0 elt:__rand_int__"),
-    ("LPUSH", LPUSH),
+    ("LPUSH", "LPUSH list:0 elt:__rand_int__"),
     ("RPOP", "RPOP list:0"),
     ("SADD", "SADD set:0 elt:__rand_int__"),
     ("SISMEMBER", "SISMEMBER set:0 elt:__rand_int__"),
@@ -39,16 +38,11 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
     }
     for (pipeline, requests, bar) in PIPELINES {
         let requests = comparison.requests(requests);
-        let load = |command| load(Commands::Other(command), pipeline, requests, VALUE_BYTES);
         for (name, command) in COMMANDS {
             let what = format!("{name}, pipeline {pipeline}");
-            comparison.cpu_row(what, None, bar, &servers.sides(load(command))).await?;
+            let sides = servers.sides(load(Commands::Other(command), pipeline, requests, VALUE_BYTES));
+            comparison.cpu_row(what, None, bar, &sides).await?;
         }
-        // The floor: no command on a key does less, and none of the eight costs Redis less.
-        let mut sides = servers.sides(load(LPUSH));
-        sides[0].1 = load("GET absent");
-        let what = format!("GET of no key, pipeline {pipeline}");
-        comparison.cpu_row(what, Some("LPUSH"), bar, &sides).await?;
     }
     Ok(())
 }

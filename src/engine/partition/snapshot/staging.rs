@@ -344,8 +344,10 @@ impl Staging {
         while !rest.is_empty() {
             let Ok(effect) = record::decode(&mut rest) else { break };
             let effect = match effect {
-                // The other key may be missing here. The elements follow, as a part of this operation.
-                Effect::Share { map, key, version, .. } => Effect::Delete { map, key, version },
+                // They need a complete copy. The elements follow, as a part of this operation.
+                Effect::Share { map, key, version, .. } | Effect::Cut { map, key, version, .. } => {
+                    Effect::Delete { map, key, version }
+                }
                 effect => effect,
             };
             if self.first_version.is_none() && !matches!(effect, Effect::Remember(_)) {
@@ -392,7 +394,7 @@ impl Staging {
                     self.cleared.retain(|(other, _)| *other != map);
                     self.cleared.push((map, version));
                 }
-                Effect::Share { .. } | Effect::Remember(_) => {}
+                Effect::Share { .. } | Effect::Cut { .. } | Effect::Remember(_) => {}
             }
             apply_effect(
                 &mut copy.shard,

@@ -54,6 +54,7 @@ impl<'a> Element<'a> {
     }
 
     /// The hash of the element. Those of all elements are added up for the digest of a collection.
+    #[inline]
     pub fn hash(&self) -> u64 {
         self.hash_with(name_hash(self.name))
     }
@@ -170,7 +171,13 @@ fn take_large_number(rest: &mut &[u8]) -> Option<usize> {
 }
 
 /// How many bytes [`push`] appends for a change.
+#[inline]
 pub fn len_of(change: &Change<'_>) -> usize {
+    if let Change::Put(Element { name, value, expire_at_ms: 0 }) = change
+        && name.len() << FLAG_BITS | value.len() < 0x80
+    {
+        return 2 + name.len() + value.len();
+    }
     let number_len = |number: usize| (usize::BITS - (number | 1).leading_zeros()).div_ceil(7) as usize;
     let name_len = change.name().len();
     number_len(name_len << FLAG_BITS)
@@ -224,11 +231,14 @@ fn encode_any<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] 
 }
 
 /// Appends an element, or the mark of a removed one.
+#[inline(always)]
 pub fn push(change: &Change<'_>, out: &mut Vec<u8>) {
     let mut header = Header::new();
     let [header, name, value] = encode(change, &mut header);
-    out.reserve(header.len() + name.len() + value.len());
-    header.iter().for_each(|&byte| out.push(byte));
+    match *header {
+        [head, value_len] => out.extend_from_slice(&[head, value_len]),
+        _ => out.extend_from_slice(header),
+    }
     out.extend_from_slice(name);
     out.extend_from_slice(value);
 }
@@ -243,6 +253,11 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
             let (value, tail) = tail.split_at_checked(usize::from(value_len))?;
             *rest = tail;
             Some(Change::Put(Element::new(name, value)))
+        }
+        [head @ 0..0x80, ref tail @ ..] if usize::from(head) & (EXPIRES | REMOVED) == REMOVED => {
+            let (name, tail) = tail.split_at_checked(usize::from(head >> FLAG_BITS))?;
+            *rest = tail;
+            Some(Change::Remove(name))
         }
         [] => None,
         _ => take_any(rest),

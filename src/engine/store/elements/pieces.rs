@@ -10,6 +10,7 @@ use super::packed::{self, Change, Element};
 use super::{Changed, Order, PIECE_BYTES_MAX, Place};
 use crate::engine::store::ScanLimit;
 use crate::engine::store::due::NEVER_S;
+use arrayvec::ArrayVec;
 use bound::{Bound, Sought};
 use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
@@ -21,6 +22,10 @@ use std::sync::Arc;
 mod bound;
 mod buffer;
 mod building;
+mod cut;
+#[cfg(test)]
+mod cut_tests;
+mod ends;
 mod expiry;
 mod iter;
 mod piece;
@@ -31,7 +36,7 @@ mod tests;
 
 pub use building::BUILT_BYTES_MIN;
 pub use iter::Iter;
-pub use prefetching::Hint;
+pub use prefetching::{HINTS_MAX, Hint};
 
 /// Pieces of lists are larger: the names of items add ten bytes to each, which leaves less for everything else.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
@@ -49,6 +54,8 @@ struct Group {
     /// The lower bound of its first piece.
     from: Bound,
     count: usize,
+    /// The sum of its elements' hashes.
+    digest: u64,
     expiries: Expiries,
     /// At least one.
     pieces: Arc<Vec<Piece>>,
@@ -68,6 +75,10 @@ pub struct Elements {
     bytes: u64,
     /// The same elements by value: their names are those of [`ranked`].
     ranking: Option<Box<Elements>>,
+    /// Whether this is such an index by value.
+    is_ranking: bool,
+    /// Groups that a cut has taken out, until they are freed. They count only in `bytes`.
+    cut: Vec<Group>,
     /// From when on the first element that expires has expired. Too early only within [`Elements::change`].
     due_s: u32,
     is_due_too_early: bool,
@@ -87,6 +98,8 @@ impl Default for Elements {
             digest: 0,
             bytes: 0,
             ranking: None,
+            is_ranking: false,
+            cut: Vec::new(),
             due_s: NEVER_S,
             is_due_too_early: false,
             longest_bits: 0,
@@ -102,9 +115,38 @@ fn ranked(element: &Element<'_>) -> SmallVec<[u8; 48]> {
     name
 }
 
+/// The member that an entry of the index by value stands for.
+#[inline(always)]
+fn member_of<'a>(entry: &Element<'a>) -> Element<'a> {
+    /// The length of the values that order a collection. Only a faulty node sends a member with another one.
+    const VALUE_BYTES: usize = 8;
+    let (value, name) = entry.name.split_at(VALUE_BYTES.min(entry.name.len()));
+    Element::new(name, value)
+}
+
+/// The hash of an element; in an index by value, that of its member.
+#[inline]
+fn hash_of(element: &Element<'_>, is_ranking: bool) -> u64 {
+    if is_ranking { member_of(element).hash() } else { element.hash() }
+}
+
+impl Group {
+    /// A group of these pieces, of which there is at least one.
+    fn of(pieces: Vec<Piece>, is_ranking: bool) -> Group {
+        let elements = pieces.iter().flat_map(|piece| packed::elements(&piece.bytes));
+        Group {
+            from: pieces[0].from.clone(),
+            count: pieces.iter().map(|piece| piece.count as usize).sum(),
+            digest: elements.fold(0, |sum, element| sum.wrapping_add(hash_of(&element, is_ranking))),
+            expiries: Expiries::of(&pieces),
+            pieces: Arc::new(pieces),
+        }
+    }
+}
+
 impl PartialEq for Elements {
     fn eq(&self, other: &Elements) -> bool {
-        (self.count, self.digest) == (other.count, other.digest)
+        (self.len(), self.digest()) == (other.len(), other.digest())
     }
 }
 
@@ -157,8 +199,8 @@ fn holding<T>(items: &[T], len: usize, position: usize, count: impl Fn(&T) -> us
 impl Elements {
     /// A collection of the elements in one piece.
     pub fn of(order: Order, bytes: &[u8]) -> Elements {
-        let ranking =
-            (order == Order::Value).then(|| Box::new(Elements { order: Order::Name, ..Elements::default() }));
+        let ranking = (order == Order::Value)
+            .then(|| Box::new(Elements { order: Order::Name, is_ranking: true, ..Elements::default() }));
         let mut elements = Elements { order, ranking, ..Elements::default() };
         if order == Order::Name {
             elements.piece_bytes_max = LIST_PIECE_BYTES_MAX - OVERHEAD_BYTES;
@@ -172,14 +214,20 @@ impl Elements {
         elements
     }
 
+    /// The index that has the positions of the elements, and no [stale](cut) ones: that by value, if there is one.
+    #[inline(always)]
+    fn ordered(&self) -> &Elements {
+        self.ranking.as_deref().unwrap_or(self)
+    }
+
     /// How many there are.
     pub fn len(&self) -> usize {
-        self.count
+        self.ordered().count
     }
 
     /// Whether there is none.
     pub fn is_empty(&self) -> bool {
-        self.count == 0
+        self.len() == 0
     }
 
     /// Bytes of memory that they take.
@@ -203,39 +251,40 @@ impl Elements {
 
     /// Equal collections have equal digests, whatever their history.
     pub fn digest(&self) -> u64 {
-        self.digest
+        self.ordered().digest
     }
 
     /// The element of this name.
     #[inline(always)]
     pub fn get(&self, name: &[u8]) -> Option<Element<'_>> {
+        self.stored(name).filter(|element| !self.is_stale(element))
+    }
+
+    /// As [`Elements::get`], even if it is stale.
+    #[inline(always)]
+    fn stored(&self, name: &[u8]) -> Option<Element<'_>> {
         let (group_at, at) = self.locate(packed::place_in(self.order, name, &mut [0; 8]))?;
         packed::find(&self.groups[group_at].pieces[at].bytes, name).map(|(_, element)| element)
     }
 
-    /// The element at a position.
+    /// The element at a position; in a sorted set, the member of that rank.
     #[inline(always)]
     pub fn at(&self, position: usize) -> Option<Element<'_>> {
-        let (at, position) = holding(&self.groups, self.count, position, |group| group.count);
-        let Group { pieces, count, .. } = self.groups.get(at)?;
+        let &Elements { ref groups, count, is_ranking, .. } = self.ordered();
+        let (at, position) = holding(groups, count, position, |group| group.count);
+        let Group { pieces, count, .. } = groups.get(at)?;
         let (at, position) = holding(pieces, *count, position, |piece| piece.count as usize);
-        pieces[at].at(position)
+        pieces[at].at(position).map(|element| if is_ranking { member_of(&element) } else { element })
     }
 
-    /// The elements from a position on.
+    /// The elements from a [position](Elements::at) on.
     #[inline(always)]
     pub fn iter_from(&self, position: usize) -> Iter<'_> {
-        let (at, position) = holding(&self.groups, self.count, position, |group| group.count);
-        let [group, groups @ ..] = &self.groups[at..] else { return Iter::default() };
+        let &Elements { ref groups, count, is_ranking, .. } = self.ordered();
+        let (at, position) = holding(groups, count, position, |group| group.count);
+        let [group, groups @ ..] = &groups[at..] else { return Iter::default() };
         let (at, position) = holding(&group.pieces, group.count, position, |piece| piece.count as usize);
-        Iter::new(group.pieces[at].after(position), &group.pieces[at + 1..], groups)
-    }
-
-    /// The elements by value, from a position in that order on.
-    #[inline(always)]
-    pub fn ranked_from(&self, position: usize) -> Iter<'_> {
-        let Some(ranking) = &self.ranking else { return Iter::default() };
-        ranking.iter_from(position).of_ranking()
+        Iter::new(group.pieces[at].after(position), &group.pieces[at + 1..], groups, is_ranking)
     }
 
     /// How many elements come before this value and name in the order by value.
@@ -252,13 +301,14 @@ impl Elements {
 
     /// All elements.
     pub fn iter(&self) -> Iter<'_> {
-        Iter::new(&[], &[], &self.groups)
+        Iter::new(&[], &[], &self.ordered().groups, self.ranking.is_some())
     }
 
     /// Visits the elements from a place in the order on, piece by piece, until `visit` returns false after a piece.
     /// Returns the place to continue from; `None` at the end.
     ///
     /// An element that exists all the time is visited exactly once, whatever else changes between two calls.
+    /// [Stale](Elements::is_stale) members are visited, too.
     pub fn walk<'a>(
         &'a self,
         from: &Place,
@@ -287,50 +337,87 @@ impl Elements {
 
     /// Appends the elements from a place in the order on, up to the end of the piece that reaches a limit. Returns the place
     /// to continue from, `None` at the end, and their number.
+    ///
+    /// A sorted set is read by value: a member whose value changes between two calls may be missed, or read twice.
     pub fn read(&self, from: &Place, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<Place>, usize) {
         let (count, bytes) = (Cell::new(0), Cell::new(0));
         let visit = |element| {
+            let element = if self.ranking.is_some() { member_of(&element) } else { element };
             packed::push(&Change::Put(element), out);
             count.set(count.get() + 1);
             bytes.set(out.len());
         };
-        let next = self.walk(from, visit, || count.get() < limit.count && bytes.get() < limit.bytes);
+        let next =
+            self.ordered().walk(from, visit, || count.get() < limit.count && bytes.get() < limit.bytes);
         (next, count.get())
     }
 
     /// Makes changes, in their order.
     pub fn change<'a>(&mut self, changes: impl Iterator<Item = Change<'a>>) -> Changed {
-        let (mut changed, mut changes) = (Changed::default(), changes.peekable());
+        let (mut changed, mut changes, mut bit) = (Changed::default(), changes.peekable(), 1);
+        let mut note_put = |changed: &mut Changed, is_added: bool| {
+            changed.added += usize::from(is_added);
+            changed.adding |= if is_added { bit } else { 0 };
+            bit <<= 1;
+        };
         while let Some(change) = changes.next() {
-            if let Change::Remove(first) = change
-                && let Some(Change::Remove(_)) = changes.peek()
-            {
-                let names_max = if self.order == Order::Name { ITEMS_MAX } else { usize::MAX };
-                let mut names = vec![first];
-                while names.len() < names_max
-                    && let Some(change) = changes.next_if(|change| matches!(change, Change::Remove(_)))
-                {
-                    names.push(change.name());
+            match (change, changes.peek()) {
+                (Change::Remove(first), Some(Change::Remove(_))) => {
+                    let names_max = if self.order == Order::Name { ITEMS_MAX } else { usize::MAX };
+                    let mut names = Vec::with_capacity(HINTS_MAX);
+                    names.push(first);
+                    while names.len() < names_max
+                        && let Some(change) = changes.next_if(|change| matches!(change, Change::Remove(_)))
+                    {
+                        names.push(change.name());
+                    }
+                    changed.removed += self.remove(names);
                 }
-                changed.removed += self.remove(names);
-                continue;
-            }
-            match self.change_one(&change) {
-                1 => changed.added += 1,
-                -1 => changed.removed += 1,
-                _ => {}
+                (Change::Put(first), Some(Change::Put(_))) => {
+                    let mut new = ArrayVec::<_, HINTS_MAX>::new();
+                    new.push(first);
+                    while !new.is_full()
+                        && let Some(Change::Put(next)) = changes.next_if(|it| matches!(it, Change::Put(_)))
+                    {
+                        new.push(next);
+                    }
+                    self.put_several(&new, |is_added| note_put(&mut changed, is_added));
+                }
+                (Change::Put(_), _) => note_put(&mut changed, self.change_one(&change) > 0),
+                (Change::Remove(_), _) => changed.removed += usize::from(self.change_one(&change) < 0),
             }
         }
-        changed.count = self.count;
+        changed.count = self.len();
         self.correct_due();
         changed
     }
 
+    /// Sets up to [`HINTS_MAX`] elements, and tells of each whether it is added.
+    fn put_several(&mut self, mut new: &[Element<'_>], mut tell: impl FnMut(bool)) {
+        if self.order == Order::Name {
+            while let [first, ..] = new {
+                let added = self.add_at_end(new);
+                match added {
+                    0 => tell(self.change_one(&Change::Put(*first)) > 0),
+                    _ => (0..added).for_each(|_| tell(true)),
+                }
+                new = &new[added.max(1)..];
+            }
+            return;
+        }
+        let hints = self.hints(new.iter().map(|element| element.name));
+        for (at, &element) in new.iter().enumerate() {
+            self.follow(&hints, at);
+            tell(self.change_one(&Change::Put(element)) > 0);
+        }
+    }
+
     /// Removes elements. Those that are next to each other are removed together. Returns how many were there.
     fn remove(&mut self, mut names: Vec<&[u8]>) -> usize {
+        let before = self.len();
         let ranking = self.ranking.take().map(|mut ranking| {
             // Neighbours in one order are scattered over the pieces of the other.
-            let there = names.iter().filter_map(|name| self.get(name));
+            let there = names.iter().filter_map(|name| self.stored(name));
             let mut entries: Vec<_> = there.map(|element| ranked(&element)).collect();
             entries.sort_unstable();
             ranking.remove(entries.iter().map(SmallVec::as_slice).collect());
@@ -339,31 +426,58 @@ impl Elements {
         if self.order != Order::Name {
             names.sort_by_cached_key(|name| hashed(name));
         }
-        let (mut removed, mut rest) = (0, &names[..]);
+        let mut rest = &names[..];
         while let Some(first) = rest.first() {
-            let (count, of_piece) = self.remove_first(first, rest);
-            removed += count;
-            rest = &rest[of_piece..];
+            rest = &rest[self.remove_first(first, rest)..];
         }
         self.ranking = ranking;
-        removed
+        before - self.len()
     }
 
-    /// Removes the first of these elements, and those after it that are in the same piece. Returns how many were there, and
-    /// how many names belong to the piece.
-    fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> (usize, usize) {
+    /// Removes the first of these elements, and those after it that are in the same piece. Returns how many names belong to
+    /// the piece.
+    fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> usize {
         let located = self.locate(packed::place_in(self.order, first, &mut [0; 8]));
-        let Some((group_at, at)) = located else { return (0, names.len()) };
+        let Some((group_at, at)) = located else { return names.len() };
+        if self.order == Order::Name
+            && let removed @ 1.. = self.remove_neighbours(group_at, at, names)
+        {
+            self.restore_sizes(group_at, at, true);
+            return removed;
+        }
         let is_here = |name: &&&[u8]| {
             self.covers((group_at, at), Sought::new(packed::place_in(self.order, name, &mut [0; 8])))
         };
         let of_piece = names.iter().take_while(is_here).count().max(1);
         if of_piece == 1 {
-            return (usize::from(self.change_at(group_at, at, &Change::Remove(first)) < 0), 1);
+            self.change_at(group_at, at, &Change::Remove(first));
+        } else {
+            let removed = self.remove_from(group_at, at, &names[..of_piece]);
+            self.restore_sizes(group_at, at, removed > 0);
         }
-        let removed = self.remove_from(group_at, at, &names[..of_piece]);
-        self.restore_sizes(group_at, at, removed > 0);
-        (removed, of_piece)
+        of_piece
+    }
+
+    /// Removes the first of these elements from a piece that is ordered by name, all at once: as many as follow each other
+    /// there, and never expire. Returns their number.
+    fn remove_neighbours(&mut self, group_at: usize, at: usize, names: &[&[u8]]) -> usize {
+        let group = &mut self.groups[group_at];
+        let piece = &mut Arc::make_mut(&mut group.pieces)[at];
+        let start = names.first().map_or(0, |first| piece.seek(Order::Name, first).0.start);
+        let (mut rest, mut end, mut count, mut lost) = (&piece.bytes[start..], start, 0, 0u64);
+        while let (Some(name), Some(element)) = (names.get(count), packed::take_element(&mut rest))
+            && packed::is_same(name, element.name)
+            && element.expire_at_ms == 0
+        {
+            lost = lost.wrapping_add(hash_of(&element, self.is_ranking));
+            (end, count) = (piece.bytes.len() - rest.len(), count + 1);
+        }
+        self.bytes -= piece.size();
+        piece.remove(start..end, count);
+        self.bytes += piece.size();
+        (group.digest, self.digest) = (group.digest.wrapping_sub(lost), self.digest.wrapping_sub(lost));
+        (group.count, self.count) = (group.count - count, self.count - count);
+        count
     }
 
     /// Makes one change. Returns by how much the number of elements has grown.
@@ -379,11 +493,10 @@ impl Elements {
 
     #[cold]
     fn add_first_piece(&mut self) -> (usize, usize) {
-        let (piece, expiries) = (Piece::new(Bound::default(), &[]), Expiries::default());
+        let piece = Piece::new(Bound::default(), &[]);
         self.bytes += piece.size();
         // Most collections never have a second group.
-        self.groups =
-            vec![Group { from: Bound::default(), count: 0, expiries, pieces: Arc::new(vec![piece]) }];
+        self.groups = vec![Group::of(vec![piece], self.is_ranking)];
         (0, 0)
     }
 
@@ -395,13 +508,19 @@ impl Elements {
         let is_last = is_last_group && at + 1 == pieces.len();
         let piece = &mut pieces[at];
         let (place, found) = piece.seek(self.order, change.name());
-        let name_hash = packed::name_hash(change.name());
+        let name_hash = (!self.is_ranking).then(|| packed::name_hash(change.name()));
+        let hash = |element: &Element<'_>| match name_hash {
+            Some(name_hash) => element.hash_with(name_hash),
+            None => member_of(element).hash(),
+        };
+        let new = if let Change::Put(element) = change { Some(element) } else { None };
+        let gained = new.map_or(0, hash).wrapping_sub(found.as_ref().map_or(0, hash));
         // Most changes of fields: nothing moves.
-        if let (Change::Put(new), Some(old), None) = (change, &found, &self.ranking)
+        if let (Some(new), Some(old), None) = (new, &found, &self.ranking)
             && (new.value.len(), new.expire_at_ms) == (old.value.len(), old.expire_at_ms)
         {
-            self.digest =
-                self.digest.wrapping_add(new.hash_with(name_hash)).wrapping_sub(old.hash_with(name_hash));
+            self.digest = self.digest.wrapping_add(gained);
+            group.digest = group.digest.wrapping_add(gained);
             piece.bytes.overwrite(place.end - new.value.len(), new.value);
             return 0;
         }
@@ -416,25 +535,19 @@ impl Elements {
                 return self.change_one(change);
             }
         }
-        let grown = match change {
-            Change::Put(element) => {
-                self.digest = self.digest.wrapping_add(element.hash_with(name_hash));
-                i32::from(found.is_none())
-            }
-            Change::Remove(_) if found.is_none() => return 0,
-            Change::Remove(_) => -1,
-        };
-        if let Some(ranking) = &mut self.ranking {
-            if let Some(element) = &found {
-                ranking.change_one(&Change::Remove(&ranked(element)));
-            }
-            if let Change::Put(element) = change {
-                ranking.change_one(&Change::Put(Element::new(&ranked(element), b"")));
-            }
+        if new.is_none() && found.is_none() {
+            return 0;
         }
+        let grown = i32::from(new.is_some()) - i32::from(found.is_some());
+        // The old member may be stale.
+        let ranking_grown = self.ranking.as_mut().map(|ranking| {
+            found.map_or(0, |old| ranking.change_one(&Change::Remove(&ranked(&old))))
+                + new.map_or(0, |new| ranking.change_one(&Change::Put(Element::new(&ranked(new), b""))))
+        });
         let old_ms = found.map_or(0, |element| element.expire_at_ms);
-        let new_ms = if let Change::Put(element) = change { element.expire_at_ms } else { 0 };
-        self.digest = self.digest.wrapping_sub(found.map_or(0, |element| element.hash_with(name_hash)));
+        let new_ms = new.map_or(0, |element| element.expire_at_ms);
+        self.digest = self.digest.wrapping_add(gained);
+        group.digest = group.digest.wrapping_add(gained);
         self.bytes -= piece.size();
         piece.change(place, change);
         let len = piece.bytes.len();
@@ -447,30 +560,7 @@ impl Elements {
         if len > self.piece_bytes_max || (grown < 0 && len < PIECE_BYTES_MIN) {
             self.restore_sizes(group_at, at, grown < 0);
         }
-        grown
-    }
-
-    /// Adds an empty piece at one end, for an element of this name. So the other pieces stay full while a list grows.
-    fn add_piece(&mut self, is_first: bool, name: &[u8]) {
-        let group_at = if is_first { 0 } else { self.groups.len() - 1 };
-        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
-        let mut piece = Piece::new(Bound::default(), &[]);
-        self.bytes += piece.size();
-        let at = if is_first { 0 } else { pieces.len() - 1 };
-        let neighbour = if is_first { 0 } else { pieces[at].count as usize - 1 };
-        let neighbour = pieces[at].at(neighbour).map_or(&[][..], |element| element.name);
-        if is_first {
-            // The first piece has the lowest bound, whatever it contains.
-            let from = Bound::between(name, neighbour);
-            piece.from = std::mem::replace(&mut pieces[0].from, from);
-            pieces.insert(0, piece);
-        } else {
-            piece.from = Bound::between(neighbour, name);
-            pieces.push(piece);
-        }
-        if pieces.len() > GROUP_LEN_MAX {
-            self.split_group(group_at);
-        }
+        ranking_grown.unwrap_or(grown)
     }
 
     /// Splits or merges the piece at a position, if a change has made it too large or too small.
@@ -483,7 +573,7 @@ impl Elements {
             self.bytes += piece.size() + upper.as_ref().map_or(0, Piece::size);
             upper.into_iter().for_each(|upper| pieces.insert(at + 1, upper));
             if pieces.len() > GROUP_LEN_MAX {
-                self.split_group(group_at);
+                self.split_group(group_at, GROUP_LEN_MAX / 2);
             }
         } else if has_shrunk && piece.bytes.len() < PIECE_BYTES_MIN {
             let is_empty = piece.bytes.is_empty();
@@ -508,19 +598,17 @@ impl Elements {
         }
     }
 
-    fn split_group(&mut self, at: usize) {
+    /// Moves the pieces of a group from an index on into a new group.
+    fn split_group(&mut self, at: usize, pieces_at: usize) {
         let lower = &mut self.groups[at];
         let pieces = Arc::make_mut(&mut lower.pieces);
-        let upper = pieces.split_off(GROUP_LEN_MAX / 2);
+        let upper = Group::of(pieces.split_off(pieces_at), self.is_ranking);
         // A list that grows at its end doesn't come back to them.
         pieces.shrink_to_fit();
-        let count = upper.iter().map(|piece| piece.count as usize).sum();
-        lower.count -= count;
-        let expires = lower.expiries != Expiries::default();
-        let expiries = if expires { Expiries::of(&upper) } else { Expiries::default() };
-        lower.expiries = if expires { Expiries::of(&lower.pieces) } else { Expiries::default() };
-        let group = Group { from: upper[0].from.clone(), count, expiries, pieces: Arc::new(upper) };
-        self.groups.insert(at + 1, group);
+        lower.count -= upper.count;
+        lower.digest = lower.digest.wrapping_sub(upper.digest);
+        lower.expiries = Expiries::of(pieces);
+        self.groups.insert(at + 1, upper);
     }
 
     /// Merges a small group with a neighbour, if both fit into one.
@@ -531,6 +619,7 @@ impl Elements {
         {
             Arc::make_mut(&mut lower.pieces).extend(upper.pieces.iter().cloned());
             lower.count += upper.count;
+            lower.digest = lower.digest.wrapping_add(upper.digest);
             lower.expiries = lower.expiries.and(upper.expiries);
             self.groups.remove(at + 1);
         }
@@ -544,6 +633,7 @@ impl Elements {
             }
             self.ranking = None;
         }
+        self.groups.append(&mut self.cut);
         while budget > 0
             && let Some(group) = self.groups.last_mut()
         {

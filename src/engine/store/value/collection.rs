@@ -43,6 +43,14 @@ impl<'a> Collection<'a> {
         Collection { stored: Stored::Large(elements), now_ms: 0 }
     }
 
+    /// All elements, expired ones included; `None` if the collection is small.
+    pub fn large(&self) -> Option<&'a Elements> {
+        match self.stored {
+            Stored::Small(_) => None,
+            Stored::Large(elements) => Some(elements),
+        }
+    }
+
     /// Without the elements that have expired at a time in wall milliseconds.
     pub fn at_time(self, now_ms: u64) -> Collection<'a> {
         Collection { now_ms, ..self }
@@ -124,7 +132,7 @@ impl<'a> Collection<'a> {
                 let seen = std::cell::Cell::new(0);
                 let visit = |element: Element<'a>| {
                     seen.set(seen.get() + 1);
-                    if !element.has_expired(self.now_ms) {
+                    if !element.has_expired(self.now_ms) && !elements.is_stale(&element) {
                         visit(element);
                     }
                 };

@@ -60,7 +60,7 @@ impl<'a> Collection<'a> {
     pub fn ranked_from(&self, position: usize) -> Iter<'a> {
         match self.stored {
             Stored::Small(bytes) => Iter::packed(packed::after(bytes, position)),
-            Stored::Large(elements) => elements.ranked_from(position),
+            Stored::Large(elements) => elements.iter_from(position),
         }
     }
 

@@ -1,11 +1,9 @@
 //! Builds a new collection from many elements at once: in their order, so that no piece is written twice.
 
-use super::expiry::Expiries;
 use super::{Bound, Elements, GROUP_LEN_MAX, Group, OVERHEAD_BYTES, Piece, hashed, ranked};
 use crate::engine::store::due::NEVER_S;
 use crate::engine::store::elements::packed::{self, Change, Element};
 use crate::engine::store::elements::{Order, PIECE_BYTES_MAX, Place};
-use std::sync::Arc;
 
 /// From this size on, building at once is faster.
 pub const BUILT_BYTES_MIN: usize = 8 * PIECE_BYTES_MAX;
@@ -38,19 +36,14 @@ impl Elements {
         }
         self.count = elements.len();
         elements.iter().for_each(|element| self.note_len(element));
-        self.digest = elements.iter().fold(0, |sum, element| sum.wrapping_add(element.hash()));
         let pieces = pieces_of(order, &elements);
         self.bytes = pieces.iter().map(Piece::size).sum();
         self.due_s = pieces.iter().map(|piece| piece.due_s).min().unwrap_or(NEVER_S);
         let mut pieces = pieces.into_iter().peekable();
         while pieces.peek().is_some() {
-            let pieces: Vec<Piece> = pieces.by_ref().take(GROUP_LEN).collect();
-            self.groups.push(Group {
-                from: pieces[0].from.clone(),
-                count: pieces.iter().map(|piece| piece.count as usize).sum(),
-                expiries: Expiries::of(&pieces),
-                pieces: Arc::new(pieces),
-            });
+            let group = Group::of(pieces.by_ref().take(GROUP_LEN).collect(), self.is_ranking);
+            self.digest = self.digest.wrapping_add(group.digest);
+            self.groups.push(group);
         }
     }
 }

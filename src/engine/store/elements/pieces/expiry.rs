@@ -1,7 +1,7 @@
 //! When elements of a large collection expire. Most are counted and found without looking at each of them, even if
 //! millions expire at the same time.
 
-use super::{Elements, Group, Piece};
+use super::{Elements, Group, Piece, hash_of};
 use crate::engine::store::due::{NEVER_S, due_s};
 use crate::engine::store::elements::packed::{self, Change};
 use std::sync::Arc;
@@ -143,7 +143,8 @@ impl Elements {
                     continue;
                 }
             }
-            self.digest = self.digest.wrapping_sub(element.hash());
+            let hash = hash_of(&element, self.is_ranking);
+            (self.digest, group.digest) = (self.digest.wrapping_sub(hash), group.digest.wrapping_sub(hash));
             expired += usize::from(element.expire_at_ms != 0);
         }
         let changed = Piece::new(piece.from.clone(), &[&kept]);
@@ -190,7 +191,7 @@ impl Elements {
     /// How many elements have not expired.
     pub fn live_len(&self, now_ms: u64) -> usize {
         if !may_have_expired(self.due_s, now_ms) {
-            return self.count;
+            return self.len();
         }
         let live_in = |piece: &Piece| match may_have_expired(piece.due_s, now_ms) {
             true => packed::elements(&piece.bytes).filter(|element| !element.has_expired(now_ms)).count(),
@@ -205,7 +206,7 @@ impl Elements {
 
     /// Whether any element has not expired.
     pub fn has_live(&self, now_ms: u64) -> bool {
-        self.groups.iter().any(|group| match group.live_count(now_ms) {
+        self.ordered().groups.iter().any(|group| match group.live_count(now_ms) {
             Some(count) => count > 0,
             None => {
                 let mut elements = group.pieces.iter().flat_map(|piece| packed::elements(&piece.bytes));

@@ -1,11 +1,8 @@
 //! The elements of a collection, one after the other.
 
-use super::{Group, Piece};
+use super::{Group, Piece, member_of};
 use crate::engine::store::elements::packed::{self, Element};
 use std::slice;
-
-/// The length of the values that order a collection.
-const VALUE_BYTES: usize = 8;
 
 /// The elements of a small or a large collection, from a position on.
 #[derive(Default)]
@@ -24,13 +21,13 @@ impl<'a> Iter<'a> {
     }
 
     /// The elements in `rest`, then those of the pieces, and of the groups.
-    pub(super) fn new(rest: &'a [u8], pieces: &'a [Piece], groups: &'a [Group]) -> Iter<'a> {
-        Iter { rest, pieces: pieces.iter(), groups: groups.iter(), is_ranking: false }
-    }
-
-    /// The elements that these entries of an index by value stand for.
-    pub(super) fn of_ranking(self) -> Iter<'a> {
-        Iter { is_ranking: true, ..self }
+    pub(super) fn new(
+        rest: &'a [u8],
+        pieces: &'a [Piece],
+        groups: &'a [Group],
+        is_ranking: bool,
+    ) -> Iter<'a> {
+        Iter { rest, pieces: pieces.iter(), groups: groups.iter(), is_ranking }
     }
 
     #[cold]
@@ -54,11 +51,6 @@ impl<'a> Iterator for Iter<'a> {
             self.rest = self.next_piece()?;
         }
         let element = packed::take_element(&mut self.rest)?;
-        if !self.is_ranking {
-            return Some(element);
-        }
-        // Only a faulty node sends a member with a shorter value.
-        let (value, name) = element.name.split_at(VALUE_BYTES.min(element.name.len()));
-        Some(Element::new(name, value))
+        Some(if self.is_ranking { member_of(&element) } else { element })
     }
 }

@@ -3,8 +3,8 @@
 use super::bound::Bound;
 use super::buffer::Buffer;
 use super::hashed;
-use crate::engine::store::elements::Order;
 use crate::engine::store::elements::packed::{self, Change, Element};
+use crate::engine::store::elements::{Order, PIECE_BYTES_MAX};
 use std::ops::Range;
 
 #[derive(Clone, Debug)]
@@ -87,6 +87,27 @@ impl Piece {
         self.stride = if self.count == 0 || len == self.stride { len } else { 0 };
         self.count += 1;
         self.bytes.replace(place, parts);
+    }
+
+    /// Adds elements that never expire at the front, where the last of them comes first, or at the back.
+    pub(super) fn add_at_end(&mut self, is_front: bool, new: &[Element<'_>]) {
+        let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX / 2);
+        for at in 0..new.len() {
+            let start = bytes.len();
+            packed::push(&Change::Put(new[if is_front { new.len() - 1 - at } else { at }]), &mut bytes);
+            if bytes.len() - start != self.stride as usize {
+                self.stride = 0;
+            }
+        }
+        let at = if is_front { 0 } else { self.bytes.len() };
+        self.bytes.replace(at..at, [&bytes, &[], &[]]);
+        self.count += new.len() as u32;
+    }
+
+    /// Removes `count` neighbouring elements that never expire, which have these bytes.
+    pub(super) fn remove(&mut self, bytes: Range<usize>, count: usize) {
+        self.bytes.replace(bytes, [&[]; 3]);
+        self.count -= count as u32;
     }
 
     /// Moves the upper half of the elements into a new piece; `None` if there is no place to cut.

@@ -14,16 +14,39 @@ const CACHE_LINE_BYTES: usize = 64;
 /// For longer pieces the processor's own prefetcher reads ahead.
 const LINES_MAX: usize = 32;
 /// Lookups whose cache misses overlap.
-const OVERLAPPED_MAX: usize = 16;
+pub const HINTS_MAX: usize = 16;
+/// Of lookups that follow each other directly, each prefetches the piece for the one this many after it.
+const AHEAD: usize = 2;
 
 /// Where a lookup will probably end: the indexes of a group and a piece. The collection may change before it.
 #[derive(Clone, Copy, Debug)]
 pub struct Hint(usize, usize);
 
+/// The hints for lookups in one collection that follow each other directly.
+pub struct Hints([Option<Hint>; HINTS_MAX + AHEAD]);
+
 impl Elements {
+    /// Begins to prefetch for lookups of the first [`HINTS_MAX`] of these names.
+    #[inline]
+    pub fn hints<'a>(&'a self, names: impl Iterator<Item = &'a [u8]>) -> Hints {
+        let mut hints = [None; HINTS_MAX + AHEAD];
+        Elements::find_hints(names.zip(&mut hints[..HINTS_MAX]).map(|(name, hint)| (self, name, hint)));
+        hints[..AHEAD].iter().flatten().for_each(|&hint| self.prefetch(hint));
+        Hints(hints)
+    }
+
+    /// Continues with that, before the lookup at this index.
+    #[inline]
+    pub fn follow(&self, Hints(hints): &Hints, at: usize) {
+        if let Some(&[Some(hint), .., later]) = hints.get(at..=at + AHEAD) {
+            self.expect(hint);
+            later.into_iter().for_each(|later| self.prefetch(later));
+        }
+    }
+
     /// Finds the pieces for elements of these names, and prefetches their ends. A lookup gets no hint if its piece is
     /// probably in a cache.
-    pub fn find_hints<'a>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8], &'a mut Option<Hint>)>) {
+    pub fn find_hints<'a, 'h>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8], &'h mut Option<Hint>)>) {
         let far = lookups.filter(|(elements, ..)| elements.groups.len() > 1 && elements.order != Order::Name);
         let mut guesses = far.filter_map(|(elements, name, hint)| {
             let place = packed::hashed_place(name);
@@ -32,11 +55,11 @@ impl Elements {
         });
         // Each loop that misses does little else, so that more misses overlap.
         loop {
-            let mut next = ArrayVec::<_, OVERLAPPED_MAX>::new();
-            next.extend(guesses.by_ref().take(OVERLAPPED_MAX));
+            let mut next = ArrayVec::<_, HINTS_MAX>::new();
+            next.extend(guesses.by_ref().take(HINTS_MAX));
             next.iter().for_each(|(group, _, hint)| prefetch_index(&group.pieces[..], hint.1));
             next.iter().for_each(|(group, _, hint)| group.prefetch_around(hint.1));
-            let mut pieces = [&[][..]; OVERLAPPED_MAX];
+            let mut pieces = [&[][..]; HINTS_MAX];
             for ((group, place, hint), bytes) in next.iter_mut().zip(&mut pieces) {
                 hint.1 = group.covering(Sought::new(place), hint.1);
                 *bytes = &group.pieces[hint.1].bytes;

@@ -3,9 +3,9 @@
 use super::*;
 use std::collections::BTreeMap;
 
-type Model = BTreeMap<Vec<u8>, (Vec<u8>, u64)>;
+pub(super) type Model = BTreeMap<Vec<u8>, (Vec<u8>, u64)>;
 
-fn check(elements: &Elements, model: &Model) {
+pub(super) fn check(elements: &Elements, model: &Model) {
     assert_eq!(elements.len(), model.len());
     let mut read: Vec<_> = elements.iter().collect();
     read.sort_unstable_by_key(|element| element.name);
@@ -18,15 +18,23 @@ fn check(elements: &Elements, model: &Model) {
     let digest = read.iter().fold(0u64, |sum, element| sum.wrapping_add(element.hash()));
     assert_eq!(elements.digest(), digest);
     elements.check_expiries();
+    check_index(elements);
+    elements.ranking.iter().for_each(|ranking| check_index(ranking));
+}
+
+fn check_index(elements: &Elements) {
     let pieces = || elements.groups.iter().flat_map(|group| group.pieces.iter());
-    assert_eq!(elements.bytes, pieces().map(Piece::size).sum::<u64>());
+    let cut = elements.cut.iter().flat_map(|group| group.pieces.iter());
+    assert_eq!(elements.bytes, pieces().chain(cut).map(Piece::size).sum::<u64>());
+    assert!(pieces().next().is_none_or(|first| first.from.is_empty()));
     assert!(pieces().map(|piece| &*piece.from).is_sorted_by(|a, b| a < b));
     for (group, next) in elements.groups.iter().zip(elements.groups.iter().skip(1)) {
         assert!(*group.pieces.last().expect("a piece").from < *next.from);
     }
     for group in &elements.groups {
         assert_eq!(*group.from, *group.pieces[0].from);
-        assert_eq!(group.count, group.pieces.iter().map(|piece| piece.count as usize).sum::<usize>());
+        let exact = Group::of(group.pieces.to_vec(), elements.is_ranking);
+        assert_eq!((group.count, group.digest), (exact.count, exact.digest));
     }
 }
 
@@ -131,7 +139,7 @@ fn elements_are_in_order_by_name_or_value() {
         by_value.change([change].into_iter());
         if step % 500 == 0 {
             // Neighbours by value, and a name twice.
-            let near = by_value.ranked_from(model.len() / 3).take(step as usize / 100);
+            let near = by_value.iter_from(model.len() / 3).take(step as usize / 100);
             let mut gone: Vec<Vec<u8>> = near.map(|element| element.name.to_vec()).collect();
             gone.extend(gone.first().cloned());
             let there = gone.iter().filter(|name| model.remove(&name[..]).is_some()).count();
@@ -145,7 +153,7 @@ fn elements_are_in_order_by_name_or_value() {
     ranked.sort_unstable();
     for start in [0, 1, 700, model.len(), model.len() + 5] {
         assert!(by_name.iter_from(start).map(|element| element.name).eq(model.keys().skip(start)));
-        let found = by_value.ranked_from(start).map(|element| (element.value, element.name));
+        let found = by_value.iter_from(start).map(|element| (element.value, element.name));
         assert!(found.eq(ranked.iter().skip(start).map(|(value, name)| (&value[..], &name[..]))));
     }
     for (rank, (value, name)) in ranked.iter().enumerate().step_by(37) {
@@ -177,7 +185,7 @@ fn many_elements_are_the_same_built_at_once_or_one_by_one() {
         check(&built, &model);
         assert_eq!((built.due_s, built.digest), (grown.due_s, grown.digest));
         assert!(built.bytes() < grown.bytes(), "{} {}", built.bytes(), grown.bytes());
-        assert!(built.ranked_from(0).eq(grown.ranked_from(0)));
+        assert!(order == Order::Hash || built.iter().eq(grown.iter()));
         // It changes like any other.
         for _ in 0..30_000 {
             let (name, value) = (below(20_000).to_string().into_bytes(), below(100).to_be_bytes());
@@ -192,7 +200,7 @@ fn many_elements_are_the_same_built_at_once_or_one_by_one() {
             }
         }
         check(&built, &model);
-        assert!(built.ranked_from(0).eq(grown.ranked_from(0)));
+        assert!(order == Order::Hash || built.iter().eq(grown.iter()));
     }
 }
 
@@ -282,7 +290,7 @@ fn a_value_of_the_same_length_is_not_written_into_a_copy() {
     let mut elements = Elements::of(Order::Hash, &[]);
     elements.change(put(b"old"));
     let copy = elements.clone();
-    assert_eq!(elements.change(put(b"new")), Changed { added: 0, removed: 0, count: 1 });
+    assert_eq!(elements.change(put(b"new")), Changed { count: 1, ..Changed::default() });
     check(&elements, &Model::from([(b"field".to_vec(), (b"new".to_vec(), 0))]));
     check(&copy, &Model::from([(b"field".to_vec(), (b"old".to_vec(), 0))]));
 }

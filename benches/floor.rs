@@ -1,0 +1,171 @@
+//! The floor of the processor time for LPUSH and RPOP, beside Redis and ringdove: a bare server with one list.
+//!
+//! It has no keys, no other commands, no limits and no statistics, and never frees memory. It keeps each item as a replicated
+//! list must: with an ordinal that names it in records, and with its hash in a digest.
+//!
+//! `cargo bench --bench floor`; it needs `redis-server` and `redis-benchmark`.
+
+mod rig;
+
+use mio::net::{TcpListener, TcpStream};
+use mio::{Events, Interest, Poll, Token};
+use rig::servers::{Node, Server, cpu_us, output};
+use rig::{Failure, block_on, median, results};
+use std::io::{self, Read, Write};
+use std::net::SocketAddr;
+use std::time::Duration;
+use tokio::process::Command;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+const ROUNDS: usize = 21;
+/// Commands in flight per client, and the commands of a round.
+const PIPELINES: [(u32, u32); 2] = [(1, 50_000), (16, 800_000)];
+const COMMANDS: [&str; 2] = ["LPUSH list elt:__rand_int__", "RPOP list"];
+const ORDINAL_BYTES: usize = 8;
+
+/// Items with their lengths and ordinals, end to end.
+#[derive(Default)]
+struct List {
+    bytes: Vec<u8>,
+    /// Where the oldest item begins.
+    start: usize,
+    len: u64,
+    digest: u64,
+}
+
+/// The number after the first byte of a line, and the rest of the input.
+fn number(input: &[u8]) -> Option<(usize, &[u8])> {
+    let end = input.iter().position(|&byte| byte == b'\r')?;
+    let number = input[1..end].iter().fold(0, |number, digit| number * 10 + usize::from(digit - b'0'));
+    Some((number, input.get(end + 2..)?))
+}
+
+fn line(kind: u8, number: u64, out: &mut Vec<u8>) {
+    out.push(kind);
+    out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+    out.extend_from_slice(b"\r\n");
+}
+
+impl List {
+    /// Runs the first command, and returns the rest of the input. `redis-benchmark` sends each pipeline in one piece.
+    fn run<'a>(&mut self, input: &'a [u8], out: &mut Vec<u8>) -> Option<&'a [u8]> {
+        let ((count, mut rest), mut args) = (number(input)?, [&b""[..]; 3]);
+        for arg in args.iter_mut().take(count) {
+            let (len, after) = number(rest)?;
+            (*arg, rest) = (after.get(..len)?, after.get(len + 2..)?);
+        }
+        match args {
+            [b"LPUSH", _, item] => {
+                let ordinal = (self.bytes.len() as u64).to_be_bytes();
+                self.bytes.push(item.len() as u8);
+                self.bytes.extend_from_slice(&ordinal);
+                self.bytes.extend_from_slice(item);
+                self.digest = self.digest.wrapping_add(xxh3_64_with_seed(item, xxh3_64(&ordinal)));
+                self.len += 1;
+                line(b':', self.len, out);
+            }
+            [b"RPOP", ..] if self.len > 0 => {
+                let (&len, stored) = self.bytes[self.start..].split_first()?;
+                let (ordinal, item) = stored[..ORDINAL_BYTES + usize::from(len)].split_at(ORDINAL_BYTES);
+                self.digest = self.digest.wrapping_sub(xxh3_64_with_seed(item, xxh3_64(ordinal)));
+                (self.start, self.len) = (self.start + 1 + ORDINAL_BYTES + item.len(), self.len - 1);
+                line(b'$', len.into(), out);
+                out.extend_from_slice(item);
+                out.extend_from_slice(b"\r\n");
+            }
+            _ => out.extend_from_slice(b"$-1\r\n"),
+        }
+        Some(rest)
+    }
+}
+
+/// One receive and one send for each pipeline, and one wait for all that are ready.
+fn serve(mut listener: TcpListener) -> io::Result<()> {
+    const LISTENER: Token = Token(usize::MAX);
+    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(128));
+    poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
+    let (mut streams, mut list) = (Vec::<Option<TcpStream>>::new(), List::default());
+    let (mut input, mut out) = (vec![0; 1 << 16], Vec::new());
+    loop {
+        poll.poll(&mut events, None)?;
+        for event in &events {
+            if event.token() == LISTENER {
+                while let Ok((mut stream, _)) = listener.accept() {
+                    stream.set_nodelay(true)?;
+                    poll.registry().register(&mut stream, Token(streams.len()), Interest::READABLE)?;
+                    streams.push(Some(stream));
+                }
+            } else if event.is_read_closed() {
+                streams[event.token().0] = None;
+            } else if let Some(stream) = &mut streams[event.token().0]
+                && let Ok(count) = stream.read(&mut input)
+            {
+                let mut rest = &input[..count];
+                while let Some(later) = list.run(rest, &mut out) {
+                    rest = later;
+                }
+                stream.write_all(&out)?;
+                out.clear();
+                std::hint::black_box(list.digest);
+            }
+        }
+    }
+}
+
+async fn start_redis() -> Result<(Server, SocketAddr), Failure> {
+    let at = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
+    let mut command = Command::new("redis-server");
+    command.args([
+        "--bind",
+        "127.0.0.1",
+        "--port",
+        &at.port().to_string(),
+        "--save",
+        "",
+        "--loglevel",
+        "warning",
+    ]);
+    let mut server = Server::spawn(command.current_dir(std::env::temp_dir()))?;
+    while std::net::TcpStream::connect(at).is_err() {
+        if server.has_ended() {
+            return Err("redis-server has ended".into());
+        }
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    Ok((server, at))
+}
+
+async fn bench() -> Result<(), Failure> {
+    let listener = TcpListener::bind("127.0.0.1:0".parse()?)?;
+    let (bare, (redis, redis_at), node) =
+        (listener.local_addr()?, start_redis().await?, Node::start(&[]).await?);
+    std::thread::spawn(|| serve(listener).expect("the bare server runs"));
+    // This process does nothing else while a load runs.
+    let sides: [(SocketAddr, &dyn Fn() -> f64); 3] =
+        [(redis_at, &|| redis.cpu_us()), (bare, &|| cpu_us("self")), (node.resp, &|| node.server.cpu_us())];
+    println!("{:<20} {:>6} {:>13} {:>13}", "µs (ratio)", "Redis", "bare", "ringdove");
+    for (pipeline, requests) in PIPELINES {
+        for words in COMMANDS {
+            let mut us = [const { Vec::new() }; 3];
+            for side in (0..ROUNDS).flat_map(|round| (0..3).map(move |turn| (round + turn) % 3)) {
+                let ((at, cpu_us), mut load) = (sides[side], Command::new("redis-benchmark"));
+                let flags = format!("-p {} -c 50 -r 1000000 -P {pipeline} -n {requests} --csv", at.port());
+                let before = cpu_us();
+                output(load.args(flags.split(' ')).args(words.split(' '))).await?;
+                us[side].push((cpu_us() - before) / f64::from(requests));
+            }
+            let [redis, bare, node] = us.map(median);
+            let what = format!("{}, pipeline {pipeline}", words.split(' ').next().unwrap_or_default());
+            println!(
+                "{what:<20} {redis:>6.2} {bare:>6.2} ({:.2}) {node:>6.2} ({:.2})",
+                bare / redis,
+                node / redis
+            );
+        }
+    }
+    Ok(())
+}
+
+fn main() {
+    results::run("floor", || block_on(bench()));
+}

@@ -1,0 +1,130 @@
+//! Cuts: a range of a list or a sorted set is removed in a time that hardly depends on its length.
+//!
+//! The groups of the range leave the order as they are, and are freed later, piece by piece. Until then the members of a
+//! sorted set are still in its index by name, as *stale* ones: a member counts only if the index by value has it, too.
+
+use super::{Bound, Elements, HINTS_MAX, Piece, member_of, ranked};
+use crate::engine::store::elements::packed::{self, Change, Element};
+use crate::engine::store::elements::{Changed, Order, Place};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Pieces of a list that are freed in the time of removing the stale members of one piece.
+const LIST_PIECES_PER_STEP: usize = 64;
+
+impl Order {
+    /// The place of an element for a cut; `None` if clients see no order.
+    pub fn cut_place(self, element: &Element<'_>) -> Option<Place> {
+        match self {
+            Order::Hash => None,
+            Order::Name => Some(Place::from_slice(element.name)),
+            Order::Value => Some(Place::from_slice(&ranked(element))),
+        }
+    }
+}
+
+impl Elements {
+    /// Removes the elements whose [places](Order::cut_place) are in a range. [`Elements::free_cut`] frees their memory.
+    pub fn cut(&mut self, places: Range<&[u8]>) -> Changed {
+        let before = self.len();
+        match &mut self.ranking {
+            Some(ranking) => ranking.cut_groups(places),
+            None if self.order == Order::Name => self.cut_groups(places),
+            None => {}
+        }
+        Changed { removed: before - self.len(), count: self.len(), ..Changed::default() }
+    }
+
+    fn cut_groups(&mut self, places: Range<&[u8]>) {
+        let first = self.split_at(places.start);
+        let end = if places.start < places.end { self.split_at(places.end).max(first) } else { first };
+        for group in self.groups.drain(first..end) {
+            self.count -= group.count;
+            self.digest = self.digest.wrapping_sub(group.digest);
+            self.cut.push(group);
+        }
+        if first == 0
+            && let Some(group) = self.groups.first_mut()
+        {
+            // The first piece has the lowest bound, whatever it contains.
+            group.from = Bound::default();
+            Arc::make_mut(&mut group.pieces)[0].from = Bound::default();
+        }
+        self.merge_group(first.saturating_sub(1));
+        self.is_due_too_early = true;
+        self.correct_due();
+    }
+
+    /// Splits the piece and the group that cover a place. Returns the number of groups before it.
+    fn split_at(&mut self, place: &[u8]) -> usize {
+        let Some((group_at, at)) = self.locate(place) else { return 0 };
+        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
+        let piece = &pieces[at];
+        let (lower, upper) = piece.bytes.split_at(piece.seek(Order::Name, place).0.start);
+        let before = at + usize::from(!lower.is_empty());
+        let neighbours = packed::elements(lower).last().zip(packed::elements(upper).next());
+        if let Some((last, next)) = neighbours {
+            let from = Bound::between(last.name, next.name);
+            let halves = [Piece::new(piece.from.clone(), &[lower]), Piece::new(from, &[upper])];
+            self.bytes = self.bytes + halves[0].size() + halves[1].size() - piece.size();
+            pieces.splice(at..=at, halves);
+        }
+        if (1..pieces.len()).contains(&before) {
+            self.split_group(group_at, before);
+        }
+        group_at + usize::from(before > 0)
+    }
+
+    /// Whether memory of a cut is still to be freed.
+    #[inline]
+    pub fn has_cut(&self) -> bool {
+        !self.ordered().cut.is_empty()
+    }
+
+    /// Whether an element of the index by name was removed by a cut.
+    #[inline]
+    pub fn is_stale(&self, element: &Element<'_>) -> bool {
+        self.ranking.as_deref().is_some_and(|ranking| !ranking.cut.is_empty() && ranking.lacks(element))
+    }
+
+    /// Whether this index by value has no entry for a member.
+    #[cold]
+    fn lacks(&self, member: &Element<'_>) -> bool {
+        self.stored(&ranked(member)).is_none()
+    }
+
+    /// Frees some memory of a cut, in a few microseconds. The collection's elements stay the same.
+    pub fn free_cut(&mut self) {
+        let Some(mut ranking) = self.ranking.take() else {
+            return std::iter::from_fn(|| self.pop_cut()).take(LIST_PIECES_PER_STEP).for_each(drop);
+        };
+        if let Some(piece) = ranking.pop_cut() {
+            let members = packed::elements(&piece.bytes).map(|entry| member_of(&entry));
+            // Some may have been added again since.
+            let gone: Vec<_> = members.filter(|member| ranking.lacks(member)).collect();
+            for gone in gone.chunks(HINTS_MAX) {
+                let hints = self.hints(gone.iter().map(|member| member.name));
+                for (at, member) in gone.iter().enumerate() {
+                    self.follow(&hints, at);
+                    if self.stored(member.name).is_some_and(|stored| stored.value == member.value) {
+                        self.change_one(&Change::Remove(member.name));
+                    }
+                }
+            }
+        }
+        self.ranking = Some(ranking);
+    }
+
+    /// Takes a piece of the groups that were cut.
+    fn pop_cut(&mut self) -> Option<Piece> {
+        let pieces = Arc::make_mut(&mut self.cut.last_mut()?.pieces);
+        let piece = pieces.pop();
+        if pieces.is_empty() {
+            self.cut.pop();
+        }
+        if self.cut.is_empty() {
+            self.cut = Vec::new();
+        }
+        piece.inspect(|piece| self.bytes -= piece.size())
+    }
+}

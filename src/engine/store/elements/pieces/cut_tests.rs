@@ -1,0 +1,106 @@
+//! Lists and sorted sets beside a model, while ranges are cut and their memory is freed.
+
+use super::tests::{Model, check};
+use super::*;
+use crate::engine::store::keyspace::mix;
+
+/// The places of the elements for cuts, in order, with their names.
+fn places(order: Order, model: &Model) -> Vec<(Place, Vec<u8>)> {
+    let place = |name, value| order.cut_place(&Element::new(name, value)).expect("an order");
+    let mut all: Vec<_> = model.iter().map(|(name, (value, _))| (place(name, value), name.clone())).collect();
+    all.sort_unstable();
+    all
+}
+
+/// Also what scans, snapshots and ranks see.
+fn check_readers(elements: &Elements, order: Order, model: &Model) {
+    check(elements, model);
+    let (mut from, mut read) = (Some(Place::new()), Vec::new());
+    while let Some(at) = from {
+        from = elements.read(&at, ScanLimit { count: 100, bytes: usize::MAX }, &mut read).0;
+    }
+    assert!(packed::elements(&read).eq(elements.iter()));
+    let mut scanned = 0;
+    elements.walk(&Place::new(), |element| scanned += usize::from(!elements.is_stale(&element)), || true);
+    assert_eq!(scanned, model.len());
+    for (position, (_, name)) in places(order, model).iter().enumerate().step_by(97) {
+        assert_eq!(elements.at(position).map(|element| element.name), Some(&name[..]));
+        assert!(order == Order::Name || elements.rank_of(&model[name].0, name) == position);
+    }
+}
+
+#[test]
+fn what_is_cut_is_gone_at_once_and_may_be_added_again() {
+    const NAMES: u64 = 30_000;
+    for (seed, order) in [Order::Name, Order::Value, Order::Name, Order::Value].into_iter().enumerate() {
+        let mut draws = 0;
+        let mut below = |bound: u64| {
+            draws += 1;
+            mix(seed as u64, draws) % bound
+        };
+        let (mut elements, mut model) = (Elements::of(order, &[]), Model::new());
+        for round in 0..24 {
+            for _ in 0..below(if round % 4 == 0 { 2_000 } else { 100 }) {
+                // Neighbours in either direction, with few values: many return with the one that they had.
+                let (first, is_down, is_put) = (below(NAMES) + 20, below(2) == 0, below(5) > 0);
+                let numbers = (0..1 + below(20)).map(|at| if is_down { first - at } else { first + at });
+                let new: Vec<_> =
+                    numbers.map(|it| (it.to_be_bytes(), (it % 7 + below(2)).to_be_bytes())).collect();
+                let mut expected = Changed::default();
+                for (at, (name, value)) in new.iter().enumerate() {
+                    assert_eq!(elements.get(name).is_some(), model.contains_key(&name[..]));
+                    if !is_put {
+                        expected.removed += usize::from(model.remove(&name[..]).is_some());
+                    } else if model.insert(name.to_vec(), (value.to_vec(), 0)).is_none() {
+                        expected.added += 1;
+                        expected.adding |= 1 << at;
+                    }
+                }
+                let changed = elements.change(new.iter().map(|(name, value)| match is_put {
+                    true => Change::Put(Element::new(name, value)),
+                    false => Change::Remove(name),
+                }));
+                assert_eq!(changed, Changed { count: model.len(), ..expected });
+            }
+            let (copy, of_copy, all) = (elements.clone(), model.clone(), places(order, &model));
+            let mut end =
+                |outermost| if below(3) == 0 { outermost } else { below(all.len() as u64 + 1) as usize };
+            let (one, other) = (end(0), end(all.len()));
+            let range = one.min(other)..one.max(other);
+            let place = |at: usize| all.get(at).map_or(&[0xff][..], |(place, _)| place);
+            let changed = elements.cut(place(range.start)..place(range.end));
+            all[range.clone()].iter().for_each(|(_, name)| drop(model.remove(name)));
+            assert_eq!((changed.removed, changed.count), (range.len(), model.len()));
+            (0..below(60)).for_each(|_| elements.free_cut());
+            check_readers(&elements, order, &model);
+            check(&copy, &of_copy);
+        }
+        while elements.has_cut() {
+            elements.free_cut();
+        }
+        assert_eq!(elements.count, model.len(), "no stale member is left");
+        check_readers(&elements, order, &model);
+    }
+}
+
+#[test]
+fn items_that_are_added_together_fill_the_pieces_at_the_ends() {
+    const MIDDLE: u64 = 1 << 40;
+    let (mut elements, mut model) = (Elements::of(Order::Name, &[]), Model::new());
+    let (mut first, mut last) = (MIDDLE, MIDDLE);
+    for step in 0..4_000u64 {
+        let count = 2 + step % 23;
+        let names: Vec<_> = match step % 3 {
+            0 => (first - count..first).rev().map(u64::to_be_bytes).collect(),
+            _ => (last..last + count).map(u64::to_be_bytes).collect(),
+        };
+        (first, last) = if step % 3 == 0 { (first - count, last) } else { (first, last + count) };
+        let value = vec![step as u8; if step % 50 == 0 { 17 } else { 16 }];
+        let changed = elements.change(names.iter().map(|name| Change::Put(Element::new(name, &value))));
+        assert_eq!(changed.added, names.len());
+        model.extend(names.iter().map(|name| (name.to_vec(), (value.clone(), 0))));
+    }
+    check_readers(&elements, Order::Name, &model);
+    let per_element = elements.bytes() as f64 / model.len() as f64;
+    assert!((26.0..29.0).contains(&per_element), "{per_element}");
+}

@@ -1,0 +1,58 @@
+//! The ends of a collection that is ordered by name, where a list grows.
+
+use super::{Bound, Elements, GROUP_LEN_MAX, Piece, hash_of};
+use crate::engine::store::elements::packed::{self, Element};
+use std::sync::Arc;
+
+impl Elements {
+    /// Adds the first of these items to the piece at one end, all at once: as many as fit there, of those that each lie beyond
+    /// the one before. Returns their number.
+    pub(super) fn add_at_end(&mut self, new: &[Element<'_>]) -> usize {
+        let ([first, second, ..], Some(last_at)) = (new, self.groups.len().checked_sub(1)) else { return 0 };
+        let is_front = packed::is_before(second.name, first.name);
+        let group = &mut self.groups[if is_front { 0 } else { last_at }];
+        let pieces = Arc::make_mut(&mut group.pieces);
+        let at = if is_front { 0 } else { pieces.len() - 1 };
+        let piece = &mut pieces[at];
+        let outermost = piece.at(if is_front { 0 } else { (piece.count as usize).saturating_sub(1) });
+        let Some(Element { name: mut outermost, .. }) = outermost else { return 0 };
+        let mut len = piece.bytes.len();
+        let fits = new.iter().take_while(|item| {
+            let (lower, upper) = if is_front { (item.name, outermost) } else { (outermost, item.name) };
+            (outermost, len) = (item.name, len + packed::len_of(&packed::Change::Put(**item)));
+            packed::is_before(lower, upper) && len <= self.piece_bytes_max && item.expire_at_ms == 0
+        });
+        let added = &new[..fits.count()];
+        self.bytes -= piece.size();
+        piece.add_at_end(is_front, added);
+        self.bytes += piece.size();
+        let gained = added.iter().fold(0u64, |sum, item| sum.wrapping_add(hash_of(item, self.is_ranking)));
+        (group.digest, self.digest) = (group.digest.wrapping_add(gained), self.digest.wrapping_add(gained));
+        (group.count, self.count) = (group.count + added.len(), self.count + added.len());
+        added.iter().for_each(|item| self.note_len(item));
+        added.len()
+    }
+
+    /// Adds an empty piece at one end, for an element of this name. So the other pieces stay full while a list grows.
+    pub(super) fn add_piece(&mut self, is_first: bool, name: &[u8]) {
+        let group_at = if is_first { 0 } else { self.groups.len() - 1 };
+        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
+        let mut piece = Piece::new(Bound::default(), &[]);
+        self.bytes += piece.size();
+        let at = if is_first { 0 } else { pieces.len() - 1 };
+        let neighbour = if is_first { 0 } else { pieces[at].count as usize - 1 };
+        let neighbour = pieces[at].at(neighbour).map_or(&[][..], |element| element.name);
+        if is_first {
+            // The first piece has the lowest bound, whatever it contains.
+            let from = Bound::between(name, neighbour);
+            piece.from = std::mem::replace(&mut pieces[0].from, from);
+            pieces.insert(0, piece);
+        } else {
+            piece.from = Bound::between(neighbour, name);
+            pieces.push(piece);
+        }
+        if pieces.len() > GROUP_LEN_MAX {
+            self.split_group(group_at, GROUP_LEN_MAX / 2);
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Cuts at a primary and its backup, which free their memory at different times.
+
+use super::*;
+use crate::engine::store::elements::{Change, Element, packed};
+
+/// Value and name of each element, in their order.
+type Model = Vec<([u8; 8], [u8; 8])>;
+
+fn put(primary: &mut Primary, key: KeyRef<'_>, kind: EntryKind, elements: &[([u8; 8], [u8; 8])]) {
+    let mut bytes = Vec::new();
+    elements
+        .iter()
+        .for_each(|(value, name)| packed::push(&Change::Put(Element::new(name, value)), &mut bytes));
+    primary.keyspace().change(key, kind, &bytes, 0);
+}
+
+/// Elements whose values are in the order of their names.
+fn numbered(numbers: impl Iterator<Item = u64>) -> Model {
+    numbers.map(|number| ((number / 3).to_be_bytes(), number.to_be_bytes())).collect()
+}
+
+fn elements_of(shard: &Shard, arena: &Arena, key: KeyRef<'_>) -> Model {
+    let stored = shard.get(arena, key).and_then(|entry| entry.value.collection(entry.value.kind()));
+    let pair =
+        |it: Element<'_>| (it.value.try_into().expect("8 bytes"), it.name.try_into().expect("8 bytes"));
+    stored.into_iter().flat_map(|all| all.iter()).map(pair).collect()
+}
+
+#[test]
+fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
+    for kind in [EntryKind::List, EntryKind::SortedSet] {
+        let mut primary = Primary::new();
+        let (mut backup, mut backup_arena) = (Shard::new(), Arena::new());
+        let [key, copy] = [b"key", b"two"].map(|key| KeyRef::new(SESSIONS, key));
+        let mut model = numbered(0..60_000);
+        put(&mut primary, key, kind, &model);
+        primary.keyspace().set_expiry(key, START_MS + 5_000);
+        primary.replicate(&mut backup, &mut backup_arena);
+        let whole_bytes = primary.arena.map_bytes(SESSIONS);
+        assert!(!primary.keyspace().cut(key, 100..59_000), "a learner may receive the records");
+        primary.log.set_sharing(true);
+        assert!(!primary.keyspace().cut(key, 100..60_001));
+        assert!(primary.keyspace().cut(key, 100..59_000));
+        model.drain(100..59_000);
+        assert!(primary.log.records().len() < 100);
+        let value = primary.keyspace().peek(key).expect("it is there").value.to_buf();
+        primary.keyspace().put_copy(copy, key, &value, 0);
+        primary.replicate(&mut backup, &mut backup_arena);
+        let mut steps = 0;
+        while primary.shard.free_cut(&mut primary.arena) {
+            steps += 1;
+        }
+        assert!(steps > 20, "{steps} steps");
+        assert!(primary.arena.map_bytes(SESSIONS) < whole_bytes / 8, "{kind:?}");
+        assert_same((&primary.shard, &primary.arena), (&backup, &backup_arena));
+        for (shard, mut arena) in [(primary.shard, primary.arena), (backup, backup_arena)] {
+            assert!([key, copy].iter().all(|&key| elements_of(&shard, &arena, key) == model));
+            assert_eq!(shard.get(&arena, key).map(|entry| entry.expire_at_ms), Some(START_MS + 5_000));
+            // The backup has freed nothing yet.
+            shard.release(&mut arena);
+            while arena.free_some(10) {}
+            assert_eq!((arena.map_bytes(SESSIONS), arena.bytes_held()), (0, arena.bytes_used()));
+        }
+    }
+}
+
+/// While a journal is read whose first segments are gone, a copy has only some of the elements.
+#[test]
+fn a_copy_with_some_of_the_elements_loses_those_of_the_range() {
+    for kind in [EntryKind::List, EntryKind::SortedSet] {
+        // None, one piece, many pieces.
+        for every in [5_000, 250, 2] {
+            let (mut primary, mut partial) = (Primary::new(), Primary::new());
+            let key = KeyRef::new(UNNAMED, b"key");
+            put(&mut primary, key, kind, &numbered(0..4_000));
+            let some = || (1..4_000).filter(|number| number % every == 0);
+            put(&mut partial, key, kind, &numbered(some()));
+            primary.log.clear();
+            primary.log.set_sharing(true);
+            assert!(primary.keyspace().cut(key, 500..3_001));
+            primary.replicate(&mut partial.shard, &mut partial.arena);
+            let kept = numbered(some().filter(|number| !(500..3_001).contains(number)));
+            assert_eq!(elements_of(&partial.shard, &partial.arena, key), kept, "{kind:?} {every}");
+        }
+    }
+}
+
+/// Only a faulty node sends these.
+#[test]
+fn a_cut_that_fits_no_collection_removes_nothing() {
+    let mut primary = Primary::new();
+    primary.put(b"text", b"value");
+    let [hash, list] = [b"hash", b"list"].map(|key| KeyRef::new(UNNAMED, key));
+    put(&mut primary, hash, EntryKind::Hash, &numbered(0..1_000));
+    put(&mut primary, list, EntryKind::List, &numbered(0..1_000));
+    let middle = 500u64.to_be_bytes();
+    for (key, from, until) in [(b"text", &b""[..], &b"z"[..]), (b"hash", b"", b"z"), (b"list", &middle, b"")]
+    {
+        let effect = Effect::Cut { map: UNNAMED, key, from, until, version: Version(9) };
+        primary.shard.apply(&mut primary.arena, &effect, primary.now);
+    }
+    assert_eq!(primary.shard.len(), 3);
+    assert!([hash, list].iter().all(|&key| elements_of(&primary.shard, &primary.arena, key).len() == 1_000));
+}
