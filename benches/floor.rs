@@ -1,4 +1,4 @@
-//! The floor of the processor time for LPUSH and RPOP, beside Redis and ringdove: a bare server with one list.
+//! The floor of the processor time for LPUSH and RPOP, beside Redis and ringdove: a bare server on tokio, with one list.
 //!
 //! It has no keys, no other commands, no limits and no statistics, and never frees memory. It keeps each item as a replicated
 //! list must: with an ordinal that names it in records, and with its hash in a digest.
@@ -7,13 +7,15 @@
 
 mod rig;
 
-use mio::net::{TcpListener, TcpStream};
-use mio::{Events, Interest, Poll, Token};
 use rig::servers::{Node, Server, cpu_us, output};
 use rig::{Failure, block_on, median, results};
-use std::io::{self, Read, Write};
+use std::cell::RefCell;
+use std::io;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::process::Command;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
@@ -79,37 +81,32 @@ impl List {
     }
 }
 
-/// One receive and one send for each pipeline, and one wait for all that are ready.
-fn serve(mut listener: TcpListener) -> io::Result<()> {
-    const LISTENER: Token = Token(usize::MAX);
-    let (mut poll, mut events) = (Poll::new()?, Events::with_capacity(128));
-    poll.registry().register(&mut listener, LISTENER, Interest::READABLE)?;
-    let (mut streams, mut list) = (Vec::<Option<TcpStream>>::new(), List::default());
-    let (mut input, mut out) = (vec![0; 1 << 16], Vec::new());
-    loop {
-        poll.poll(&mut events, None)?;
-        for event in &events {
-            if event.token() == LISTENER {
-                while let Ok((mut stream, _)) = listener.accept() {
-                    stream.set_nodelay(true)?;
-                    poll.registry().register(&mut stream, Token(streams.len()), Interest::READABLE)?;
-                    streams.push(Some(stream));
-                }
-            } else if event.is_read_closed() {
-                streams[event.token().0] = None;
-            } else if let Some(stream) = &mut streams[event.token().0]
-                && let Ok(count) = stream.read(&mut input)
-            {
-                let mut rest = &input[..count];
-                while let Some(later) = list.run(rest, &mut out) {
-                    rest = later;
-                }
-                stream.write_all(&out)?;
-                out.clear();
-                std::hint::black_box(list.digest);
-            }
+/// One receive and one send for each pipeline.
+async fn converse(mut stream: TcpStream, list: Rc<RefCell<List>>) -> io::Result<()> {
+    stream.set_nodelay(true)?;
+    let (mut input, mut out) = (Vec::with_capacity(16 << 10), Vec::new());
+    while stream.read_buf(&mut input).await? > 0 {
+        let mut rest = &input[..];
+        while let Some(later) = list.borrow_mut().run(rest, &mut out) {
+            rest = later;
         }
+        std::hint::black_box(list.borrow().digest);
+        stream.write_all(&out).await?;
+        input.clear();
+        out.clear();
     }
+    Ok(())
+}
+
+fn serve(listener: std::net::TcpListener) -> io::Result<()> {
+    listener.set_nonblocking(true)?;
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_io().build_local(Default::default())?;
+    runtime.block_on(async {
+        let (listener, list) = (TcpListener::from_std(listener)?, Rc::default());
+        loop {
+            tokio::task::spawn_local(converse(listener.accept().await?.0, Rc::clone(&list)));
+        }
+    })
 }
 
 async fn start_redis() -> Result<(Server, SocketAddr), Failure> {
@@ -136,7 +133,7 @@ async fn start_redis() -> Result<(Server, SocketAddr), Failure> {
 }
 
 async fn bench() -> Result<(), Failure> {
-    let listener = TcpListener::bind("127.0.0.1:0".parse()?)?;
+    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
     let (bare, (redis, redis_at), node) =
         (listener.local_addr()?, start_redis().await?, Node::start(&[]).await?);
     std::thread::spawn(|| serve(listener).expect("the bare server runs"));

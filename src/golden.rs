@@ -125,7 +125,15 @@ fn new_records() -> Vec<Vec<u8>> {
     let (map, key, expire_at_ms, version) = (MapId::of_database(1), &b"key"[..], 5_000, Version(7));
     let mut effects =
         vec![Effect::Share { map, key, source_map: MapId(2), source: b"from", expire_at_ms, version }];
-    effects.push(Effect::Cut { map, key, from: b"first", until: b"last\0", version });
+    effects.push(Effect::Cut {
+        map,
+        key,
+        from: b"first",
+        until: b"last\0",
+        kind: EntryKind::List,
+        expire_at_ms,
+        version,
+    });
     let (ordinal, score) = ((1u64 << 63).to_be_bytes(), Score::of(-2.5));
     let elements = [
         (EntryKind::Hash, Element::new(b"field", b"value")),

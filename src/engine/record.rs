@@ -6,7 +6,7 @@
 //! # Layout
 //!
 //! All numbers are little-endian. Every record opens with `operation u8, kind u8, map u16`; `kind`
-//! is zero unless the operation is a put.
+//! is zero unless the operation is a put, a change or a cut.
 //!
 //! | operation | then |
 //! |---|---|
@@ -17,11 +17,11 @@
 //! | 5 remember | `version u64` (0), then a [`DedupUpdate`] |
 //! | 6 change | as put, with [changes](super::store::elements::packed) of a collection as the value; from level 3 on |
 //! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source; from level 3 on |
-//! | 8 cut | `version u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
+//! | 8 cut | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
 
 use super::dedup::DedupUpdate;
 use super::ids::{MapId, Version};
-use super::store::elements::packed;
+use super::store::elements::{Order, packed};
 use super::store::{EntryKind, KeyRef};
 use thiserror::Error;
 
@@ -129,8 +129,7 @@ pub enum Effect<'a> {
         version: Version,
     },
     /// The elements of the list or sorted set at the key whose [places](super::store::elements::Order::cut_place) are in a
-    /// range are gone. A collection without elements is gone. A copy that is being built may receive them later, so it can't
-    /// apply this.
+    /// range are gone. A collection without elements is gone.
     Cut {
         /// The map of the key.
         map: MapId,
@@ -140,6 +139,10 @@ pub enum Effect<'a> {
         from: &'a [u8],
         /// The first place after it.
         until: &'a [u8],
+        /// What the collection is.
+        kind: EntryKind,
+        /// Absolute expiry of the key in wall milliseconds; 0 is never.
+        expire_at_ms: u64,
         /// The version of the collection from now on.
         version: Version,
     },
@@ -271,8 +274,9 @@ pub fn encode(effect: &Effect<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(key);
             out.extend_from_slice(source);
         }
-        Effect::Cut { map, key, from, until, version } => {
-            out.extend_from_slice(&head::<12>(CUT, 0, map, version));
+        Effect::Cut { map, key, from, until, kind, expire_at_ms, version } => {
+            out.extend_from_slice(&head::<12>(CUT, kind as u8, map, version));
+            out.extend_from_slice(&expire_at_ms.to_le_bytes());
             [key, from, until].iter().for_each(|part| out.extend_from_slice(&length(part)));
             [key, from, until].iter().for_each(|part| out.extend_from_slice(part));
         }
@@ -311,7 +315,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
     if !(PUT..=CUT).contains(&operation) {
         return Err(RecordError::UnknownOperation(operation));
     }
-    if !matches!(operation, PUT | CHANGE) && kind != 0 {
+    if !matches!(operation, PUT | CHANGE | CUT) && kind != 0 {
         return Err(RecordError::UnknownKind(kind));
     }
     let version = Version(u64::from_le_bytes(take(&mut rest)?));
@@ -354,6 +358,9 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             Effect::Share { map, key, source_map, source, expire_at_ms, version }
         }
         CUT => {
+            let known = EntryKind::from_u8(kind).filter(|kind| kind.order() != Order::Hash);
+            let kind = known.ok_or(RecordError::UnknownKind(kind))?;
+            let expire_at_ms = u64::from_le_bytes(take(&mut rest)?);
             let key_len = key_len(&mut rest)?;
             let lens = [u32::from_le_bytes(take(&mut rest)?), u32::from_le_bytes(take(&mut rest)?)];
             if let Some(&len) = lens.iter().find(|&&len| len > PLACE_BYTES_MAX) {
@@ -361,7 +368,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             }
             let key = take_slice(&mut rest, key_len)?;
             let (from, until) = (take_slice(&mut rest, lens[0])?, take_slice(&mut rest, lens[1])?);
-            Effect::Cut { map, key, from, until, version }
+            Effect::Cut { map, key, from, until, kind, expire_at_ms, version }
         }
         REMEMBER => {
             let (update, taken) = DedupUpdate::decode(rest).map_err(|_| RecordError::Truncated)?;
@@ -443,7 +450,15 @@ mod tests {
                 expire_at_ms: 99,
                 version: Version(14),
             },
-            Effect::Cut { map: MapId(2), key: b"list", from: b"a", until: b"z\0", version: Version(15) },
+            Effect::Cut {
+                map: MapId(2),
+                key: b"list",
+                from: b"a",
+                until: b"z\0",
+                kind: EntryKind::List,
+                expire_at_ms: 3,
+                version: Version(15),
+            },
         ]
     }
 

@@ -17,7 +17,7 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
 /// The initial numbers of elements of the collections. The large ones take many chunks of a snapshot.
 const SIZES: [u64; 2] = [4, 1_200];
-/// As many elements are removed by a cut, where that is possible.
+/// As many elements are removed by a cut.
 const CUT_LEN: usize = 520;
 
 /// A collection. Each element has a name and a number: the value of a field, a score, or else 0.

@@ -17,7 +17,7 @@ fn is_copying(cluster: &Cluster) -> bool {
     cluster.agreed().is_some_and(|table| !table.partitions[0].learners.is_empty())
 }
 
-/// The only backup is away when a hash is renamed and copied, and a list is cut. The next copy, which acknowledges that, lacks the hash
+/// The only backup is away when a hash is renamed and copied, and a list and a sorted set are cut. The next copy, which acknowledges that, lacks the hash
 /// when the primary dies: all that remains are the backup's copy and the records that the other one has received.
 #[test]
 fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
@@ -39,6 +39,10 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
         assert_eq!(call(&mut cluster, dies, 1, &hset), format!(":{FIELDS}\r\n").as_bytes());
         let rpush: Vec<&[u8]> = [&b"RPUSH"[..], b"{t}list"].into_iter().chain([&b"item"[..]; 700]).collect();
         assert_eq!(call(&mut cluster, dies, 1, &rpush), b":700\r\n");
+        let members: Vec<String> = (0..700).map(|number| number.to_string()).collect();
+        let scored = members.iter().flat_map(|member| [member.as_bytes(); 2]);
+        let zadd: Vec<&[u8]> = [&b"ZADD"[..], b"{t}set"].into_iter().chain(scored).collect();
+        assert_eq!(call(&mut cluster, dies, 1, &zadd), b":700\r\n");
         for number in 100..200 {
             let key = format!("{{t}}{number}");
             call(&mut cluster, dies, number, &[b"SET", key.as_bytes(), &[7; 400]]);
@@ -53,6 +57,13 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
         assert_eq!(submit(&mut cluster, dies, 4, &[b"COPY", b"{t}b", b"{t}d"]), None);
         assert_eq!(submit(&mut cluster, dies, 5, &[b"DEL", b"{t}d"]), None);
         assert_eq!(submit(&mut cluster, dies, 10, &[b"LTRIM", b"{t}list", b"600", b"-1"]), None);
+        // One member moves into the range, one out of it, and one returns to it.
+        let commands = ["ZADD {t}set 5 699 1000 6", "ZREMRANGEBYSCORE {t}set 0 599", "ZADD {t}set 7 7"];
+        for (number, command) in (12..).zip(commands) {
+            let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
+            assert_eq!(submit(&mut cluster, dies, number, &args), None);
+        }
+        assert_eq!(arrived(&mut cluster, 14).as_deref(), Some(&b":1\r\n"[..]), "seed {seed}");
         assert_eq!(arrived(&mut cluster, 10).as_deref(), Some(&b"+OK\r\n"[..]), "seed {seed}");
         for (number, expected) in [(2, &b"+OK\r\n"[..]), (3, b":1\r\n"), (4, b":1\r\n"), (5, b":1\r\n")] {
             assert_eq!(arrived(&mut cluster, number).as_deref(), Some(expected), "seed {seed}");
@@ -73,6 +84,9 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
             assert_eq!(found, format!(":{count}\r\n").as_bytes(), "seed {seed}: {}", key.escape_ascii());
         }
         assert_eq!(call(&mut cluster, asked, 11, &[b"LLEN", b"{t}list"]), b":100\r\n", "seed {seed}");
+        assert_eq!(call(&mut cluster, asked, 15, &[b"ZCARD", b"{t}set"]), b":101\r\n", "seed {seed}");
+        let scores = call(&mut cluster, asked, 16, &[b"ZMSCORE", b"{t}set", b"699", b"6", b"7"]);
+        assert_eq!(scores, b"*3\r\n$-1\r\n$4\r\n1000\r\n$1\r\n7\r\n", "seed {seed}");
     }
     assert!(recovered > 0, "no partition was recovered from the backup's copy");
 }

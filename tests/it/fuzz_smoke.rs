@@ -179,7 +179,7 @@ fn effects() -> Vec<Effect<'static>> {
         Effect::Expire { map, key, expire_at_ms: 99, version },
         Effect::Change { map, key, changes: b"\x04\x01nv", kind: EntryKind::Hash, expire_at_ms: 0, version },
         Effect::Share { map, key, source_map: MapId(0), source: b"other", expire_at_ms: 0, version },
-        Effect::Cut { map, key, from: b"a", until: b"z", version },
+        Effect::Cut { map, key, from: b"a", until: b"z", kind: EntryKind::List, expire_at_ms: 0, version },
     ]
 }
 

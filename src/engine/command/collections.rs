@@ -117,16 +117,6 @@ impl Changes {
         let expire_at_ms = e.default_expiry();
         e.keys.change(key, kind, self.bytes(), expire_at_ms).ok_or(Refusal::WrongType)
     }
-
-    /// Replaces a collection by the one that these changes make, which expires at the same time. The memory of the old one
-    /// is freed later, in steps.
-    pub fn make_anew(self, e: &mut Execution<'_, '_>, key: KeyRef<'_>, kind: EntryKind) {
-        let expire_at_ms = e.keys.peek(key).map_or(0, |view| view.expire_at_ms);
-        e.keys.delete(key);
-        if !self.bytes().is_empty() {
-            e.keys.change(key, kind, self.bytes(), expire_at_ms);
-        }
-    }
 }
 
 /// Refuses a reply that has become too long, and takes it back.

@@ -98,6 +98,10 @@ pub fn execute_series(
     out: &mut Vec<u8>,
 ) -> Result<(), Refusal> {
     let Request { args, map, proto, key_hash, long, sources } = request;
+    let bytes_max = keys.context().limits.key_bytes_max as usize;
+    if args[1].len() > bytes_max {
+        return Err(Refusal::KeyTooLong { bytes_max });
+    }
     let reply = ReplyWriter::new(out, proto);
     (write.exec)(&mut Execution { spec, keys, args, map, reply, long, sources, key_hash })
 }

@@ -62,8 +62,6 @@ pub(super) const SPECS: &[CommandSpec] = &[
 const GAP: u64 = 1 << 16;
 /// The ordinal of the first item of a new list.
 const MIDDLE: u64 = 1 << 63;
-/// If LTRIM can't cut, and removes this many times as many items as it keeps, it makes a new list, which takes less time.
-const GONE_RATIO: usize = 8;
 /// The room between items that had to move.
 const STEP_MIN: u64 = 64;
 
@@ -437,22 +435,10 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 
 fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let ((from, to), key) = (limits(e.args)?, e.key(1));
-    let may_cut = e.keys.may_cut();
-    if let Some(list) = collection_at(e.keys, key, List)? {
-        let (kept, len) = (range_of(from, to, list.len()), list.len());
-        let items = || list.iter_from(kept.start).take(kept.len()).map(|item| item.value);
-        let gone = len - kept.len();
-        // Its records must not be longer than those of the removals, which have the name of each item.
-        if !may_cut
-            && kept.len() * GONE_RATIO < gone
-            && items().map(<[u8]>::len).sum::<usize>() < gone * size_of::<u64>()
-        {
-            list_of(items()).make_anew(e, key, List);
-        } else {
-            remove_range(e, key, List, kept.end..len)?;
-            remove_range(e, key, List, 0..kept.start)?;
-        }
-    }
+    let len = collection_at(e.keys, key, List)?.as_ref().map_or(0, Collection::len);
+    let kept = range_of(from, to, len);
+    remove_range(e, key, List, kept.end..len)?;
+    remove_range(e, key, List, 0..kept.start)?;
     e.reply.ok();
     Ok(())
 }

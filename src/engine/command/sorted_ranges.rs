@@ -11,14 +11,12 @@ use super::sorted_sets::{READ, Z, array_len, write_member};
 use super::spec::{CollectionRead, CommandSpec, Flags};
 use crate::engine::resp::ReplyWriter;
 use crate::engine::store::EntryKind::SortedSet;
-use crate::engine::store::elements::{Change, Element, packed};
+use crate::engine::store::elements::Element;
 use crate::engine::store::value::collection::Collection;
 use crate::engine::store::value::sorted_set::Score;
 use std::ops::Range;
 
 const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
-/// If no cut is possible, and this many times as many members are removed as stay, a new set is made.
-const GONE_RATIO: usize = 32;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
@@ -261,22 +259,9 @@ fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
 
 fn remove(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
     let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
-    let (key, may_cut) = (e.key(1), e.keys.may_cut());
-    let set = collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY);
-    let range = span(&set, min, max);
-    let kept = || set.ranked_from(0).take(range.start).chain(set.ranked_from(range.end));
-    // A new set of the few that stay takes less time. Its records must not be longer than those of the removals, which
-    // have at least a byte each.
-    if !may_cut
-        && range.len() > GONE_RATIO * (set.len() - range.len() + 1)
-        && kept().map(|member| packed::len_of(&Change::Put(member))).sum::<usize>() < range.len()
-    {
-        let mut changes = Changes::default();
-        kept().for_each(|member| changes.put_known(member));
-        changes.make_anew(e, key, SortedSet);
-    } else {
-        remove_range(e, key, SortedSet, range.clone())?;
-    }
+    let key = e.key(1);
+    let range = span(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), min, max);
+    remove_range(e, key, SortedSet, range.clone())?;
     e.reply.count(range.len() as u64);
     Ok(())
 }

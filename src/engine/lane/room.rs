@@ -33,8 +33,8 @@ impl Lane {
     /// at once; but the process must not grow beyond the bound meanwhile.
     fn free_cleared(&mut self, bytes: usize) {
         while !self.state.room_now(bytes) && self.state.memory.reclaim(FREED_AT_A_TIME) {}
-        // Elements that were cut count as used until they are freed: no entry is evicted in their place.
-        while !self.state.room_for(bytes) && self.free_cut() {}
+        // That takes long, so not for a write that doesn't fit in any case.
+        while self.state.room_for(bytes) && !self.state.room_now(bytes) && self.free_cut() {}
         let arena = &self.state.memory.arena;
         if arena.bytes_held() == arena.bytes_used() {
             return;

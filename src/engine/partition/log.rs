@@ -30,7 +30,7 @@ pub struct RecordLog {
     marks: SmallVec<[Mark; 1]>,
     /// Whether effects are counted and not encoded.
     counts_only: bool,
-    /// Whether all receivers can apply [`Effect::Share`] and [`Effect::Cut`].
+    /// Whether all receivers can apply [`Effect::Share`].
     may_share: bool,
 }
 
@@ -64,7 +64,7 @@ impl RecordLog {
         self.may_share
     }
 
-    /// Sets whether [`Effect::Share`] and [`Effect::Cut`] may be appended from now on. At first they may not.
+    /// Sets whether [`Effect::Share`] may be appended from now on. At first it may not.
     #[inline]
     pub fn set_sharing(&mut self, may_share: bool) {
         self.may_share = may_share;

@@ -15,6 +15,7 @@
 //! - [`staging`]: the learner's side.
 
 pub mod base;
+mod overridden;
 pub mod sending;
 pub mod source;
 pub mod staging;

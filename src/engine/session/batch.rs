@@ -225,19 +225,37 @@ impl<'a> Batch<'a> {
             }
             at += len.max(1);
         }
-        if in_series.count_ones() as usize == self.commands.len() {
-            return;
+        if in_series.count_ones() as usize != self.commands.len() {
+            self.find_hints(!in_series, lookups, backend);
         }
-        lookups.0.extend(self.commands.iter().enumerate().map(|(at, command)| {
-            let command = Some(command).filter(|_| in_series >> at & 1 == 0)?;
-            let (key, name) = (self.key_of(command)?, command.spec?.element_in(self.args_of(command))?);
-            Some(Lookup { key, name, hint: None })
-        }));
-        backend.find_hints(&mut lookups.0);
-        if lookups.0.iter().flatten().all(|lookup| lookup.hint.is_none()) {
-            return lookups.0.clear();
+    }
+
+    /// Begins to prefetch for the series at this index, whose commands run one by one after all.
+    pub(super) fn prefetch_series(&self, at: usize, lookups: &mut Lookups<'a>, backend: &impl Backend) {
+        self.find_hints(((1 << self.commands[at].series_len) - 1) << at, lookups, backend);
+    }
+
+    /// Adds the lookups of the commands that have a bit in `chosen`, by their index.
+    #[inline(never)]
+    fn find_hints(&self, chosen: u64, lookups: &mut Lookups<'a>, backend: &impl Backend) {
+        let had_hints = !lookups.0.is_empty();
+        let end = self.commands.len().min((u64::BITS - chosen.leading_zeros()) as usize);
+        let first = end.min(chosen.trailing_zeros() as usize);
+        lookups.0.extend((lookups.0.len()..end).map(|_| None));
+        let new = &mut lookups.0[first..end];
+        for ((at, command), lookup) in (first..).zip(&self.commands[first..]).zip(&mut *new) {
+            let name = command
+                .spec
+                .filter(|_| chosen >> at & 1 == 1)
+                .and_then(|it| it.element_in(self.args_of(command)));
+            *lookup = self.key_of(command).zip(name).map(|(key, name)| Lookup { key, name, hint: None });
         }
-        backend.use_hints(None, lookups.0[0].as_ref());
+        backend.find_hints(new);
+        if new.iter().flatten().any(|lookup| lookup.hint.is_some()) {
+            backend.use_hints(None, new[0].as_ref());
+        } else if !had_hints {
+            lookups.0.clear();
+        }
     }
 }
 

@@ -349,6 +349,7 @@ impl Connection {
                         pipeline.end_lap(&mut lap, begun, start < input.len(), &batch, host);
                         continue;
                     }
+                    batch.prefetch_series(begun, &mut lookups, host.backend());
                 }
                 lookups.prefetch(begun, host.backend());
                 // A SELECT before it may have changed the database.

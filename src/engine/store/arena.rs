@@ -142,6 +142,10 @@ impl Large {
         Large { head: view.large_head(value_hash), value }
     }
 
+    fn cut_bytes(&self) -> u64 {
+        if let LargeValue::Elements(elements) = &self.value { elements.cut_bytes() } else { 0 }
+    }
+
     /// Bytes that it takes: its allocations, and its slot in the page.
     fn size(&self) -> u64 {
         let value = match &self.value {
@@ -225,7 +229,7 @@ pub struct Arena {
     large_bytes: u64,
     block_bytes: u64,
     index_bytes: u64,
-    /// Of the bytes above, those that shards have cleared and are still freeing.
+    /// Of the bytes above, those that were cleared, deleted or cut, and are still being freed.
     freeing_bytes: u64,
     /// Large collections that were deleted. Freeing one at once would take too long.
     deleted: Vec<Elements>,
@@ -304,7 +308,8 @@ impl Arena {
     /// [`bytes_resident`](Arena::bytes_resident) counts them too. Cleared entries that are still being freed aren't
     /// included either; [`bytes_held`](Arena::bytes_held) counts them.
     pub fn bytes_used(&self) -> u64 {
-        self.bytes_held() - self.freeing_bytes
+        // Memory of a cut counts twice while its entry is being cleared.
+        self.bytes_held().saturating_sub(self.freeing_bytes)
     }
 
     /// [`bytes_used`](Arena::bytes_used) plus the cleared entries that are still being freed.
@@ -461,7 +466,9 @@ impl Arena {
         }
         let (digest_before, bytes_before) =
             (entry::digest_with(bytes, hash, elements.digest()), elements.bytes());
+        self.freeing_bytes -= elements.cut_bytes();
         let changed = change(elements);
+        self.freeing_bytes += elements.cut_bytes();
         entry::set_changed(bytes, head, elements.digest());
         let (digest, bytes) = (head.digest(hash, elements.digest()), elements.bytes());
         self.entry_bytes = self.entry_bytes + bytes - bytes_before;
@@ -475,7 +482,9 @@ impl Arena {
             && let Some(Large { value: LargeValue::Elements(elements), .. }) = &mut entries[id.slot()]
         {
             let before = elements.bytes();
+            self.freeing_bytes -= elements.cut_bytes();
             elements.free_cut();
+            self.freeing_bytes += elements.cut_bytes();
             self.entry_bytes = self.entry_bytes + elements.bytes() - before;
             self.large_bytes = self.large_bytes + elements.bytes() - before;
         }
@@ -570,6 +579,7 @@ impl Arena {
     fn fill_large(&mut self, id: EntryId, large: Large) {
         self.entry_bytes += large.size();
         self.large_bytes += large.size();
+        self.freeing_bytes += large.cut_bytes();
         if let Body::Large(entries) = &mut self.pages[id.page()].body {
             entries[id.slot()] = Some(large);
         }
@@ -580,6 +590,7 @@ impl Arena {
             && let Some(large) = entries[id.slot()].take()
         {
             let mut size = large.size();
+            self.freeing_bytes -= large.cut_bytes();
             if let LargeValue::Elements(elements) = large.value
                 && elements.bytes() >= FREED_LATER_BYTES_MIN
             {

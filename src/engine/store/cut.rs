@@ -5,42 +5,32 @@ use super::arena::Arena;
 use super::elements::{Change, Elements, packed};
 use super::entry::{EntryView, KeyRef};
 use super::keyspace::Keyspace;
-use super::shard::{FREQUENCY_NEW, Shard, now_s};
-use super::value::Value;
-use crate::engine::ids::{MapId, Version};
+use super::shard::Shard;
+use crate::engine::ids::MapId;
 use crate::engine::record::Effect;
-use crate::engine::time::Now;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
 pub(super) type CutKeys = BTreeSet<(MapId, Box<[u8]>)>;
 
 impl Shard {
-    /// Removes the elements at a range of places from the collection at a key, if there is one.
-    pub(super) fn cut(
-        &mut self,
-        arena: &mut Arena,
-        key: KeyRef<'_>,
-        places: Range<&[u8]>,
-        version: Version,
-        now: Now,
-    ) {
-        let Some((place, id)) = self.find(arena, &key) else { return };
-        let EntryView { value: Value { kind, bytes, elements, .. }, expire_at_ms, .. } = arena.view(id);
-        let (map, value, accessed_s, frequency) = (key.map, Value::new(kind, &[]), now_s(now), FREQUENCY_NEW);
-        let head = EntryView { map, key: key.key, value, expire_at_ms, version, accessed_s, frequency };
-        if elements.is_some() {
-            self.change_large(arena, (place, id), &head, key.hash, |elements| elements.cut(places));
-            self.note_cut(arena, map, key.key);
-        } else if kind.is_collection() {
-            let mut changes = Vec::new();
-            for element in packed::elements(bytes) {
-                if kind.order().cut_place(&element).is_some_and(|place| places.contains(&&place[..])) {
-                    packed::push(&Change::Remove(element.name), &mut changes);
-                }
-            }
-            self.change(arena, Some((place, id)), &head, &changes, key.hash);
+    /// Removes the elements at a range of places from a collection, if there is one of that kind. `head` is its entry as it is
+    /// after that, without its elements.
+    pub(super) fn cut(&mut self, arena: &mut Arena, head: &EntryView<'_>, places: Range<&[u8]>) {
+        let (key, kind) = (KeyRef::new(head.map, head.key), head.value.kind);
+        let Some(found) = self.find(arena, &key) else { return };
+        let Some(collection) = arena.view(found.1).value.collection(kind) else { return };
+        if collection.large().is_some() {
+            self.change_large(arena, found, head, key.hash, |elements| elements.cut(places));
+            return self.note_cut(arena, key.map, key.key);
         }
+        let mut changes = Vec::new();
+        for element in collection.iter() {
+            if kind.order().cut_place(&element).is_some_and(|place| places.contains(&&place[..])) {
+                packed::push(&Change::Remove(element.name), &mut changes);
+            }
+        }
+        self.change(arena, Some(found), head, &changes, key.hash);
     }
 
     /// The collection at a key may have memory of a cut.
@@ -69,15 +59,10 @@ impl Shard {
 }
 
 impl Keyspace<'_> {
-    /// Whether [`cut`](Keyspace::cut) is possible: all receivers of the records have complete copies.
-    pub fn may_cut(&self) -> bool {
-        self.trial.is_none() && (self.log.counts_only() || self.log.may_share())
-    }
-
     /// Removes the items at these positions from the list at a key, or the members of these ranks from the sorted set.
-    /// Returns false, and changes nothing, if that isn't [possible](Keyspace::may_cut) or they are not all there.
+    /// Returns false, and changes nothing, during a trial or if they are not all there.
     pub fn cut(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
-        let Some(found) = self.live(&key).filter(|_| self.may_cut() && !positions.is_empty()) else {
+        let Some(found) = self.live(&key).filter(|_| self.trial.is_none() && !positions.is_empty()) else {
             return false;
         };
         let collection = self.arena.view(found.id).value.collection(found.kind);
@@ -87,10 +72,11 @@ impl Keyspace<'_> {
         };
         // The next place after the last element.
         until.push(0);
-        let version = self.hlc.tick(self.now_ms());
-        let effect = Effect::Cut { map: key.map, key: key.key, from: &from, until: &until, version };
-        self.log.push_hashed(&effect, Some(key.hash));
-        self.shard.cut(self.arena, key, &from[..]..&until[..], version, self.context.now);
+        let (version, kind, expire_at_ms) = (self.hlc.tick(self.now_ms()), found.kind, found.expire_at_ms);
+        let KeyRef { map, key, hash } = key;
+        let effect = Effect::Cut { map, key, from: &from, until: &until, kind, expire_at_ms, version };
+        self.log.push_hashed(&effect, Some(hash));
+        self.shard.apply(self.arena, &effect, self.context.now);
         true
     }
 }

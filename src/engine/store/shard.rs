@@ -357,8 +357,9 @@ impl Shard {
                 let view = EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency };
                 self.put(arena, &view, KeyRef::new(map, key).hash);
             }
-            Effect::Cut { map, key, from, until, version } => {
-                self.cut(arena, KeyRef::new(map, key), from..until, version, now);
+            Effect::Cut { map, key, from, until, kind, expire_at_ms, version } => {
+                let put = Effect::Put { map, key, value: &[], kind, expire_at_ms, version };
+                made_by(&put, now).into_iter().for_each(|head| self.cut(arena, &head, from..until));
             }
             Effect::Delete { map, key, .. } => {
                 let key = KeyRef::new(map, key);

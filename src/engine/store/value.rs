@@ -95,7 +95,7 @@ impl EntryKind {
     }
 
     /// The order of the elements of a collection of this kind.
-    pub(super) fn order(self) -> Order {
+    pub fn order(self) -> Order {
         self.traits().order.unwrap_or_default()
     }
 

@@ -1,10 +1,8 @@
 //! Records that share a collection: when one is renamed or copied, the record names the key that has it already,
-//! instead of repeating what may be millions of elements. The record of a cut, which names only the ends of a range, is
-//! treated in the same way.
+//! instead of repeating what may be millions of elements.
 //!
-//! Only a complete copy can apply such a record: a learner may lack the other key, or receive elements of the range later.
-//! So it is logged only while all other replicas have complete copies.
-//! A learner that is added before the record is committed receives it, too.
+//! Only a complete copy can apply such a record, as that of a learner may lack the other key. So it is logged only while
+//! all other replicas have complete copies. A learner that is added before the record is committed receives it, too.
 //! Therefore the elements are logged after all, as a part of the same operation: replicas apply the whole of it or
 //! nothing, and nothing of it is committed before the learner has it.
 
@@ -21,7 +19,7 @@ use std::collections::BTreeSet;
 pub(super) struct Shared {
     /// None of these records comes before this one.
     from: Sequence,
-    /// The keys that were given the collections of other keys, or whose collections were cut.
+    /// The keys that were given the collections of other keys.
     keys: BTreeSet<(MapId, Box<[u8]>)>,
 }
 
@@ -32,7 +30,7 @@ impl Shared {
         for group in copy.tail.groups().filter(|group| group.last() > copy.commit) {
             let mut rest = &group.records[..];
             while let Ok(effect) = record::decode(&mut rest) {
-                if let Effect::Share { map, key, .. } | Effect::Cut { map, key, .. } = effect {
+                if let Effect::Share { map, key, .. } = effect {
                     let shared = shared.get_or_insert(Shared { from: group.first, keys: BTreeSet::new() });
                     shared.keys.insert((map, key.into()));
                 }
@@ -65,7 +63,7 @@ impl Primary {
         let logged = self.log.count();
         tracing::debug!(
             partition = %cx.id, keys = shared.keys.len(), records = logged,
-            "a learner is added while renamed, copied or cut collections are not committed: logging their elements"
+            "a learner is added while renamed or copied collections are not committed: logging their elements"
         );
         self.log.join_last(logged);
         cx.copy.tail.continue_from(shared.from);

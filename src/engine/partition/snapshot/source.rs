@@ -17,10 +17,27 @@ const SHORT_CHUNKS_MAX: usize = 4;
 #[derive(Debug, Default)]
 pub struct Reader {
     cursor: u64,
-    /// Large collections that the cursor has passed, with the place in the order of their elements.
-    large: Vec<(MapId, Box<[u8]>, Place)>,
+    /// Large collections that the cursor has passed.
+    large: Vec<Unread>,
     /// Elements of them after which a read ends; `None` if only bytes count.
     elements_left: Option<usize>,
+}
+
+/// The part of a large collection that is still to be read.
+#[derive(Debug)]
+struct Unread {
+    map: MapId,
+    key: Box<[u8]>,
+    from: Place,
+    /// The place of its last element when reading began, if it has an order. Later ones are in records, and may be added faster
+    /// than they could be read.
+    last: Option<Place>,
+}
+
+impl Unread {
+    fn of(map: MapId, key: Box<[u8]>) -> Unread {
+        Unread { map, key, from: Place::new(), last: None }
+    }
 }
 
 impl Reader {
@@ -31,7 +48,7 @@ impl Reader {
 
     /// Also reads the large collection of this key, though the key may have been passed already.
     pub fn add(&mut self, map: MapId, key: Box<[u8]>) {
-        self.large.push((map, key, Place::new()));
+        self.large.push(Unread::of(map, key));
     }
 
     /// Ends without reading anything more.
@@ -64,11 +81,11 @@ impl Reader {
         let (end, mut entries, mut unwanted) = (out.len() + bytes_max, 0, 0);
         while out.len() < end && unwanted < unwanted_max && self.elements_left != Some(0) && !self.is_at_end()
         {
-            if let Some((map, key, from)) = self.large.pop() {
+            if let Some(mut unread) = self.large.pop() {
                 // If it has been deleted or replaced since, records say so.
-                let entry = shard.get(arena, KeyRef::new(map, &key));
-                let next = entry.and_then(|entry| self.read_part(&entry, &from, end - out.len(), out));
-                self.large.extend(next.map(|next| (map, key, next)));
+                let entry = shard.get(arena, KeyRef::new(unread.map, &unread.key));
+                let next = entry.and_then(|entry| self.read_part(&entry, &mut unread, end - out.len(), out));
+                self.large.extend(next.map(|from| Unread { from, ..unread }));
                 continue;
             }
             // Limited by bytes, too: a few large values would make a frame too large for a link.
@@ -81,7 +98,7 @@ impl Reader {
                 }
                 entries += 1;
                 match entry.value.is_large_collection() {
-                    true => large.push((entry.map, entry.key.into(), Place::new())),
+                    true => large.push(Unread::of(entry.map, entry.key.into())),
                     false => record::encode(&whole(entry), out),
                 }
             };
@@ -96,17 +113,21 @@ impl Reader {
     fn read_part(
         &mut self,
         entry: &EntryView<'_>,
-        from: &Place,
+        Unread { from, last, .. }: &mut Unread,
         bytes_max: usize,
         out: &mut Vec<u8>,
     ) -> Option<Place> {
         let EntryView { map, key, expire_at_ms, version, ref value, .. } = *entry;
         let (mut changes, kind) = (Vec::new(), value.kind());
         let limit = ScanLimit { count: self.elements_left.unwrap_or(usize::MAX), bytes: bytes_max };
-        let (next, count) = value.large_collection()?.read(from, limit, &mut changes);
+        let elements = value.large_collection()?;
+        if from.is_empty() {
+            *last = elements.last_place();
+        }
+        let (next, count) = elements.read(from, limit, &mut changes);
         self.elements_left = self.elements_left.map(|left| left.saturating_sub(count));
         record::encode(&Effect::Change { map, key, changes: &changes, kind, expire_at_ms, version }, out);
-        next
+        next.filter(|next| last.as_ref().is_none_or(|last| next <= last))
     }
 }
 
@@ -246,5 +267,25 @@ mod tests {
         }
         assert_eq!(counts.iter().sum::<usize>(), 5_000);
         assert!(counts.iter().all(|&count| count < 100), "{counts:?}");
+    }
+
+    #[test]
+    fn reading_ends_though_a_collection_grows_faster() {
+        for kind in [EntryKind::List, EntryKind::SortedSet] {
+            let (mut copy, mut arena, mut source) = (Copy::empty(Epoch(1)), Arena::new(), Source::default());
+            let ends = (0..50u64).any(|round| {
+                let mut changes = Vec::new();
+                for name in (round * 500..(round + 1) * 500).map(u64::to_be_bytes) {
+                    packed::push(&Change::Put(Element::new(&name, &name)), &mut changes);
+                }
+                let (map, version) = (MapId(0), Version(round + 1));
+                let effect =
+                    Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
+                copy.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
+                source.next(&mut copy, &arena, 1 << 10);
+                source.is_at_end()
+            });
+            assert!(ends, "{kind:?}");
+        }
     }
 }

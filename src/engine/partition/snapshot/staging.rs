@@ -1,5 +1,6 @@
 //! A learner's copy while it is being built.
 
+use super::overridden::Overridden;
 use super::source::Reader;
 use crate::engine::dedup::{DedupLimits, DedupTable};
 use crate::engine::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};
@@ -8,9 +9,9 @@ use crate::engine::message::{Message, Records, Refusal, SnapshotVerdict};
 use crate::engine::mutants::Mutant;
 use crate::engine::partition::{Copy, Kept, Partition, Role, apply_effect, check_records};
 use crate::engine::record::{self, Effect};
-use crate::engine::store::elements::{Change, packed};
+use crate::engine::store::elements::{Change, Element, packed};
 use crate::engine::store::{Arena, EntryKind, KeyRef};
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{HashMap, VecDeque};
 
 /// A learner's copy while it is being built.
 pub struct Staging {
@@ -21,7 +22,7 @@ pub struct Staging {
     /// Changes by records to keys whose entries may still arrive in a chunk.
     overrides: HashMap<(MapId, Box<[u8]>), Override>,
     /// Elements that records have removed from collections, of which parts may still arrive in chunks.
-    removed: HashMap<(MapId, Box<[u8]>), Removed>,
+    removed: HashMap<(MapId, Box<[u8]>), Overridden>,
     cleared: Vec<(MapId, Version)>,
     /// Chunks that wait for records, in the order of arrival. Limited by the primary's window: they
     /// are acknowledged when they are applied.
@@ -38,9 +39,6 @@ pub struct Staging {
     /// Whether the journal has the records received.
     pub(in crate::engine) is_journaled: bool,
 }
-
-/// The names of elements, with the kind of their collection.
-type Removed = (EntryKind, HashSet<Box<[u8]>>);
 
 /// A chunk that is ahead of the records.
 struct Early {
@@ -344,10 +342,8 @@ impl Staging {
         while !rest.is_empty() {
             let Ok(effect) = record::decode(&mut rest) else { break };
             let effect = match effect {
-                // They need a complete copy. The elements follow, as a part of this operation.
-                Effect::Share { map, key, version, .. } | Effect::Cut { map, key, version, .. } => {
-                    Effect::Delete { map, key, version }
-                }
+                // The other key may be missing here. The elements follow, as a part of this operation.
+                Effect::Share { map, key, version, .. } => Effect::Delete { map, key, version },
                 effect => effect,
             };
             if self.first_version.is_none() && !matches!(effect, Effect::Remember(_)) {
@@ -368,12 +364,17 @@ impl Staging {
                     self.removed.remove(&key);
                     self.overrides.insert(key, Override::Deleted(version));
                 }
-                Effect::Change { map, key, changes, kind, expire_at_ms, version } => {
+                Effect::Change { map, key, kind, expire_at_ms, version, .. }
+                | Effect::Cut { map, key, kind, expire_at_ms, version, .. } => {
                     let key = (map, Box::from(key));
-                    if !matches!(self.overrides.get(&key), Some(Override::Deleted(_))) {
+                    if self.removed.get(&key).is_some_and(|removed| removed.kind != kind) {
+                        // Records have removed all elements of the collection before this one.
+                        self.removed.remove(&key);
+                        self.overrides.insert(key, Override::Deleted(version));
+                    } else if !matches!(self.overrides.get(&key), Some(Override::Deleted(_))) {
                         let removed =
-                            self.removed.entry(key.clone()).or_insert_with(|| (kind, HashSet::new()));
-                        note_removed(&mut removed.1, changes);
+                            self.removed.entry(key.clone()).or_insert_with(|| Overridden::new(kind));
+                        removed.note(&effect);
                         // In case that this removes all elements that are here, but not those in chunks.
                         self.overrides.insert(key, Override::Expires(version, expire_at_ms));
                     }
@@ -394,7 +395,7 @@ impl Staging {
                     self.cleared.retain(|(other, _)| *other != map);
                     self.cleared.push((map, version));
                 }
-                Effect::Share { .. } | Effect::Cut { .. } | Effect::Remember(_) => {}
+                Effect::Share { .. } | Effect::Remember(_) => {}
             }
             apply_effect(
                 &mut copy.shard,
@@ -442,16 +443,10 @@ impl Staging {
         // The order must not depend on the hashes of this process: equal seeds give equal runs.
         let mut removed: Vec<_> = self.removed.iter().collect();
         removed.sort_unstable_by_key(|(key, _)| *key);
-        for ((map, key), &(kind, ref names)) in removed {
-            let mut changes = Vec::new();
-            let mut names: Vec<_> = names.iter().collect();
-            names.sort_unstable();
-            names.iter().for_each(|name| packed::push(&Change::Remove(name), &mut changes));
-            let Some(&Override::Expires(version, expire_at_ms)) = self.overrides.get(&(*map, key.clone()))
-            else {
-                continue;
-            };
-            push(&Effect::Change { map: *map, key, changes: &changes, kind, expire_at_ms, version });
+        for (key, removed) in removed {
+            if let Some(&Override::Expires(version, expire_at_ms)) = self.overrides.get(key) {
+                removed.each_effect((key.0, &key.1), (version, expire_at_ms), &mut push);
+            }
         }
         parts
     }
@@ -526,25 +521,15 @@ impl Staging {
     fn missing(&self, arena: &Arena, key: KeyRef<'_>, kind: EntryKind, chunk: &[u8]) -> Vec<u8> {
         let held = self.copy.shard.get(arena, key).and_then(|entry| entry.value.collection(kind));
         let removed = self.removed.get(&(key.map, Box::from(key.key)));
-        let is_known = |name: &[u8]| {
-            held.is_some_and(|held| held.get(name).is_some())
-                || removed.is_some_and(|(_, removed)| removed.contains(name))
+        let is_known = |element: &Element<'_>| {
+            held.is_some_and(|held| held.get(element.name).is_some())
+                || removed.is_some_and(|removed| removed.has(element))
         };
         let mut changes = Vec::new();
-        for element in packed::elements(chunk).filter(|element| !is_known(element.name)) {
+        for element in packed::elements(chunk).filter(|element| !is_known(element)) {
             packed::push(&Change::Put(element), &mut changes);
         }
         changes
-    }
-}
-
-/// Notes which elements a record removes from a collection. Those that it sets are there.
-fn note_removed(removed: &mut HashSet<Box<[u8]>>, changes: &[u8]) {
-    for change in packed::changes(changes) {
-        match change {
-            Change::Put(element) => drop(removed.remove(element.name)),
-            Change::Remove(name) => drop(removed.insert(name.into())),
-        }
     }
 }
 

@@ -79,6 +79,8 @@ pub struct Elements {
     is_ranking: bool,
     /// Groups that a cut has taken out, until they are freed. They count only in `bytes`.
     cut: Vec<Group>,
+    /// The number of their elements.
+    cut_count: usize,
     /// From when on the first element that expires has expired. Too early only within [`Elements::change`].
     due_s: u32,
     is_due_too_early: bool,
@@ -100,6 +102,7 @@ impl Default for Elements {
             ranking: None,
             is_ranking: false,
             cut: Vec::new(),
+            cut_count: 0,
             due_s: NEVER_S,
             is_due_too_early: false,
             longest_bits: 0,
@@ -352,6 +355,11 @@ impl Elements {
         (next, count.get())
     }
 
+    /// The place of the last element for [`Elements::read`]; `None` in the order by hash.
+    pub fn last_place(&self) -> Option<Place> {
+        self.order.cut_place(&self.at(self.len().checked_sub(1)?)?)
+    }
+
     /// Makes changes, in their order.
     pub fn change<'a>(&mut self, changes: impl Iterator<Item = Change<'a>>) -> Changed {
         let (mut changed, mut changes, mut bit) = (Changed::default(), changes.peekable(), 1);
@@ -439,22 +447,22 @@ impl Elements {
     fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> usize {
         let located = self.locate(packed::place_in(self.order, first, &mut [0; 8]));
         let Some((group_at, at)) = located else { return names.len() };
-        if self.order == Order::Name
-            && let removed @ 1.. = self.remove_neighbours(group_at, at, names)
-        {
-            self.restore_sizes(group_at, at, true);
-            return removed;
-        }
+        let mut removed =
+            if self.order == Order::Name { self.remove_neighbours(group_at, at, names) } else { 0 };
         let is_here = |name: &&&[u8]| {
             self.covers((group_at, at), Sought::new(packed::place_in(self.order, name, &mut [0; 8])))
         };
-        let of_piece = names.iter().take_while(is_here).count().max(1);
-        if of_piece == 1 {
+        let others = &names[removed..];
+        let others = &others[..others.iter().take_while(is_here).count()];
+        if removed == 0 && others.len() <= 1 {
             self.change_at(group_at, at, &Change::Remove(first));
-        } else {
-            let removed = self.remove_from(group_at, at, &names[..of_piece]);
-            self.restore_sizes(group_at, at, removed > 0);
+            return 1;
         }
+        let of_piece = removed + others.len();
+        if !others.is_empty() {
+            removed += self.remove_from(group_at, at, others);
+        }
+        self.restore_sizes(group_at, at, removed > 0);
         of_piece
     }
 
@@ -471,6 +479,9 @@ impl Elements {
         {
             lost = lost.wrapping_add(hash_of(&element, self.is_ranking));
             (end, count) = (piece.bytes.len() - rest.len(), count + 1);
+        }
+        if count == 0 {
+            return 0;
         }
         self.bytes -= piece.size();
         piece.remove(start..end, count);
@@ -633,7 +644,7 @@ impl Elements {
             }
             self.ranking = None;
         }
-        self.groups.append(&mut self.cut);
+        budget -= std::iter::from_fn(|| self.pop_cut()).take(budget).count();
         while budget > 0
             && let Some(group) = self.groups.last_mut()
         {
@@ -648,6 +659,6 @@ impl Elements {
                 self.groups.pop();
             }
         }
-        self.groups.is_empty()
+        self.groups.is_empty() && self.cut.is_empty()
     }
 }

@@ -37,11 +37,11 @@ fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
         primary.keyspace().set_expiry(key, START_MS + 5_000);
         primary.replicate(&mut backup, &mut backup_arena);
         let whole_bytes = primary.arena.map_bytes(SESSIONS);
-        assert!(!primary.keyspace().cut(key, 100..59_000), "a learner may receive the records");
-        primary.log.set_sharing(true);
+        let used_bytes = primary.arena.bytes_used();
         assert!(!primary.keyspace().cut(key, 100..60_001));
         assert!(primary.keyspace().cut(key, 100..59_000));
         model.drain(100..59_000);
+        assert!(primary.arena.bytes_used() < used_bytes - whole_bytes * 9 / 10, "it counts as free at once");
         assert!(primary.log.records().len() < 100);
         let value = primary.keyspace().peek(key).expect("it is there").value.to_buf();
         primary.keyspace().put_copy(copy, key, &value, 0);
@@ -51,6 +51,7 @@ fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
             steps += 1;
         }
         assert!(steps > 20, "{steps} steps");
+        assert_eq!(primary.arena.bytes_used(), primary.arena.bytes_held());
         assert!(primary.arena.map_bytes(SESSIONS) < whole_bytes / 8, "{kind:?}");
         assert_same((&primary.shard, &primary.arena), (&backup, &backup_arena));
         for (shard, mut arena) in [(primary.shard, primary.arena), (backup, backup_arena)] {
@@ -76,7 +77,6 @@ fn a_copy_with_some_of_the_elements_loses_those_of_the_range() {
             let some = || (1..4_000).filter(|number| number % every == 0);
             put(&mut partial, key, kind, &numbered(some()));
             primary.log.clear();
-            primary.log.set_sharing(true);
             assert!(primary.keyspace().cut(key, 500..3_001));
             primary.replicate(&mut partial.shard, &mut partial.arena);
             let kept = numbered(some().filter(|number| !(500..3_001).contains(number)));
@@ -96,7 +96,15 @@ fn a_cut_that_fits_no_collection_removes_nothing() {
     let middle = 500u64.to_be_bytes();
     for (key, from, until) in [(b"text", &b""[..], &b"z"[..]), (b"hash", b"", b"z"), (b"list", &middle, b"")]
     {
-        let effect = Effect::Cut { map: UNNAMED, key, from, until, version: Version(9) };
+        let effect = Effect::Cut {
+            map: UNNAMED,
+            key,
+            from,
+            until,
+            kind: EntryKind::List,
+            expire_at_ms: 0,
+            version: Version(9),
+        };
         primary.shard.apply(&mut primary.arena, &effect, primary.now);
     }
     assert_eq!(primary.shard.len(), 3);

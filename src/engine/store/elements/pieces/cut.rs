@@ -39,7 +39,7 @@ impl Elements {
         let first = self.split_at(places.start);
         let end = if places.start < places.end { self.split_at(places.end).max(first) } else { first };
         for group in self.groups.drain(first..end) {
-            self.count -= group.count;
+            (self.count, self.cut_count) = (self.count - group.count, self.cut_count + group.count);
             self.digest = self.digest.wrapping_sub(group.digest);
             self.cut.push(group);
         }
@@ -81,6 +81,15 @@ impl Elements {
         !self.ordered().cut.is_empty()
     }
 
+    /// An estimate of the [bytes](Elements::bytes) that are still to be freed, as if all elements were of one size.
+    #[inline]
+    pub fn cut_bytes(&self) -> u64 {
+        match self.ordered().cut_count as u128 {
+            0 => 0,
+            count => (u128::from(self.bytes()) * count / (count + self.len() as u128)) as u64,
+        }
+    }
+
     /// Whether an element of the index by name was removed by a cut.
     #[inline]
     pub fn is_stale(&self, element: &Element<'_>) -> bool {
@@ -116,7 +125,7 @@ impl Elements {
     }
 
     /// Takes a piece of the groups that were cut.
-    fn pop_cut(&mut self) -> Option<Piece> {
+    pub(super) fn pop_cut(&mut self) -> Option<Piece> {
         let pieces = Arc::make_mut(&mut self.cut.last_mut()?.pieces);
         let piece = pieces.pop();
         if pieces.is_empty() {
@@ -125,6 +134,9 @@ impl Elements {
         if self.cut.is_empty() {
             self.cut = Vec::new();
         }
-        piece.inspect(|piece| self.bytes -= piece.size())
+        piece.inspect(|piece| {
+            self.bytes -= piece.size();
+            self.cut_count -= piece.count as usize;
+        })
     }
 }

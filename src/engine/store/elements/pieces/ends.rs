@@ -11,9 +11,8 @@ impl Elements {
         let ([first, second, ..], Some(last_at)) = (new, self.groups.len().checked_sub(1)) else { return 0 };
         let is_front = packed::is_before(second.name, first.name);
         let group = &mut self.groups[if is_front { 0 } else { last_at }];
-        let pieces = Arc::make_mut(&mut group.pieces);
-        let at = if is_front { 0 } else { pieces.len() - 1 };
-        let piece = &mut pieces[at];
+        let at = if is_front { 0 } else { group.pieces.len() - 1 };
+        let piece = &group.pieces[at];
         let outermost = piece.at(if is_front { 0 } else { (piece.count as usize).saturating_sub(1) });
         let Some(Element { name: mut outermost, .. }) = outermost else { return 0 };
         let mut len = piece.bytes.len();
@@ -23,6 +22,10 @@ impl Elements {
             packed::is_before(lower, upper) && len <= self.piece_bytes_max && item.expire_at_ms == 0
         });
         let added = &new[..fits.count()];
+        if added.is_empty() {
+            return 0;
+        }
+        let piece = &mut Arc::make_mut(&mut group.pieces)[at];
         self.bytes -= piece.size();
         piece.add_at_end(is_front, added);
         self.bytes += piece.size();

@@ -1,0 +1,196 @@
+//! The elements of one collection that a learner's records have decided. Older states of them must not return: not from a
+//! chunk that arrives later, and not from the eligible replica that an overlay completes.
+
+use crate::engine::ids::{MapId, Version};
+use crate::engine::record::Effect;
+use crate::engine::store::EntryKind;
+use crate::engine::store::elements::{Change, Element, packed};
+use std::collections::{BTreeMap, HashSet};
+use std::ops::Bound::{Included, Unbounded};
+use std::ops::Range;
+
+/// The names and the ranges that records have removed from a collection.
+pub(super) struct Overridden {
+    pub kind: EntryKind,
+    /// Of a sorted set also the members that were set: a cut may have removed them since, by a score that older states lack.
+    names: HashSet<Box<[u8]>>,
+    /// The ranges of cuts, the end of each by its start. They don't overlap.
+    cuts: BTreeMap<Box<[u8]>, Box<[u8]>>,
+}
+
+impl Overridden {
+    pub(super) fn new(kind: EntryKind) -> Overridden {
+        Overridden { kind, names: HashSet::new(), cuts: BTreeMap::new() }
+    }
+
+    /// Notes a change or a cut.
+    pub(super) fn note(&mut self, effect: &Effect<'_>) {
+        match *effect {
+            Effect::Change { changes, .. } => self.note_changes(changes),
+            Effect::Cut { from, until, .. } => self.note_cut(from..until),
+            _ => {}
+        }
+    }
+
+    fn note_changes(&mut self, changes: &[u8]) {
+        for change in packed::changes(changes) {
+            if matches!(change, Change::Put(_)) && self.kind != EntryKind::SortedSet {
+                self.names.remove(change.name());
+            } else {
+                self.names.insert(change.name().into());
+            }
+        }
+    }
+
+    fn note_cut(&mut self, places: Range<&[u8]>) {
+        if places.is_empty() {
+            return;
+        }
+        let (mut from, mut until): (Box<[u8]>, Box<[u8]>) = (places.start.into(), places.end.into());
+        while let Some((start, end)) = self.last_cut_from(&until).filter(|&(_, end)| *end >= *from) {
+            let (start, end): (Box<[u8]>, Box<[u8]>) = (start.into(), end.into());
+            self.cuts.remove(&start);
+            (from, until) = (from.min(start), until.max(end));
+        }
+        self.cuts.insert(from, until);
+    }
+
+    /// The last range that doesn't start after a place.
+    fn last_cut_from(&self, place: &[u8]) -> Option<(&[u8], &[u8])> {
+        let last = self.cuts.range::<[u8], _>((Unbounded, Included(place))).next_back();
+        last.map(|(start, end)| (&start[..], &end[..]))
+    }
+
+    /// Whether an element of a chunk is out of date, unless the learner has it from a record.
+    pub(super) fn has(&self, element: &Element<'_>) -> bool {
+        let is_cut = |place: &[u8]| self.last_cut_from(place).is_some_and(|(_, end)| place < end);
+        self.names.contains(element.name)
+            || (!self.cuts.is_empty()
+                && self.kind.order().cut_place(element).is_some_and(|place| is_cut(&place)))
+    }
+
+    /// Visits the effects that remove all of these elements from another copy. Those that were set again must follow.
+    pub(super) fn each_effect(
+        &self,
+        (map, key): (MapId, &[u8]),
+        (version, expire_at_ms): (Version, u64),
+        mut visit: impl FnMut(&Effect<'_>),
+    ) {
+        let (kind, mut changes) = (self.kind, Vec::new());
+        // The order must not depend on the hashes of this process: equal seeds give equal runs.
+        let mut names: Vec<_> = self.names.iter().collect();
+        names.sort_unstable();
+        names.iter().for_each(|name| packed::push(&Change::Remove(name), &mut changes));
+        visit(&Effect::Change { map, key, changes: &changes, kind, expire_at_ms, version });
+        for (from, until) in &self.cuts {
+            visit(&Effect::Cut { map, key, from, until, kind, expire_at_ms, version });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::config::EngineConfig;
+    use crate::engine::ids::{Epoch, NodeId, PartitionId, Sequence};
+    use crate::engine::lane::{LaneState, next_random};
+    use crate::engine::message::Records;
+    use crate::engine::partition::Copy;
+    use crate::engine::partition::snapshot::source::Reader;
+    use crate::engine::partition::snapshot::staging::Staging;
+    use crate::engine::record;
+    use crate::engine::store::{Arena, KeyRef, Shard};
+    use crate::engine::time::Now;
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use std::collections::VecDeque;
+
+    proptest! {
+        #[test]
+        fn ranges_are_merged_without_gaining_or_losing_a_place(ranges in vec((0..30u8, 0..30u8), 0..8)) {
+            let mut overridden = Overridden::new(EntryKind::List);
+            ranges.iter().for_each(|&(from, until)| overridden.note_cut(&[from][..]..&[until][..]));
+            for place in 0..31 {
+                let is_cut = ranges.iter().any(|&(from, until)| (from..until).contains(&place));
+                prop_assert_eq!(overridden.has(&Element::new(&[place], b"")), is_cut);
+            }
+        }
+    }
+
+    struct Random(u64);
+
+    impl Random {
+        fn below(&mut self, bound: u64) -> u64 {
+            (next_random(&mut self.0) >> 32) % bound
+        }
+    }
+
+    /// A random change or cut of the collection at a key, which is filled if there is none.
+    fn random_record(shard: &Shard, arena: &Arena, version: Version, random: &mut Random) -> Vec<u8> {
+        const NAMES: u64 = 300;
+        let (map, key, expire_at_ms, mut record) = (MapId(0), &b"k"[..], 0, Vec::new());
+        let held = shard.get(arena, KeyRef::new(map, key)).map(|entry| entry.value.kind());
+        let kind = held.unwrap_or([EntryKind::List, EntryKind::SortedSet][random.below(2) as usize]);
+        if held.is_some() && random.below(4) == 0 {
+            let from = random.below(NAMES);
+            let ends = if random.below(5) == 0 { [0, NAMES] } else { [from, from + random.below(60)] };
+            let [from, until] = &ends.map(u64::to_be_bytes);
+            record::encode(&Effect::Cut { map, key, from, until, kind, expire_at_ms, version }, &mut record);
+            return record;
+        }
+        let mut changes = Vec::new();
+        for _ in 0..if held.is_some() { 20 } else { NAMES } {
+            let [name, value] = &[(); 2].map(|()| random.below(NAMES).to_be_bytes());
+            let change = if random.below(5) == 0 {
+                Change::Remove(name)
+            } else {
+                Change::Put(Element::new(name, value))
+            };
+            packed::push(&change, &mut changes);
+        }
+        record::encode(
+            &Effect::Change { map, key, changes: &changes, kind, expire_at_ms, version },
+            &mut record,
+        );
+        record
+    }
+
+    /// Chunks arrive late. The primary may die at any time: then the learner completes a copy from when it attached.
+    #[test]
+    fn a_learner_and_its_overlay_end_with_the_elements_of_the_primary() {
+        let now = Now { mono_us: 0, wall_ms: 0 };
+        for seed in 0..300 {
+            let (mut random, mut lane) =
+                (Random(seed + 1), LaneState::new(NodeId(2), EngineConfig::default(), 1));
+            let [mut primary, mut eligible] = [(); 2].map(|()| Copy::empty(Epoch(1)));
+            let (mut arena, mut staging) = (Arena::new(), Staging::new(Epoch(1), NodeId(1), 1, Sequence(0)));
+            let first = random_record(&primary.shard, &arena, Version(1), &mut random);
+            for copy in [&mut primary, &mut eligible] {
+                copy.replay(&mut arena, now, &first).expect("a record");
+            }
+            let (mut reader, mut chunks) = (Reader::default(), VecDeque::new());
+            for sequence in 1..random.below(30) {
+                let records = &random_record(&primary.shard, &arena, Version(sequence + 1), &mut random);
+                primary.replay(&mut arena, now, records).expect("a record");
+                let (partition, epoch, first, commit) =
+                    (PartitionId(0), Epoch(1), Sequence(sequence), Sequence(0));
+                let message = Records { partition, epoch, first, count: 1, goes_on: false, commit, records };
+                staging.records(&mut lane, &message).expect("taken");
+                if random.below(2) == 0 {
+                    reader.read(&primary.shard, &arena, 100, |_| true, chunks.push_back_mut(Vec::new()));
+                }
+                if let Some(chunk) = chunks.pop_front_if(|_| random.below(4) == 0) {
+                    staging.chunk(&mut lane, &chunk).expect("a chunk");
+                }
+            }
+            let mut overlay = staging.overlay_changes(100);
+            let entries = overlay.push_back_mut(Vec::new());
+            staging.overlay_entries(&lane.memory.arena, &mut Reader::default(), 1 << 20, entries);
+            overlay.iter().for_each(|part| eligible.replay(&mut arena, now, part).expect("records"));
+            assert_eq!(eligible.shard.digest(), primary.shard.digest(), "the overlay of seed {seed}");
+            reader.read(&primary.shard, &arena, 1 << 20, |_| true, chunks.push_back_mut(Vec::new()));
+            chunks.iter().for_each(|chunk| staging.chunk(&mut lane, chunk).expect("a chunk"));
+            assert_eq!(staging.copy.shard.digest(), primary.shard.digest(), "the learner of seed {seed}");
+        }
+    }
+}
