@@ -26,6 +26,7 @@ pub struct DevArgs {
 }
 
 pub fn run(args: DevArgs) -> Outcome {
+    super::allocator::start_returning_memory();
     printing::beside_nodes(|| block_on(cluster(args)))
 }
 

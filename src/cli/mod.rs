@@ -1,6 +1,7 @@
 //! The command line: one file per subcommand.
 
 mod accept_loss;
+mod allocator;
 mod backup;
 mod bench;
 mod certs;

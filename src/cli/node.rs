@@ -60,6 +60,7 @@ Examples:
       join the cluster of 10.0.0.1 from another machine, as a cache of 4 GiB";
 
 pub fn run(args: NodeArgs) -> Outcome {
+    super::allocator::start_returning_memory();
     printing::beside_nodes(|| start(args))
 }
 

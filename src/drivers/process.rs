@@ -104,14 +104,6 @@ pub fn usage() -> Usage {
     }
 }
 
-/// Returns freed memory to the system, if it was freed at least a second ago.
-///
-/// The allocator does so by itself, but only when a large piece of memory is freed: this is one.
-pub fn return_freed_memory() {
-    const LARGE_BYTES: usize = 1 << 20;
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(LARGE_BYTES)));
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -280,11 +280,10 @@ impl NodeCore {
 
     /// Ticks the engine whenever it is due, and frees memory in between.
     pub async fn run_ticker(self) {
-        let mut freeing = freeing::Freeing::default();
         loop {
             let wake_us = self.look(|engine, _| engine.next_wake_us());
             let wait_us = || self.look(|_, now| wake_us.saturating_sub(now.mono_us));
-            freeing.run_until(&self, self.mono_us() + wait_us()).await;
+            freeing::free_until(&self, self.mono_us() + wait_us()).await;
             tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
             self.with(|engine, now| {
                 self.sample_memory(engine.bytes_used());

@@ -1,0 +1,53 @@
+//! The allocator of the program, and the thread that returns its free memory to the system.
+//!
+//! That takes 0.2 s for each GB. Left alone, mimalloc does it on the first thread that frees anything a second later: while a
+//! large collection shrank, the node's thread stood still for 12 to 32 ms in each second.
+
+use std::time::Duration;
+
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Shorter than mimalloc's own delay, so that this thread comes first.
+const RETURN_PERIOD: Duration = Duration::from_millis(600);
+
+#[allow(unsafe_code, reason = "the crate `mimalloc` links this function, but has no wrapper for it")]
+// SAFETY: it is declared as in `mimalloc.h`. Any thread may call it at any time; it touches no memory that is in use.
+unsafe extern "C" {
+    safe fn mi_collect(force: bool);
+}
+
+/// Returns all free memory to the system.
+fn return_free_memory() {
+    // A thread that has allocated nothing collects nothing.
+    drop(std::hint::black_box(Box::new(0u8)));
+    mi_collect(true);
+}
+
+/// Starts the thread. If the system refuses, mimalloc returns memory by itself.
+pub fn start_returning_memory() {
+    let run = || {
+        loop {
+            std::thread::sleep(RETURN_PERIOD);
+            return_free_memory();
+        }
+    };
+    let _refused = std::thread::Builder::new().name("memory".to_owned()).spawn(run);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn memory_in_use_keeps_its_bytes_while_another_thread_returns_the_rest() {
+        let mut blocks: Vec<Vec<u8>> = (0..=255).map(|byte| vec![byte; 100_000]).collect();
+        std::thread::scope(|scope| {
+            scope.spawn(|| (0..200).for_each(|_| return_free_memory()));
+            blocks.retain(|block| block[0] % 8 == 0);
+            blocks.extend((0..=255).map(|byte| vec![byte; 30_000]));
+        });
+        let bytes = (0..=255).step_by(8).chain(0..=255);
+        assert!(blocks.iter().zip(bytes).all(|(block, byte)| block.iter().all(|&other| other == byte)));
+    }
+}
