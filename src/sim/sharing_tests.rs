@@ -90,3 +90,24 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
     }
     assert!(recovered > 0, "no partition was recovered from the backup's copy");
 }
+
+#[test]
+fn a_learner_frees_the_memory_of_cuts_before_its_copy_is_complete() {
+    let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 1, survival: Survival::Auto };
+    let config = EngineConfig { chunk_bytes: 500, snapshot_bytes_per_s: 1_000, ..EngineConfig::default() };
+    let (mut cluster, nodes) = formed_with(1, config, settings, 1);
+    for number in 100..200 {
+        call(&mut cluster, nodes[0], number, &[b"SET", number.to_string().as_bytes(), &[7; 400]]);
+    }
+    let learner = cluster.start();
+    let receives = |cluster: &Cluster| cluster.engine(learner).stats().snapshot_bytes_received > 0;
+    assert!(cluster.run_until(30 * SECOND_US, receives));
+    let rpush: Vec<&[u8]> = [&b"RPUSH"[..], b"list"].into_iter().chain([&[7; 100][..]; 5_000]).collect();
+    assert_eq!(call(&mut cluster, nodes[0], 1, &rpush), b":5000\r\n");
+    cluster.run(SECOND_US);
+    let before = cluster.engine(learner).bytes_held();
+    assert_eq!(call(&mut cluster, nodes[0], 2, &[b"LTRIM", b"list", b"0", b"9"]), b"+OK\r\n");
+    cluster.run(2 * SECOND_US);
+    assert!(is_copying(&cluster), "nothing is at stake");
+    assert!(cluster.engine(learner).bytes_held() + 400_000 < before);
+}

@@ -29,11 +29,11 @@ impl Learning {
 
     /// Adds records. If they don't follow the others, those are of no use.
     pub fn take(&mut self, state: &mut LaneState, message: &Records<'_>) {
-        if let Some(Learnt::Records(staging)) = &mut self.learnt
-            && staging.records(state, message).is_err()
-        {
-            self.end(state);
+        let Some(Learnt::Records(staging)) = &mut self.learnt else { return };
+        if staging.records(state, message).is_err() {
+            return self.end(state);
         }
+        while staging.copy.shard.free_cut(&mut state.memory.arena) {}
     }
 
     /// The copy that follows is the learner's.

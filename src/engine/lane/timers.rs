@@ -3,7 +3,7 @@
 use super::Lane;
 use crate::engine::ids::PartitionId;
 use crate::engine::mutants::Mutant;
-use crate::engine::partition::Role;
+use crate::engine::partition::{Partition, Role};
 
 /// Idle clients of one partition whose exactly-once replies are forgotten at a time.
 const FORGET_AT_A_TIME: usize = 64;
@@ -61,8 +61,11 @@ impl Lane {
         if !arena.has_cuts() {
             return false;
         }
-        let has_cut =
-            |&at: &usize| self.partitions[at].copy.as_mut().is_some_and(|copy| copy.shard.free_cut(arena));
+        let has_cut = |&at: &usize| {
+            let Partition { copy, staging, .. } = &mut self.partitions[at];
+            let mut copies = copy.iter_mut().chain(staging.iter_mut().map(|staging| &mut staging.copy));
+            copies.any(|copy| copy.shard.free_cut(arena))
+        };
         let found = (0..count).map(|step| (self.cut_cursor + step) % count).find(has_cut);
         self.cut_cursor = found.unwrap_or(0);
         arena.set_has_cuts(found.is_some());

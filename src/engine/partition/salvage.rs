@@ -111,7 +111,7 @@ impl Partition {
         if under_way {
             return;
         }
-        let changes = staging.overlay_changes(lane.facts.config.chunk_bytes);
+        let changes = staging.overlay_changes(&lane.memory.arena, lane.facts.config.chunk_bytes);
         self.drop_passing(lane);
         self.passing = Some(Box::new(Passing {
             epoch,

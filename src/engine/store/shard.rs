@@ -429,10 +429,6 @@ impl Shard {
     /// moved.
     pub fn tidy(&mut self, arena: &mut Arena, budget: usize) -> bool {
         self.empty_trash(arena, budget);
-        if self.cut_keys.is_some() {
-            // This may have been a learner's unfinished copy when the lane last looked for cuts.
-            arena.set_has_cuts(true);
-        }
         arena.plan_draining();
         if arena.has_draining() {
             self.move_some(arena, budget.div_ceil(FREED_PER_KIB));

@@ -103,7 +103,7 @@ impl Partition {
         }
         // The journal has the old copy, and needs these as well.
         let part_bytes = lane.facts.config.chunk_bytes;
-        for part in staging.overlay_changes(part_bytes) {
+        for part in staging.overlay_changes(&lane.memory.arena, part_bytes) {
             base.overlay(lane, self.id, &part);
         }
         let mut reader = Reader::default();

@@ -5,6 +5,7 @@ use crate::engine::ids::{MapId, Version};
 use crate::engine::record::Effect;
 use crate::engine::store::EntryKind;
 use crate::engine::store::elements::{Change, Element, packed};
+use crate::engine::store::value::collection::Collection;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
@@ -69,19 +70,25 @@ impl Overridden {
                 && self.kind.order().cut_place(element).is_some_and(|place| is_cut(&place)))
     }
 
-    /// Visits the effects that remove all of these elements from another copy. Those that were set again must follow.
+    /// Visits the effects that remove these elements from another copy, in parts of about `part_bytes`. Those that the learner
+    /// has, in `held`, must follow.
     pub(super) fn each_effect(
         &self,
         (map, key): (MapId, &[u8]),
         (version, expire_at_ms): (Version, u64),
+        held: Option<Collection<'_>>,
+        part_bytes: usize,
         mut visit: impl FnMut(&Effect<'_>),
     ) {
         let (kind, mut changes) = (self.kind, Vec::new());
+        let is_gone = |name: &&[u8]| held.is_none_or(|held| held.get(name).is_none());
         // The order must not depend on the hashes of this process: equal seeds give equal runs.
-        let mut names: Vec<_> = self.names.iter().collect();
+        let mut names: Vec<_> = self.names.iter().map(Box::as_ref).filter(is_gone).collect();
         names.sort_unstable();
         names.iter().for_each(|name| packed::push(&Change::Remove(name), &mut changes));
-        visit(&Effect::Change { map, key, changes: &changes, kind, expire_at_ms, version });
+        for changes in packed::parts(&changes, part_bytes.max(1)) {
+            visit(&Effect::Change { map, key, changes, kind, expire_at_ms, version });
+        }
         for (from, until) in &self.cuts {
             visit(&Effect::Cut { map, key, from, until, kind, expire_at_ms, version });
         }
@@ -183,7 +190,9 @@ mod tests {
                     staging.chunk(&mut lane, &chunk).expect("a chunk");
                 }
             }
-            let mut overlay = staging.overlay_changes(100);
+            let mut overlay = staging.overlay_changes(&lane.memory.arena, 100);
+            assert!(overlay.iter().all(|part| part.len() < 300), "seed {seed}: a long part");
+            while staging.copy.shard.free_cut(&mut lane.memory.arena) {}
             let entries = overlay.push_back_mut(Vec::new());
             staging.overlay_entries(&lane.memory.arena, &mut Reader::default(), 1 << 20, entries);
             overlay.iter().for_each(|part| eligible.replay(&mut arena, now, part).expect("records"));

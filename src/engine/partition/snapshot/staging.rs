@@ -417,7 +417,11 @@ impl Staging {
 
     /// The changes that the records received since attaching made to keys without an entry here: clears, deletes and
     /// expiries. In parts of about `part_bytes`, to be applied in order and before [`Staging::overlay_entries`].
-    pub(in crate::engine::partition) fn overlay_changes(&self, part_bytes: usize) -> VecDeque<Vec<u8>> {
+    pub(in crate::engine::partition) fn overlay_changes(
+        &self,
+        arena: &Arena,
+        part_bytes: usize,
+    ) -> VecDeque<Vec<u8>> {
         let mut parts = VecDeque::new();
         let mut push = |effect: &Effect<'_>| {
             if parts.back().is_none_or(|part: &Vec<u8>| part.len() >= part_bytes) {
@@ -445,7 +449,9 @@ impl Staging {
         removed.sort_unstable_by_key(|(key, _)| *key);
         for (key, removed) in removed {
             if let Some(&Override::Expires(version, expire_at_ms)) = self.overrides.get(key) {
-                removed.each_effect((key.0, &key.1), (version, expire_at_ms), &mut push);
+                let held = self.copy.shard.get(arena, KeyRef::new(key.0, &key.1));
+                let held = held.and_then(|entry| entry.value.collection(removed.kind));
+                removed.each_effect((key.0, &key.1), (version, expire_at_ms), held, part_bytes, &mut push);
             }
         }
         parts
