@@ -26,7 +26,7 @@ use super::config::EngineConfig;
 use super::frame::Class;
 use super::ids::{Incarnation, Level, NodeId, PartitionId};
 use super::journal::{Position, Replay, Rewriting};
-use super::lane::{LaneState, Lanes, Parked};
+use super::lane::{Lane, LaneState, Lanes, Parked};
 use super::membership::{GossipId, MembershipConfig};
 use super::message::Unavailable;
 use super::node::Node;
@@ -394,6 +394,23 @@ impl Engine {
     /// Frees a little memory of deleted collections and elements, and of copies that were given up. Returns whether there was any.
     pub fn free_some(&mut self) -> bool {
         self.lanes.lanes_mut().iter_mut().any(|lane| lane.free_some())
+    }
+
+    /// Whether [`Engine::send_chunk`] has anything to do.
+    #[inline]
+    pub fn has_chunk_due(&self, now: Now) -> bool {
+        self.lanes.lanes().iter().any(|lane| lane.has_chunk_due(now.mono_us))
+    }
+
+    /// Reads and sends one chunk of a snapshot, if one is due. Returns whether one was. No other input sends chunks: an input may
+    /// make room for hundreds, and requests would wait for all of them.
+    pub fn send_chunk(&mut self, now: Now) -> bool {
+        self.node.facts.now = now;
+        let was_due = self.has_chunk_due(now) && self.lanes().lanes_mut().iter_mut().any(Lane::send_chunk);
+        if was_due {
+            self.settle();
+        }
+        was_due
     }
 
     /// Whether [`Engine::flush`] or [`Engine::poll`] have anything to do.

@@ -1,7 +1,7 @@
 //! One running node: the engine and everything that moves bytes, time and log entries for it.
 //!
 //! Everything runs on one thread, in a `LocalRuntime`. The files:
-//! - this file: [`NodeCore`], the state that all tasks share; the flusher and the ticker;
+//! - this file: [`NodeCore`], the state that all tasks share; the flusher, the ticker and the sender of chunks;
 //! - [`links`]: the QUIC mesh's events become the engine's inputs;
 //! - [`resp`]: connections of Redis clients, with their TLS `handshakes`, the `requests` of slow ones and the
 //!   `messages` of subscribers; [`clients`]: those of QUIC clients, with the [`farewell`] of a node that leaves
@@ -42,6 +42,7 @@ use crate::drivers::clock::Clock;
 use crate::drivers::journal::Journal;
 use crate::drivers::journal::replaying::Replaying;
 use crate::drivers::quic::Mesh;
+use crate::drivers::turn::Turn;
 use crate::drivers::wake::Wake;
 use crate::engine::ids::NodeId;
 use crate::engine::journal::Position;
@@ -79,6 +80,8 @@ struct Shared {
     clock: Clock,
     mesh: OnceCell<Mesh>,
     flush: Wake,
+    /// Whether chunks of snapshots are due.
+    chunks: Wake,
     sinks: RefCell<HashMap<u64, Rc<dyn ReplySink>>>,
     next_sink: Cell<u64>,
     log_orders: mpsc::UnboundedSender<LogOrder>,
@@ -137,6 +140,7 @@ impl NodeCore {
             clock,
             mesh: OnceCell::new(),
             flush: Wake::default(),
+            chunks: Wake::default(),
             sinks: RefCell::new(HashMap::new()),
             next_sink: Cell::new(1),
             log_orders,
@@ -175,6 +179,9 @@ impl NodeCore {
         // Reads, and writes that no other replica needs, leave nothing to flush.
         if engine.wants_flush() {
             self.0.flush.notify();
+        }
+        if engine.has_chunk_due(now) {
+            self.0.chunks.notify();
         }
         result
     }
@@ -275,6 +282,15 @@ impl NodeCore {
         loop {
             self.0.flush.notified().await;
             self.flush().await;
+        }
+    }
+
+    /// Sends the chunks of snapshots, in turns with requests.
+    pub async fn run_chunks(self) {
+        let mut turn = Turn::default();
+        loop {
+            self.0.chunks.notified().await;
+            turn.step(|| self.with(Engine::send_chunk)).await;
         }
     }
 

@@ -165,6 +165,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     let mut tasks = vec![
         tokio::task::spawn_local(core.clone().run_flusher()),
         tokio::task::spawn_local(core.clone().run_ticker()),
+        tokio::task::spawn_local(core.clone().run_chunks()),
         tokio::task::spawn_local(agreed::run(core.clone(), log.clone(), orders)),
         tokio::task::spawn_local(agreed::watch(core.clone(), log.clone())),
         tokio::task::spawn_local(agreed::carry(core.clone(), requests)),

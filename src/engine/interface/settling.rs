@@ -41,9 +41,6 @@ impl Engine {
                 }
             }
         }
-        if self.lanes.lanes().iter().any(|lane| lane.has_waiting_snapshots()) {
-            self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.pump_waiting_snapshots());
-        }
         self.collect();
         self.node.send_pulls();
     }

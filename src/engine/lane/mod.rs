@@ -72,11 +72,6 @@ impl Lane {
         }
     }
 
-    /// Whether snapshots wait for room in the window to some node.
-    pub fn has_waiting_snapshots(&self) -> bool {
-        self.state.starving() > 0
-    }
-
     /// Its partitions.
     pub fn partitions(&self) -> &[Partition] {
         &self.partitions

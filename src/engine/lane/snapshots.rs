@@ -1,8 +1,9 @@
-//! How fast snapshots are sent: a window per node, and a budget for all.
+//! How fast snapshots are sent: a window per node, a budget for all, and one chunk per turn.
 
+use super::Lane;
 use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use std::collections::BTreeMap;
+use crate::engine::ids::{NodeId, PartitionId};
+use std::collections::{BTreeMap, VecDeque};
 
 /// Snapshot bytes in flight, and when the budget covers those sent so far.
 #[derive(Debug, Default)]
@@ -10,11 +11,42 @@ pub struct SnapshotPace {
     in_flight: BTreeMap<NodeId, usize>,
     /// When the budget covers everything sent so far.
     paid_us: u64,
+    /// Snapshots that have chunks to send, by receiver and partition.
+    waiting: VecDeque<(NodeId, PartitionId)>,
+    /// Whether a turn has begun, and its chunk is not sent yet.
+    is_turn: bool,
+}
+
+impl Lane {
+    /// Whether [`Lane::send_chunk`] has anything to do.
+    #[inline]
+    pub fn has_chunk_due(&self, now_us: u64) -> bool {
+        self.state.snapshots.next_due(now_us, &self.state.facts.config).is_some()
+    }
+
+    /// Gives a turn to the first snapshot that waits and has room. Returns whether there was one.
+    pub fn send_chunk(&mut self) -> bool {
+        let Lane { partitions, state, .. } = self;
+        let due = state.snapshots.next_due(state.facts.now.mono_us, &state.facts.config);
+        let Some((at, (node, id))) = due.and_then(|at| Some((at, state.snapshots.waiting.remove(at)?)))
+        else {
+            return false;
+        };
+        state.snapshots.is_turn = true;
+        partitions[id.index() / state.facts.config.lanes.max(1)].pump_to(state, node);
+        let SnapshotPace { waiting, is_turn, .. } = &mut state.snapshots;
+        *is_turn = false;
+        // It keeps its place: snapshots end one after the other, not all at the last moment.
+        if let Some(again) = waiting.pop_back_if(|last| *last == (node, id)) {
+            waiting.insert(at, again);
+        }
+        true
+    }
 }
 
 impl SnapshotPace {
     /// Whether the budget of snapshot bytes, and the window to `node`, have room.
-    pub fn has_room(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
+    fn has_room(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
         // Chunks are sent on ticks: the budget until the next one may be used at once.
         const AHEAD_US: u64 = 20_000;
         let is_affordable = self.paid_us <= now_us + AHEAD_US;
@@ -22,8 +54,28 @@ impl SnapshotPace {
         is_affordable && in_flight < config.snapshot_window_bytes / config.lanes.max(1)
     }
 
+    /// The place of the first snapshot that waits and has room.
+    #[inline]
+    fn next_due(&self, now_us: u64, config: &EngineConfig) -> Option<usize> {
+        self.waiting.iter().position(|&(node, _)| self.has_room(now_us, config, node))
+    }
+
+    /// Whether a snapshot may send a chunk now. Otherwise it waits for a [turn](Lane::send_chunk).
+    pub fn may_send(&mut self, node: NodeId, partition: PartitionId) -> bool {
+        if !self.is_turn && !self.waiting.contains(&(node, partition)) {
+            self.waiting.push_back((node, partition));
+        }
+        self.is_turn
+    }
+
+    /// The partitions are about to be replaced.
+    pub(super) fn forget_partitions(&mut self) {
+        self.waiting.clear();
+    }
+
     /// A chunk of `sent` bytes leaves for `node`. It takes `bytes` of the window.
     pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize, sent: usize) {
+        self.is_turn = false;
         *self.in_flight.entry(node).or_default() += bytes;
         let bytes_per_s = config.snapshot_bytes_per_s.div_ceil(config.lanes.max(1) as u64);
         if let Some(cost_us) = (sent as u64 * 1_000_000).checked_div(bytes_per_s) {

@@ -57,9 +57,8 @@ pub struct LaneState {
     pub(super) dirty: Vec<PartitionId>,
     /// Partitions whose timers have to be checked.
     pub(in crate::engine) needs_tick: PartitionSet,
-    /// Snapshots that wait for room in the window to a node.
-    waiting_for_window: VecDeque<(NodeId, PartitionId)>,
-    snapshots: SnapshotPace,
+    /// When snapshots may send their chunks.
+    pub snapshots: SnapshotPace,
     entropy: u64,
     attempts: u64,
 }
@@ -99,7 +98,6 @@ impl LaneState {
             notifications: None,
             dirty: Vec::new(),
             needs_tick: PartitionSet::default(),
-            waiting_for_window: VecDeque::new(),
             snapshots: SnapshotPace::default(),
             entropy: entropy | 1,
             attempts: 0,
@@ -114,7 +112,7 @@ impl LaneState {
         self.unsaved.clear();
         self.notifications = None;
         self.dirty.clear();
-        self.waiting_for_window.clear();
+        self.snapshots.forget_partitions();
     }
 
     /// Writes may have been committed: their events can leave with the next flush.
@@ -215,39 +213,10 @@ impl LaneState {
         (self.memory.bytes_used() + bytes as u64).saturating_sub(target)
     }
 
-    /// Whether the budget of snapshot bytes, and the window to `node`, have room.
-    pub fn snapshot_room(&self, node: NodeId) -> bool {
-        self.snapshots.has_room(self.facts.now.mono_us, &self.facts.config, node)
-    }
-
     /// A chunk of `sent` bytes was sent to `node`; it counts as `bytes` in the window.
     pub fn snapshot_sent(&mut self, node: NodeId, bytes: usize, sent: usize) {
         self.snapshots.sent(self.facts.now.mono_us, &self.facts.config, node, bytes, sent);
         self.stats.snapshot_bytes_sent += sent as u64;
-    }
-
-    /// A chunk was applied at `node`, or will never be.
-    pub fn snapshot_landed(&mut self, node: NodeId, bytes: usize) {
-        self.snapshots.landed(node, bytes);
-    }
-
-    /// A snapshot found no room in the window; it continues when there is.
-    pub fn starve(&mut self, node: NodeId, partition: PartitionId) {
-        if !self.waiting_for_window.contains(&(node, partition)) {
-            self.waiting_for_window.push_back((node, partition));
-        }
-    }
-
-    /// Removes and returns the next waiting snapshot that has room now. The others keep their order.
-    pub(super) fn next_fed(&mut self) -> Option<(NodeId, PartitionId)> {
-        let fed = (0..self.waiting_for_window.len())
-            .find(|&at| self.snapshot_room(self.waiting_for_window[at].0))?;
-        self.waiting_for_window.remove(fed)
-    }
-
-    /// How many snapshots wait for room.
-    pub(super) fn starving(&self) -> usize {
-        self.waiting_for_window.len()
     }
 
     /// Whether anything should be sent soon.
@@ -261,7 +230,7 @@ impl LaneState {
     /// Gives up the snapshot that a follower is sent, if there is one.
     pub fn abandon_sending(&mut self, follower: &Follower) {
         if let Some(sending) = follower.sending() {
-            self.snapshot_landed(follower.node, sending.in_flight_bytes());
+            self.snapshots.landed(follower.node, sending.in_flight_bytes());
         }
     }
 }

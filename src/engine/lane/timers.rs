@@ -97,15 +97,6 @@ impl Lane {
         notifications.release(committed, |event| state.outbox.notify(event));
     }
 
-    /// Continues the snapshots that waited for room and have it now.
-    pub fn pump_waiting_snapshots(&mut self) {
-        let lanes = self.state.facts.config.lanes.max(1);
-        for _ in 0..self.state.starving() {
-            let Some((node, id)) = self.state.next_fed() else { break };
-            self.partitions[id.index() / lanes].pump_to(&mut self.state, node);
-        }
-    }
-
     /// Expires entries, forgets idle clients and tidies memory, in a slice of the partitions: all are visited within
     /// a second (at rest, where nothing expires, within ten). The slices are small because requests wait meanwhile.
     pub fn tick_expiry(&mut self) {

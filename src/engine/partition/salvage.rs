@@ -126,14 +126,13 @@ impl Partition {
         self.pump_overlay(lane, to);
     }
 
-    /// Sends parts of the overlay while the window to `node` has room.
+    /// Sends a part of the overlay if it is its turn, or asks for a turn. This node's own copy takes all parts at once.
     pub(super) fn pump_overlay(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some(passing) = self.passing.as_mut().filter(|passing| passing.to == node) else { return };
         let Some(staging) = reported(&self.staging, &self.learnt, self.reports_learnt) else { return };
         let (partition, epoch, me) = (self.id, passing.epoch, lane.facts.me);
         while !passing.ended {
-            if node != me && !lane.snapshot_room(node) {
-                lane.starve(node, partition);
+            if node != me && !lane.snapshots.may_send(node, partition) {
                 return;
             }
             let mut records = passing.changes.pop_front().unwrap_or_default();
@@ -179,7 +178,7 @@ impl Partition {
         }
         if let Some(bytes) = passing.unacked.remove(&number) {
             passing.progress_us = lane.facts.now.mono_us;
-            lane.snapshot_landed(from, bytes);
+            lane.snapshots.landed(from, bytes);
             self.pump_overlay(lane, from);
         }
     }
@@ -204,7 +203,7 @@ impl Partition {
     /// Stops sending an overlay.
     pub(super) fn drop_passing(&mut self, lane: &mut LaneState) {
         if let Some(passing) = self.passing.take() {
-            lane.snapshot_landed(passing.to, passing.unacked.values().sum());
+            lane.snapshots.landed(passing.to, passing.unacked.values().sum());
         }
     }
 

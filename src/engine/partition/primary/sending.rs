@@ -108,7 +108,7 @@ impl Partition {
         }
     }
 
-    /// The snapshot window to `node` has room: continues sending to it.
+    /// Continues the overlay or the snapshot for `node`.
     pub fn pump_to(&mut self, lane: &mut LaneState, node: NodeId) {
         self.pump_overlay(lane, node);
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };

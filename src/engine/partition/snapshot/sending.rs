@@ -86,7 +86,7 @@ impl Primary {
         cx.lane.outbox.send(node, &Message::Attach { partition: cx.id, epoch: cx.epoch, attempt, after });
     }
 
-    /// Timers of one learner's snapshot; also sends what fits the window.
+    /// Timers of one learner's snapshot.
     pub(in crate::engine::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
         let now_us = cx.lane.facts.now.mono_us;
         let Follower { node, since, ref mut stage, .. } = self.followers[index];
@@ -119,7 +119,7 @@ impl Primary {
         }
     }
 
-    /// Sends chunks while the window to the learner's node has room, then the end.
+    /// Sends a chunk if it is this snapshot's turn, or asks for a turn. After the last chunk, sends the end.
     pub(in crate::engine::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
         let (unsent, has_old_leases) = (self.unsent(), self.has_old_leases(cx.lane));
         let Follower { node, attempt, sent, .. } = self.followers[index];
@@ -128,11 +128,7 @@ impl Primary {
         if !sending.source.is_outlined() && lane.expects_return(partition, node, sending.started_us) {
             return;
         }
-        while !sending.source.is_at_end() {
-            if !lane.snapshot_room(node) {
-                lane.starve(node, partition);
-                break;
-            }
+        while !sending.source.is_at_end() && lane.snapshots.may_send(node, partition) {
             let bytes_max = lane.facts.config.chunk_bytes;
             let next = sending.source.next(copy, &lane.memory.arena, bytes_max);
             let Some(Chunk { entries, dedup, outline, bytes }) = next else { continue };
@@ -268,7 +264,7 @@ impl Partition {
             let sending = primary.followers[index].copying()?;
             let bytes = sending.unacked.remove(&number)?;
             sending.last_progress_us = cx.lane.facts.now.mono_us;
-            cx.lane.snapshot_landed(from, bytes);
+            cx.lane.snapshots.landed(from, bytes);
             primary.pump(&mut cx, index);
             Some(())
         });
