@@ -7,22 +7,24 @@
 
 mod rig;
 
-use rig::servers::{Node, Server, cpu_us, output};
+use rig::redis::{Folder, IN_MEMORY, Redis};
+use rig::redis_benchmark::{Commands, RedisBenchmark};
+use rig::servers::{Node, cpu_us};
 use rig::{Failure, block_on, median, results};
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::process::Command;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 const ROUNDS: usize = 21;
 /// Commands in flight per client, and the commands of a round.
 const PIPELINES: [(u32, u32); 2] = [(1, 50_000), (16, 800_000)];
-const COMMANDS: [&str; 2] = ["LPUSH list elt:__rand_int__", "RPOP list"];
+/// Each with a command of the same length that touches no data.
+const COMMANDS: [(&str, &str); 2] =
+    [("LPUSH list elt:__rand_int__", "PING elt:__rand_int__"), ("RPOP list", "PING")];
 const ORDINAL_BYTES: usize = 8;
 
 /// Items with their lengths and ordinals, end to end.
@@ -109,55 +111,43 @@ fn serve(listener: std::net::TcpListener) -> io::Result<()> {
     })
 }
 
-async fn start_redis() -> Result<(Server, SocketAddr), Failure> {
-    let at = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
-    let mut command = Command::new("redis-server");
-    command.args([
-        "--bind",
-        "127.0.0.1",
-        "--port",
-        &at.port().to_string(),
-        "--save",
-        "",
-        "--loglevel",
-        "warning",
-    ]);
-    let mut server = Server::spawn(command.current_dir(std::env::temp_dir()))?;
-    while std::net::TcpStream::connect(at).is_err() {
-        if server.has_ended() {
-            return Err("redis-server has ended".into());
-        }
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    Ok((server, at))
-}
-
 async fn bench() -> Result<(), Failure> {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let (bare, (redis, redis_at), node) =
-        (listener.local_addr()?, start_redis().await?, Node::start(&[]).await?);
+    let (listener, folder) = (std::net::TcpListener::bind("127.0.0.1:0")?, Folder::create()?);
+    let (bare, redis, node) =
+        (listener.local_addr()?, Redis::start(&folder, IN_MEMORY).await?, Node::start(&[]).await?);
     std::thread::spawn(|| serve(listener).expect("the bare server runs"));
     // This process does nothing else while a load runs.
-    let sides: [(SocketAddr, &dyn Fn() -> f64); 3] =
-        [(redis_at, &|| redis.cpu_us()), (bare, &|| cpu_us("self")), (node.resp, &|| node.server.cpu_us())];
-    println!("{:<20} {:>6} {:>13} {:>13}", "µs (ratio)", "Redis", "bare", "ringdove");
+    let (of_redis, of_bare, of_node) = (|| redis.server.cpu_us(), || cpu_us("self"), || node.server.cpu_us());
+    println!("{:<20} {:>6} {:>13} {:>13} {:>13}", "µs (ratio)", "Redis", "bare", "ringdove", "no list");
     for (pipeline, requests) in PIPELINES {
-        for words in COMMANDS {
-            let mut us = [const { Vec::new() }; 3];
-            for side in (0..ROUNDS).flat_map(|round| (0..3).map(move |turn| (round + turn) % 3)) {
-                let ((at, cpu_us), mut load) = (sides[side], Command::new("redis-benchmark"));
-                let flags = format!("-p {} -c 50 -r 1000000 -P {pipeline} -n {requests} --csv", at.port());
+        for (words, without_list) in COMMANDS {
+            let sides: [(SocketAddr, &str, &dyn Fn() -> f64); 4] = [
+                (redis.at, words, &of_redis),
+                (bare, words, &of_bare),
+                (node.resp, words, &of_node),
+                (node.resp, without_list, &of_node),
+            ];
+            let mut us = [const { Vec::new() }; 4];
+            for side in (0..ROUNDS).flat_map(|round| (0..4).map(move |turn| (round + turn) % 4)) {
+                let (at, words, cpu_us) = sides[side];
+                let load = RedisBenchmark {
+                    commands: Commands::Other(words),
+                    clients: 50,
+                    pipeline,
+                    requests: requests.into(),
+                    value_bytes: 3,
+                    keys: 1_000_000,
+                    threads: 1,
+                    is_cluster_aware: false,
+                };
                 let before = cpu_us();
-                output(load.args(flags.split(' ')).args(words.split(' '))).await?;
+                load.run(at).await?;
                 us[side].push((cpu_us() - before) / f64::from(requests));
             }
-            let [redis, bare, node] = us.map(median);
+            let [redis, others @ ..] = us.map(median);
             let what = format!("{}, pipeline {pipeline}", words.split(' ').next().unwrap_or_default());
-            println!(
-                "{what:<20} {redis:>6.2} {bare:>6.2} ({:.2}) {node:>6.2} ({:.2})",
-                bare / redis,
-                node / redis
-            );
+            let others = others.map(|us| format!("{us:>6.2} ({:.2})", us / redis));
+            println!("{what:<20} {redis:>6.2} {}", others.join(" "));
         }
     }
     Ok(())

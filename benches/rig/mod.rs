@@ -2,6 +2,7 @@
 //!
 //! - [`servers`]: servers as child processes, their processor time and memory;
 //! - [`load`]: `ringdove bench` as the load; [`client`], [`kinds`]: other commands;
+//! - [`redis`], [`redis_benchmark`]: Redis as a server and as the load;
 //! - [`results`]: figures, printed and stored for the chart;
 //! - [`chart`]: drawing of the chart.
 //!
@@ -20,6 +21,10 @@ pub mod kinds;
 pub mod load;
 #[path = "../../src/cli/ready.rs"]
 mod ready;
+#[path = "../../src/cli/bench/compare/redis.rs"]
+pub mod redis;
+#[path = "../../src/cli/bench/compare/redis_benchmark.rs"]
+pub mod redis_benchmark;
 pub mod results;
 #[path = "../../src/cli/bench/compare/servers.rs"]
 pub mod servers;

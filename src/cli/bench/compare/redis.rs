@@ -1,6 +1,5 @@
 //! Redis servers on free loopback ports.
 
-use super::Failure;
 use super::servers::{START_TIMEOUT, Server, output};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -23,11 +22,11 @@ const FORM_TIMEOUT: Duration = Duration::from_secs(60);
 const PORTS_TRIED: usize = 5;
 
 /// Checks that all of Redis's programs are installed, and returns the server's version.
-pub async fn version() -> Result<String, Failure> {
+pub async fn version() -> io::Result<String> {
     let mut said = Vec::new();
     for tool in TOOLS {
         said.push(output(Command::new(tool).arg("--version")).await.map_err(|error| {
-            Failure(format!(
+            io::Error::other(format!(
                 "{tool} doesn't run ({error}).\n\
                  The comparison needs {}. To install them:\n  \
                  Debian, Ubuntu   sudo apt-get install redis-server redis-tools\n  \
@@ -75,12 +74,12 @@ pub struct Redis {
 
 impl Redis {
     /// Starts a standalone server that keeps its data [`IN_MEMORY`] or [`ON_DISK`].
-    pub async fn start(folder: &Folder, storage: &[&str]) -> Result<Redis, Failure> {
+    pub async fn start(folder: &Folder, storage: &[&str]) -> io::Result<Redis> {
         Redis::start_on_a_free_port(folder, storage, None).await
     }
 
     /// Three masters with a replica each.
-    pub async fn cluster(folder: &Folder) -> Result<Vec<Redis>, Failure> {
+    pub async fn cluster(folder: &Folder) -> io::Result<Vec<Redis>> {
         let mut nodes = Vec::new();
         for _ in 0..6 {
             nodes.push(Redis::start_on_a_free_port(folder, IN_CLUSTER, Some(BUS_OFFSET)).await?);
@@ -92,7 +91,9 @@ impl Redis {
         for node in &nodes {
             while !node.is_in_place().await? {
                 if start.elapsed() > FORM_TIMEOUT {
-                    return Err(Failure(format!("the Redis Cluster did not form within {FORM_TIMEOUT:?}")));
+                    return Err(io::Error::other(format!(
+                        "the Redis Cluster did not form within {FORM_TIMEOUT:?}"
+                    )));
                 }
                 tokio::time::sleep(Duration::from_millis(100)).await;
             }
@@ -100,21 +101,17 @@ impl Redis {
         Ok(nodes)
     }
 
-    async fn start_on_a_free_port(
-        folder: &Folder,
-        flags: &[&str],
-        above: Option<u16>,
-    ) -> Result<Redis, Failure> {
+    async fn start_on_a_free_port(folder: &Folder, flags: &[&str], above: Option<u16>) -> io::Result<Redis> {
         for _ in 0..PORTS_TRIED {
             if let Some(redis) = Redis::start_at(free_port(above)?, &folder.0, flags).await? {
                 return Ok(redis);
             }
         }
-        Err(Failure(format!("redis-server ended at once, {PORTS_TRIED} times")))
+        Err(io::Error::other(format!("redis-server ended at once, {PORTS_TRIED} times")))
     }
 
     /// Starts a server and waits until it serves; `None` if it ends because its port is taken.
-    async fn start_at(port: u16, folder: &Path, flags: &[&str]) -> Result<Option<Redis>, Failure> {
+    async fn start_at(port: u16, folder: &Path, flags: &[&str]) -> io::Result<Option<Redis>> {
         let own = folder.join(port.to_string());
         std::fs::create_dir_all(&own)?;
         let mut command = Command::new("redis-server");
@@ -133,7 +130,7 @@ impl Redis {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Err(Failure(format!("redis-server doesn't serve after {START_TIMEOUT:?}")))
+        Err(io::Error::other(format!("redis-server doesn't serve after {START_TIMEOUT:?}")))
     }
 
     /// Whether this process, and not another one, answers at the port.

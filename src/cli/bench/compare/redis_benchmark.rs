@@ -1,7 +1,7 @@
 //! `redis-benchmark` as the load.
 
-use super::Failure;
 use super::servers::output;
+use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::process::Command;
@@ -41,12 +41,12 @@ pub struct RedisBenchmark {
 
 impl RedisBenchmark {
     /// Sends the load. Returns the number of commands answered per second.
-    pub async fn run(&self, at: SocketAddr) -> Result<f64, Failure> {
+    pub async fn run(&self, at: SocketAddr) -> io::Result<f64> {
         let mut command = self.command(at);
         let report = tokio::time::timeout(RUN_TIMEOUT, output(&mut command)).await.map_err(|_| {
-            Failure(format!("redis-benchmark takes longer than {RUN_TIMEOUT:?} against {at}"))
+            io::Error::other(format!("redis-benchmark takes longer than {RUN_TIMEOUT:?} against {at}"))
         })??;
-        per_second(&report).ok_or_else(|| Failure(format!("redis-benchmark says {report:?}")))
+        per_second(&report).ok_or_else(|| io::Error::other(format!("redis-benchmark says {report:?}")))
     }
 
     fn command(&self, at: SocketAddr) -> Command {
