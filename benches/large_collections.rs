@@ -96,6 +96,15 @@ fn removal(kind: Kind, key: &str, numbers: Range<u64>) -> String {
     }
 }
 
+/// Another command than COPY that copies all elements, if the kind has one.
+fn store(kind: Kind, key: &str, copy: &str) -> Option<String> {
+    match kind {
+        Kind::Hash | Kind::List => None,
+        Kind::Set => Some(format!("SUNIONSTORE {copy} {key}")),
+        Kind::SortedSet => Some(format!("ZRANGESTORE {copy} {key} 0 -1")),
+    }
+}
+
 /// One command that removes half of the elements, if the kind has one that doesn't name them.
 fn cut(kind: Kind, key: &str) -> Option<String> {
     match kind {
@@ -143,6 +152,9 @@ async fn bench(kind: Kind) -> Result<(), Failure> {
     watch("idle", nodes, async { Ok(()) }).await?;
     watch("grows", nodes, async { for_all(&mut client, |numbers| kind.add(&key, numbers)) }).await?;
     watch("is copied", nodes, async { client.push(&format!("COPY {key} {copy}")).send() }).await?;
+    if let Some(command) = store(kind, &key, &copy) {
+        watch("is stored", nodes, async { client.push(&command).send() }).await?;
+    }
     if let Some(command) = cut(kind, &copy) {
         watch("is halved", nodes, async { client.push(&command).send() }).await?;
         client.push(&format!("COPY {key} {copy} REPLACE")).send()?;

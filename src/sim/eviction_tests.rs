@@ -4,7 +4,7 @@ use super::cluster::Cluster;
 use super::testing::{SECOND_US, arrived, call, formed_with, submit};
 use crate::engine::command;
 use crate::engine::config::EngineConfig;
-use crate::engine::ids::{MapId, NodeId, PartitionId};
+use crate::engine::ids::{MapId, NodeId, PartitionId, Slot};
 use crate::engine::op::{Op, Ticket};
 use crate::engine::resp::Proto;
 use crate::engine::store::Eviction;
@@ -208,4 +208,21 @@ fn collections_are_evicted_whole() {
         partitions.iter().map(|partition| partition.copy.as_ref().map(|copy| copy.shard.digest())).collect()
     };
     assert_eq!(digests(nodes[0]), digests(nodes[1]));
+}
+
+/// Regression: the memory of a cut counted as free, and once more as memory that eviction could free.
+#[test]
+fn a_value_that_cannot_fit_evicts_nothing_after_a_cut() {
+    let (mut cluster, _) = filled(64, 2, 3_600);
+    let node =
+        cluster.agreed().map(|table| table.partitions[table.partition_of(Slot::of(b"t")).index()].primary);
+    let node = node.expect("a table");
+    let rpush: Vec<&[u8]> =
+        [&b"RPUSH"[..], b"{t}list"].into_iter().chain(vec![&[7; 100][..]; 30_000]).collect();
+    assert_eq!(call(&mut cluster, node, 10_000, &rpush), b":30000\r\n");
+    assert_eq!(submit(&mut cluster, node, 10_001, &[b"LTRIM", b"{t}list", b"0", b"0"]), None);
+    // The copies of the other node's keys take about 2 MiB.
+    let reply = submit(&mut cluster, node, 10_002, &[b"SET", b"{t}large", &vec![b'v'; 7 << 20]]);
+    assert!(reply.or_else(|| arrived(&mut cluster, 10_002)).is_some_and(|reply| reply.starts_with(b"-OOM")));
+    assert_eq!(cluster.engine(node).stats().evicted, 0);
 }

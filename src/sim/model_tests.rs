@@ -4,10 +4,11 @@
 use super::cluster::Cluster;
 use super::disk_tests::{empty_cluster, seat};
 use super::random::Random;
-use super::testing::{SECOND_US, arrived, formed_with, submit, whole};
+use super::testing::{SECOND_US, arrived, formed_with, op_of, submit, whole};
 use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
+use crate::engine::ids::{NodeId, Slot};
 use crate::engine::mutants::Mutation;
+use crate::engine::op::{Op, Ticket};
 use crate::engine::resp::{Reply, ReplyLimits};
 use crate::engine::store::EntryKind::{self, Hash, List, Set, SortedSet};
 use crate::engine::table::{ClusterSettings, Survival};
@@ -17,7 +18,7 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
 /// The initial numbers of elements of the collections. The large ones take many chunks of a snapshot.
 const SIZES: [u64; 2] = [4, 1_200];
-/// As many elements are removed by a cut.
+/// As many members of a sorted set are removed by a cut.
 const CUT_LEN: usize = 520;
 
 /// A collection. Each element has a name and a number: the value of a field, a score, or else 0.
@@ -190,6 +191,34 @@ impl Model {
         }
     }
 
+    /// Runs random commands that may be a series. Returns each with its reply.
+    fn series(&mut self, random: &mut Random) -> Vec<(String, Reply)> {
+        let (key, is_left, adds) = (self.key.clone(), random.below(2) == 0, random.below(2) == 0);
+        let (side, count_max) = (if is_left { 'L' } else { 'R' }, self.elements.len().min(16) as u64);
+        let command = |_| {
+            let (len, name) = (self.elements.len(), name_of(random.below(self.size * 3 / 2)));
+            let at = self.elements.iter().position(|(_, other)| *other == name);
+            match (self.kind, adds) {
+                (Hash, true) => (format!("HSET,{key},{name},7"), self.put(at, 7, &name)),
+                (Hash, false) => {
+                    (format!("HGET,{key},{name}"), at.map_or(Reply::Null, |at| bulk(self.elements[at].0)))
+                }
+                (Set, true) => (format!("SADD,{key},{name}"), self.put(at, 0, &name)),
+                (Set, false) => (format!("SISMEMBER,{key},{name}"), count(at.iter().count())),
+                (List, true) => {
+                    self.elements.insert(if is_left { 0 } else { len }, (0, name.clone()));
+                    (format!("{side}PUSH,{key},{name}"), count(len + 1))
+                }
+                (List, false) => (
+                    format!("{side}POP,{key}"),
+                    bulk(self.elements.remove(if is_left { 0 } else { len - 1 }).1),
+                ),
+                _ => (format!("ZRANGE,{key},0,0"), Reply::Array(vec![bulk(&self.elements[0].1)])),
+            }
+        };
+        (0..count_max).map(command).collect()
+    }
+
     /// The command that reads all elements.
     fn read(&self) -> String {
         match self.kind {
@@ -212,6 +241,9 @@ impl Model {
     }
 }
 
+/// The number of a command, and its reply if that came at once.
+type Sent = (u64, Option<Vec<u8>>);
+
 struct Run {
     cluster: Cluster,
     random: Random,
@@ -220,12 +252,13 @@ struct Run {
     victim: NodeId,
     number: u64,
     in_doubt: u64,
+    series: u64,
     seed: u64,
 }
 
 impl Run {
-    /// Sends a command to any node. Returns its number, and its reply if that came at once.
-    fn send(&mut self, command: &str) -> (u64, Option<Vec<u8>>) {
+    /// Sends a command to any node.
+    fn send(&mut self, command: &str) -> Sent {
         let mut nodes = self.cluster.live();
         nodes.retain(|&node| node != self.victim && self.cluster.engine(node).is_ready());
         let node = self.random.pick(&nodes).expect("a node");
@@ -234,7 +267,29 @@ impl Run {
         (self.number, submit(&mut self.cluster, node, self.number, &args))
     }
 
-    fn reply(&mut self, (number, at_once): (u64, Option<Vec<u8>>)) -> Reply {
+    /// Submits commands as a series at their primary. `None` if they don't run so.
+    fn send_series(&mut self, commands: &[(String, Reply)]) -> Option<Vec<Sent>> {
+        let args: Vec<_> =
+            commands.iter().flat_map(|(command, _)| command.split(',').map(str::as_bytes)).collect();
+        let table = self.cluster.agreed()?;
+        let node = table.assignment(table.partition_of(Slot::of(args.get(1)?)))?.primary;
+        if node == self.victim {
+            return None;
+        }
+        let (first, mut out) = (self.number + 1, Vec::new());
+        self.cluster.input(node, |engine, now| {
+            let series = Op { args: &args, ..op_of(engine, &args[..args.len() / commands.len()], None) };
+            engine.submit_series(now, &|at| Ticket { sink: 1, number: first + at as u64 }, &series, &mut out)
+        })?;
+        (self.number, self.series) = (self.number + commands.len() as u64, self.series + 1);
+        let at_once = |number| {
+            let whole = Reply::parse(&out, &ReplyLimits::default()).expect("replies");
+            (number, whole.map(|(_, len)| out.drain(..len).collect()))
+        };
+        Some((first..=self.number).map(at_once).collect())
+    }
+
+    fn reply(&mut self, (number, at_once): Sent) -> Reply {
         let reply = at_once.or_else(|| arrived(&mut self.cluster, number)).expect("an answer");
         Reply::parse(&reply, &ReplyLimits::default()).expect("a reply").expect("whole").0
     }
@@ -250,18 +305,31 @@ impl Run {
         panic!("seed {}: {} can't be read", self.seed, model.key)
     }
 
-    /// Sends a command for each key. `fault` happens while they are in flight.
-    fn step(&mut self, fault: impl FnOnce(&mut Cluster)) {
-        let mut under_way = Vec::new();
-        for mut after in self.models.clone() {
-            let (command, expected) = after.step(&mut self.random);
-            under_way.push((self.send(&command), command, expected, after));
+    /// Sends a command or a series for a key. Returns the commands with their replies, and the model after them.
+    fn begin(&mut self, before: Model) -> (Vec<Sent>, Vec<(String, Reply)>, Model) {
+        if self.random.below(4) == 0 {
+            let mut after = before.clone();
+            let commands = after.series(&mut self.random);
+            if let Some(sent) = self.send_series(&commands) {
+                return (sent, commands, after);
+            }
         }
+        let mut after = before;
+        let command = after.step(&mut self.random);
+        (vec![self.send(&command.0)], vec![command], after)
+    }
+
+    /// Sends commands for each key. `fault` happens while they are in flight.
+    fn step(&mut self, fault: impl FnOnce(&mut Cluster)) {
+        let in_flight: Vec<_> = self.models.clone().into_iter().map(|model| self.begin(model)).collect();
         self.cluster.run(self.random.below(1_000));
         fault(&mut self.cluster);
-        for (at, (sent, command, expected, after)) in under_way.into_iter().enumerate() {
-            let (reply, seed) = (self.reply(sent), self.seed);
-            match reply.error().and_then(|error| error.split(' ').next()) {
+        for (at, (sent, commands, after)) in in_flight.into_iter().enumerate() {
+            let (replies, seed): (Vec<_>, _) =
+                (sent.into_iter().map(|sent| self.reply(sent)).collect(), self.seed);
+            let command = &commands[0].0;
+            // A series is one record: its commands have one fate.
+            match replies[0].error().and_then(|error| error.split(' ').next()) {
                 Some("TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS") => continue,
                 Some("INDOUBT") => {
                     self.in_doubt += 1;
@@ -271,7 +339,10 @@ impl Run {
                     }
                     assert!(after.is(&found), "seed {seed}: {command:.80} was done in part");
                 }
-                _ => assert_eq!(reply, expected, "seed {seed}: {command:.80}"),
+                _ => {
+                    let expected: Vec<_> = commands.iter().map(|(_, reply)| reply.clone()).collect();
+                    assert_eq!(replies, expected, "seed {seed}: {command:.80}");
+                }
             }
             self.models[at] = after;
         }
@@ -311,7 +382,8 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
         let model =
             |(kind, size)| Model { key: format!("{kind:?} {size} {seed}"), kind, size, elements: Vec::new() };
         let (models, random) = (shapes.map(model).collect(), Random::new(seed));
-        let mut run = Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, seed };
+        let mut run =
+            Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, series: 0, seed };
         for round in 0..4 {
             run.victim = run.random.pick(&run.cluster.live()).expect("a node");
             run.step(|cluster| _ = cluster.start());
@@ -327,6 +399,7 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
             }
         }
         in_doubt += run.in_doubt;
+        assert!(run.series > 20, "seed {seed}: {} series", run.series);
     }
     assert!(in_doubt > 0, "no write was in flight when its node died");
 }
@@ -339,7 +412,8 @@ fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
         (0..count).for_each(|machine| _ = cluster.start_on(seat(machine)));
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
         let (models, random) = ([List, SortedSet].map(model).into(), Random::new(seed));
-        let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, seed };
+        let mut run =
+            Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, series: 0, seed };
         for _ in 0..5 {
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}");
             run.settle(count.into());

@@ -111,3 +111,36 @@ fn a_learner_frees_the_memory_of_cuts_before_its_copy_is_complete() {
     assert!(is_copying(&cluster), "nothing is at stake");
     assert!(cluster.engine(learner).bytes_held() + 400_000 < before);
 }
+
+#[test]
+fn most_of_one_large_set_is_stored_without_sending_its_members() {
+    let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    let (mut cluster, nodes) = formed_with(1, EngineConfig::default(), settings, 3);
+    let ask = |cluster: &mut Cluster, node, command: &str| {
+        let args: Vec<_> = command.split(' ').map(str::as_bytes).collect();
+        String::from_utf8(call(cluster, node, 1, &args)).expect("a text")
+    };
+    let (dies, members) =
+        (primary_of(&cluster), (0..20_000).map(|it| format!(" {it} {it}")).collect::<String>());
+    for command in ["SADD s", "ZADD z"] {
+        ask(&mut cluster, dies, &format!("{command}{members}"));
+    }
+    let stored =
+        [("SUNIONSTORE a s", 20_000), ("ZINTERSTORE b 1 z", 20_000), ("ZRANGESTORE c z 1000 14999", 14_000)];
+    for (command, count) in stored {
+        cluster.largest_frame_bytes = 0;
+        assert_eq!(ask(&mut cluster, dies, command), format!(":{count}\r\n"));
+        assert!(cluster.largest_frame_bytes < 5_000, "{command}");
+    }
+    for command in ["SREM s 7", "DEL z"] {
+        assert_eq!(ask(&mut cluster, dies, command), ":1\r\n");
+    }
+    cluster.crash(dies);
+    assert!(cluster.run_until(60 * SECOND_US, whole));
+    let asked = *nodes.iter().find(|&&node| node != dies).expect("two live");
+    for (command, count) in
+        [("SISMEMBER a 7", 1), ("ZCARD b", 20_000), ("ZCARD c", 14_000), ("ZRANK c 1007", 7)]
+    {
+        assert_eq!(ask(&mut cluster, asked, command), format!(":{count}\r\n"), "{command}");
+    }
+}

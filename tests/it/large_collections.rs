@@ -74,7 +74,7 @@ fn the_work_is_that_of_the_elements_that_are_needed() {
             ["large", "tiny"].map(|size| shortest(&mut resp, &command.replace('#', size), 50));
         assert!(large < 10 * tiny, "{command}: {large:?} against {tiny:?}");
     }
-    let reading = shortest(&mut resp, "SUNIONSTORE all slarge", 3);
+    let reading = shortest(&mut resp, "SUNIONSTORE all slarge stiny", 3);
     for command in [
         format!("SUNIONSTORE all {sets}"),
         format!("SDIFFSTORE rest slarge {sets}"),
@@ -106,6 +106,23 @@ fn replies_equal_those_of_a_redis_server() {
          ZUNION 3 z1 ztiny z0 WEIGHTS 0.5 inf 2 AGGREGATE MAX WITHSCORES
          ZINTERCARD 3 zlarge slarge z7
          ZINTERCARD 2 zlarge slarge LIMIT 300
+         SUNIONSTORE stored slarge
+         SREM slarge e7
+         SMEMBERS stored
+         SDIFFSTORE stored zlarge
+         ZINTERSTORE stored 1 zlarge WEIGHTS 1
+         ZRANGE stored 0 -1 WITHSCORES
+         ZDIFFSTORE stored 1 slarge
+         ZRANGE stored 0 -1 WITHSCORES
+         ZUNIONSTORE stored 1 zlarge WEIGHTS 2
+         PEXPIRE stored 100000
+         ZRANGE stored 0 -1 WITHSCORES
+         ZRANGESTORE stored zlarge 3 18000 REV
+         PTTL stored
+         ZRANGESTORE stored stored (0 6 BYSCORE
+         ZRANGE stored 0 -1 WITHSCORES
+         ZRANGESTORE stored zlarge 30000 40000
+         EXISTS stored
          RPUSH llarge e255 e256 e0 e255
          LPOS llarge e255 RANK -1 COUNT 0
          LPOS llarge e256 RANK -2

@@ -9,7 +9,7 @@ use super::spec::CollectionRead;
 use crate::engine::ids::Level;
 use crate::engine::lane::next_random;
 use crate::engine::resp::{Proto, ReplyWriter};
-use crate::engine::store::elements::{Change, Changed, Element, packed};
+use crate::engine::store::elements::{Change, Changed, Element, Elements, packed};
 use crate::engine::store::value::collection::Collection;
 use crate::engine::store::value::sorted_set::Score;
 use crate::engine::store::{EntryKind, KeyRef, Keyspace};
@@ -17,8 +17,10 @@ use arrayvec::ArrayVec;
 use std::collections::HashSet;
 use std::ops::Range;
 
-/// Fewer neighbouring elements are removed one by one: a cut may have to hash the elements of two groups.
-const CUT_LEN_MIN: usize = 512;
+/// Fewer neighbours of a sorted set are removed one by one: a cut may have to hash the members of two groups.
+const CUT_MEMBERS_MIN: usize = 512;
+/// Lists are cut at their ends, where only the items that go are hashed.
+const CUT_ITEMS_MIN: usize = 2;
 /// The first allocation for changes: room for those of a series of short elements.
 const LONG_BYTES: usize = 1 << 10;
 
@@ -172,7 +174,8 @@ pub(super) fn remove_range(
     kind: EntryKind,
     positions: Range<usize>,
 ) -> Result<(), Refusal> {
-    if positions.is_empty() || (positions.len() >= CUT_LEN_MIN && e.keys.cut(key, positions.clone())) {
+    let cut_len_min = if kind == EntryKind::List { CUT_ITEMS_MIN } else { CUT_MEMBERS_MIN };
+    if positions.is_empty() || (positions.len() >= cut_len_min && e.keys.cut(key, positions.clone())) {
         return Ok(());
     }
     let (all, mut changes) = (collection_at(e.keys, key, kind)?, Changes::default());
@@ -203,6 +206,28 @@ pub(super) fn store(
     let count = replace(e, to, kind, changes)?;
     e.reply.count(count as u64);
     Ok(())
+}
+
+/// As [`store`], with the elements at `positions` of the large collection at another key: both share them, as after COPY. Returns
+/// false, and changes nothing, unless they are at least half of such a collection.
+pub(super) fn store_shared(
+    e: &mut Execution<'_, '_>,
+    (to, from): (KeyRef<'_>, KeyRef<'_>),
+    kind: EntryKind,
+    positions: Range<usize>,
+) -> Result<bool, Refusal> {
+    let value = e.keys.look(from).map(|entry| entry.value).filter(|_| from.key != to.key);
+    let len = value.and_then(|value| value.collection(kind)?.large()).map_or(0, Elements::len);
+    let kept = positions.start..positions.end.min(len);
+    let Some(value) = value.filter(|_| len > 0 && 2 * kept.len() >= len).map(|value| value.to_buf()) else {
+        return Ok(false);
+    };
+    let expire_at_ms = e.default_expiry();
+    e.keys.put_copy(to, from, &value, expire_at_ms);
+    remove_range(e, to, kind, kept.end..len)?;
+    remove_range(e, to, kind, 0..kept.start)?;
+    e.reply.count(kept.len() as u64);
+    Ok(true)
 }
 
 /// The count of LPOP, SPOP, ZPOPMIN and similar commands.

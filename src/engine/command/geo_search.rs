@@ -215,7 +215,7 @@ fn hits<'a>(set: &Collection<'a>, query: &Query<'_>) -> Vec<Hit<'a>> {
     let count_max = if query.count == 0 { usize::MAX } else { query.count };
     let in_range = |scores: std::ops::Range<f64>| {
         let (first, end) = (set.rank_of(Score::of(scores.start), b""), Score::of(scores.end));
-        set.ranked_from(first).take_while(move |member| Score::of_member(member) < end)
+        set.iter_from(first).take_while(move |member| Score::of_member(member) < end)
     };
     let hit = |member: Element<'a>| {
         let score = Score::of_member(&member);

@@ -1,6 +1,5 @@
-//! Series: pipelined commands of one name on one large collection, such as the HSETs of a bulk load. They run together: the key
-//! is looked up once, and their changes make one record. Each has the reply that it would have on its own. For
-//! eviction, they are one use of the key.
+//! Series: pipelined commands of one name on one large collection, such as the HSETs of a bulk load. They run as one operation,
+//! and their changes make one record. Each has the reply that it would have on its own. For eviction, they are one use of the key.
 //!
 //! The arguments of a series are those of its commands, end to end. Each command has the fewest that its arity allows.
 

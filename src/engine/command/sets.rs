@@ -2,7 +2,7 @@
 
 use super::collections::{
     Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
-    store as store_changes,
+    store as store_changes, store_shared,
 };
 use super::combining::{Combination, Source};
 use super::execution::{Execution, check_unguarded};
@@ -211,6 +211,13 @@ fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
 fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
     let (to, keys) = (e.key(1), keys_from(e, 2, e.args.len()));
     check_unguarded(e.keys, to)?;
+    if let [from] = keys[..]
+        && store_shared(e, (to, from), Set, 0..usize::MAX)?
+    {
+        // It counts as read.
+        e.keys.get(from);
+        return Ok(());
+    }
     let mut changes = Changes::default();
     each_combined(e, &keys, combination, |member| {
         changes.put_known(Element::new(member, b""));

@@ -207,7 +207,7 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), Refusal> {
         match kind {
             List => all.iter_from(range.start).take(range.len()).map(|item| item.value).collect(),
             Set => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
-            _ => all.ranked_from(range.start).take(range.len()).map(|member| member.name).collect(),
+            _ => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
         }
     };
     if !options.is_ordered && kind == Set && options.to.is_some() {

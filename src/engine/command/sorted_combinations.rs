@@ -1,6 +1,6 @@
 //! Combinations of sorted sets. Sets may take part, too: each of their members has the score 1.
 
-use super::collections::{Changes, check_reply_len, store};
+use super::collections::{Changes, check_reply_len, store, store_shared};
 use super::combining::{Combination, Source, len_of, members};
 use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec, Movable};
@@ -209,6 +209,11 @@ fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refus
     let to = e.key(1);
     let options = options(e, 2, combination)?;
     check_unguarded(e.keys, to)?;
+    if let (&[from], [1.0]) = (&options.keys[..], &options.weights[..])
+        && store_shared(e, (to, from), SortedSet, 0..usize::MAX)?
+    {
+        return Ok(());
+    }
     let mut changes = Changes::default();
     for (score, name) in combine(e.keys, &options, combination) {
         changes.put_known(Element::new(name, score.as_bytes()));

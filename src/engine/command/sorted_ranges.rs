@@ -1,6 +1,6 @@
 //! Ranges of sorted sets, by rank, by score and by name.
 
-use super::collections::{Changes, check_reply_len, collection_at, remove_range, store};
+use super::collections::{Changes, check_reply_len, collection_at, remove_range, store, store_shared};
 use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec};
 use super::lists::range_of;
@@ -211,7 +211,7 @@ impl<'a> Wanted<'a> {
     fn write(&self, set: &Collection<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
         let Options { is_reverse, with_scores, .. } = self.options;
         let (range, start) = (selected(set, &self.options, self.min, self.max), reply.out.len());
-        let mut found = set.ranked_from(range.start).take(range.len());
+        let mut found = set.iter_from(range.start).take(range.len());
         reply.array(array_len(reply, range.len(), with_scores));
         if !is_reverse && !with_scores {
             reply.bulks(found.map(|member| member.name), start + REPLY_BYTES_MAX);
@@ -243,8 +243,12 @@ fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     check_unguarded(e.keys, to)?;
     let set = collection_at(e.keys, from, SortedSet)?.unwrap_or(Collection::EMPTY);
     let range = selected(&set, &options, min, max);
-    let mut changes = Changes::default();
-    set.ranked_from(range.start).take(range.len()).for_each(|member| changes.put_known(member));
+    if store_shared(e, (to, from), SortedSet, range.clone())? {
+        return Ok(());
+    }
+    let set = e.keys.look(from).and_then(|entry| entry.value.collection(SortedSet));
+    let (set, mut changes) = (set.unwrap_or(Collection::EMPTY), Changes::default());
+    set.iter_from(range.start).take(range.len()).for_each(|member| changes.put_known(member));
     store(e, to, SortedSet, changes)
 }
 

@@ -249,7 +249,7 @@ fn take(
     let Some(set) = collection_at(e.keys, key, SortedSet)? else { return Ok(false) };
     let count = count.min(set.len());
     let first = if from_end { set.len() - count } else { 0 };
-    let mut taken: Vec<Element<'_>> = set.ranked_from(first).take(count).collect();
+    let mut taken: Vec<Element<'_>> = set.iter_from(first).take(count).collect();
     if from_end {
         taken.reverse();
     }

@@ -104,10 +104,11 @@ impl Lane {
         self.state.memory.bytes_used() + bytes as u64 <= bytes_max + evictable
     }
 
-    /// Bytes of the entries in these partitions.
+    /// Bytes of the entries in these partitions. Memory of cuts counts as free.
     pub fn led_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
         let led = self.partitions.iter().filter(|partition| which(partition));
-        led.filter_map(|partition| partition.copy.as_ref()).map(|copy| copy.shard.bytes()).sum()
+        let shards = led.filter_map(|partition| partition.copy.as_ref()).map(|copy| &copy.shard);
+        shards.map(|shard| shard.bytes() - shard.cut_bytes(&self.state.memory.arena)).sum()
     }
 
     /// Evicts `bytes` from these partitions, or as many as they can give.

@@ -175,19 +175,10 @@ impl Keyspace<'_> {
         kind: EntryKind,
         changes: &[u8],
         expire_at_ms: u64,
-        (accessed_s, frequency): (u32, u8),
+        used: (u32, u8),
     ) -> Changed {
-        let version = self.hlc.tick(self.now_ms());
-        let map = key.map;
-        let head = EntryView {
-            map,
-            key: key.key,
-            value: Value::new(kind, &[]),
-            expire_at_ms,
-            version,
-            accessed_s,
-            frequency,
-        };
+        let head = self.changed_head(key, kind, expire_at_ms, used);
+        let EntryView { map, version, .. } = head;
         let mut log = |changes| {
             let effect = Effect::Change { map, key: key.key, changes, kind, expire_at_ms, version };
             self.log.push_hashed(&effect, Some(key.hash));
@@ -200,6 +191,19 @@ impl Keyspace<'_> {
             return self.shard.change(self.arena, found, &head, changes, key.hash);
         }
         self.change_on_trial_at(found, key, &head, changes)
+    }
+
+    /// The entry of a collection after a change, with a new version and without its elements.
+    #[inline(always)]
+    pub(super) fn changed_head<'k>(
+        &mut self,
+        KeyRef { map, key, .. }: KeyRef<'k>,
+        kind: EntryKind,
+        expire_at_ms: u64,
+        (accessed_s, frequency): (u32, u8),
+    ) -> EntryView<'k> {
+        let (value, version) = (Value::new(kind, &[]), self.hlc.tick(self.now_ms()));
+        EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency }
     }
 
     /// As [`Shard::change`], so that it can be undone.

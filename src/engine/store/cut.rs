@@ -1,11 +1,12 @@
-//! Cuts: many neighbouring elements of a list or a sorted set are removed at once, with one short record. Each replica frees
+//! Cuts: neighbouring elements of a list or a sorted set are removed at once, with one short record. Each replica frees
 //! their memory later, in steps that change nothing that clients or other replicas see.
 
-use super::arena::Arena;
+use super::arena::{Arena, EntryId};
 use super::elements::{Change, Elements, packed};
 use super::entry::{EntryView, KeyRef};
-use super::keyspace::Keyspace;
-use super::shard::Shard;
+use super::index::Place;
+use super::keyspace::{Found, Keyspace};
+use super::shard::{FREQUENCY_NEW, Shard, now_s};
 use crate::engine::ids::MapId;
 use crate::engine::record::Effect;
 use std::collections::BTreeSet;
@@ -19,11 +20,10 @@ impl Shard {
     pub(super) fn cut(&mut self, arena: &mut Arena, head: &EntryView<'_>, places: Range<&[u8]>) {
         let (key, kind) = (KeyRef::new(head.map, head.key), head.value.kind);
         let Some(found) = self.find(arena, &key) else { return };
-        let Some(collection) = arena.view(found.1).value.collection(kind) else { return };
-        if collection.large().is_some() {
-            self.change_large(arena, found, head, key.hash, |elements| elements.cut(places));
-            return self.note_cut(arena, key.map, key.key);
+        if arena.elements(found.1).is_some() {
+            return self.cut_large(arena, found, head, key.hash, places);
         }
+        let Some(collection) = arena.view(found.1).value.collection(kind) else { return };
         let mut changes = Vec::new();
         for element in collection.iter() {
             if kind.order().cut_place(&element).is_some_and(|place| places.contains(&&place[..])) {
@@ -31,6 +31,33 @@ impl Shard {
             }
         }
         self.change(arena, Some(found), head, &changes, key.hash);
+    }
+
+    /// As [`Shard::cut`], for the large collection that a lookup has found.
+    fn cut_large(
+        &mut self,
+        arena: &mut Arena,
+        found: (Place, EntryId),
+        head: &EntryView<'_>,
+        hash: u64,
+        places: Range<&[u8]>,
+    ) {
+        let mut has_cut = false;
+        self.change_large(arena, found, head, hash, |elements| {
+            let changed = elements.cut(places);
+            has_cut = elements.has_cut();
+            changed
+        });
+        if has_cut {
+            self.note_cut(arena, head.map, head.key);
+        }
+    }
+
+    /// Of its [bytes](Shard::bytes), those of cuts that are still to be freed.
+    pub fn cut_bytes(&self, arena: &Arena) -> u64 {
+        let keys = self.cut_keys().into_iter().flatten();
+        let entries = keys.filter_map(|(map, key)| self.find(arena, &KeyRef::new(*map, key)));
+        entries.filter_map(|(_, id)| arena.elements(id)).map(Elements::cut_bytes).sum()
     }
 
     /// The collection at a key may have memory of a cut.
@@ -59,24 +86,25 @@ impl Shard {
 }
 
 impl Keyspace<'_> {
-    /// Removes the items at these positions from the list at a key, or the members of these ranks from the sorted set.
-    /// Returns false, and changes nothing, during a trial or if they are not all there.
+    /// Removes the items at these positions from the large list at a key, or the members of these ranks from the large sorted
+    /// set. Returns false, and changes nothing, during a trial or if they are not all there.
     pub fn cut(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
         let Some(found) = self.live(&key).filter(|_| self.trial.is_none() && !positions.is_empty()) else {
             return false;
         };
-        let collection = self.arena.view(found.id).value.collection(found.kind);
-        let place_at = |position| found.kind.order().cut_place(&collection?.at(position)?);
+        let Found { place, id, kind, expire_at_ms, .. } = found;
+        let elements = self.arena.elements(id);
+        let place_at = |position| kind.order().cut_place(&elements?.at(position)?);
         let (Some(from), Some(mut until)) = (place_at(positions.start), place_at(positions.end - 1)) else {
             return false;
         };
         // The next place after the last element.
         until.push(0);
-        let (version, kind, expire_at_ms) = (self.hlc.tick(self.now_ms()), found.kind, found.expire_at_ms);
-        let KeyRef { map, key, hash } = key;
+        let head = self.changed_head(key, kind, expire_at_ms, (now_s(self.context.now), FREQUENCY_NEW));
+        let (KeyRef { map, key, hash }, version) = (key, head.version);
         let effect = Effect::Cut { map, key, from: &from, until: &until, kind, expire_at_ms, version };
         self.log.push_hashed(&effect, Some(hash));
-        self.shard.apply(self.arena, &effect, self.context.now);
+        self.shard.cut_large(self.arena, (place, id), &head, hash, &from..&until);
         true
     }
 }

@@ -534,6 +534,10 @@ impl Shard {
         self.idle_from = prefix;
     }
 
+    pub(super) fn cut_keys(&self) -> Option<&CutKeys> {
+        self.cut_keys.as_deref()
+    }
+
     pub(super) fn cut_keys_mut(&mut self) -> &mut Option<Box<CutKeys>> {
         &mut self.cut_keys
     }

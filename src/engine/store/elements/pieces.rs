@@ -15,6 +15,7 @@ use bound::{Bound, Sought};
 use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
 use piece::Piece;
+use sizes::PIECE_BYTES_MIN;
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -31,6 +32,7 @@ mod iter;
 mod piece;
 mod prefetching;
 mod search;
+mod sizes;
 #[cfg(test)]
 mod tests;
 
@@ -40,14 +42,11 @@ pub use prefetching::{HINTS_MAX, Hint};
 
 /// Pieces of lists are larger: the names of items add ten bytes to each, which leaves less for everything else.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
-/// A piece that gets smaller than this is merged with a neighbour.
-const PIECE_BYTES_MIN: usize = PIECE_BYTES_MAX / 4;
 /// Items of lists that are removed together: they are next to each other. Others have to be sorted first.
 const ITEMS_MAX: usize = 4_096;
 const GROUP_LEN_MAX: usize = 128;
 /// Looking at this many pieces takes as long as freeing one.
 const PIECES_PASSED: usize = 16;
-const GROUP_LEN_MIN: usize = GROUP_LEN_MAX / 8;
 
 #[derive(Clone, Debug)]
 struct Group {
@@ -59,6 +58,35 @@ struct Group {
     expiries: Expiries,
     /// At least one.
     pieces: Arc<Vec<Piece>>,
+}
+
+/// Which index of its collection an [`Elements`] is. A sorted set has two.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Index {
+    #[default]
+    Only,
+    ByName,
+    /// Its names are those of [`ranked`].
+    ByValue,
+}
+
+impl Index {
+    /// The element that an entry stands for.
+    #[inline(always)]
+    fn element_of<'a>(self, entry: Element<'a>) -> Element<'a> {
+        if self == Index::ByValue { member_of(&entry) } else { entry }
+    }
+
+    /// An entry's part of the digest. A sorted set's digest is that of its index by value.
+    #[inline]
+    fn hash_of(self, entry: &Element<'_>) -> u64 {
+        if self == Index::ByName { 0 } else { self.element_of(*entry).hash() }
+    }
+
+    fn digest_of(self, pieces: &[Piece]) -> u64 {
+        let entries = pieces.iter().flat_map(|piece| packed::elements(&piece.bytes));
+        entries.fold(0, |sum, entry| sum.wrapping_add(self.hash_of(&entry)))
+    }
 }
 
 /// A large collection. Cloning it costs little, whatever its size.
@@ -73,10 +101,9 @@ pub struct Elements {
     digest: u64,
     /// Bytes of memory that the pieces take.
     bytes: u64,
-    /// The same elements by value: their names are those of [`ranked`].
+    /// The same elements by value.
     ranking: Option<Box<Elements>>,
-    /// Whether this is such an index by value.
-    is_ranking: bool,
+    index: Index,
     /// Groups that a cut has taken out, until they are freed. They count only in `bytes`.
     cut: Vec<Group>,
     /// The number of their elements.
@@ -100,7 +127,7 @@ impl Default for Elements {
             digest: 0,
             bytes: 0,
             ranking: None,
-            is_ranking: false,
+            index: Index::Only,
             cut: Vec::new(),
             cut_count: 0,
             due_s: NEVER_S,
@@ -127,20 +154,13 @@ fn member_of<'a>(entry: &Element<'a>) -> Element<'a> {
     Element::new(name, value)
 }
 
-/// The hash of an element; in an index by value, that of its member.
-#[inline]
-fn hash_of(element: &Element<'_>, is_ranking: bool) -> u64 {
-    if is_ranking { member_of(element).hash() } else { element.hash() }
-}
-
 impl Group {
     /// A group of these pieces, of which there is at least one.
-    fn of(pieces: Vec<Piece>, is_ranking: bool) -> Group {
-        let elements = pieces.iter().flat_map(|piece| packed::elements(&piece.bytes));
+    fn of(pieces: Vec<Piece>, digest: u64) -> Group {
         Group {
             from: pieces[0].from.clone(),
             count: pieces.iter().map(|piece| piece.count as usize).sum(),
-            digest: elements.fold(0, |sum, element| sum.wrapping_add(hash_of(&element, is_ranking))),
+            digest,
             expiries: Expiries::of(&pieces),
             pieces: Arc::new(pieces),
         }
@@ -202,11 +222,14 @@ fn holding<T>(items: &[T], len: usize, position: usize, count: impl Fn(&T) -> us
 impl Elements {
     /// A collection of the elements in one piece.
     pub fn of(order: Order, bytes: &[u8]) -> Elements {
-        let ranking = (order == Order::Value)
-            .then(|| Box::new(Elements { order: Order::Name, is_ranking: true, ..Elements::default() }));
-        let mut elements = Elements { order, ranking, ..Elements::default() };
-        if order == Order::Name {
-            elements.piece_bytes_max = LIST_PIECE_BYTES_MAX - OVERHEAD_BYTES;
+        let mut elements = Elements { order, ..Elements::default() };
+        match order {
+            Order::Hash => {}
+            Order::Name => elements.piece_bytes_max = LIST_PIECE_BYTES_MAX - OVERHEAD_BYTES,
+            Order::Value => {
+                let ranking = Elements { order: Order::Name, index: Index::ByValue, ..Elements::default() };
+                (elements.index, elements.ranking) = (Index::ByName, Some(Box::new(ranking)));
+            }
         }
         let is_put = |change| matches!(change, Change::Put(_));
         if bytes.len() >= BUILT_BYTES_MIN && packed::changes(bytes).all(is_put) {
@@ -273,21 +296,21 @@ impl Elements {
     /// The element at a position; in a sorted set, the member of that rank.
     #[inline(always)]
     pub fn at(&self, position: usize) -> Option<Element<'_>> {
-        let &Elements { ref groups, count, is_ranking, .. } = self.ordered();
+        let &Elements { ref groups, count, index, .. } = self.ordered();
         let (at, position) = holding(groups, count, position, |group| group.count);
         let Group { pieces, count, .. } = groups.get(at)?;
         let (at, position) = holding(pieces, *count, position, |piece| piece.count as usize);
-        pieces[at].at(position).map(|element| if is_ranking { member_of(&element) } else { element })
+        pieces[at].at(position).map(|entry| index.element_of(entry))
     }
 
     /// The elements from a [position](Elements::at) on.
     #[inline(always)]
     pub fn iter_from(&self, position: usize) -> Iter<'_> {
-        let &Elements { ref groups, count, is_ranking, .. } = self.ordered();
+        let &Elements { ref groups, count, index, .. } = self.ordered();
         let (at, position) = holding(groups, count, position, |group| group.count);
         let [group, groups @ ..] = &groups[at..] else { return Iter::default() };
         let (at, position) = holding(&group.pieces, group.count, position, |piece| piece.count as usize);
-        Iter::new(group.pieces[at].after(position), &group.pieces[at + 1..], groups, is_ranking)
+        Iter::new(group.pieces[at].after(position), &group.pieces[at + 1..], groups, index)
     }
 
     /// How many elements come before this value and name in the order by value.
@@ -304,7 +327,7 @@ impl Elements {
 
     /// All elements.
     pub fn iter(&self) -> Iter<'_> {
-        Iter::new(&[], &[], &self.ordered().groups, self.ranking.is_some())
+        Iter::new(&[], &[], &self.ordered().groups, self.ordered().index)
     }
 
     /// Visits the elements from a place in the order on, piece by piece, until `visit` returns false after a piece.
@@ -344,9 +367,8 @@ impl Elements {
     /// A sorted set is read by value: a member whose value changes between two calls may be missed, or read twice.
     pub fn read(&self, from: &Place, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<Place>, usize) {
         let (count, bytes) = (Cell::new(0), Cell::new(0));
-        let visit = |element| {
-            let element = if self.ranking.is_some() { member_of(&element) } else { element };
-            packed::push(&Change::Put(element), out);
+        let visit = |entry| {
+            packed::push(&Change::Put(self.ordered().index.element_of(entry)), out);
             count.set(count.get() + 1);
             bytes.set(out.len());
         };
@@ -447,8 +469,13 @@ impl Elements {
     fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> usize {
         let located = self.locate(packed::place_in(self.order, first, &mut [0; 8]));
         let Some((group_at, at)) = located else { return names.len() };
-        let mut removed =
-            if self.order == Order::Name { self.remove_neighbours(group_at, at, names) } else { 0 };
+        let mut next = names.iter();
+        let is_next = |name: &[u8]| next.next().is_some_and(|next| packed::is_same(next, name));
+        let mut removed = if self.order == Order::Name {
+            self.remove_neighbours((group_at, at), first, is_next)
+        } else {
+            0
+        };
         let is_here = |name: &&&[u8]| {
             self.covers((group_at, at), Sought::new(packed::place_in(self.order, name, &mut [0; 8])))
         };
@@ -466,18 +493,24 @@ impl Elements {
         of_piece
     }
 
-    /// Removes the first of these elements from a piece that is ordered by name, all at once: as many as follow each other
-    /// there, and never expire. Returns their number.
-    fn remove_neighbours(&mut self, group_at: usize, at: usize, names: &[&[u8]]) -> usize {
+    /// Removes neighbours from a piece that is ordered by name, all at once: from a name on, while `goes` accepts their names
+    /// and they never expire. Returns their number.
+    #[inline(always)]
+    fn remove_neighbours(
+        &mut self,
+        (group_at, at): (usize, usize),
+        from: &[u8],
+        mut goes: impl FnMut(&[u8]) -> bool,
+    ) -> usize {
         let group = &mut self.groups[group_at];
         let piece = &mut Arc::make_mut(&mut group.pieces)[at];
-        let start = names.first().map_or(0, |first| piece.seek(Order::Name, first).0.start);
+        let start = piece.seek(Order::Name, from).0.start;
         let (mut rest, mut end, mut count, mut lost) = (&piece.bytes[start..], start, 0, 0u64);
-        while let (Some(name), Some(element)) = (names.get(count), packed::take_element(&mut rest))
-            && packed::is_same(name, element.name)
+        while let Some(element) = packed::take_element(&mut rest)
+            && goes(element.name)
             && element.expire_at_ms == 0
         {
-            lost = lost.wrapping_add(hash_of(&element, self.is_ranking));
+            lost = lost.wrapping_add(self.index.hash_of(&element));
             (end, count) = (piece.bytes.len() - rest.len(), count + 1);
         }
         if count == 0 {
@@ -507,7 +540,7 @@ impl Elements {
         let piece = Piece::new(Bound::default(), &[]);
         self.bytes += piece.size();
         // Most collections never have a second group.
-        self.groups = vec![Group::of(vec![piece], self.is_ranking)];
+        self.groups = vec![Group::of(vec![piece], 0)];
         (0, 0)
     }
 
@@ -519,10 +552,10 @@ impl Elements {
         let is_last = is_last_group && at + 1 == pieces.len();
         let piece = &mut pieces[at];
         let (place, found) = piece.seek(self.order, change.name());
-        let name_hash = (!self.is_ranking).then(|| packed::name_hash(change.name()));
+        let name_hash = (self.index == Index::Only).then(|| packed::name_hash(change.name()));
         let hash = |element: &Element<'_>| match name_hash {
             Some(name_hash) => element.hash_with(name_hash),
-            None => member_of(element).hash(),
+            None => self.index.hash_of(element),
         };
         let new = if let Change::Put(element) = change { Some(element) } else { None };
         let gained = new.map_or(0, hash).wrapping_sub(found.as_ref().map_or(0, hash));
@@ -572,68 +605,6 @@ impl Elements {
             self.restore_sizes(group_at, at, grown < 0);
         }
         ranking_grown.unwrap_or(grown)
-    }
-
-    /// Splits or merges the piece at a position, if a change has made it too large or too small.
-    fn restore_sizes(&mut self, group_at: usize, at: usize, has_shrunk: bool) {
-        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
-        let piece = &mut pieces[at];
-        if piece.bytes.len() > self.piece_bytes_max && piece.count > 1 {
-            self.bytes -= piece.size();
-            let upper = piece.split(self.order);
-            self.bytes += piece.size() + upper.as_ref().map_or(0, Piece::size);
-            upper.into_iter().for_each(|upper| pieces.insert(at + 1, upper));
-            if pieces.len() > GROUP_LEN_MAX {
-                self.split_group(group_at, GROUP_LEN_MAX / 2);
-            }
-        } else if has_shrunk && piece.bytes.len() < PIECE_BYTES_MIN {
-            let is_empty = piece.bytes.is_empty();
-            let merged = if at + 1 < pieces.len() { at } else { at.saturating_sub(1) };
-            if is_empty && pieces.len() > 1 {
-                let empty = pieces.remove(at);
-                self.bytes -= empty.size();
-                if at == 0 {
-                    pieces[0].from = empty.from;
-                }
-            } else if let [lower, upper, ..] = &pieces[merged..]
-                && lower.bytes.len() + upper.bytes.len() <= PIECE_BYTES_MAX - PIECE_BYTES_MIN
-            {
-                let whole = Piece::new(lower.from.clone(), &[&lower.bytes, &upper.bytes]);
-                self.bytes = self.bytes + whole.size() - lower.size() - upper.size();
-                pieces[merged] = whole;
-                pieces.remove(merged + 1);
-            }
-            if pieces.len() < GROUP_LEN_MIN {
-                self.merge_group(group_at);
-            }
-        }
-    }
-
-    /// Moves the pieces of a group from an index on into a new group.
-    fn split_group(&mut self, at: usize, pieces_at: usize) {
-        let lower = &mut self.groups[at];
-        let pieces = Arc::make_mut(&mut lower.pieces);
-        let upper = Group::of(pieces.split_off(pieces_at), self.is_ranking);
-        // A list that grows at its end doesn't come back to them.
-        pieces.shrink_to_fit();
-        lower.count -= upper.count;
-        lower.digest = lower.digest.wrapping_sub(upper.digest);
-        lower.expiries = Expiries::of(pieces);
-        self.groups.insert(at + 1, upper);
-    }
-
-    /// Merges a small group with a neighbour, if both fit into one.
-    fn merge_group(&mut self, at: usize) {
-        let at = if at + 1 < self.groups.len() { at } else { at.saturating_sub(1) };
-        if let [lower, upper, ..] = &mut self.groups[at..]
-            && lower.pieces.len() + upper.pieces.len() <= GROUP_LEN_MAX / 2
-        {
-            Arc::make_mut(&mut lower.pieces).extend(upper.pieces.iter().cloned());
-            lower.count += upper.count;
-            lower.digest = lower.digest.wrapping_add(upper.digest);
-            lower.expiries = lower.expiries.and(upper.expiries);
-            self.groups.remove(at + 1);
-        }
     }
 
     /// Frees up to `budget` pieces. Returns whether none are left.

@@ -105,19 +105,19 @@ impl<'a> Collection<'a> {
         found.filter(|element| !element.has_expired(self.now_ms))
     }
 
-    /// The elements from a position on.
-    pub fn iter_from(&self, position: usize) -> impl Iterator<Item = Element<'a>> + use<'a> {
-        let stored = match self.stored {
+    /// The elements from a position on, expired ones included: items of lists and members of sorted sets never expire.
+    #[inline(always)]
+    pub fn iter_from(&self, position: usize) -> Iter<'a> {
+        match self.stored {
             Stored::Small(bytes) => Iter::packed(packed::after(bytes, position)),
             Stored::Large(elements) => elements.iter_from(position),
-        };
-        let now_ms = self.now_ms;
-        stored.filter(move |element| !element.has_expired(now_ms))
+        }
     }
 
     /// All elements.
     pub fn iter(&self) -> impl Iterator<Item = Element<'a>> + use<'a> {
-        self.iter_from(0)
+        let now_ms = self.now_ms;
+        self.iter_from(0).filter(move |element| !element.has_expired(now_ms))
     }
 
     /// Visits elements from a cursor on, about `count` if there are as many, and returns the cursor to continue from.

@@ -2,7 +2,7 @@
 
 use super::collection::{Collection, Stored};
 use super::{Traits, Value};
-use crate::engine::store::elements::{Element, Iter, Order, packed};
+use crate::engine::store::elements::{Element, Order, packed};
 
 pub(super) const TRAITS: Traits = Traits {
     name: "zset",
@@ -55,15 +55,6 @@ impl Score {
 }
 
 impl<'a> Collection<'a> {
-    /// The members by score, from a position in that order on.
-    #[inline(always)]
-    pub fn ranked_from(&self, position: usize) -> Iter<'a> {
-        match self.stored {
-            Stored::Small(bytes) => Iter::packed(packed::after(bytes, position)),
-            Stored::Large(elements) => elements.iter_from(position),
-        }
-    }
-
     /// How many members come before this score and name.
     pub fn rank_of(&self, score: Score, name: &[u8]) -> usize {
         match self.stored {

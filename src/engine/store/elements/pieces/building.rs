@@ -41,9 +41,10 @@ impl Elements {
         self.due_s = pieces.iter().map(|piece| piece.due_s).min().unwrap_or(NEVER_S);
         let mut pieces = pieces.into_iter().peekable();
         while pieces.peek().is_some() {
-            let group = Group::of(pieces.by_ref().take(GROUP_LEN).collect(), self.is_ranking);
-            self.digest = self.digest.wrapping_add(group.digest);
-            self.groups.push(group);
+            let pieces: Vec<_> = pieces.by_ref().take(GROUP_LEN).collect();
+            let digest = self.index.digest_of(&pieces);
+            self.digest = self.digest.wrapping_add(digest);
+            self.groups.push(Group::of(pieces, digest));
         }
     }
 }

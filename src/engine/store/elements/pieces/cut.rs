@@ -29,10 +29,30 @@ impl Elements {
         let before = self.len();
         match &mut self.ranking {
             Some(ranking) => ranking.cut_groups(places),
-            None if self.order == Order::Name => self.cut_groups(places),
+            None if self.order == Order::Name => self.cut_items(places),
             None => {}
         }
         Changed { removed: before - self.len(), count: self.len(), ..Changed::default() }
+    }
+
+    /// A range of a list. One within two pieces is freed at once.
+    fn cut_items(&mut self, places: Range<&[u8]>) {
+        let (Some(first), Some(last)) = (self.locate(places.start), self.locate(places.end)) else { return };
+        if first.0 != last.0 || !(first.1..first.1 + 2).contains(&last.1) || self.expires() {
+            return self.cut_groups(places);
+        }
+        let cut_piece = |elements: &mut Elements, (group_at, at)| {
+            let removed = elements
+                .remove_neighbours((group_at, at), places.start, |name| packed::is_before(name, places.end));
+            elements.restore_sizes(group_at, at, removed > 0);
+        };
+        cut_piece(self, last);
+        // The pieces may have been merged.
+        if first != last
+            && let Some(first) = self.locate(places.start)
+        {
+            cut_piece(self, first);
+        }
     }
 
     fn cut_groups(&mut self, places: Range<&[u8]>) {
@@ -43,13 +63,7 @@ impl Elements {
             self.digest = self.digest.wrapping_sub(group.digest);
             self.cut.push(group);
         }
-        if first == 0
-            && let Some(group) = self.groups.first_mut()
-        {
-            // The first piece has the lowest bound, whatever it contains.
-            group.from = Bound::default();
-            Arc::make_mut(&mut group.pieces)[0].from = Bound::default();
-        }
+        self.lower_first_bound();
         self.merge_group(first.saturating_sub(1));
         self.is_due_too_early = true;
         self.correct_due();

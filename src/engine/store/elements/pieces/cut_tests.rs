@@ -104,3 +104,45 @@ fn items_that_are_added_together_fill_the_pieces_at_the_ends() {
     let per_element = elements.bytes() as f64 / model.len() as f64;
     assert!((26.0..29.0).contains(&per_element), "{per_element}");
 }
+
+#[test]
+fn short_ranges_of_a_list_are_cut_wherever_they_lie() {
+    let (mut elements, mut model) = (Elements::of(Order::Name, &[]), Model::new());
+    for step in 0..6_000 {
+        let below = |draw: u64, bound: u64| mix(step, draw) % bound;
+        // Long stretches of one length have a stride.
+        let (first, value) =
+            (below(0, 30_000), vec![7; if step % 40 == 0 { below(1, 3_000) as usize } else { 16 }]);
+        let names: Vec<_> = (first..first + below(2, 100)).map(u64::to_be_bytes).collect();
+        elements.change(names.iter().map(|name| Change::Put(Element::new(name, &value))));
+        model.extend(names.iter().map(|name| (name.to_vec(), (value.clone(), 0))));
+        // Some are empty, or end before their start.
+        let [from, until] = [10, below(4, 150)].map(|add| (below(3, 30_000) + add).to_be_bytes().to_vec());
+        let gone = model.extract_if(from.clone()..until.clone().max(from.clone()), |_, _| true).count();
+        assert_eq!(elements.cut(&from[..]..&until[..]).removed, gone, "step {step}");
+        if step % 500 == 0 {
+            check_readers(&elements, Order::Name, &model);
+        }
+    }
+    check_readers(&elements, Order::Name, &model);
+}
+
+/// Regression: groups that were emptied beside large ones stayed, and every pop passed all of them.
+#[test]
+fn a_queue_leaves_nothing_behind() {
+    const LEN: u64 = 3_000;
+    for (order, is_down) in [Order::Name, Order::Value].into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let name = |step: u64| [if is_down { u64::MAX - step } else { step }.to_be_bytes(); 25].concat();
+        let (mut elements, mut bytes_once) = (Elements::of(order, &[]), 0);
+        for step in 0..30 * LEN {
+            elements.change([Change::Put(Element::new(&name(step), &[0; 8]))].into_iter());
+            if let Some(oldest) = step.checked_sub(LEN) {
+                elements.change([Change::Remove(&name(oldest))].into_iter());
+            }
+            bytes_once = if step == 2 * LEN { elements.ordered().bytes } else { bytes_once };
+        }
+        let Elements { groups, bytes, .. } = elements.ordered();
+        assert!(groups.iter().all(|group| group.count > 0), "{order:?}: {} groups", groups.len());
+        assert!(*bytes < bytes_once + bytes_once / 100, "{order:?}: {bytes} bytes after {bytes_once}");
+    }
+}

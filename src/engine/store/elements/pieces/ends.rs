@@ -1,8 +1,12 @@
 //! The ends of a collection that is ordered by name, where a list grows.
 
-use super::{Bound, Elements, GROUP_LEN_MAX, Piece, hash_of};
+use super::{Bound, Elements, GROUP_LEN_MAX, Piece};
 use crate::engine::store::elements::packed::{self, Element};
 use std::sync::Arc;
+
+/// The pieces of a new group at an end: few, as their elements are hashed again. With one, a stack would add and remove the group all
+/// the time.
+const END_GROUP_LEN: usize = 4;
 
 impl Elements {
     /// Adds the first of these items to the piece at one end, all at once: as many as fit there, of those that each lie beyond
@@ -29,7 +33,7 @@ impl Elements {
         self.bytes -= piece.size();
         piece.add_at_end(is_front, added);
         self.bytes += piece.size();
-        let gained = added.iter().fold(0u64, |sum, item| sum.wrapping_add(hash_of(item, self.is_ranking)));
+        let gained = added.iter().fold(0u64, |sum, item| sum.wrapping_add(self.index.hash_of(item)));
         (group.digest, self.digest) = (group.digest.wrapping_add(gained), self.digest.wrapping_add(gained));
         (group.count, self.count) = (group.count + added.len(), self.count + added.len());
         added.iter().for_each(|item| self.note_len(item));
@@ -55,7 +59,8 @@ impl Elements {
             pieces.push(piece);
         }
         if pieces.len() > GROUP_LEN_MAX {
-            self.split_group(group_at, GROUP_LEN_MAX / 2);
+            let pieces_at = if is_first { END_GROUP_LEN } else { pieces.len() - END_GROUP_LEN };
+            self.split_group(group_at, pieces_at);
         }
     }
 }

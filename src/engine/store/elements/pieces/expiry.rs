@@ -1,7 +1,7 @@
 //! When elements of a large collection expire. Most are counted and found without looking at each of them, even if
 //! millions expire at the same time.
 
-use super::{Elements, Group, Piece, hash_of};
+use super::{Elements, Group, Piece};
 use crate::engine::store::due::{NEVER_S, due_s};
 use crate::engine::store::elements::packed::{self, Change};
 use std::sync::Arc;
@@ -143,7 +143,7 @@ impl Elements {
                     continue;
                 }
             }
-            let hash = hash_of(&element, self.is_ranking);
+            let hash = self.index.hash_of(&element);
             (self.digest, group.digest) = (self.digest.wrapping_sub(hash), group.digest.wrapping_sub(hash));
             expired += usize::from(element.expire_at_ms != 0);
         }

@@ -1,6 +1,6 @@
 //! The elements of a collection, one after the other.
 
-use super::{Group, Piece, member_of};
+use super::{Group, Index, Piece};
 use crate::engine::store::elements::packed::{self, Element};
 use std::slice;
 
@@ -10,8 +10,7 @@ pub struct Iter<'a> {
     rest: &'a [u8],
     pieces: slice::Iter<'a, Piece>,
     groups: slice::Iter<'a, Group>,
-    /// Whether they are of the index by value, in which each name begins with the value.
-    is_ranking: bool,
+    index: Index,
 }
 
 impl<'a> Iter<'a> {
@@ -21,13 +20,8 @@ impl<'a> Iter<'a> {
     }
 
     /// The elements in `rest`, then those of the pieces, and of the groups.
-    pub(super) fn new(
-        rest: &'a [u8],
-        pieces: &'a [Piece],
-        groups: &'a [Group],
-        is_ranking: bool,
-    ) -> Iter<'a> {
-        Iter { rest, pieces: pieces.iter(), groups: groups.iter(), is_ranking }
+    pub(super) fn new(rest: &'a [u8], pieces: &'a [Piece], groups: &'a [Group], index: Index) -> Iter<'a> {
+        Iter { rest, pieces: pieces.iter(), groups: groups.iter(), index }
     }
 
     #[cold]
@@ -50,7 +44,6 @@ impl<'a> Iterator for Iter<'a> {
         if self.rest.is_empty() {
             self.rest = self.next_piece()?;
         }
-        let element = packed::take_element(&mut self.rest)?;
-        Some(if self.is_ranking { member_of(&element) } else { element })
+        packed::take_element(&mut self.rest).map(|entry| self.index.element_of(entry))
     }
 }

@@ -33,7 +33,7 @@ fn check_index(elements: &Elements) {
     }
     for group in &elements.groups {
         assert_eq!(*group.from, *group.pieces[0].from);
-        let exact = Group::of(group.pieces.to_vec(), elements.is_ranking);
+        let exact = Group::of(group.pieces.to_vec(), elements.index.digest_of(&group.pieces));
         assert_eq!((group.count, group.digest), (exact.count, exact.digest));
     }
 }
@@ -183,7 +183,7 @@ fn many_elements_are_the_same_built_at_once_or_one_by_one() {
         let mut grown = Elements::of(order, &[]);
         grown.change(packed::changes(&bytes));
         check(&built, &model);
-        assert_eq!((built.due_s, built.digest), (grown.due_s, grown.digest));
+        assert_eq!((built.due_s, built.digest()), (grown.due_s, grown.digest()));
         assert!(built.bytes() < grown.bytes(), "{} {}", built.bytes(), grown.bytes());
         assert!(order == Order::Hash || built.iter().eq(grown.iter()));
         // It changes like any other.

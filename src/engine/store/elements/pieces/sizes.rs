@@ -1,0 +1,91 @@
+//! Pieces and groups are split and merged as they grow and shrink.
+
+use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Piece};
+use crate::engine::store::elements::PIECE_BYTES_MAX;
+use std::sync::Arc;
+
+/// A piece that gets smaller than this is merged with a neighbour.
+pub(super) const PIECE_BYTES_MIN: usize = PIECE_BYTES_MAX / 4;
+const GROUP_LEN_MIN: usize = GROUP_LEN_MAX / 8;
+
+impl Elements {
+    /// Splits or merges the piece at a position, if a change has made it too large or too small.
+    pub(super) fn restore_sizes(&mut self, group_at: usize, at: usize, has_shrunk: bool) {
+        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
+        let piece = &mut pieces[at];
+        if piece.bytes.len() > self.piece_bytes_max && piece.count > 1 {
+            self.bytes -= piece.size();
+            let upper = piece.split(self.order);
+            self.bytes += piece.size() + upper.as_ref().map_or(0, Piece::size);
+            upper.into_iter().for_each(|upper| pieces.insert(at + 1, upper));
+            if pieces.len() > GROUP_LEN_MAX {
+                self.split_group(group_at, GROUP_LEN_MAX / 2);
+            }
+        } else if has_shrunk && piece.bytes.len() < PIECE_BYTES_MIN {
+            let is_empty = piece.bytes.is_empty();
+            let merged = if at + 1 < pieces.len() { at } else { at.saturating_sub(1) };
+            if is_empty && pieces.len() > 1 {
+                let empty = pieces.remove(at);
+                self.bytes -= empty.size();
+                if at == 0 {
+                    pieces[0].from = empty.from;
+                }
+            } else if let [lower, upper, ..] = &pieces[merged..]
+                && lower.bytes.len() + upper.bytes.len() <= PIECE_BYTES_MAX - PIECE_BYTES_MIN
+            {
+                let whole = Piece::new(lower.from.clone(), &[&lower.bytes, &upper.bytes]);
+                self.bytes = self.bytes + whole.size() - lower.size() - upper.size();
+                pieces[merged] = whole;
+                pieces.remove(merged + 1);
+            }
+            if pieces.len() < GROUP_LEN_MIN {
+                self.merge_group(group_at);
+            }
+        }
+    }
+
+    /// Moves the pieces of a group from an index on into a new group.
+    pub(super) fn split_group(&mut self, at: usize, pieces_at: usize) {
+        let lower = &mut self.groups[at];
+        let pieces = Arc::make_mut(&mut lower.pieces);
+        let upper = pieces.split_off(pieces_at);
+        // Only the smaller part is read.
+        let digest = match upper.len() <= pieces.len() {
+            true => self.index.digest_of(&upper),
+            false => lower.digest.wrapping_sub(self.index.digest_of(pieces)),
+        };
+        let upper = Group::of(upper, digest);
+        // A list that grows at its end doesn't come back to them.
+        pieces.shrink_to_fit();
+        lower.count -= upper.count;
+        lower.digest = lower.digest.wrapping_sub(upper.digest);
+        lower.expiries = Expiries::of(pieces);
+        self.groups.insert(at + 1, upper);
+    }
+
+    /// Merges a small group with a neighbour, if both fit into one. An empty one is removed, however large they are.
+    pub(super) fn merge_group(&mut self, at: usize) {
+        if self.groups.len() > 1 && self.groups[at].count == 0 {
+            self.bytes -= self.groups.remove(at).pieces.iter().map(Piece::size).sum::<u64>();
+            return self.lower_first_bound();
+        }
+        let at = if at + 1 < self.groups.len() { at } else { at.saturating_sub(1) };
+        if let [lower, upper, ..] = &mut self.groups[at..]
+            && lower.pieces.len() + upper.pieces.len() <= GROUP_LEN_MAX / 2
+        {
+            Arc::make_mut(&mut lower.pieces).extend(upper.pieces.iter().cloned());
+            lower.count += upper.count;
+            lower.digest = lower.digest.wrapping_add(upper.digest);
+            lower.expiries = lower.expiries.and(upper.expiries);
+            self.groups.remove(at + 1);
+        }
+    }
+
+    /// Gives the first piece the lowest bound, after the groups before it were removed.
+    pub(super) fn lower_first_bound(&mut self) {
+        if let Some(group) = self.groups.first_mut().filter(|group| !group.from.is_empty()) {
+            group.from = Bound::default();
+            Arc::make_mut(&mut group.pieces)[0].from = Bound::default();
+        }
+    }
+}
