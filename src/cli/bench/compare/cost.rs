@@ -45,7 +45,7 @@ impl Costly for RedisBenchmark {
     }
 
     async fn send(&self, at: SocketAddr) -> Result<f64, Failure> {
-        self.run(at).await
+        Ok(self.run(at).await?)
     }
 }
 
