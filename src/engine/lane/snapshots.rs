@@ -11,8 +11,11 @@ pub struct SnapshotPace {
     in_flight: BTreeMap<NodeId, usize>,
     /// When the budget covers everything sent so far.
     paid_us: u64,
-    /// Snapshots that have chunks to send, by receiver and partition.
-    waiting: VecDeque<(NodeId, PartitionId)>,
+    /// The partitions that have chunks to send to a node. The first keeps its place: their snapshots end one after the other, not
+    /// all at the last moment.
+    waiting: BTreeMap<NodeId, VecDeque<PartitionId>>,
+    /// The receiver of the last turn: they take turns.
+    last: Option<NodeId>,
     /// Whether a turn has begun, and its chunk is not sent yet.
     is_turn: bool,
 }
@@ -21,25 +24,19 @@ impl Lane {
     /// Whether [`Lane::send_chunk`] has anything to do.
     #[inline]
     pub fn has_chunk_due(&self, now_us: u64) -> bool {
-        self.state.snapshots.next_due(now_us, &self.state.facts.config).is_some()
+        let pace = &self.state.snapshots;
+        !pace.waiting.is_empty() && pace.next_due(now_us, &self.state.facts.config).is_some()
     }
 
-    /// Gives a turn to the first snapshot that waits and has room. Returns whether there was one.
+    /// Gives a turn to a snapshot that waits and has room. Returns whether there was one.
     pub fn send_chunk(&mut self) -> bool {
         let Lane { partitions, state, .. } = self;
-        let due = state.snapshots.next_due(state.facts.now.mono_us, &state.facts.config);
-        let Some((at, (node, id))) = due.and_then(|at| Some((at, state.snapshots.waiting.remove(at)?)))
+        let Some((node, id)) = state.snapshots.begin_turn(state.facts.now.mono_us, &state.facts.config)
         else {
             return false;
         };
-        state.snapshots.is_turn = true;
         partitions[id.index() / state.facts.config.lanes.max(1)].pump_to(state, node);
-        let SnapshotPace { waiting, is_turn, .. } = &mut state.snapshots;
-        *is_turn = false;
-        // It keeps its place: snapshots end one after the other, not all at the last moment.
-        if let Some(again) = waiting.pop_back_if(|last| *last == (node, id)) {
-            waiting.insert(at, again);
-        }
+        state.snapshots.end_turn(node, id);
         true
     }
 }
@@ -47,23 +44,51 @@ impl Lane {
 impl SnapshotPace {
     /// Whether the budget of snapshot bytes, and the window to `node`, have room.
     fn has_room(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
-        // Chunks are sent on ticks: the budget until the next one may be used at once.
+        // Only the next tick may notice that the budget has room again: that until then may be used at once.
         const AHEAD_US: u64 = 20_000;
         let is_affordable = self.paid_us <= now_us + AHEAD_US;
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
         is_affordable && in_flight < config.snapshot_window_bytes / config.lanes.max(1)
     }
 
-    /// The place of the first snapshot that waits and has room.
-    #[inline]
-    fn next_due(&self, now_us: u64, config: &EngineConfig) -> Option<usize> {
-        self.waiting.iter().position(|&(node, _)| self.has_room(now_us, config, node))
+    /// The next node that has room, and for which chunks wait.
+    fn next_due(&self, now_us: u64, config: &EngineConfig) -> Option<NodeId> {
+        let due = self.waiting.keys().copied().filter(|&node| self.has_room(now_us, config, node));
+        due.min_by_key(|&node| (Some(node) <= self.last, node))
+    }
+
+    fn begin_turn(&mut self, now_us: u64, config: &EngineConfig) -> Option<(NodeId, PartitionId)> {
+        let node = self.next_due(now_us, config)?;
+        let partition = self.waiting.get_mut(&node)?.pop_front()?;
+        (self.last, self.is_turn) = (Some(node), true);
+        Some((node, partition))
+    }
+
+    fn end_turn(&mut self, node: NodeId, partition: PartitionId) {
+        self.is_turn = false;
+        let queue = self.waiting.entry(node).or_default();
+        if queue.back() == Some(&partition) {
+            queue.rotate_right(1);
+        } else if queue.is_empty() {
+            self.waiting.remove(&node);
+        }
     }
 
     /// Whether a snapshot may send a chunk now. Otherwise it waits for a [turn](Lane::send_chunk).
     pub fn may_send(&mut self, node: NodeId, partition: PartitionId) -> bool {
-        if !self.is_turn && !self.waiting.contains(&(node, partition)) {
-            self.waiting.push_back((node, partition));
+        if !self.is_turn {
+            let queue = self.waiting.entry(node).or_default();
+            queue.extend(Some(partition).filter(|partition| !queue.contains(partition)));
+        }
+        self.is_turn
+    }
+
+    /// As [`SnapshotPace::may_send`], for an overlay. It comes before all snapshots: its partition is offline meanwhile.
+    pub fn may_send_overlay(&mut self, node: NodeId, partition: PartitionId) -> bool {
+        if !self.is_turn {
+            let queue = self.waiting.entry(node).or_default();
+            queue.retain(|&other| other != partition);
+            queue.push_front(partition);
         }
         self.is_turn
     }
@@ -124,5 +149,27 @@ mod tests {
         }
         assert!(!pace.has_room(now_us, &config, NodeId(2)), "the window is full");
         assert!(pace.has_room(now_us, &config, NodeId(3)));
+    }
+
+    #[test]
+    fn receivers_take_turns_and_overlays_come_before_their_snapshots() {
+        let (config, mut pace) = (EngineConfig::default(), SnapshotPace::default());
+        let mut chunks_left = BTreeMap::from([((2, 10), 3), ((2, 11), 1), ((3, 12), 2), ((3, 13), 1)]);
+        for (node, partition) in [(2, 10), (2, 11), (2, 10), (3, 12)] {
+            assert!(!pace.may_send(NodeId(node), PartitionId(partition)));
+        }
+        assert!(!pace.may_send_overlay(NodeId(3), PartitionId(13)));
+        let mut order = Vec::new();
+        while let Some((node, partition)) = pace.begin_turn(0, &config) {
+            let left = chunks_left.get_mut(&(node.0, partition.0)).expect("it waits");
+            while *left > 0 && pace.may_send(node, partition) {
+                pace.sent(0, &config, node, 1, 1);
+                *left -= 1;
+                order.push(partition.0);
+            }
+            pace.end_turn(node, partition);
+        }
+        assert_eq!(order, [10, 13, 10, 12, 10, 12, 11]);
+        assert!(pace.waiting.is_empty());
     }
 }

@@ -132,7 +132,7 @@ impl Partition {
         let Some(staging) = reported(&self.staging, &self.learnt, self.reports_learnt) else { return };
         let (partition, epoch, me) = (self.id, passing.epoch, lane.facts.me);
         while !passing.ended {
-            if node != me && !lane.snapshots.may_send(node, partition) {
+            if node != me && !lane.snapshots.may_send_overlay(node, partition) {
                 return;
             }
             let mut records = passing.changes.pop_front().unwrap_or_default();

@@ -229,8 +229,10 @@ pub struct Arena {
     large_bytes: u64,
     block_bytes: u64,
     index_bytes: u64,
-    /// Of the bytes above, those that were cleared, deleted or cut, and are still being freed.
+    /// Of the bytes above, those that were cleared or deleted, and are still being freed.
     freeing_bytes: u64,
+    /// The same for cuts; an estimate.
+    cut_bytes: u64,
     /// Large collections that were deleted. Freeing one at once would take too long.
     deleted: Vec<Elements>,
     has_cuts: bool,
@@ -274,6 +276,7 @@ impl Arena {
             block_bytes: 0,
             index_bytes: 0,
             freeing_bytes: 0,
+            cut_bytes: 0,
             deleted: Vec::new(),
             has_cuts: false,
             draining_count: 0,
@@ -309,7 +312,7 @@ impl Arena {
     /// included either; [`bytes_held`](Arena::bytes_held) counts them.
     pub fn bytes_used(&self) -> u64 {
         // Memory of a cut counts twice while its entry is being cleared.
-        self.bytes_held().saturating_sub(self.freeing_bytes)
+        self.bytes_held().saturating_sub(self.freeing_bytes + self.cut_bytes)
     }
 
     /// [`bytes_used`](Arena::bytes_used) plus the cleared entries that are still being freed.
@@ -466,9 +469,9 @@ impl Arena {
         }
         let (digest_before, bytes_before) =
             (entry::digest_with(bytes, hash, elements.digest()), elements.bytes());
-        self.freeing_bytes -= elements.cut_bytes();
+        self.cut_bytes -= elements.cut_bytes();
         let changed = change(elements);
-        self.freeing_bytes += elements.cut_bytes();
+        self.cut_bytes += elements.cut_bytes();
         entry::set_changed(bytes, head, elements.digest());
         let (digest, bytes) = (head.digest(hash, elements.digest()), elements.bytes());
         self.entry_bytes = self.entry_bytes + bytes - bytes_before;
@@ -482,12 +485,17 @@ impl Arena {
             && let Some(Large { value: LargeValue::Elements(elements), .. }) = &mut entries[id.slot()]
         {
             let before = elements.bytes();
-            self.freeing_bytes -= elements.cut_bytes();
+            self.cut_bytes -= elements.cut_bytes();
             elements.free_cut();
-            self.freeing_bytes += elements.cut_bytes();
+            self.cut_bytes += elements.cut_bytes();
             self.entry_bytes = self.entry_bytes + elements.bytes() - before;
             self.large_bytes = self.large_bytes + elements.bytes() - before;
         }
+    }
+
+    /// Bytes of cuts that are still to be freed, in all maps.
+    pub(super) fn cut_bytes(&self) -> u64 {
+        self.cut_bytes
     }
 
     /// Whether some shard may have memory of [cuts](super::Shard::free_cut) to free.
@@ -579,7 +587,7 @@ impl Arena {
     fn fill_large(&mut self, id: EntryId, large: Large) {
         self.entry_bytes += large.size();
         self.large_bytes += large.size();
-        self.freeing_bytes += large.cut_bytes();
+        self.cut_bytes += large.cut_bytes();
         if let Body::Large(entries) = &mut self.pages[id.page()].body {
             entries[id.slot()] = Some(large);
         }
@@ -590,7 +598,7 @@ impl Arena {
             && let Some(large) = entries[id.slot()].take()
         {
             let mut size = large.size();
-            self.freeing_bytes -= large.cut_bytes();
+            self.cut_bytes -= large.cut_bytes();
             if let LargeValue::Elements(elements) = large.value
                 && elements.bytes() >= FREED_LATER_BYTES_MIN
             {

@@ -1,5 +1,5 @@
 //! Cuts: neighbouring elements of a list or a sorted set are removed at once, with one short record. Each replica frees
-//! their memory later, in steps that change nothing that clients or other replicas see.
+//! the memory of a long range later, in steps that change nothing that clients or other replicas see.
 
 use super::arena::{Arena, EntryId};
 use super::elements::{Change, Elements, packed};

@@ -74,19 +74,14 @@ impl Keyspace<'_> {
     /// entries at a time.
     fn trim_maps(&mut self) {
         const VICTIMS_MAX: u64 = 256;
-        let over_budget = |map: &MapId| {
-            let bytes_max = self.context.map_defaults(*map).bytes_max;
-            bytes_max > 0 && self.arena.map_bytes(*map) > bytes_max
-        };
-        let maps: Vec<MapId> = self.shard.named_maps().filter(over_budget).collect();
+        let maps: Vec<MapId> = self.shard.named_maps().filter(|&map| self.is_over_budget(map)).collect();
         if !maps.is_empty() {
             // Their budgets include cleared entries until these are freed.
             self.shard.free_some(self.arena, VICTIMS_MAX as usize);
         }
         for map in maps {
-            let bytes_max = self.context.map_defaults(map).bytes_max;
             for round in 0..VICTIMS_MAX {
-                if self.arena.map_bytes(map) <= bytes_max {
+                if !self.is_over_budget(map) {
                     break;
                 }
                 let entropy = mix(self.context.entropy ^ u64::from(map.0), round);
@@ -94,6 +89,12 @@ impl Keyspace<'_> {
                 self.remove_victim(victim);
             }
         }
+    }
+
+    /// Memory of cuts counts as free, whichever map it is of: it soon will be.
+    fn is_over_budget(&self, map: MapId) -> bool {
+        let bytes_max = self.context.map_defaults(map).bytes_max;
+        bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.cut_bytes()) > bytes_max
     }
 
     /// The least recently used entry of a random sample, of one map if given.

@@ -1,4 +1,4 @@
-//! Records that share a collection: when one is renamed or copied, the record names the key that has it already,
+//! Records that share a collection: when one is renamed, copied or stored under another key, the record names the key that has it already,
 //! instead of repeating what may be millions of elements.
 //!
 //! Only a complete copy can apply such a record, as that of a learner may lack the other key. So it is logged only while

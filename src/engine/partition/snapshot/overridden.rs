@@ -4,7 +4,7 @@
 use crate::engine::ids::{MapId, Version};
 use crate::engine::record::Effect;
 use crate::engine::store::EntryKind;
-use crate::engine::store::elements::{Change, Element, packed};
+use crate::engine::store::elements::{Change, Element, Place, packed};
 use crate::engine::store::value::collection::Collection;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound::{Included, Unbounded};
@@ -71,14 +71,14 @@ impl Overridden {
     }
 
     /// Visits the effects that remove these elements from another copy, in parts of about `part_bytes`. Those that the learner
-    /// has, in `held`, must follow.
+    /// has, in `held`, must follow. Effects that are visited together must be applied together.
     pub(super) fn each_effect(
         &self,
         (map, key): (MapId, &[u8]),
         (version, expire_at_ms): (Version, u64),
         held: Option<Collection<'_>>,
         part_bytes: usize,
-        mut visit: impl FnMut(&Effect<'_>),
+        mut visit: impl FnMut(&[Effect<'_>]),
     ) {
         let (kind, mut changes) = (self.kind, Vec::new());
         let is_gone = |name: &&[u8]| held.is_none_or(|held| held.get(name).is_none());
@@ -87,10 +87,31 @@ impl Overridden {
         names.sort_unstable();
         names.iter().for_each(|name| packed::push(&Change::Remove(name), &mut changes));
         for changes in packed::parts(&changes, part_bytes.max(1)) {
-            visit(&Effect::Change { map, key, changes, kind, expire_at_ms, version });
+            visit(&[Effect::Change { map, key, changes, kind, expire_at_ms, version }]);
         }
+        // Elements may have been added in a range since, as on a stack. The other copy may have them, and must not lose them if
+        // the overlay is broken off.
+        let (held, place_of) =
+            (held.unwrap_or(Collection::EMPTY), |it: &Element<'_>| kind.order().cut_place(it));
         for (from, until) in &self.cuts {
-            visit(&Effect::Cut { map, key, from, until, kind, expire_at_ms, version });
+            let first = held.large().map_or(0, |elements| elements.count_before(from));
+            let placed = held.iter_from(first).filter_map(|element| Some((place_of(&element)?, element)));
+            let later = placed.skip_while(|(place, _)| **place < **from);
+            let mut added = later.take_while(|(place, _)| **place < **until).peekable();
+            let mut start = Some(Place::from_slice(from));
+            while let Some(from) = &start.take() {
+                changes.clear();
+                while let Some((_, element)) = added.next_if(|_| changes.len() < part_bytes.max(1)) {
+                    packed::push(&Change::Put(element), &mut changes);
+                }
+                start = added.peek().map(|(place, _)| place.clone());
+                let (until, changes) = (start.as_deref().unwrap_or(until), &changes[..]);
+                let cut = Effect::Cut { map, key, from, until, kind, expire_at_ms, version };
+                match changes {
+                    [] => visit(&[cut]),
+                    _ => visit(&[cut, Effect::Change { map, key, changes, kind, expire_at_ms, version }]),
+                }
+            }
         }
     }
 }
@@ -191,7 +212,7 @@ mod tests {
                 }
             }
             let mut overlay = staging.overlay_changes(&lane.memory.arena, 100);
-            assert!(overlay.iter().all(|part| part.len() < 300), "seed {seed}: a long part");
+            assert!(overlay.iter().all(|part| part.len() < 350), "seed {seed}: a long part");
             while staging.copy.shard.free_cut(&mut lane.memory.arena) {}
             let entries = overlay.push_back_mut(Vec::new());
             staging.overlay_entries(&lane.memory.arena, &mut Reader::default(), 1 << 20, entries);
@@ -200,6 +221,36 @@ mod tests {
             reader.read(&primary.shard, &arena, 1 << 20, |_| true, chunks.push_back_mut(Vec::new()));
             chunks.iter().for_each(|chunk| staging.chunk(&mut lane, chunk).expect("a chunk"));
             assert_eq!(staging.copy.shard.digest(), primary.shard.digest(), "the learner of seed {seed}");
+        }
+    }
+
+    /// Regression: one part of an overlay cut the items that were pushed after a pop, and only a later part brought them back.
+    #[test]
+    fn no_part_of_an_overlay_removes_items_that_the_learner_has() {
+        let (now, mut lane) =
+            (Now { mono_us: 0, wall_ms: 0 }, LaneState::new(NodeId(2), EngineConfig::default(), 1));
+        let (map, key, kind, expire_at_ms, mut arena) =
+            (MapId(0), &b"k"[..], EntryKind::List, 0, Arena::new());
+        for pushed in [2, 500] {
+            let (mut changes, mut records) = (Vec::new(), Vec::new());
+            (10..10 + pushed).for_each(|at: u64| {
+                packed::push(&Change::Put(Element::new(&at.to_be_bytes(), b"v")), &mut changes)
+            });
+            let ([from, until], version) = (&[11, 400].map(u64::to_be_bytes), Version(1));
+            record::encode(&Effect::Cut { map, key, from, until, kind, expire_at_ms, version }, &mut records);
+            let (changes, version) = (&changes[..], Version(2));
+            record::encode(&Effect::Change { map, key, changes, kind, expire_at_ms, version }, &mut records);
+            let (mut eligible, mut staging) =
+                (Copy::empty(Epoch(1)), Staging::new(Epoch(1), NodeId(1), 1, Sequence(0)));
+            let (partition, epoch, first, commit) = (PartitionId(0), Epoch(1), Sequence(1), Sequence(0));
+            let message =
+                Records { partition, epoch, first, count: 2, goes_on: false, commit, records: &records };
+            staging.records(&mut lane, &message).expect("taken");
+            eligible.replay(&mut arena, now, &records).expect("records");
+            for part in staging.overlay_changes(&lane.memory.arena, 100) {
+                eligible.replay(&mut arena, now, &part).expect("records");
+                assert_eq!(eligible.shard.digest(), staging.copy.shard.digest(), "{pushed} items");
+            }
         }
     }
 }

@@ -423,26 +423,26 @@ impl Staging {
         part_bytes: usize,
     ) -> VecDeque<Vec<u8>> {
         let mut parts = VecDeque::new();
-        let mut push = |effect: &Effect<'_>| {
+        let mut push = |effects: &[Effect<'_>]| {
             if parts.back().is_none_or(|part: &Vec<u8>| part.len() >= part_bytes) {
                 parts.push_back(Vec::new());
             }
             if let Some(part) = parts.back_mut() {
-                record::encode(effect, part);
+                effects.iter().for_each(|effect| record::encode(effect, part));
             }
         };
         for &(map, version) in &self.cleared {
-            push(&Effect::Clear { map, version });
+            push(&[Effect::Clear { map, version }]);
         }
         let mut overrides: Vec<_> = self.overrides.iter().collect();
         overrides.sort_unstable_by_key(|(key, _)| *key);
         for ((map, key), change) in overrides {
-            push(&match *change {
+            push(&[match *change {
                 Override::Deleted(version) => Effect::Delete { map: *map, key, version },
                 Override::Expires(version, expire_at_ms) => {
                     Effect::Expire { map: *map, key, expire_at_ms, version }
                 }
-            });
+            }]);
         }
         // The order must not depend on the hashes of this process: equal seeds give equal runs.
         let mut removed: Vec<_> = self.removed.iter().collect();

@@ -315,14 +315,18 @@ impl Elements {
 
     /// How many elements come before this value and name in the order by value.
     pub fn rank_of(&self, value: &[u8], name: &[u8]) -> usize {
-        let Some(ranking) = &self.ranking else { return 0 };
-        let place = ranked(&Element::new(name, value));
-        let Some((group_at, piece_at)) = ranking.locate(&place) else { return 0 };
-        let group = &ranking.groups[group_at];
-        let before: usize = ranking.groups[..group_at].iter().map(|group| group.count).sum();
+        self.count_before(&ranked(&Element::new(name, value)))
+    }
+
+    /// How many elements of a list or a sorted set come before a [place](Order::cut_place).
+    pub fn count_before(&self, place: &[u8]) -> usize {
+        let ordered = self.ordered();
+        let Some((group_at, piece_at)) = ordered.locate(place) else { return 0 };
+        let group = &ordered.groups[group_at];
+        let before: usize = ordered.groups[..group_at].iter().map(|group| group.count).sum();
         let pieces = group.pieces.iter().take(piece_at).map(|piece| piece.count as usize).sum::<usize>();
         let piece = group.pieces.get(piece_at).map_or(&[][..], |piece| &piece.bytes[..]);
-        before + pieces + packed::elements(piece).take_while(|entry| *entry.name < *place).count()
+        before + pieces + packed::elements(piece).take_while(|entry| entry.name < place).count()
     }
 
     /// All elements.

@@ -110,3 +110,13 @@ fn a_cut_that_fits_no_collection_removes_nothing() {
     assert_eq!(primary.shard.len(), 3);
     assert!([hash, list].iter().all(|&key| elements_of(&primary.shard, &primary.arena, key).len() == 1_000));
 }
+
+/// Regression: entries were evicted for memory that was about to be freed.
+#[test]
+fn the_memory_of_a_cut_is_not_part_of_the_budget_of_its_map() {
+    let (mut primary, key) = (Primary::new(), KeyRef::new(BOUNDED, b"key"));
+    put(&mut primary, key, EntryKind::SortedSet, &numbered(0..20_000));
+    assert!(primary.keyspace().cut(key, 100..20_000));
+    primary.keyspace().evict(Eviction::NoEviction, 0);
+    assert_eq!(elements_of(&primary.shard, &primary.arena, key).len(), 100);
+}

@@ -3,7 +3,8 @@
 //! The groups of the range leave the order as they are, and are freed later, piece by piece. Until then the members of a
 //! sorted set are still in its index by name, as *stale* ones: a member counts only if the index by value has it, too.
 
-use super::{Bound, Elements, HINTS_MAX, Piece, member_of, ranked};
+use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Piece, member_of, ranked};
+use crate::engine::store::due::NEVER_S;
 use crate::engine::store::elements::packed::{self, Change, Element};
 use crate::engine::store::elements::{Changed, Order, Place};
 use std::ops::Range;
@@ -11,6 +12,8 @@ use std::sync::Arc;
 
 /// Pieces of a list that are freed in the time of removing the stale members of one piece.
 const LIST_PIECES_PER_STEP: usize = 64;
+/// The most pieces of a short range of a list. A cut of groups hashes up to as many.
+const SHORT_PIECES_MAX: usize = GROUP_LEN_MAX / 2;
 
 impl Order {
     /// The place of an element for a cut; `None` if clients see no order.
@@ -24,7 +27,7 @@ impl Order {
 }
 
 impl Elements {
-    /// Removes the elements whose [places](Order::cut_place) are in a range. [`Elements::free_cut`] frees their memory.
+    /// Removes the elements whose [places](Order::cut_place) are in a range. [`Elements::free_cut`] frees the memory that is left.
     pub fn cut(&mut self, places: Range<&[u8]>) -> Changed {
         let before = self.len();
         match &mut self.ranking {
@@ -35,24 +38,39 @@ impl Elements {
         Changed { removed: before - self.len(), count: self.len(), ..Changed::default() }
     }
 
-    /// A range of a list. One within two pieces is freed at once.
+    /// A range of a list. A short one is removed in place, and freed at once: a new group would move all others.
     fn cut_items(&mut self, places: Range<&[u8]>) {
-        let (Some(first), Some(last)) = (self.locate(places.start), self.locate(places.end)) else { return };
-        if first.0 != last.0 || !(first.1..first.1 + 2).contains(&last.1) || self.expires() {
+        let (Some((group_at, first)), Some(last)) = (self.locate(places.start), self.locate(places.end))
+        else {
+            return;
+        };
+        if group_at != last.0 || !(first..first + SHORT_PIECES_MAX).contains(&last.1) || self.expires() {
             return self.cut_groups(places);
         }
-        let cut_piece = |elements: &mut Elements, (group_at, at)| {
-            let removed = elements
-                .remove_neighbours((group_at, at), places.start, |name| packed::is_before(name, places.end));
-            elements.restore_sizes(group_at, at, removed > 0);
-        };
-        cut_piece(self, last);
-        // The pieces may have been merged.
-        if first != last
-            && let Some(first) = self.locate(places.start)
-        {
-            cut_piece(self, first);
+        if first < last.1 {
+            self.remove_pieces(group_at, first + 1..last.1);
+            self.cut_piece((group_at, first + 1), &places);
         }
+        // The pieces may have been merged.
+        self.locate(places.start).into_iter().for_each(|first| self.cut_piece(first, &places));
+    }
+
+    /// Removes whole pieces, but not the first of their group.
+    fn remove_pieces(&mut self, group_at: usize, range: Range<usize>) {
+        let group = &mut self.groups[group_at];
+        let lost = self.index.digest_of(&group.pieces[range.clone()]);
+        (group.digest, self.digest) = (group.digest.wrapping_sub(lost), self.digest.wrapping_sub(lost));
+        for piece in Arc::make_mut(&mut group.pieces).drain(range) {
+            (group.count, self.count) =
+                (group.count - piece.count as usize, self.count - piece.count as usize);
+            self.bytes -= piece.size();
+        }
+    }
+
+    fn cut_piece(&mut self, (group_at, at): (usize, usize), places: &Range<&[u8]>) {
+        let removed =
+            self.remove_neighbours((group_at, at), places.start, |name| packed::is_before(name, places.end));
+        self.restore_sizes(group_at, at, removed > 0);
     }
 
     fn cut_groups(&mut self, places: Range<&[u8]>) {
@@ -65,7 +83,7 @@ impl Elements {
         }
         self.lower_first_bound();
         self.merge_group(first.saturating_sub(1));
-        self.is_due_too_early = true;
+        self.is_due_too_early = self.due_s != NEVER_S;
         self.correct_due();
     }
 

@@ -117,7 +117,8 @@ fn short_ranges_of_a_list_are_cut_wherever_they_lie() {
         elements.change(names.iter().map(|name| Change::Put(Element::new(name, &value))));
         model.extend(names.iter().map(|name| (name.to_vec(), (value.clone(), 0))));
         // Some are empty, or end before their start.
-        let [from, until] = [10, below(4, 150)].map(|add| (below(3, 30_000) + add).to_be_bytes().to_vec());
+        let [from, until] = [10, below(4, if step % 20 == 0 { 2_000 } else { 150 })]
+            .map(|add| (below(3, 30_000) + add).to_be_bytes().to_vec());
         let gone = model.extract_if(from.clone()..until.clone().max(from.clone()), |_, _| true).count();
         assert_eq!(elements.cut(&from[..]..&until[..]).removed, gone, "step {step}");
         if step % 500 == 0 {
