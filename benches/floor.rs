@@ -1,7 +1,8 @@
 //! The floor of the processor time for LPUSH and RPOP, beside Redis and ringdove: a bare server on tokio, with one list.
 //!
 //! It has no keys, no other commands, no limits and no statistics, and never frees memory. It keeps each item as a replicated
-//! list must: with an ordinal that names it in records, and with its hash in a digest.
+//! list must: with an ordinal that names it in records, and with its hash in a digest. The last column is ringdove's time for
+//! PING, which needs no list.
 //!
 //! `cargo bench --bench floor`; it needs `redis-server` and `redis-benchmark`.
 
@@ -22,7 +23,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 const ROUNDS: usize = 21;
 /// Commands in flight per client, and the commands of a round.
 const PIPELINES: [(u32, u32); 2] = [(1, 50_000), (16, 800_000)];
-/// Each with a command of the same length that touches no data.
+/// Each with a command that touches no data.
 const COMMANDS: [(&str, &str); 2] =
     [("LPUSH list elt:__rand_int__", "PING elt:__rand_int__"), ("RPOP list", "PING")];
 const ORDINAL_BYTES: usize = 8;
@@ -118,7 +119,7 @@ async fn bench() -> Result<(), Failure> {
     std::thread::spawn(|| serve(listener).expect("the bare server runs"));
     // This process does nothing else while a load runs.
     let (of_redis, of_bare, of_node) = (|| redis.server.cpu_us(), || cpu_us("self"), || node.server.cpu_us());
-    println!("{:<20} {:>6} {:>13} {:>13} {:>13}", "µs (ratio)", "Redis", "bare", "ringdove", "no list");
+    println!("{:<20} {:>6} {:>13} {:>13} {:>13}", "µs (ratio)", "Redis", "bare", "ringdove", "its PING");
     for (pipeline, requests) in PIPELINES {
         for (words, without_list) in COMMANDS {
             let sides: [(SocketAddr, &str, &dyn Fn() -> f64); 4] = [

@@ -91,6 +91,12 @@ impl<'a> Batch<'a> {
         command.key_at.map(|at| self.keys[at as usize])
     }
 
+    /// The offset in the input at which the command at this index starts.
+    #[inline(always)]
+    pub(super) fn start_of(&self, at: usize) -> usize {
+        at.checked_sub(1).map_or(0, |before| self.commands[before].end)
+    }
+
     /// Decodes the commands at the front of `input` into an empty batch. Those of an unauthenticated client are
     /// decoded one by one, as the first may authenticate it.
     #[inline(always)]
@@ -191,7 +197,7 @@ impl<'a> Batch<'a> {
         else {
             return 0;
         };
-        let mut start = at.checked_sub(1).map_or(0, |before| self.commands[before].end);
+        let mut start = self.start_of(at);
         let is_alike = |command: &&Ahead| {
             command.key_at == first.key_at
                 && command.spec.is_some_and(|other| std::ptr::eq(other, spec))

@@ -379,7 +379,7 @@ impl Connection {
             if begun < commands.len() {
                 // The rest is decoded again when the limits allow it.
                 decoder.rewind();
-                at += begun.checked_sub(1).map_or(0, |last| commands[last].end);
+                at += batch.start_of(begun);
                 break;
             }
             at += commands.last().map_or(0, |last| last.end);

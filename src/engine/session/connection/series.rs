@@ -44,7 +44,7 @@ impl Pipeline {
             return Some(true);
         };
         self.pending_bytes += bytes;
-        let mut start = at.checked_sub(1).map_or(0, |before| batch.commands[before].end);
+        let mut start = batch.start_of(at);
         for command in commands {
             // The replies leave together: the first one counts for all.
             self.push(State::Waiting(std::mem::take(&mut bytes)), true);
