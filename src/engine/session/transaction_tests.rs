@@ -640,6 +640,37 @@ fn many_commands_on_few_elements_of_large_collections_fit() {
     assert!(run(moves.trim_end(), 1).starts_with("-ERR the transaction is too large"));
 }
 
+/// Regression: the estimates of the sources were multiplied with each command, and those of LINSERT were the whole list.
+#[test]
+fn many_commands_that_store_or_insert_fit() {
+    let mut node = TestNode::new(16);
+    let mut connection = node.connect();
+    let mut run = |command: &str, times: usize| repeated(&mut node, &mut connection, command, times);
+    run(&format!("RPUSH {{k}}l {}", "x".repeat(500)), 2_000);
+    for number in 0..100 {
+        run(&format!("SADD {{k}}s {number}"), 1);
+        run(&format!("ZADD {{k}}z 1 {number}"), 1);
+    }
+    for command in [
+        "SINTERSTORE {k}d {k}none {k}absent",
+        "SUNIONSTORE {k}d {k}d {k}s",
+        "ZUNIONSTORE {k}e 3 {k}e {k}s {k}z",
+        "ZRANGESTORE {k}f {k}z 0 9",
+        "SORT {k}s STORE {k}g",
+        "LINSERT {k}l BEFORE none item",
+    ] {
+        let reply = run(command, 100);
+        assert!(reply.starts_with("*100 ") && !reply.contains("-ERR"), "{command}: {reply:.80}");
+    }
+    // Later commands are counted with the stored members.
+    let popped = run("ZUNIONSTORE {k}h 1 {k}s WEIGHTS 0.123456789e-100\r\nZPOPMIN {k}h 100", 1);
+    assert!(popped.starts_with("*2 :100 *200 "), "{popped:.80}");
+    run(&format!("SADD {{k}}long {}", "x".repeat(60_000)), 1);
+    assert!(
+        run("SUNIONSTORE {k}d {k}long\r\nSPOP {k}d", 1_200).starts_with("-ERR the transaction is too large")
+    );
+}
+
 /// The estimates don't know which values SORT will find.
 #[test]
 fn a_reply_that_was_not_foreseen_may_use_what_the_others_leave() {

@@ -5,6 +5,7 @@
 //! [measured](Part::is_measured) when they have run.
 
 use super::Part;
+use crate::engine::command::key_spec::{Access, Changes};
 use crate::engine::command::number::parse_integer;
 use crate::engine::command::refusal::Refusal;
 use crate::engine::command::spec::{CommandSpec, Flags, Group};
@@ -21,6 +22,8 @@ const AROUND_BYTES: usize = 128;
 const KEY_AROUND_BYTES: usize = 64;
 /// Leaves room for the record of an exactly-once write.
 const WRITTEN_BYTES_MAX: usize = TOGETHER_BYTES_MAX - (128 << 10);
+/// Estimates of lengths end here, far beyond the limits, so that no sum of them overflows.
+const LEN_MAX: usize = 1 << 30;
 
 /// Maximum bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -56,10 +59,19 @@ pub(super) fn check<'a>(
             size.written += written(spec, args, 0);
             continue;
         }
+        if part.stores_sets() {
+            size.written += written(spec, args, 0);
+            note_stored(&mut lengths, spec.keys.of(args).map(|key| KeyRef::new(map, key)), keys);
+            continue;
+        }
         let (mut stored, mut longest_stored, mut longest_element) = (0, 0, 0);
         let elements_max = part.elements_max();
-        for key in spec.keys.of(args).map(|key| KeyRef::new(map, key)) {
+        for (key, access) in spec.accesses(args).map(|(key, access)| (KeyRef::new(map, key), access)) {
             let length = *lengths.entry(key.hash).or_insert_with(|| keys.shown_len(&key));
+            // A destination is replaced.
+            if access == Access::Write && spec.changes != Changes::All {
+                continue;
+            }
             longest_element = longest_element.max(length.element);
             let length = length.whole.min(length.element.saturating_mul(elements_max));
             stored += length;
@@ -72,7 +84,7 @@ pub(super) fn check<'a>(
             size.replied += stored.max(longest);
         }
         if spec.is_write() {
-            for key in spec.keys.of(args) {
+            for (key, _) in spec.accesses(args).filter(|&(_, access)| access == Access::Write) {
                 let length = lengths.entry(KeyRef::new(map, key).hash).or_default();
                 let new = bytes.max((spec.size)(args, 0)) + AROUND_BYTES;
                 // A command on few elements writes new ones, or moves one from another key.
@@ -81,8 +93,8 @@ pub(super) fn check<'a>(
                     _ => (longest_element.max(new), longest),
                 };
                 let grows = spec.group.element.is_some() && spec.flags.has(Flags::DENYOOM);
-                length.whole = length.whole.saturating_add(if grows { added } else { 0 }).max(longest);
-                length.element = length.element.max(element);
+                length.whole = (length.whole + if grows { added } else { 0 }).max(longest).min(LEN_MAX);
+                length.element = length.element.max(element).min(LEN_MAX);
             }
         }
     }
@@ -92,6 +104,26 @@ pub(super) fn check<'a>(
         ));
     }
     Ok(size)
+}
+
+/// The first of these keys may become a combination of the sets at the others.
+fn note_stored<'k>(
+    lengths: &mut HashedMap<ShownLen>,
+    mut named: impl Iterator<Item = KeyRef<'k>>,
+    keys: &Keyspace<'_>,
+) {
+    let Some(to) = named.next() else { return };
+    let mut length_of = |key: &KeyRef<'_>| *lengths.entry(key.hash).or_insert_with(|| keys.shown_len(key));
+    let (old, mut new) = (length_of(&to), ShownLen::default());
+    for key in named {
+        // Members of other keys may gain scores.
+        let (source, times) = (length_of(&key), if key.key == to.key { 1 } else { 2 });
+        new.whole = (new.whole + times * source.whole).min(LEN_MAX);
+        new.element = new.element.max(source.element + AROUND_BYTES).min(LEN_MAX);
+    }
+    // It keeps its value if the command fails.
+    let combined = ShownLen { whole: new.whole.max(old.whole), element: new.element.max(old.element) };
+    lengths.insert(to.hash, combined);
 }
 
 /// The maximum bytes of records that a command writes, if the longest value at its keys has `stored` bytes.
@@ -119,10 +151,17 @@ impl Part<'_> {
         flags.has(Flags::UNFORESEEN) || reads_elements
     }
 
-    /// Whether its records may be longer than foreseen: those that remove elements name each.
+    /// Whether its records may be longer than foreseen: those that remove, move or combine elements name each, and usually
+    /// far fewer than they might. Nodes that have collections take records of any length.
     pub(super) fn writes_unforeseen(&self) -> bool {
         let flags = self.spec.flags;
-        flags.has(Flags::UNFORESEEN) || (self.spec.group.element.is_some() && !flags.has(Flags::DENYOOM))
+        let removes = self.spec.group.element.is_some() && !flags.has(Flags::DENYOOM);
+        flags.has(Flags::UNFORESEEN) || removes || self.stores_sets() || self.spec.name == "linsert"
+    }
+
+    /// Whether it is SUNIONSTORE, ZRANGESTORE or their like.
+    fn stores_sets(&self) -> bool {
+        self.spec.group.element.is_some() && self.spec.changes == Changes::First
     }
 
     /// The most stored elements of a key that it replies with, or writes again: those that it names, or the count of a pop.
@@ -130,6 +169,9 @@ impl Part<'_> {
         let Part { spec, args } = self;
         if spec.group == Group::HASH {
             return args.len();
+        }
+        if spec.name == "linsert" {
+            return 0;
         }
         if spec.group.element.is_none() || !spec.flags.has(Flags::SHOWS) {
             return usize::MAX;
