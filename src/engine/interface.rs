@@ -11,6 +11,7 @@
 mod availability;
 mod databases;
 mod frames;
+mod giving_way;
 mod installing;
 mod journaling;
 mod looks;
@@ -38,6 +39,7 @@ use super::quorum::Voters;
 use super::table::{Member, Table, TableEntry};
 use super::time::Now;
 use bytes::Bytes;
+pub use giving_way::GivingWay;
 use installing::Installation;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -89,6 +91,8 @@ pub struct Engine {
     /// The journal of the data folder, while it is being read and until its copies are in the partitions.
     replay: Option<Box<Replay>>,
     rewriting: Rewriting,
+    /// Data that was given up, until the driver has set it aside.
+    giving_way: Option<GivingWay>,
     /// Copies from other nodes that were written to the journal: after which position, and by which attempt they came.
     written: Vec<(Position, PartitionId, u64)>,
     /// How far the cluster's time was ahead of the machine's wall clock when that was last written.
@@ -117,6 +121,7 @@ impl Engine {
             last_slow_us: 0,
             replay: None,
             rewriting: Rewriting::default(),
+            giving_way: None,
             written: Vec::new(),
             journaled_ahead_ms: 0,
             at_rest: false,

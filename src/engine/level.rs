@@ -11,13 +11,15 @@ impl Level {
     pub const FIRST: Level = Level(2);
     /// The newest level that this build supports. It grows with the first change of the messages between nodes after
     /// a release; a test notices such changes.
-    pub const NEWEST: Level = Level(3);
+    pub const NEWEST: Level = Level(4);
     /// From this level on, nodes ask each other for the time.
     pub const TIME: Level = Level(3);
     /// From this level on, there are other databases than 0.
     pub const DATABASES: Level = Level(3);
     /// From this level on, nodes answer Olric's clients.
     pub const OLRIC: Level = Level(3);
+    /// From this level on, voters with a data directory keep their Raft log on disk.
+    pub const DURABLE: Level = Level(4);
 
     /// The next level.
     pub fn next(self) -> Level {
@@ -30,6 +32,7 @@ impl Level {
         let version = |level: Level| match level.0 {
             ..=2 => "0.1.0",
             3 => "0.1.1 or later",
+            4 => "0.2.0 or later",
             _ => "a later version",
         };
         format!(

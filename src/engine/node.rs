@@ -37,7 +37,7 @@ mod stopping;
 mod surviving;
 mod timers;
 
-pub use super::interface::{Engine, Output};
+pub use super::interface::{Engine, GivingWay, Output};
 pub(in crate::engine) use databases::Led;
 pub use joining::{Dialled, Seeds};
 pub use leaving::OnlyHere;

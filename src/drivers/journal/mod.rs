@@ -1,6 +1,6 @@
 //! The journal on disk: a data folder, its segments, and the threads that read and sync them.
 //!
-//! - [`folder`]: the folder, its lock and its id.
+//! - [`folder`]: the folder, its lock and its id, and [`place`]: its last use.
 //! - [`segments`]: the files in it, and [`segment_file`]: one of them.
 //! - [`reading`]: passes everything to the engine at the start.
 //! - [`replaying`]: the progress of that, and [`preparing`]: memory for it.
@@ -12,6 +12,7 @@
 pub mod compaction;
 pub mod disk;
 pub mod folder;
+pub mod place;
 pub mod preparing;
 pub mod reading;
 pub mod replaying;

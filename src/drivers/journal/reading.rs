@@ -1,6 +1,7 @@
 //! Reads the journal at the start of a node.
 
-use super::folder::{Folder, FolderError, Past, failed};
+use super::folder::{Folder, FolderError, failed};
+use super::place::Past;
 use super::segments::{self, Segment};
 use super::synced_mark::SyncedMark;
 use crate::engine::journal::frame::{SEGMENT_HEAD_BYTES, SegmentFault};

@@ -1,12 +1,13 @@
 //! The node's data folder: read at the start, and written before replies leave.
 
 use super::NodeCore;
+use super::resuming::Findings;
 use crate::drivers::journal::folder::{FolderError, RESTORE};
 use crate::drivers::journal::reading::{self, Found, PlacedItems};
 use crate::drivers::journal::replaying::Replaying;
 use crate::drivers::journal::writing::JournalStatus;
 use crate::drivers::journal::{Folder, Journal, SyncPolicy, preparing};
-use crate::engine::journal::{Condition, ItemError, Position, ReplayError};
+use crate::engine::journal::{ItemError, Position, ReplayError};
 use crate::engine::node::Engine;
 use crate::engine::time::Now;
 use std::cell::RefCell;
@@ -122,17 +123,8 @@ impl NodeCore {
             return Err(format!("{}: {reason}. {RESTORE}", path.display()));
         }
         let Found { torn_bytes, damaged_bytes, .. } = found;
-        let (past, is_moved) = (folder.past().clone(), options.is_moved);
-        let is_copy = past.is_copy || self.look(|engine, _| engine.is_copied());
-        if is_copy && is_moved {
-            self.with(|engine, _| engine.folder_was_moved());
-        }
-        let condition = match () {
-            () if is_damaged || (is_copy && !is_moved) => Condition::Copied,
-            // A torn end can't be told from a damaged last write.
-            () if past.is_same_boot && torn_bytes == 0 => Condition::Whole,
-            () => Condition::AfterBoot,
-        };
+        let findings = Findings { is_damaged, is_torn: torn_bytes > 0, is_moved: options.is_moved };
+        let arrival = self.examine(&folder, findings).await?;
         let level = self.look(|engine, _| engine.journaled_level());
         let journal =
             Journal::start(folder, found, options.policy, level).map_err(|error| error.to_string())?;
@@ -140,7 +132,7 @@ impl NodeCore {
         let keys = self.look(|engine, _| engine.loaded_keys());
         replaying.end();
         show(&replaying);
-        let has_data = self.with(|engine, now| engine.resume(now, condition));
+        let has_data = self.resume(arrival).await?;
         self.with_both(|journal, engine, _| journal.note_beginning(engine));
         self.0.flush.notify();
         // That it is a copy must be in the journal before the folder no longer shows it.

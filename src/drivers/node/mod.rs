@@ -35,6 +35,7 @@ mod password;
 pub mod reply_queue;
 mod requests;
 pub mod resp;
+mod resuming;
 mod seeds;
 pub mod serve;
 

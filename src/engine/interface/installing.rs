@@ -133,6 +133,11 @@ impl Engine {
         let keeps_copies = self.node.turns_to(table);
         let former = self.node.facts.table.incarnation;
         if former.0 != 0 && !keeps_copies {
+            self.gives_way(
+                former,
+                table.incarnation,
+                "other nodes have continued the cluster without this one",
+            );
             let mut divergent = 0;
             // After several takeovers only the last survivor is known. The first one may have begun with fewer
             // records than the last one had acknowledged here.

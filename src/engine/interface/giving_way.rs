@@ -1,0 +1,35 @@
+//! Tells the driver when this node gives up its data, so that the driver can keep the journal for an operator.
+
+use super::Engine;
+use crate::engine::ids::Incarnation;
+
+/// This node gives up data that no other node may have, because another incarnation of the cluster replaces its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GivingWay {
+    /// The incarnation in which the data was written.
+    pub former: Incarnation,
+    /// The incarnation that this node joins.
+    pub next: Incarnation,
+    /// How many keys this node held.
+    pub keys: u64,
+    /// The cause, as a clause for the log.
+    pub reason: &'static str,
+}
+
+impl Engine {
+    /// Returns the data that this node has given up since the last call. A driver calls this before it writes the
+    /// [unwritten](Engine::unwritten) items: the journal written so far still has the data, and those items drop it.
+    #[inline]
+    pub fn take_giving_way(&mut self) -> Option<GivingWay> {
+        self.giving_way.take()
+    }
+
+    /// Notes that the replicas on this node are about to be dropped for those of the incarnation `next`.
+    pub(super) fn gives_way(&mut self, former: Incarnation, next: Incarnation, reason: &'static str) {
+        let copies = self.lanes.iter().filter_map(|partition| partition.copy.as_ref());
+        let keys: u64 = copies.map(|copy| copy.shard.len() as u64).sum();
+        if keys > 0 {
+            self.giving_way = Some(GivingWay { former, next, keys, reason });
+        }
+    }
+}
