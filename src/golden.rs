@@ -102,21 +102,21 @@ fn recode(name: &str, bytes: &[u8]) -> Recoded {
     recode(bytes)
 }
 
-/// The first bytes of all that is new at level 3, by kind. The last of them is mostly the number of a variant.
+/// The first bytes of all that is new since the first level, by kind. The last of them is mostly the number of a variant.
 fn beginnings() -> [(&'static str, Vec<Vec<u8>>); 6] {
     const REPORT: u8 = 19;
     const TABLE: u8 = 14;
     let variants =
         |head: &[u8], numbers: Range<u8>| numbers.map(|number| [head, &[number]].concat()).collect();
     let messages: [Vec<_>; 3] =
-        [variants(&[], 23..48), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, 3]]];
+        [variants(&[], 23..48), variants(&[REPORT, 1], 0..24), vec![vec![TABLE, 0, 4]]];
     [
         ("message", messages.concat()),
         ("records", vec![vec![0xFE, 1, 0, 2, 0, 0, 0, 3, 0, 0, 0]]),
         ("change", variants(&[], 17..32)),
-        ("table", vec![vec![0, 3]]),
+        ("table", vec![vec![0, 4]]),
         ("record", new_records()),
-        ("hello", vec![vec![2, 3]]),
+        ("hello", vec![vec![2, 4]]),
     ]
 }
 
@@ -202,7 +202,7 @@ fn samples() -> String {
 #[test]
 #[ignore = "writes the file: for a build that is to be recorded"]
 fn record() {
-    std::fs::write(path(Level(3)), samples()).unwrap();
+    std::fs::write(path(Level::NEWEST), samples()).unwrap();
 }
 
 fn path(level: Level) -> String {
@@ -218,7 +218,12 @@ const ADDED: [&str; 4] = [
 ];
 
 fn without_added(said: &str) -> String {
-    ADDED.iter().fold(said.to_owned(), |said, added| said.replace(added, ""))
+    ADDED.iter().fold(without_stores(said), |said, added| said.replace(added, ""))
+}
+
+/// Removes the field that level 4 has added.
+fn without_stores(said: &str) -> String {
+    said.replace(", stores: Stores { of: {}, voters: [] }", "")
 }
 
 fn recorded(level: Level) -> String {
@@ -252,12 +257,17 @@ fn what_the_first_release_says_is_understood_and_said_the_same_way() {
 
 #[test]
 fn what_is_new_at_level_3_is_understood_and_said_as_recorded() {
-    compare(Level(3), str::to_owned);
+    compare(Level(3), without_stores);
+}
+
+#[test]
+fn what_is_new_at_level_4_is_understood_and_said_as_recorded() {
+    compare(Level(4), str::to_owned);
 }
 
 #[test]
 fn each_message_report_and_change_has_a_sample() {
-    let all = recorded(Level::FIRST) + &recorded(Level(3));
+    let all = recorded(Level::FIRST) + &recorded(Level(3)) + &recorded(Level(4));
     for (name, head) in [("message", &[][..]), ("message", &[19, 1]), ("change", &[])] {
         for variant in 0..128 {
             let beginning = [head, &[variant]].concat();

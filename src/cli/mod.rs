@@ -34,11 +34,11 @@ struct Cli {
 }
 
 /// Nodes with the same protocol version can form a cluster, whatever their builds.
-const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 3)");
+const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), " (protocol 4)");
 
 /// The same, with levels and commit for fault reports. `build.rs` sets `RINGDOVE_COMMIT`.
 const LONG_VERSION: &str =
-    concat!(env!("CARGO_PKG_VERSION"), " (protocol 3)\nlevels 2 to 3, commit ", env!("RINGDOVE_COMMIT"));
+    concat!(env!("CARGO_PKG_VERSION"), " (protocol 4)\nlevels 2 to 4, commit ", env!("RINGDOVE_COMMIT"));
 
 const EXAMPLES: &str = "\
 Examples:

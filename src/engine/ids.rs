@@ -26,10 +26,16 @@ macro_rules! id {
 id! {
     /// One process of ringdove, drawn at random at its start and never used again.
     ///
-    /// It is node id and boot id in one: memory does not outlive the process, so a restarted node is a new node, and
-    /// data that it lost can do no harm. 64 bits, so that the partition table, gossip, links and the Raft log share
-    /// one id.
+    /// Leases, promises and replicas in memory end with the process, so a restarted node is a new member. Its data
+    /// directory keeps a [`VoterId`] across processes.
     NodeId(u64), "{:016x}"
+}
+id! {
+    /// The identity under which a node takes part in Raft.
+    ///
+    /// It is the id of the process that first used it. A data directory keeps it for later processes, as long as the
+    /// directory has everything that was acknowledged under it. Without a directory it ends with the process.
+    VoterId(u64), "{:016x}"
 }
 id! {
     /// A client of the exactly-once protocol, drawn at random by the client.
@@ -84,6 +90,26 @@ pub const PARTITION_COUNT_MAX: u16 = SLOT_COUNT;
 /// Few enough that the data that operations use of each partition stays in a processor's cache, and that writes which
 /// are sent together often belong to one partition; enough for fair shares among some thirty nodes.
 pub const PARTITION_COUNT_DEFAULT: u16 = 256;
+
+impl NodeId {
+    /// The voter id that this process takes if its data directory has none to keep.
+    pub fn as_voter(self) -> VoterId {
+        VoterId(self.0)
+    }
+}
+
+impl From<u64> for VoterId {
+    fn from(id: u64) -> VoterId {
+        VoterId(id)
+    }
+}
+
+impl VoterId {
+    /// The process that first used this id.
+    pub fn first_process(self) -> NodeId {
+        NodeId(self.0)
+    }
+}
 
 impl Slot {
     /// The slot of a key: CRC16 (XMODEM) of the key, or of its `{hash tag}`, modulo 16,384.

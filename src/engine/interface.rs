@@ -18,6 +18,7 @@ mod looks;
 mod messages;
 mod prefetching;
 mod requests;
+mod resuming;
 mod routing;
 mod seals;
 mod settling;
@@ -25,7 +26,7 @@ mod timers;
 
 use super::config::EngineConfig;
 use super::frame::Class;
-use super::ids::{Incarnation, Level, NodeId, PartitionId};
+use super::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
 use super::journal::{Position, Replay, Rewriting};
 use super::lane::{Lane, LaneState, Lanes, Parked};
 use super::membership::{GossipId, MembershipConfig};
@@ -35,12 +36,13 @@ use super::op::{Fate, Op, OwnedOp, ReplyBytes, Submitted, Ticket};
 use super::partition::Partition;
 use super::partition::primary::ReplyTo;
 use super::pubsub::Delivery;
-use super::quorum::Voters;
+use super::quorum::Leadership;
 use super::table::{Member, Table, TableEntry};
 use super::time::Now;
 use bytes::Bytes;
 pub use giving_way::GivingWay;
 use installing::Installation;
+pub use resuming::Arrival;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -64,17 +66,22 @@ pub enum Output {
     /// No longer keep a link to this peer.
     Forget(NodeId),
     /// The nodes that should vote in the Raft log (only while leading).
-    Voters(Vec<NodeId>),
+    Voters(Vec<VoterId>),
     /// Start a Raft log with this node as the only voter, from this partition table; drop any earlier log.
     Form(Box<Table>),
-    /// The partition table is of a later incarnation: drop the Raft log of the earlier one.
-    Rejoined,
+    /// Take part in Raft under this voter id, and only in the group of this incarnation; 0 means none yet. Leave any other
+    /// group for good. A data directory's Raft log is resumed if it has this voter id, and emptied if not. A node with a
+    /// directory takes no part in Raft before the first of these orders.
+    JoinLog(VoterId, Incarnation),
     /// The partition table changed.
     TableChanged,
     /// This node has left: the partition table no longer names it.
     Left,
     /// This other node uses a copy of the same data folder. This node must end.
     Twin(NodeId),
+    /// This node continued alone with a data directory that a peer has now found stale. It must end; the next process joins
+    /// as a new node.
+    Stale,
     /// The other members have removed this node while it was unreachable. Its id is never used again: only a new
     /// process can join.
     Removed,
@@ -205,7 +212,7 @@ impl Engine {
         node.replaced.remove(&peer);
         node.peers.link_up(peer, now.mono_us);
         node.peers.met(peer, quic);
-        node.tell_processes(peer);
+        node.announce(peer);
         node.tell_build(peer);
         node.ask_time(peer);
         node.controller.link(now, peer, true);
@@ -259,7 +266,8 @@ impl Engine {
         let before = self.node.facts.table.clone();
         let incarnation = table.incarnation;
         self.install(table.clone());
-        if self.node.leading && incarnation == self.node.facts.table.incarnation {
+        // A leader that enters an incarnation has just started its controller with this table.
+        if self.node.leading && [before.incarnation, self.node.facts.table.incarnation] == [incarnation; 2] {
             // Before the controller decides again, and though some lanes may not have the table yet.
             self.node.drop_outdated_joins(before.level, table.level);
             self.node.controller.table_applied(now, table.clone());
@@ -269,11 +277,12 @@ impl Engine {
     }
 
     /// The Raft leader and the voters, as this node's Raft instance reports them.
-    pub fn leadership(&mut self, now: Now, term: u64, leader: Option<NodeId>, voters: Voters) {
+    pub fn leadership(&mut self, now: Now, leadership: Leadership) {
         self.node.facts.now = now;
         // A new leader begins with the latest table, which is not sent to it again.
         self.finish_installing();
-        self.node.leadership(now, term, leader, voters);
+        self.node.leadership(now, leadership);
+        self.node.tick_recovery(now);
         self.settle();
     }
 
@@ -379,6 +388,7 @@ impl Engine {
         self.node.peers.expire_batches(now.mono_us);
         self.tick_installing();
         self.tick_seals();
+        self.journal_notes();
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick());
         self.node.tick_parked();
         self.node.tick_publications();
@@ -428,6 +438,9 @@ impl Engine {
         self.node.facts.now = now;
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.flush());
         self.settle();
+        if self.node.facts.config.keeps_journal {
+            self.report_progress();
+        }
         self.node.peers.flush(now.mono_us);
     }
 

@@ -12,7 +12,7 @@ pub use possible::NUMBER_MAX;
 
 use super::controller::{Order, Report, Sealed};
 use super::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
-use super::node::returning::Returned;
+use super::node::directories::{Returned, StoreNews};
 use super::record::{RecordError, take, take_slice};
 use super::table::{Assignment, Member, Table};
 use serde::{Deserialize, Serialize, Serializer};
@@ -314,6 +314,8 @@ pub enum Message<'a> {
         /// The `id` of the [`Message::Forward`].
         id: u64,
     },
+    /// News about the sender's data directory, or about the receiver's. From level 4 on.
+    Store(StoreNews),
     /// Consecutive records of one partition, from its primary. Not in postcard's layout, hence the last variant:
     /// serde would number variants after it differently for writing and for reading.
     #[serde(skip)]
@@ -340,6 +342,7 @@ impl Message<'_> {
             | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
+            Message::Store(_) => Level::DURABLE,
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
             _ => Level::FIRST,
@@ -378,6 +381,7 @@ impl TableStep {
             notifications,
             places,
             swaps,
+            stores,
         } = now;
         let same = before.incarnation == *incarnation
             && before.settings == *settings
@@ -386,6 +390,7 @@ impl TableStep {
             && before.partitions.len() == partitions.len()
             && before.members == *members
             && before.maps == *maps
+            && before.stores == *stores
             && before.retired == *retired
             && before.level == *level
             && before.notifications == *notifications

@@ -85,6 +85,13 @@ pub enum Mutant {
     ForgetEarlierLeases,
     /// Writes may fill all of the memory, though the copies of a lost node will need some of it.
     NoReserve,
+    /// A partition that continues after an outage doesn't keep its absent in-sync replicas as eligible replicas.
+    ForgetAbsent,
+    /// Nodes that return don't use their Raft logs, and continue without one member that their table lists as live.
+    ContinueWithoutOne,
+    /// Nodes that return don't use their Raft logs, and count a member as present if a directory is back that once had its
+    /// address.
+    CountAddresses,
 }
 
 impl Mutant {

@@ -15,9 +15,9 @@
 
 mod availability;
 mod clocks;
-mod completing;
 mod databases;
 mod deciding;
+pub mod directories;
 mod events;
 pub mod forming;
 mod installing;
@@ -28,21 +28,24 @@ mod messages;
 mod notifying;
 mod orders;
 mod outages;
+mod progress;
 mod publishing;
 mod raising;
-pub mod returning;
+pub mod recovery;
 mod routing;
 mod settings;
 mod stopping;
 mod surviving;
 mod timers;
+mod voting;
 
-pub use super::interface::{Engine, GivingWay, Output};
+pub use super::interface::{Arrival, Engine, GivingWay, Output};
 pub(in crate::engine) use databases::Led;
 pub use joining::{Dialled, Seeds};
 pub use leaving::OnlyHere;
 pub(super) use leaving::only_here;
 pub use loss::{Loss, LossRefusal};
+pub(super) use progress::Marks;
 pub use raising::LevelObstacle;
 pub(super) use routing::{MISDIRECTED, NO_LINK};
 pub use settings::SwapRefusal;
@@ -57,24 +60,24 @@ use super::notifications::Classes;
 use super::op::{Failure, ReplyBytes, Ticket};
 use super::peers::Peers;
 use super::pubsub::{Registry, UnderWay};
-use super::quorum::Voters;
 use super::router::Router;
 use super::stats::Stats;
 use super::table::{CopyCounts, MapDefinition, Member, MemberStatus, Swap};
 use super::time::Now;
 use super::time::cluster::ClusterTime;
 use databases::Databases;
+use directories::Directories;
 use joining::Joining;
 use leaving::Departure;
 use outages::Outages;
-use returning::Return;
+use recovery::{Recovery, Reunion};
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
+use voting::Voting;
 
 pub(super) const JOIN_REPEAT_US: u64 = 500_000;
 const PULL_REPEAT_US: u64 = 100_000;
-const VOTERS_REPEAT_US: u64 = 2_000_000;
 /// For this long, a newly formed single-node cluster is abandoned if the node meets another cluster.
 const PROVISIONAL_US: u64 = 60_000_000;
 
@@ -131,11 +134,13 @@ pub struct Node {
     pub(super) last_join_us: u64,
     last_pull_us: u64,
     pub(super) last_report_us: u64,
-    /// The voters as last ordered, and when.
-    voters_ordered: (Vec<NodeId>, u64),
     joining: Joining,
-    /// The data folders of this node and others, if they have any.
-    pub(super) back: Return,
+    /// The data directories of this node and others, if they have any.
+    pub(super) directories: Directories,
+    /// How far these directories have come.
+    pub(super) marks: Marks,
+    /// `Some` from a start with a data directory until the node is in that directory's cluster again.
+    recovery: Option<Recovery>,
     /// How many nodes have to answer before the cluster that this node forms begins to serve.
     needed: usize,
     /// Until when this node abandons a cluster that it formed for itself alone if it meets another; 0 once another
@@ -151,12 +156,10 @@ pub struct Node {
     stranger_told_us: Option<u64>,
     /// Members at whose address another process answers.
     pub(super) replaced: BTreeSet<NodeId>,
-    /// The Raft voters, as far as this node knows.
-    voters: Voters,
+    voting: Voting,
     /// Since when no Raft leader can decide.
     undecided_us: Option<u64>,
-    /// Agreements between members that run and nodes that have returned.
-    completing: completing::Completing,
+    reunion: Reunion,
     /// Since when all members support the next level, if this node is the Raft leader.
     level_ready_us: Option<u64>,
     pub(super) started_us: u64,
@@ -226,9 +229,10 @@ impl Node {
             last_join_us: 0,
             last_pull_us: 0,
             last_report_us: 0,
-            voters_ordered: (Vec::new(), 0),
             joining: Joining::default(),
-            back: Return::default(),
+            directories: Directories::default(),
+            marks: Marks::default(),
+            recovery: None,
             needed: 1,
             alone_until_us: 0,
             has_begun: false,
@@ -236,9 +240,9 @@ impl Node {
             has_majority: None,
             stranger_told_us: None,
             replaced: BTreeSet::new(),
-            voters: Voters::default(),
+            voting: Voting::new(me),
             undecided_us: None,
-            completing: completing::Completing::default(),
+            reunion: Reunion::default(),
             level_ready_us: None,
             started_us: 0,
             time: ClusterTime::default(),
@@ -314,7 +318,6 @@ impl Node {
         // With this node, this many others are a majority.
         let needed = answered_us.len().div_ceil(2);
         self.facts.majority_until_us = match needed.checked_sub(1) {
-            None if self.is_deserted() => 0,
             None => u64::MAX,
             Some(index) => {
                 let (_, &mut weakest_us, _) = answered_us.select_nth_unstable_by(index, |a, b| b.cmp(a));
@@ -385,41 +388,6 @@ impl Node {
         self.peers.link_down(peer);
         self.time.forget(peer);
         self.controller.link(now, peer, false);
-    }
-
-    /// The Raft leader and the voters, as this node's Raft instance reports them.
-    pub(super) fn leadership(&mut self, now: Now, term: u64, leader: Option<NodeId>, voters: Voters) {
-        self.controller.set_voters(now, voters.all());
-        self.voters = voters;
-        let me = self.facts.me;
-        let leading = leader == Some(me);
-        // If this node was elected, that overrides the leader that others have reported.
-        if leading || (leader.is_some() && term >= self.peers.term) {
-            if self.peers.leader != leader && self.leaving {
-                // It has to know at once.
-                self.last_report_us = 0;
-            }
-            self.peers.term = term;
-            self.peers.leader = leader;
-            self.leader_lost_us = None;
-        }
-        if leading && !self.leading {
-            tracing::info!(term, "elected Raft leader");
-            self.leading = true;
-            self.voters_ordered = (Vec::new(), 0);
-            let table = self.facts.table.clone();
-            self.controller.lead(now, table.clone());
-            let linked: Vec<NodeId> =
-                self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect();
-            for node in linked {
-                self.controller.link(now, node, true);
-            }
-            self.push_table(None, &table);
-        } else if !leading && self.leading {
-            tracing::info!(term, "no longer Raft leader");
-            self.leading = false;
-            self.controller.resign();
-        }
     }
 
     /// Whether anything is to be done outside, or left for later.

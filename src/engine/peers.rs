@@ -497,6 +497,11 @@ impl Peers {
         }
     }
 
+    /// Whether records, acknowledgements or replies wait for the next frame to `node`.
+    pub fn has_mail_for(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_some_and(|peer| !peer.urgent.is_empty() || !peer.records.is_empty())
+    }
+
     /// Whether a flush may have something to assemble or to hand out. Heartbeats come with the tick.
     pub fn wants_flush(&self) -> bool {
         !self.outgoing.is_empty() || self.peers.values().any(Peer::has_queued)

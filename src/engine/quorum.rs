@@ -1,21 +1,51 @@
 //! The Raft voters, and which of them make a majority.
 
-use super::ids::NodeId;
+use super::ids::{Incarnation, NodeId, VoterId};
 
 /// The Raft voters. While they change, there are two sets, and a decision needs a majority of each.
+///
+/// Raft names voters by [`VoterId`]; the engine [maps](Voters::map) them to the processes that hold these ids.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Voters {
-    sets: Vec<Vec<NodeId>>,
+pub struct Voters<Id = NodeId> {
+    sets: Vec<Vec<Id>>,
 }
 
-impl Voters {
+/// The leader and the voters, as this node's Raft instance knows them.
+///
+/// A leader that is cut off from its voters still appears here until it learns of its successor.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// The incarnation that the Raft group serves; 0 if this node is in no group.
+    pub incarnation: Incarnation,
+    /// The current term. Terms grow within a group and start again in another.
+    pub term: u64,
+    /// The last known leader of the current term. This node is only named while it acts as the leader.
+    pub leader: Option<VoterId>,
+    /// The voters of the latest configuration in the log.
+    pub voters: Voters<VoterId>,
+}
+
+impl<Id: Copy + PartialEq> Voters<Id> {
     /// The voters in these sets.
-    pub fn joint(sets: impl IntoIterator<Item = Vec<NodeId>>) -> Voters {
+    pub fn joint(sets: impl IntoIterator<Item = Vec<Id>>) -> Voters<Id> {
         Voters { sets: sets.into_iter().collect() }
     }
 
+    /// The same sets with other ids.
+    pub fn map<Other>(&self, other: impl Fn(Id) -> Other) -> Voters<Other> {
+        Voters { sets: self.sets.iter().map(|set| set.iter().copied().map(&other).collect()).collect() }
+    }
+
+    /// The voters, unless a change is in progress.
+    pub fn settled(&self) -> Option<&[Id]> {
+        match &self.sets[..] {
+            [set] => Some(set),
+            _ => None,
+        }
+    }
+
     /// Each voter once.
-    pub fn all(&self) -> Vec<NodeId> {
+    pub fn all(&self) -> Vec<Id> {
         let mut all = Vec::new();
         for &voter in self.sets.iter().flatten() {
             if !all.contains(&voter) {
@@ -26,17 +56,17 @@ impl Voters {
     }
 
     /// Whether the voters that `count` can elect a leader and commit entries.
-    pub fn have_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+    pub fn have_majority(&self, counts: impl Fn(Id) -> bool) -> bool {
         !self.sets.is_empty() && self.sets.iter().all(|set| is_majority(set, &counts))
     }
 
     /// Whether they can if they know of an earlier or a later state of the change than this node does.
-    pub fn may_have_majority(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+    pub fn may_have_majority(&self, counts: impl Fn(Id) -> bool) -> bool {
         self.sets.iter().any(|set| is_majority(set, &counts))
     }
 }
 
-fn is_majority(set: &[NodeId], counts: impl Fn(NodeId) -> bool) -> bool {
+fn is_majority<Id: Copy>(set: &[Id], counts: impl Fn(Id) -> bool) -> bool {
     set.iter().filter(|&&voter| counts(voter)).count() * 2 > set.len()
 }
 
@@ -54,6 +84,6 @@ mod tests {
             let counts = |node: NodeId| nodes.contains(&node.0);
             assert_eq!((voters.have_majority(counts), voters.may_have_majority(counts)), (has, may_have));
         }
-        assert!(!Voters::default().have_majority(|_| true));
+        assert!(!Voters::<NodeId>::default().have_majority(|_| true));
     }
 }

@@ -7,16 +7,21 @@
 mod apply;
 mod checks;
 mod codec;
+mod incarnations;
+mod stores;
 #[cfg(test)]
 mod tests;
 
 pub use apply::Applied;
+pub use stores::Stores;
 
 use super::database::Places;
-use super::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion};
+use super::ids::{
+    Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId,
+};
 use super::notifications::Classes;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -65,6 +70,8 @@ pub struct Table {
     pub places: Places,
     /// The number of the last swap of databases that each member has asked for. From level 3 on.
     pub swaps: BTreeMap<NodeId, u64>,
+    /// The data directories of the members. From level 4 on.
+    pub stores: Stores,
 }
 
 /// Settings that are decided when a cluster forms. Only the numbers of copies may change later.
@@ -370,6 +377,25 @@ pub enum TableChange {
         /// The nodes, the next primary first. Their copies are equal.
         isr: Vec<NodeId>,
     },
+    /// Adds or updates a member whose data directory has this voter id. Earlier processes of that directory are down from
+    /// then on. From level 4 on.
+    Enter(Member, VoterId),
+    /// Records the Raft voters after a change of them, for the members that have no Raft log. From level 4 on.
+    NoteVoters(Vec<VoterId>),
+    /// As [`TableChange::Return`], where the nodes have the copies of in-sync replicas. The in-sync replicas that are not
+    /// among them become eligible replicas. From level 4 on.
+    Resume {
+        /// The partition.
+        partition: PartitionId,
+        /// Its epoch so far.
+        epoch: Epoch,
+        /// The nodes, the next primary first. Their copies are equal.
+        isr: Vec<NodeId>,
+        /// The last record of these copies.
+        last: Sequence,
+        /// The in-sync replicas whose directories are away or have shorter logs.
+        absent: Vec<NodeId>,
+    },
 }
 
 /// A request to swap two databases.
@@ -401,6 +427,7 @@ impl Table {
             notifications: Classes::NONE,
             places: Places::default(),
             swaps: BTreeMap::new(),
+            stores: Stores::default(),
         }
     }
 
@@ -490,45 +517,6 @@ impl Table {
         usize::from(self.settings.min_copies.min(self.settings.replicas)).min(members.max(1))
     }
 
-    /// The number of nodes with data none of whose processes is there.
-    pub fn missing_nodes(&self, is_there: impl Fn(NodeId) -> bool) -> usize {
-        self.missing_of(self.members.values().filter(|member| member.weight > 0), is_there)
-    }
-
-    /// The number of live nodes, witnesses included, none of whose processes is there.
-    pub fn missing_live_nodes(&self, is_there: impl Fn(NodeId) -> bool) -> usize {
-        self.missing_of(self.live_members(), is_there)
-    }
-
-    /// The number of nodes that these members are, and none of whose processes is there: earlier ones may still be members.
-    fn missing_of<'a>(
-        &'a self,
-        members: impl Iterator<Item = &'a Member>,
-        is_there: impl Fn(NodeId) -> bool,
-    ) -> usize {
-        let there = self.members.values().filter(|member| is_there(member.node)).map(|member| member.quic);
-        let there: BTreeSet<SocketAddr> = there.collect();
-        members.map(|member| member.quic).filter(|quic| !there.contains(quic)).collect::<BTreeSet<_>>().len()
-    }
-
-    /// Whether the nodes that aren't there can't have acknowledged anything without those that are, and would not continue
-    /// without them.
-    pub fn can_do_without_missing(&self, is_there: impl Fn(NodeId) -> bool) -> bool {
-        let needed = self.copies_needed();
-        // Two members, witnesses included, may be most of the voters, and continue with new nodes.
-        if needed < 2 || self.missing_live_nodes(&is_there) > 1 {
-            return false;
-        }
-        let missing = self.missing_nodes(&is_there);
-        if missing < needed && missing * 2 < self.missing_nodes(|_| false) {
-            return true;
-        }
-        // Members that were down don't count if all their copies had been replaced: the missing one would have waited for those
-        // that are there, who are enough for a write.
-        let there = self.live_members().filter(|member| member.weight > 0 && is_there(member.node));
-        there.count() >= needed && !self.is_short_of_copies()
-    }
-
     /// Whether any partition was ever assigned.
     pub fn has_begun(&self) -> bool {
         self.partitions.iter().any(|assignment| assignment.epoch > Epoch(0))
@@ -551,9 +539,9 @@ impl Table {
         self.short_of_copies().next().is_some()
     }
 
-    /// Whether learners are making copies that a served partition lacks.
-    pub fn restores_copies(&self) -> bool {
-        self.short_of_copies().any(|held| self.is_live(held.primary) && !held.learners.is_empty())
+    /// The assignments of served partitions that lack a copy which learners are making.
+    pub fn restoring(&self) -> impl Iterator<Item = &Arc<Assignment>> {
+        self.short_of_copies().filter(|held| self.is_live(held.primary) && !held.learners.is_empty())
     }
 
     fn short_of_copies(&self) -> impl Iterator<Item = &Arc<Assignment>> {

@@ -4,11 +4,16 @@
 //! entry proposed just before its leader was lost may commit under the next one. A leader that is dead, paused or
 //! cut off is replaced after an election timeout, and learns of it when it is reachable again. Voters apply entries
 //! late, or several at once. Commits may be slow, happen twice, or stop for a while.
+//!
+//! Each voter has a [seat](super::seat) with the entries that have reached it. A candidate needs the votes of a majority by
+//! the configuration in its own log, from voters whose logs are no longer than its own. So a voter whose seat was set back can
+//! make the group lose committed entries, as it could in Raft. Voters change through a joint configuration.
 
 use super::cluster::{Cluster, Event};
 use super::counts::counts;
-use crate::engine::ids::{Incarnation, NodeId};
-use crate::engine::quorum::Voters;
+use super::seat::{Logged, VoterSeat};
+use crate::engine::ids::{Incarnation, NodeId, VoterId};
+use crate::engine::quorum::{Leadership, Voters};
 use crate::engine::table::{Table, TableChange, TableEntry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -54,10 +59,16 @@ const ELECTION_US_MAX: u64 = 2_400_000;
 pub struct AgreedLog {
     /// The partition table: the result of all committed entries.
     pub table: Arc<Table>,
-    /// The voters.
+    /// The number of committed entries.
+    index: u64,
+    /// The voters; two sets while they change.
+    config: Voters<VoterId>,
+    /// The voters that a joint configuration leads to.
+    incoming: Vec<VoterId>,
+    /// The processes that have the ids of these voters, or had them last.
     pub voters: Vec<NodeId>,
-    /// The voters before a change that has stopped halfway.
-    pub outgoing: Option<Vec<NodeId>>,
+    /// Whether a change of the voters is halfway.
+    pub is_joint: bool,
     /// The leader.
     pub leader: Option<NodeId>,
     /// Grows with each election.
@@ -77,11 +88,14 @@ pub struct AgreedLog {
 }
 
 impl AgreedLog {
-    fn of_one(node: NodeId, table: Arc<Table>) -> AgreedLog {
+    fn of_one(node: NodeId, voter: VoterId, table: Arc<Table>) -> AgreedLog {
         AgreedLog {
             table,
+            index: 1,
+            config: Voters::joint([vec![voter]]),
+            incoming: vec![voter],
             voters: vec![node],
-            outgoing: None,
+            is_joint: false,
             leader: Some(node),
             term: 1,
             election_us: None,
@@ -93,9 +107,19 @@ impl AgreedLog {
         }
     }
 
-    /// The voters, as nodes are told them.
-    pub(super) fn quorum(&self) -> Voters {
-        Voters::joint(self.outgoing.iter().chain([&self.voters]).cloned())
+    fn logged(&self) -> Logged {
+        Logged { index: self.index, table: self.table.clone(), voters: self.config.clone() }
+    }
+
+    /// Commits a configuration.
+    fn configure(&mut self, sets: Vec<Vec<VoterId>>) {
+        tracing::debug!(?sets, "voters changed");
+        self.is_joint = sets.len() > 1;
+        self.incoming = sets.last().cloned().unwrap_or_default();
+        self.config = Voters::joint(sets);
+        self.index += 1;
+        // All nodes are notified, including those that no longer vote.
+        self.told.values_mut().for_each(|told| *told = (0, None));
     }
 
     /// Deposes the leader; another voter is elected at once, if one can be.
@@ -117,35 +141,112 @@ impl Cluster {
         self.latest_log().map(|log| &log.table)
     }
 
+    /// The Raft state of a process, once it takes part.
+    fn seat(&self, node: NodeId) -> Option<&VoterSeat> {
+        self.nodes.get(&node)?.seat.as_ref()
+    }
+
+    /// Changes the Raft state of a process, and syncs it to its data directory.
+    fn change_seat(&mut self, node: NodeId, change: impl FnOnce(&mut VoterSeat)) {
+        let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up) else { return };
+        let Some(seat) = &mut sim.seat else { return };
+        change(seat);
+        if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
+            seat.writes += 1;
+            disk.seat = Some(seat.clone());
+            let written = Event::LogWritten(node, seat.voter, seat.writes);
+            self.after(0, written);
+        }
+    }
+
+    /// The process that answers `node` as a voter of an incarnation, if they can exchange Raft's messages.
+    fn reached(&self, incarnation: Incarnation, node: NodeId, voter: VoterId) -> Option<NodeId> {
+        let (own, other) = (self.seat(node)?, self.engine(node).process_of(voter));
+        let fits = self.seat(other).is_some_and(|seat| seat.voter == voter && seat.answers(incarnation));
+        (fits && self.converse(node, other) && self.engine(other).process_of(own.voter) == node)
+            .then_some(other)
+    }
+
     /// Whether `node` reaches a majority of the voters of an incarnation.
     pub(super) fn has_majority(&self, incarnation: Incarnation, node: NodeId) -> bool {
-        let Some(log) = self.logs.get(&incarnation) else { return false };
-        let reaches_most = |voters: &Vec<NodeId>| {
-            voters.iter().filter(|&&voter| self.converse(node, voter)).count() * 2 > voters.len()
-        };
-        reaches_most(&log.voters) && log.outgoing.as_ref().is_none_or(reaches_most)
+        let is_reached = |voter| self.reached(incarnation, node, voter).is_some();
+        self.logs.get(&incarnation).is_some_and(|log| log.config.have_majority(is_reached))
     }
 
-    pub(super) fn form_log(&mut self, node: NodeId, table: Table) {
-        self.committed.takeovers += u64::from(!self.logs.is_empty());
-        self.logs.insert(table.incarnation, AgreedLog::of_one(node, Arc::new(table)));
-        self.serve_logs();
-    }
-
-    /// A node that joined another incarnation no longer votes in earlier ones. If it abandoned a single-node
-    /// cluster of its own for another cluster, the log of that cluster is removed.
-    pub(super) fn leave_logs(&mut self, node: NodeId, incarnation: Incarnation) {
-        self.logs.retain(|of, log| of.same_lineage(incarnation) || log.voters != [node]);
-        for (_, log) in self.logs.range_mut(..incarnation) {
-            log.voters.retain(|&voter| voter != node);
-            if log.leader == Some(node) {
-                log.leader = None;
+    /// The leader sends its committed entries to those of `voters` that it reaches.
+    fn replicate(&mut self, incarnation: Incarnation, voters: &[VoterId]) {
+        let Some(log) = self.logs.get(&incarnation) else { return };
+        let (Some(leader), logged) = (log.leader, log.logged()) else { return };
+        for &voter in voters {
+            let Some(node) = self.reached(incarnation, leader, voter) else { continue };
+            let is_current = |seat: &VoterSeat| {
+                seat.length().0 == logged.index && (node == leader || seat.tail.is_empty())
+            };
+            if !self.seat(node).is_some_and(is_current) {
+                self.change_seat(node, |seat| {
+                    seat.logged = Some(logged.clone());
+                    seat.tail.retain(|_| node == leader);
+                });
             }
         }
     }
 
+    pub(super) fn form_log(&mut self, node: NodeId, table: Table) {
+        let Some(voter) = self.seat(node).map(|seat| seat.voter) else { return };
+        self.committed.takeovers += u64::from(!self.logs.is_empty());
+        self.join_log(node, voter, table.incarnation);
+        let log = AgreedLog::of_one(node, voter, Arc::new(table));
+        self.change_seat(node, |seat| seat.logged = Some(log.logged()));
+        self.logs.insert(log.table.incarnation, log);
+        self.serve_logs();
+    }
+
+    /// A node takes part in Raft as `voter`, and only in the group of this incarnation. If it abandoned a single-node
+    /// cluster of its own for another cluster, the log of that cluster is removed.
+    pub(super) fn join_log(&mut self, node: NodeId, voter: VoterId, incarnation: Incarnation) {
+        let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up) else { return };
+        let mut disk = sim.disk.and_then(|machine| self.disks.get_mut(&machine));
+        if let Some(disk) = &mut disk {
+            disk.sync(&mut sim.engine, disk.end());
+        }
+        let before = sim.seat.take().or_else(|| disk.and_then(|disk| disk.seat.clone()));
+        let group = before.as_ref().and_then(VoterSeat::group);
+        let mut seat = before.filter(|seat| seat.voter == voter).unwrap_or_else(|| VoterSeat::new(voter));
+        if seat.group() != Some(incarnation) {
+            seat.leave();
+        }
+        let left = group.filter(|&group| seat.group() != Some(group));
+        sim.seat = Some(seat);
+        self.change_seat(node, |_| ());
+        if let Some(left) = left
+            && let Some(log) = self.logs.get_mut(&left)
+        {
+            log.leader = log.leader.filter(|&leader| leader != node);
+            if !left.same_lineage(incarnation) && log.voters == [node] {
+                self.logs.remove(&left);
+            }
+        }
+        if self.logs.get(&incarnation).is_none_or(|log| !log.told.contains_key(&node)) {
+            self.after(0, Event::Lead(incarnation, node, 0, None));
+        }
+    }
+
+    /// What the Raft instance of a node reports; `None` if the node is not in this group.
+    pub(super) fn leadership_at(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        term: u64,
+        leader: Option<NodeId>,
+    ) -> Option<Leadership> {
+        let logged =
+            self.seat(node)?.logged.as_ref().filter(|logged| logged.table.incarnation == incarnation)?;
+        let leader = leader.and_then(|leader| self.seat(leader)).map(|seat| seat.voter);
+        Some(Leadership { incarnation, term, leader, voters: logged.voters.clone() })
+    }
+
     pub(super) fn propose(&mut self, node: NodeId, entry: TableEntry) {
-        let incarnation = self.engine(node).table().incarnation;
+        let Some(incarnation) = self.seat(node).and_then(VoterSeat::group) else { return };
         let Some(log) = self.logs.get(&incarnation) else { return };
         let (term, now_us) = (log.term, self.now().mono_us);
         if log.leader == Some(node) && self.has_majority(incarnation, node) {
@@ -159,6 +260,7 @@ impl Cluster {
                 log.commits_until_us
             });
             for _ in 0..copies {
+                self.change_seat(node, |seat| seat.tail.push(entry.clone()));
                 self.after(at_us - now_us, Event::Commit(incarnation, term, entry.clone()));
             }
         }
@@ -175,17 +277,33 @@ impl Cluster {
         // A new leader may or may not have received the entry from the lost one; if it has, the entry comes before
         // the new leader's own.
         let inherited = log.term > term && log.committed_term <= term && self.random.per_million(500_000);
-        if !led && !inherited {
+        let has_leader = log.leader.is_some_and(|leader| self.has_majority(incarnation, leader));
+        if !led && !(inherited && has_leader) {
             return;
         }
+        if let Some(leader) = log.leader.filter(|_| led) {
+            // Earlier entries that missed their majority are dropped with it.
+            self.change_seat(leader, |seat| {
+                let position = seat.tail.iter().position(|other| other == entry);
+                seat.tail.drain(..position.map_or(0, |position| position + 1));
+            });
+        }
+        self.append(incarnation, term, entry);
+        self.serve_logs();
+    }
+
+    /// An entry has reached a majority.
+    fn append(&mut self, incarnation: Incarnation, term: u64, entry: &TableEntry) {
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         let mut table = (*log.table).clone();
         let applied = table.apply(entry);
         tracing::debug!(version = %applied.version, ?entry, skipped = applied.skipped, "entry committed");
         log.table = Arc::new(table);
+        log.index += 1;
         log.committed_term = log.committed_term.max(term);
+        let voters = log.config.all();
+        self.replicate(incarnation, &voters);
         self.count(entry);
-        self.serve_logs();
     }
 
     fn count(&mut self, entry: &TableEntry) {
@@ -209,37 +327,60 @@ impl Cluster {
         }
     }
 
-    pub(super) fn set_voters(&mut self, node: NodeId, voters: Vec<NodeId>) {
-        let incarnation = self.engine(node).table().incarnation;
+    pub(super) fn set_voters(&mut self, node: NodeId, voters: Vec<VoterId>) {
+        let Some(own) = self.seat(node) else { return };
+        let (me, Some(incarnation)) = (own.voter, own.group()) else { return };
+        let Some(log) = self.logs.get(&incarnation).filter(|log| log.leader == Some(node)) else { return };
+        if log.is_joint {
+            return self.settle_voters(incarnation, log.term);
+        }
         // Joint consensus: a majority of the old voters and a majority of the new ones must agree, and new voters
         // have to catch up first.
-        let before = self.logs.get(&incarnation).map(|log| log.voters.clone()).unwrap_or_default();
-        let near = voters.iter().filter(|&&voter| self.converse(node, voter)).count();
-        let arrived = voters.iter().all(|&voter| before.contains(&voter) || self.converse(node, voter));
-        let may = self.has_majority(incarnation, node) && near * 2 > voters.len() && arrived;
-        let now_us = self.now().mono_us;
-        let successors = voters.iter().any(|&voter| before.contains(&voter) && self.converse(node, voter));
-        if let Some(log) = self.logs.get_mut(&incarnation)
-            && log.leader == Some(node)
-            && may
-            && log.voters != voters
-        {
-            if !voters.contains(&node) && successors {
-                // It hands leadership over first; the next leader removes it from the voters.
-                log.depose(now_us);
-                self.serve_logs();
-                return;
-            }
-            tracing::debug!(?voters, "voters changed");
-            log.outgoing = self.log_config.stays_joint.then_some(before);
-            log.voters = voters;
-            if !log.voters.contains(&node) {
-                log.leader = None;
-            }
-            // All nodes are notified, including those that no longer vote.
-            log.told.values_mut().for_each(|told| *told = (0, None));
-            self.serve_logs();
+        let (before, term, now_us) = (log.incoming.clone(), log.term, self.now().mono_us);
+        let is_reached = |voter: &VoterId| self.reached(incarnation, node, *voter).is_some();
+        let near = voters.iter().filter(|voter| is_reached(voter)).count();
+        let arrived = voters.iter().all(|voter| before.contains(voter) || is_reached(voter));
+        let is_same = voters.len() == before.len() && voters.iter().all(|voter| before.contains(voter));
+        if is_same || !self.has_majority(incarnation, node) || near * 2 <= voters.len() || !arrived {
+            return;
         }
+        let has_successor = voters.iter().any(|voter| before.contains(voter) && is_reached(voter));
+        let Some(log) = self.logs.get_mut(&incarnation) else { return };
+        if !voters.contains(&me) && has_successor {
+            // It hands leadership over first; the next leader removes it from the voters.
+            log.depose(now_us);
+        } else {
+            log.configure(vec![before, voters]);
+            let voters = log.config.all();
+            self.replicate(incarnation, &voters);
+            let delay = 2 * self.network.delay_us(&mut self.random)
+                + self.random.below(self.log_config.slow_us_max + 1);
+            self.after(delay, Event::Settle(incarnation, term));
+        }
+        self.serve_logs();
+    }
+
+    /// The leader of `term` ends a joint configuration.
+    pub(super) fn settle_voters(&mut self, incarnation: Incarnation, term: u64) {
+        let Some(log) = self.logs.get(&incarnation).filter(|log| log.is_joint && log.term == term) else {
+            return;
+        };
+        let Some(leader) = log.leader.filter(|&leader| self.has_majority(incarnation, leader)) else {
+            return;
+        };
+        let stays = self.seat(leader).is_some_and(|seat| log.incoming.contains(&seat.voter));
+        let Some(log) = self.logs.get_mut(&incarnation).filter(|_| !self.log_config.stays_joint) else {
+            return;
+        };
+        let voters = log.config.all();
+        log.configure(vec![log.incoming.clone()]);
+        self.replicate(incarnation, &voters);
+        if !stays && let Some(log) = self.logs.get_mut(&incarnation) {
+            log.leader = None;
+            let term = log.term;
+            self.after(0, Event::Lead(incarnation, leader, term, None));
+        }
+        self.serve_logs();
     }
 
     /// Elects a leader where it is lost, and updates the voters. Called often.
@@ -248,7 +389,52 @@ impl Cluster {
         for incarnation in incarnations {
             self.elect(incarnation);
             self.follow_leader(incarnation);
+            self.find_voters(incarnation);
         }
+    }
+
+    /// Updates [`AgreedLog::voters`].
+    fn find_voters(&mut self, incarnation: Incarnation) {
+        let Some(log) = self.logs.get(&incarnation) else { return };
+        let process = |&voter: &VoterId| {
+            let live = self.nodes.iter().filter(|(_, sim)| sim.up && !sim.left);
+            let mut seats = live.filter_map(|(&node, sim)| Some((node, sim.seat.as_ref()?)));
+            match seats.find(|(_, seat)| seat.voter == voter) {
+                Some((node, seat)) => seat.answers(incarnation).then_some(node),
+                None => Some(log.table.member_of(voter).map_or(voter.first_process(), |member| member.node)),
+            }
+        };
+        let voters = log.incoming.iter().filter_map(process).collect();
+        self.logs.entry(incarnation).and_modify(|log| log.voters = voters);
+    }
+
+    /// Whether a majority of the voters that the log of `node` names would vote for it.
+    fn is_electable(&self, incarnation: Incarnation, node: NodeId) -> bool {
+        let Some(own) = self.seat(node).filter(|seat| seat.group() == Some(incarnation)) else {
+            return false;
+        };
+        let grants = |voter: VoterId| {
+            let other = self.reached(incarnation, node, voter).and_then(|other| self.seat(other));
+            other.is_some_and(|other| other.length() <= own.length())
+        };
+        own.logged
+            .as_ref()
+            .is_some_and(|it| it.voters.all().contains(&own.voter) && it.voters.have_majority(grants))
+    }
+
+    /// The log of a new leader is the group's log, with the entries that the leader had not committed before.
+    fn take_office(&mut self, incarnation: Incarnation, leader: NodeId) {
+        let Some(VoterSeat { logged: Some(logged), tail, .. }) = self.seat(leader).cloned() else { return };
+        let Some(log) = self.logs.get_mut(&incarnation) else { return };
+        if logged.index < log.index {
+            tracing::error!(%leader, lost = log.index - logged.index, "a leader lacks committed entries");
+            (log.index, log.table, log.is_joint) =
+                (logged.index, logged.table, logged.voters.settled().is_none());
+            (log.incoming, log.config) = (logged.voters.all(), logged.voters);
+        }
+        let term = log.term;
+        self.change_seat(leader, |seat| seat.tail.clear());
+        tail.iter().for_each(|entry| self.append(incarnation, term, entry));
     }
 
     fn elect(&mut self, incarnation: Incarnation) {
@@ -257,7 +443,7 @@ impl Cluster {
             log.deposed != Some(leader) && self.runs(leader) && self.has_majority(incarnation, leader)
         });
         let deposed = log.deposed;
-        let (due_us, voters) = (log.election_us, log.voters.clone());
+        let due_us = log.election_us;
         let next_us = if led {
             None
         } else if due_us.is_none() {
@@ -268,22 +454,21 @@ impl Cluster {
         let mut elected = None;
         let available = self.now().mono_us >= self.log_config.unavailable_until_us;
         if available && next_us.is_some_and(|at_us| self.now().mono_us >= at_us) {
-            let able: Vec<NodeId> = voters
-                .into_iter()
-                .filter(|&voter| self.runs(voter) && self.has_majority(incarnation, voter))
-                .collect();
+            let able: Vec<NodeId> =
+                self.live().into_iter().filter(|&node| self.is_electable(incarnation, node)).collect();
             let others: Vec<NodeId> = able.iter().copied().filter(|&node| Some(node) != deposed).collect();
             elected = self.random.pick(if others.is_empty() { &able } else { &others });
         }
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         log.election_us = next_us;
-        if elected.is_some() {
+        if let Some(leader) = elected {
             log.election_us = None;
             log.deposed = None;
             log.leader = elected;
             log.term += 1;
             tracing::debug!(leader = ?elected, term = log.term, "Raft leader elected");
             self.committed.elections += 1;
+            self.take_office(incarnation, leader);
         }
     }
 
@@ -291,8 +476,11 @@ impl Cluster {
         let Some(log) = self.logs.get(&incarnation) else { return };
         let (news, table) = ((log.term, log.leader), log.table.clone());
         let Some(leader) = log.leader.filter(|&leader| self.runs(leader)) else { return };
-        let told: Vec<NodeId> = log.told.keys().chain(&log.voters).copied().collect();
-        let voters = log.voters.clone();
+        let ids = log.config.all();
+        let voters: Vec<NodeId> =
+            ids.iter().filter_map(|&voter| self.reached(incarnation, leader, voter)).collect();
+        let told: Vec<NodeId> = log.told.keys().chain(&voters).copied().collect();
+        self.replicate(incarnation, &ids);
         for node in told {
             let known = self.logs.get(&incarnation).and_then(|log| log.told.get(&node));
             if known != Some(&news) && self.converse(leader, node) {

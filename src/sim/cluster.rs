@@ -10,9 +10,10 @@ use super::clock::Clock;
 use super::disk::Disk;
 use super::network::{Network, NetworkConfig};
 use super::random::Random;
+use super::seat::VoterSeat;
 use crate::engine::config::EngineConfig;
 use crate::engine::frame::Class;
-use crate::engine::ids::{Incarnation, Level, NodeId};
+use crate::engine::ids::{Incarnation, Level, NodeId, VoterId};
 use crate::engine::membership::MembershipConfig;
 use crate::engine::mutants::Mutant;
 use crate::engine::node::{Dialled, Engine, Output, Seeds};
@@ -38,6 +39,10 @@ pub(super) enum Event {
     Commit(Incarnation, u64, TableEntry),
     Applied(NodeId, Arc<Table>),
     Lead(Incarnation, NodeId, u64, Option<NodeId>),
+    /// The leader of this term ends a joint configuration.
+    Settle(Incarnation, u64),
+    /// The Raft log in a node's data directory has synced this many changes.
+    LogWritten(NodeId, VoterId, u64),
     /// A disk has written a node's journal up to this position.
     Synced(NodeId, usize),
     Pulse,
@@ -100,8 +105,12 @@ pub struct SimNode {
     pub clock: Clock,
     /// The machine whose disk it uses, if it has a data folder.
     pub disk: Option<u16>,
+    /// Its Raft state; a node with a data directory has none until its engine says which.
+    pub(super) seat: Option<VoterSeat>,
     /// The incarnation that it left last, and the [count of events](Cluster::events_count) at that moment.
     pub former: (Incarnation, u64),
+    /// How often it has given up data that a driver would set aside.
+    pub gave_way: u64,
     /// What the engine has put out, until the disk has the journal up to this position.
     held: VecDeque<(usize, Vec<Output>)>,
     maintained: BTreeSet<NodeId>,
@@ -311,7 +320,9 @@ impl Cluster {
             left: false,
             clock: seat.clock,
             disk,
+            seat: disk.is_none().then(|| VoterSeat::new(node.as_voter())),
             former: (Incarnation(0), 0),
+            gave_way: 0,
             held: VecDeque::new(),
             maintained: BTreeSet::new(),
             seeds: None,
@@ -514,6 +525,7 @@ impl Cluster {
         if sim.engine.table().incarnation != before {
             sim.former = (before, self.events_count);
         }
+        sim.gave_way += u64::from(sim.engine.take_giving_way().is_some());
         let mut waits_for = None;
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
             disk.write(&mut sim.engine);
@@ -637,17 +649,13 @@ impl Cluster {
             }
             Output::Voters(voters) => self.set_voters(node, voters),
             Output::Form(table) => self.form_log(node, *table),
-            Output::Rejoined => {
-                let incarnation = self.engine(node).table().incarnation;
-                self.leave_logs(node, incarnation);
-            }
+            Output::JoinLog(voter, incarnation) => self.join_log(node, voter, incarnation),
             Output::Left => self.left(node),
-            Output::Removed | Output::Twin(_) => self.crash(node),
+            Output::Removed | Output::Twin(_) | Output::Stale => self.crash(node),
             Output::TableChanged => {
                 for peer in self.network.neighbours(node) {
-                    if !self.are_of_one_level(node, peer) && self.network.unlink(node, peer) {
-                        self.after(0, Event::LinkDown(node, peer));
-                        self.after(0, Event::LinkDown(peer, node));
+                    if !self.are_of_one_level(node, peer) {
+                        self.break_link(node, peer);
                     }
                 }
             }
@@ -660,6 +668,14 @@ impl Cluster {
             sim.left = true;
         }
         self.close_links(node);
+    }
+
+    /// The link between two nodes ends; they make another one if they can.
+    pub(super) fn break_link(&mut self, a: NodeId, b: NodeId) {
+        if self.network.unlink(a, b) {
+            self.after(0, Event::LinkDown(a, b));
+            self.after(0, Event::LinkDown(b, a));
+        }
     }
 
     pub(super) fn close_links(&mut self, node: NodeId) {
@@ -684,7 +700,8 @@ impl Cluster {
             Event::Frame(_, to, _) | Event::Datagram(_, to, _) => Some(*to),
             Event::Tick(node) | Event::LinkUp(node, _) | Event::LinkDown(node, _) => Some(*node),
             Event::Applied(node, _) | Event::Lead(_, node, ..) | Event::Synced(node, _) => Some(*node),
-            Event::Commit(..) | Event::Pulse | Event::Wake(_) => None,
+            Event::LogWritten(node, ..) => Some(*node),
+            Event::Commit(..) | Event::Settle(..) | Event::Pulse | Event::Wake(_) => None,
         }
     }
 
@@ -698,6 +715,8 @@ impl Cluster {
             Event::Commit(incarnation, term, entry) => (6, incarnation.0, *term, entry.len() as u64),
             Event::Applied(node, table) => (7, node.0, table.incarnation.0, table.version.0),
             Event::Lead(_, node, term, leader) => (8, node.0, *term, leader.map_or(0, |leader| leader.0)),
+            Event::Settle(incarnation, term) => (12, incarnation.0, *term, 0),
+            Event::LogWritten(node, _, writes) => (13, node.0, *writes, 0),
             Event::Pulse => (9, 0, 0, 0),
             Event::Wake(token) => (10, *token, 0, 0),
             Event::Synced(node, end) => (11, node.0, *end as u64, 0),
@@ -770,15 +789,13 @@ impl Cluster {
                 }
             }
             Event::Lead(incarnation, node, term, leader) => {
-                let voters = self.logs.get(&incarnation).map(AgreedLog::quorum).unwrap_or_default();
-                if self.engine(node).table().incarnation == incarnation {
-                    self.input(node, |engine, now| {
-                        engine.leadership(now, term, leader, voters);
-                    });
-                } else if self.engine(node).table().incarnation < incarnation {
-                    // The node has not received its first partition table yet.
-                    self.after(PULSE_US, Event::Lead(incarnation, node, term, leader));
+                if let Some(leadership) = self.leadership_at(node, incarnation, term, leader) {
+                    self.input(node, |engine, now| engine.leadership(now, leadership));
                 }
+            }
+            Event::Settle(incarnation, term) => self.settle_voters(incarnation, term),
+            Event::LogWritten(node, voter, writes) => {
+                self.input(node, |engine, _| engine.log_written(voter, writes))
             }
             Event::Pulse => {
                 self.pulse();

@@ -1,9 +1,10 @@
 //! Simulated disks: a machine's data folder survives its processes, and a power cut takes unsynced bytes.
 
 use super::random::Random;
+use super::seat::VoterSeat;
 use crate::engine::journal::{Condition, Frame, Position, StoreId};
 use crate::engine::mutants::{Mutant, Mutation};
-use crate::engine::node::Engine;
+use crate::engine::node::{Arrival, Engine};
 use crate::engine::time::Now;
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +32,13 @@ pub struct Disk {
     synced_us: u64,
     /// Whether the machine has lost power since the last start of a process.
     has_lost: bool,
-    /// Whether it is a copy of another disk's folder, perhaps an old one.
+    /// The Raft log. Each change of it is synced.
+    #[serde(skip)]
+    pub seat: Option<VoterSeat>,
+    /// Whether the next process is started with `--data-moved`.
+    #[serde(skip)]
+    pub is_moved: bool,
+    /// Whether the files show that this is a copy of another disk's directory, perhaps an old one.
     #[serde(skip)]
     pub is_copy: bool,
     /// Whether a power cut may take bytes though it has reported them as synced.
@@ -156,11 +163,13 @@ impl Disk {
             engine.replay(now, *at, items).expect("the journal is sound");
         }
         let has_lost = std::mem::take(&mut self.has_lost);
+        let is_moved = std::mem::take(&mut self.is_moved);
         let condition = match std::mem::take(&mut self.is_copy) || engine.is_copied() {
-            true if !mutation.is(Mutant::TrustCopies) => Condition::Copied,
+            true if !is_moved && !mutation.is(Mutant::TrustCopies) => Condition::Copied,
             _ if has_lost => Condition::AfterBoot,
             _ => Condition::Whole,
         };
-        engine.resume(now, condition)
+        let (end, log) = (Position(self.end() as u64), self.seat.as_ref().map(VoterSeat::stored));
+        engine.resume(now, Arrival { condition, end, log, is_moved })
     }
 }

@@ -92,7 +92,7 @@ fn the_first_node_dies_while_one_voter_becomes_three() {
         cluster.proves_deaths = true;
         cluster.log_config.stays_joint = true;
         let third = cluster.start();
-        let is_joint = |cluster: &Cluster| cluster.latest_log().is_some_and(|log| log.outgoing.is_some());
+        let is_joint = |cluster: &Cluster| cluster.latest_log().is_some_and(|log| log.is_joint);
         assert!(cluster.run_until(10 * SECOND_US, is_joint));
         cluster.run(SECOND_US / 10);
         cluster.log_config.stays_joint = false;

@@ -3,7 +3,7 @@
 //! Where to find things, from the ground up:
 //! - [`random`]: the only source of randomness. [`network`]: delay, loss, duplicates, cuts, links.
 //!   [`clock`] and [`disk`]: the clocks and the disk of each machine. [`agreed_log`]: the Raft log (openraft in production) as a
-//!   service.
+//!   service, and [`seat`]: what each voter has of it.
 //! - [`cluster`]: engines, events and time.
 //! - [`scenario`]: one run from a seed, with its parameters ([`terms`]), [`faults`] and clients
 //!   ([`workload`]), and on request a [`rogue`] member. [`operations`]: the actions of supervisors, name
@@ -82,6 +82,7 @@ mod recovery_tests;
 mod refusal_tests;
 pub mod rogue;
 pub mod scenario;
+pub mod seat;
 #[cfg(test)]
 mod series_tests;
 #[cfg(test)]

@@ -149,7 +149,7 @@ pub async fn answer(nodes: usize, mut requests: mpsc::Receiver<AdminRequest>) {
             AdminRequest::Readiness(answer) => {
                 let reasons =
                     if is_healing(nodes) { vec!["3 copies are not in sync".to_owned()] } else { vec![] };
-                answer.send(Readiness { ready: reasons.is_empty(), reasons }).is_err()
+                answer.send(Readiness { ready: reasons.is_empty(), reasons, voters: None }).is_err()
             }
             AdminRequest::Metrics(answer) => {
                 let mut metrics = Metrics::default();

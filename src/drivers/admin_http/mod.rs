@@ -136,14 +136,15 @@ async fn partitions(State(source): State<AdminSource>) -> Response {
     }
 }
 
-/// Whether this node should get traffic; with `?cluster=1`, whether all partitions have all their copies, too.
+/// Whether this node should get traffic; with `?cluster=1`, also whether all partitions have all their copies and
+/// the voters are complete.
 async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
-    let Some(Readiness { mut reasons, .. }) = ask(&source, AdminRequest::Readiness).await else {
+    let Some(Readiness { mut reasons, voters, .. }) = ask(&source, AdminRequest::Readiness).await else {
         return silent();
     };
     if is_about_cluster(uri.query().unwrap_or_default()) {
         match ask(&source, AdminRequest::Cluster).await {
-            Some(status) => reasons.extend(status.missing_copies()),
+            Some(status) => reasons.extend(status.missing_copies().into_iter().chain(voters)),
             None => return silent(),
         }
     }

@@ -368,6 +368,8 @@ pub struct Readiness {
     pub ready: bool,
     /// Why not, in words.
     pub reasons: Vec<String>,
+    /// Why the voters are not complete, in words; `None` if they are.
+    pub voters: Option<String>,
 }
 
 /// 64 bits as 16 hexadecimal digits.

@@ -9,7 +9,7 @@ use crate::drivers::admin_http::{
     PartitionView, PartitionsStatus, Readiness, SettingsStatus, Standing, describe,
 };
 use crate::drivers::process;
-use crate::drivers::raft::AgreedLog;
+use crate::engine::controller::pending_voters;
 use crate::engine::ids::{Incarnation, NodeId, PartitionId};
 use crate::engine::message::DatabaseLoad;
 use crate::engine::node::{Engine, LevelObstacle};
@@ -42,7 +42,6 @@ struct Rates {
 /// Answers until the server ends.
 pub async fn answer(
     core: NodeCore,
-    log: AgreedLog,
     certificates: Rc<Certificates>,
     front: Rc<RespFront>,
     started_with: ClusterSettings,
@@ -51,7 +50,7 @@ pub async fn answer(
     let mut rates = Rates::default();
     let mut was_ready = Incarnation(0);
     let status_now = |rates: &Rates| {
-        let status = core.look(|engine, _| cluster(engine, &log, started_with, rates));
+        let status = core.look(|engine, _| cluster(engine, started_with, rates));
         ClusterStatus { data_folder: data_folder::view(&core), ..status }
     };
     let mut timer = tokio::time::interval(RATE_PERIOD);
@@ -74,7 +73,7 @@ pub async fn answer(
                     }
                     AdminRequest::Readiness(reply) => {
                         let _ = reply.send(match data_folder::reading(&core) {
-                            Some(reason) => Readiness { ready: false, reasons: vec![reason] },
+                            Some(reason) => Readiness { ready: false, reasons: vec![reason], voters: None },
                             None => core.look(|engine, _| readiness(engine, &mut was_ready)),
                         });
                     }
@@ -167,10 +166,9 @@ fn settings_status(settings: &ClusterSettings) -> SettingsStatus {
     }
 }
 
-fn cluster(engine: &Engine, log: &AgreedLog, started_with: ClusterSettings, rates: &Rates) -> ClusterStatus {
+fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> ClusterStatus {
     let table = engine.table();
     let me = engine.me();
-    let leadership = log.leadership().borrow().clone();
     let mut held: BTreeMap<NodeId, (u32, u32, u32)> = BTreeMap::new();
     let copies_wanted = table.replicas_wanted().max(1);
     // A member that gossip doesn't reach, or that has no link to this node, may be down: its copies don't count, even
@@ -195,7 +193,8 @@ fn cluster(engine: &Engine, log: &AgreedLog, started_with: ClusterSettings, rate
         let copies = assignment.isr.iter().filter(|&&node| serves(node)).count();
         under += u32::from(copies < copies_wanted);
     }
-    let voters = leadership.voters.all();
+    let quorum = engine.voters();
+    let voters = quorum.all();
     let is_reachable = |voter| voter == me || engine.peers().linked(voter);
     let members = table
         .members
@@ -255,7 +254,7 @@ fn cluster(engine: &Engine, log: &AgreedLog, started_with: ClusterSettings, rate
         leader: engine.peers().leader.map(|leader| leader.to_string()),
         has_majority: engine.can_decide()
             && engine.peers().leader.is_some()
-            && (voters.is_empty() || leadership.voters.have_majority(is_reachable)),
+            && (voters.is_empty() || quorum.have_majority(is_reachable)),
         voters: voters.iter().map(NodeId::to_string).collect(),
         settings: settings_status(&table.settings),
         ignored_settings: (table.incarnation.0 != 0 && started_with != table.settings)
@@ -493,7 +492,7 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
             reasons.push("its copies are not in sync yet".to_owned());
         }
         // A supervisor stops the next node when this one is ready.
-        Some(_) if was_ready.0 == 0 && table.restores_copies() => {
+        Some(_) if was_ready.0 == 0 && engine.restores_copies() => {
             reasons.push("other nodes are still restoring lost copies".to_owned());
         }
         Some(_) => {}
@@ -501,5 +500,5 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
     if reasons.is_empty() {
         *was_ready = table.incarnation;
     }
-    Readiness { ready: reasons.is_empty(), reasons }
+    Readiness { ready: reasons.is_empty(), reasons, voters: pending_voters(table) }
 }

@@ -2,11 +2,11 @@
 
 use super::{LogOrder, NodeCore};
 use crate::drivers::quic::RequestError;
-use crate::drivers::raft::{AgreedLog, OutgoingRpc, ProposeError, RpcFailure};
+use crate::drivers::raft::{AgreedLog, FILE_NAME, OutgoingRpc, ProposeError, RpcFailure, Synced};
 use crate::engine::node::SwapRefusal;
 use std::collections::BTreeMap;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 /// The longest wait for the other nodes' partition tables: one of them may be dead and not known to be.
 const PATIENCE: Duration = Duration::from_secs(3);
@@ -70,9 +70,11 @@ pub async fn run(core: NodeCore, log: AgreedLog, mut orders: mpsc::UnboundedRece
                 });
             }
             LogOrder::Voters(voters) => {
-                let members = core.look(|engine, _| engine.table().members.clone());
-                let voters: BTreeMap<_, _> =
-                    voters.into_iter().filter_map(|node| Some((node, members.get(&node)?.quic))).collect();
+                let table = core.look(|engine, _| engine.table().clone());
+                let voters: BTreeMap<_, _> = voters
+                    .into_iter()
+                    .filter_map(|voter| Some((voter, table.member_of(voter)?.quic)))
+                    .collect();
                 if let Err(error) = log.set_voters(voters) {
                     tracing::debug!(%error, "Raft voters not changed");
                 }
@@ -81,10 +83,35 @@ pub async fn run(core: NodeCore, log: AgreedLog, mut orders: mpsc::UnboundedRece
                 Ok(proposed) => tracing::info!(version = %proposed.table_version, "cluster formed"),
                 Err(error) => tracing::error!(%error, "cannot start a Raft group, so no cluster is formed"),
             },
-            LogOrder::Abandon => {
-                if let Err(error) = log.abandon().await {
-                    tracing::error!(%error, "cannot leave the former Raft group");
+            LogOrder::Keep(loaded) => {
+                tokio::task::spawn_local(watch_disk(core.clone(), loaded.disk().synced()));
+                log.keep_on(*loaded).await;
+            }
+            LogOrder::Join(voter, incarnation) => {
+                // The journal must name the cluster and the voter id before a vote is cast under it.
+                if core.all_settled().await.is_ok()
+                    && let Err(error) = log.join(voter, incarnation).await
+                {
+                    core.end(format!(
+                        "cannot start the Raft log: {error}. If the node has a data directory, remove the file {FILE_NAME} \
+                         from it, and start the node again"
+                    ));
                 }
+            }
+        }
+    }
+}
+
+/// Tells the engine how far the Raft log of the data directory has come, and ends the node if that can't be written.
+async fn watch_disk(core: NodeCore, mut synced: watch::Receiver<Synced>) {
+    while synced.changed().await.is_ok() {
+        let Synced { voter, writes, failure } = synced.borrow_and_update().clone();
+        match failure {
+            None => core.with(|engine, _| engine.log_written(voter, writes)),
+            Some(reason) => {
+                return core.end(format!(
+                    "the Raft log in the data directory can't be written ({reason}): check the disk, then start the node again"
+                ));
             }
         }
     }
@@ -116,8 +143,7 @@ pub async fn watch(core: NodeCore, log: AgreedLog) {
                     if let Some(table) = table {
                         engine.table_committed(now, table);
                     }
-                    let leader = if current.is_me { Some(engine.me()) } else { current.leader.filter(|&leader| leader != engine.me()) };
-                    engine.leadership(now, current.term, leader, current.voters);
+                    engine.leadership(now, current);
                 });
             }
         }
@@ -126,12 +152,13 @@ pub async fn watch(core: NodeCore, log: AgreedLog) {
 
 /// Sends Raft's requests over the mesh.
 pub async fn carry(core: NodeCore, mut requests: mpsc::Receiver<OutgoingRpc>) {
-    while let Some(OutgoingRpc { to, body, timeout, reply }) = requests.recv().await {
+    while let Some(OutgoingRpc { route, body, timeout, reply }) = requests.recv().await {
         let Some(mesh) = core.mesh() else {
             let _ = reply.send(Err(RpcFailure::Unreachable));
             continue;
         };
-        let answer = mesh.request(to, body, timeout);
+        let (me, to) = core.look(|engine, _| (engine.me(), engine.process_of(route.to)));
+        let answer = mesh.request(to, route.seal(me, to, body), timeout);
         tokio::task::spawn_local(async move {
             let result = answer.await.map_err(|error| match error {
                 RequestError::Timeout => RpcFailure::Timeout,

@@ -123,7 +123,8 @@ impl NodeCore {
             return Err(format!("{}: {reason}. {RESTORE}", path.display()));
         }
         let Found { torn_bytes, damaged_bytes, .. } = found;
-        let findings = Findings { is_damaged, is_torn: torn_bytes > 0, is_moved: options.is_moved };
+        let findings =
+            Findings { is_damaged, is_torn: torn_bytes > 0, is_moved: options.is_moved, end: found.end };
         let arrival = self.examine(&folder, findings).await?;
         let level = self.look(|engine, _| engine.journaled_level());
         let journal =
@@ -132,7 +133,7 @@ impl NodeCore {
         let keys = self.look(|engine, _| engine.loaded_keys());
         replaying.end();
         show(&replaying);
-        let has_data = self.resume(arrival).await?;
+        let has_data = self.with(|engine, now| engine.resume(now, arrival));
         self.with_both(|journal, engine, _| journal.note_beginning(engine));
         self.0.flush.notify();
         // That it is a copy must be in the journal before the folder no longer shows it.

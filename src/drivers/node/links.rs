@@ -2,7 +2,7 @@
 
 use super::NodeCore;
 use crate::drivers::quic::{ClientConnection, DialError, DownReason, Hello, Links, LocalFuture, Refusal};
-use crate::drivers::raft::AgreedLog;
+use crate::drivers::raft::{AgreedLog, Route};
 use crate::engine::frame::Class;
 use crate::engine::ids::{Level, NodeId};
 use bytes::Bytes;
@@ -57,8 +57,16 @@ impl Links for NodeLinks {
     }
 
     fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Refusal>> {
-        let log = self.log.clone();
-        Box::pin(async move { log.handle(peer, body).await.map_err(|refusal| Refusal(refusal.to_string())) })
+        let (core, log) = (self.core.clone(), self.log.clone());
+        Box::pin(async move {
+            let me = core.look(|engine, _| engine.me());
+            let (route, body) =
+                Route::open(peer, me, body).map_err(|refusal| Refusal(refusal.to_string()))?;
+            if core.look(|engine, _| engine.process_of(route.from)) != peer {
+                return Err(Refusal("in the name of another voter".to_owned()));
+            }
+            log.handle(route, body).await.map_err(|refusal| Refusal(refusal.to_string()))
+        })
     }
 
     fn client(&self, connection: ClientConnection) {

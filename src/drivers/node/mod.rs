@@ -10,7 +10,8 @@
 //! - [`maps`]: creates named maps;
 //! - [`admin`]: answers for the admin server, with those about the `data_folder`;
 //! - [`agreed`]: connects the engine to the Raft log;
-//! - `journaling`: reads and writes the data folder; `freeing`: returns the memory of deleted data;
+//! - `journaling`: reads and writes the data directory, and `resuming` judges its condition;
+//!   `freeing`: returns the memory of deleted data;
 //! - [`serve`]: start, sockets and graceful shutdown; `seeds`: finds a cluster.
 //!
 //! Batching comes from the order of tasks: connections that are ready run first and only mark the
@@ -43,9 +44,10 @@ use crate::drivers::clock::Clock;
 use crate::drivers::journal::Journal;
 use crate::drivers::journal::replaying::Replaying;
 use crate::drivers::quic::Mesh;
+use crate::drivers::raft::Loaded;
 use crate::drivers::turn::Turn;
 use crate::drivers::wake::Wake;
-use crate::engine::ids::NodeId;
+use crate::engine::ids::{Incarnation, VoterId};
 use crate::engine::journal::Position;
 use crate::engine::node::{Engine, Output};
 use crate::engine::partition::primary::ReplyBytes;
@@ -121,11 +123,13 @@ pub enum LogOrder {
     /// Propose an entry.
     Propose(TableEntry),
     /// Set the voters.
-    Voters(Vec<NodeId>),
+    Voters(Vec<VoterId>),
     /// Start a Raft group of one node with this partition table.
     Form(Box<Table>),
-    /// Leave the Raft group: its incarnation has ended.
-    Abandon,
+    /// Keep the log in a data directory from now on.
+    Keep(Box<Loaded>),
+    /// Take part in Raft under this id, and only in the group of this incarnation.
+    Join(VoterId, Incarnation),
 }
 
 impl NodeCore {
@@ -389,7 +393,7 @@ impl NodeCore {
             Output::Propose(entry) => self.order(LogOrder::Propose(entry)),
             Output::Voters(voters) => self.order(LogOrder::Voters(voters)),
             Output::Form(table) => self.order(LogOrder::Form(table)),
-            Output::Rejoined => self.order(LogOrder::Abandon),
+            Output::JoinLog(voter, incarnation) => self.order(LogOrder::Join(voter, incarnation)),
             Output::TableChanged => {
                 let (table, settled) = self.look(|engine, now| {
                     if engine.has_cluster_time() {
@@ -406,6 +410,11 @@ impl NodeCore {
             }
             Output::Removed => self.end(
                 "this node was away for so long that the others have removed it: start it again, and it joins as a new one"
+                    .to_owned(),
+            ),
+            Output::Stale => self.end(
+                "the data directory had been set back to an older state, and another node has later data: start this node again, \
+                 and it joins as a new one"
                     .to_owned(),
             ),
             Output::Twin(other) => {

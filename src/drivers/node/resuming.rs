@@ -1,8 +1,10 @@
-//! Decides in which condition the data directory is, and continues with the cluster in it.
+//! Decides in which condition the data directory is, and reads its Raft log.
 
-use super::NodeCore;
+use super::{LogOrder, NodeCore};
 use crate::drivers::journal::Folder;
-use crate::engine::journal::Condition;
+use crate::drivers::raft::{FILE_NAME, Loaded};
+use crate::engine::journal::{Condition, Position};
+use crate::engine::node::Arrival;
 
 /// What reading the journal has shown, and what the operator has said about the directory.
 #[derive(Clone, Copy, Debug)]
@@ -13,26 +15,31 @@ pub(super) struct Findings {
     pub is_torn: bool,
     /// Whether the node was started with `--data-moved`.
     pub is_moved: bool,
+    /// The end of the journal.
+    pub end: Position,
 }
 
 impl NodeCore {
-    /// Examines a directory whose journal has been read.
-    pub(super) async fn examine(&self, folder: &Folder, findings: Findings) -> Result<Condition, String> {
-        let Findings { is_damaged, is_torn, is_moved } = findings;
+    /// Examines a directory whose journal has been read, and reads its Raft log.
+    ///
+    /// # Errors
+    /// The reason why the Raft log can't be used.
+    pub(super) async fn examine(&self, folder: &Folder, findings: Findings) -> Result<Arrival, String> {
+        let Findings { is_damaged, is_torn, is_moved, end } = findings;
         let is_copy = folder.past().is_copy || self.look(|engine, _| engine.is_copied());
-        if is_copy && is_moved {
-            self.with(|engine, _| engine.folder_was_moved());
-        }
-        Ok(match () {
+        let condition = match () {
             () if is_damaged || (is_copy && !is_moved) => Condition::Copied,
             // A torn end can't be told from a damaged last write.
             () if folder.past().is_same_boot && !is_torn => Condition::Whole,
             () => Condition::AfterBoot,
-        })
-    }
-
-    /// Continues with the cluster in the directory. Returns whether the directory had one.
-    pub(super) async fn resume(&self, condition: Condition) -> Result<bool, String> {
-        Ok(self.with(|engine, now| engine.resume(now, condition)))
+        };
+        let failed =
+            |error| format!("{}: cannot use the Raft log: {error}", folder.path().join(FILE_NAME).display());
+        let loaded = Loaded::read(folder.path()).await.map_err(failed)?;
+        let log = loaded.as_ref().and_then(Loaded::summary);
+        if let Some(loaded) = loaded {
+            self.order(LogOrder::Keep(Box::new(loaded)));
+        }
+        Ok(Arrival { condition, end, log, is_moved })
     }
 }

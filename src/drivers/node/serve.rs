@@ -105,7 +105,9 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     let clock = Clock::new();
     let me = NodeId(rand::random::<u64>() | 1);
     let (rpc, requests) = raft::channel();
-    let log = AgreedLog::start(me, LogConfig::default(), rpc)
+    // The voter id of a data directory is known once that has been read.
+    let voter = if folder.is_some() { AgreedLog::NOBODY } else { me.as_voter() };
+    let log = AgreedLog::start(voter, LogConfig::default(), rpc)
         .await
         .map_err(|error| StartError::Log(error.to_string()))?;
 
@@ -177,7 +179,6 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     let (admin_source, admin_requests) = mpsc::channel(64);
     tasks.push(tokio::task::spawn_local(admin::answer(
         core.clone(),
-        log.clone(),
         certificates.clone(),
         front.clone(),
         config.cluster,

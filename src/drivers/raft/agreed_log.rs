@@ -1,22 +1,22 @@
 //! The handle on the Raft log.
 
-use super::command::{LogCommand, LogTypes, Raft, Reply};
+use super::command::{Address, LogCommand, LogTypes, Reply};
 use super::config::{ENTRY_BYTES_MAX, LogConfig, TABLE_BYTES_MAX};
-use super::log_store::MemoryLog;
-use super::network::{Network, RpcSender};
-use super::state_machine::{TableMachine, TableWatch};
+use super::disk::{Change, Saved};
+use super::loading::Loaded;
+use super::network::RpcSender;
+use super::seat::{Seat, Surroundings};
 use super::voters::{self, DesiredVoters};
-use super::wire::{GroupId, Refusal, Request, encode_response};
-use crate::engine::ids::{Incarnation, NodeId, TableVersion};
-
-use crate::engine::quorum::Voters;
+use super::wire::{GroupId, Refusal, Request, Route, encode_response};
+use crate::engine::ids::{Incarnation, TableVersion, VoterId};
+use crate::engine::quorum::Leadership;
 use crate::engine::table::{Applied, Table, TableEntry};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::{ReadPolicy, ServerState};
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -33,44 +33,17 @@ pub struct AgreedLog {
     shared: Arc<Shared>,
 }
 
+/// The number of groups that a voter remembers having left.
+const LEFT_MAX: usize = 64;
+
 struct Shared {
-    me: NodeId,
-    config: LogConfig,
-    rpc: Arc<dyn RpcSender>,
+    around: Surroundings,
     seat: Mutex<Arc<Seat>>,
-    /// Held while the seat is replaced by another.
-    exchanging: tokio::sync::Mutex<()>,
-    tables: TableWatch,
-    leadership: watch::Sender<Leadership>,
+    /// Held while the seat is replaced by another. It guards the Raft log of the data directory until a seat has resumed or
+    /// emptied it.
+    exchanging: tokio::sync::Mutex<Option<Saved>>,
     desired: watch::Sender<Option<DesiredVoters>>,
     voters_task: Mutex<Option<JoinHandle<()>>>,
-}
-
-/// This node's membership in one Raft group.
-pub(super) struct Seat {
-    pub(super) raft: Raft,
-    machine: TableMachine,
-    group: Arc<OnceLock<GroupId>>,
-    /// Groups that this node has left. It has forgotten its votes there, so it must never take part
-    /// in them again.
-    left: Vec<GroupId>,
-    leadership_task: JoinHandle<()>,
-}
-
-/// The leader of the Raft log, as far as this node knows.
-///
-/// A leader that is cut off from its voters still appears as leader here until it learns of its
-/// successor; its proposals and reads fail.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Leadership {
-    /// The last known leader of the current term.
-    pub leader: Option<NodeId>,
-    /// The current term. Terms grow within a group and start again in another.
-    pub term: u64,
-    /// The voters of the last membership seen.
-    pub voters: Voters,
-    /// Whether this node is the leader.
-    pub is_me: bool,
 }
 
 /// This node's role in its group.
@@ -98,7 +71,7 @@ pub struct LogStatus {
     /// The current term.
     pub term: u64,
     /// The last known leader.
-    pub leader: Option<NodeId>,
+    pub leader: Option<VoterId>,
     /// Index of the last entry in the log here.
     pub last_index: Option<u64>,
     /// Index of the last entry known to be committed.
@@ -108,9 +81,9 @@ pub struct LogStatus {
     /// Index of the last entry covered by a snapshot.
     pub snapshot_index: Option<u64>,
     /// The voters, in order.
-    pub voters: Vec<NodeId>,
+    pub voters: Vec<VoterId>,
     /// The nodes that receive the log and don't vote, in order.
-    pub learners: Vec<NodeId>,
+    pub learners: Vec<VoterId>,
 }
 
 /// An entry that is committed and applied.
@@ -127,7 +100,7 @@ pub struct Proposed {
 pub enum ProposeError {
     /// Not added: another node leads, the one named if it is known.
     #[error("not the leader of the agreed log")]
-    NotLeader(Option<NodeId>),
+    NotLeader(Option<VoterId>),
     /// Not added: no majority of voters is reachable, or there is no group.
     #[error("the agreed log has no majority")]
     Unavailable,
@@ -147,7 +120,7 @@ pub enum ProposeError {
 pub enum ReadError {
     /// Another node leads, the one named if it is known.
     #[error("not the leader of the agreed log")]
-    NotLeader(Option<NodeId>),
+    NotLeader(Option<VoterId>),
     /// No majority of voters is reachable, or there is no group yet.
     #[error("the agreed log has no majority")]
     Unavailable,
@@ -185,28 +158,28 @@ pub enum StartError {
 }
 
 impl AgreedLog {
+    /// The id for a node that may not take part in Raft before it [joins](AgreedLog::join). No request is meant for it.
+    pub const NOBODY: VoterId = VoterId(0);
+
     /// Starts with a seat that belongs to no group yet. Needs a running tokio runtime with timers.
     ///
     /// # Errors
     ///
     /// [`StartError`] if the settings contradict each other.
     pub async fn start(
-        me: NodeId,
+        me: VoterId,
         config: LogConfig,
         rpc: Arc<dyn RpcSender>,
     ) -> Result<AgreedLog, StartError> {
         let (tables, _) = watch::channel(None);
         let (leadership, _) = watch::channel(Leadership::default());
         let (desired, _) = watch::channel(None);
-        let seat = Seat::open(me, &config, &rpc, &tables, &leadership, Vec::new()).await?;
+        let around = Surroundings { config, rpc, tables, leadership, disk: OnceLock::new() };
+        let seat = Seat::open(me, Saved::default(), &around).await?;
         let shared = Shared {
-            me,
-            config,
-            rpc,
+            around,
             seat: Mutex::new(Arc::new(seat)),
-            exchanging: tokio::sync::Mutex::new(()),
-            tables,
-            leadership,
+            exchanging: tokio::sync::Mutex::new(None),
             desired,
             voters_task: Mutex::new(None),
         };
@@ -232,27 +205,24 @@ impl AgreedLog {
         }
         let mut started = table.clone();
         started.apply(&first);
-        let group = GroupId { incarnation: started.incarnation, founder: self.shared.me };
-        let address = started.members.get(&group.founder).map_or(UNKNOWN_ADDRESS, |member| member.quic);
-
-        let _exchanging = self.shared.exchanging.lock().await;
+        let mut saved = self.shared.exchanging.lock().await;
         let mut seat = self.seat();
-        let known = seat.left.iter().chain(seat.group.get()).map(|group| group.incarnation);
+        let group = GroupId { incarnation: started.incarnation, founder: seat.me };
+        let address = started.member_of(seat.me).map_or_else(Address::default, |member| Address(member.quic));
+        let known = seat.left.iter().copied().chain(seat.group()).map(|group| group.incarnation);
         // Incarnations of another cluster, which this node left to join this one, can't be
         // compared.
         let newest = known.filter(|known| known.same_lineage(group.incarnation)).max();
         if let Some(newest) = newest.filter(|&newest| newest >= group.incarnation) {
             return Err(FormError::NotNewer(newest));
         }
-        if seat.group.get().is_some() {
-            seat = self.exchange_seat(&seat).await?;
+        if seat.group().is_some() {
+            seat = self.exchange_seat(seat.me, group.incarnation, &mut saved).await?;
         }
-        if seat.group.set(group).is_err() {
-            // In the meantime, the new seat has joined the group of a leader that sent it a
-            // message.
-            return Err(FormError::NotNewer(
-                seat.group.get().map_or(group.incarnation, |group| group.incarnation),
-            ));
+        // In the meantime, the new seat may have joined the group of a leader that sent it a message.
+        let joined = seat.join(group);
+        if joined != group {
+            return Err(FormError::NotNewer(joined.incarnation));
         }
         let stopped = FormError::First(ProposeError::Stopped);
         seat.raft
@@ -269,38 +239,54 @@ impl AgreedLog {
         self.write(&seat, begin).await.map_err(FormError::First)
     }
 
-    /// Leaves the group for good and waits to be added to another one.
+    /// From now on, seats are kept in the Raft log of a data directory. The next [`join`](AgreedLog::join) resumes it or
+    /// empties it.
+    pub async fn keep_on(&self, loaded: Loaded) {
+        let mut saved = self.shared.exchanging.lock().await;
+        if self.shared.around.disk.set(loaded.disk).is_ok() {
+            *saved = Some(loaded.saved);
+        }
+    }
+
+    /// Takes part in Raft as `voter`, and only in the group of `incarnation`. A seat or a saved log that fits both stays as
+    /// it is.
     ///
-    /// For a member whose cluster continues in another incarnation. The node forgets its votes and
-    /// entries of the group that it leaves. That is safe, as it never answers that group again.
+    /// Otherwise the node leaves its group for good, and waits to be added to another one. It forgets its votes and entries
+    /// of the group that it leaves. That is safe, as it never answers that group again under the same id.
     ///
     /// # Errors
     ///
     /// [`StartError`] if the log could not start again; it is stopped then.
-    pub async fn abandon(&self) -> Result<(), StartError> {
-        let _exchanging = self.shared.exchanging.lock().await;
+    pub async fn join(&self, voter: VoterId, incarnation: Incarnation) -> Result<(), StartError> {
+        let mut saved = self.shared.exchanging.lock().await;
         let seat = self.seat();
-        if seat.group.get().is_some() {
-            self.exchange_seat(&seat).await?;
+        if saved.is_some()
+            || seat.me != voter
+            || seat.group().is_some_and(|group| group.incarnation != incarnation)
+        {
+            self.exchange_seat(voter, incarnation, &mut saved).await?;
         }
         Ok(())
     }
 
-    /// Serves a request that `from` sent with its [`RpcSender`]; returns the response body.
+    /// Serves a request that another voter sent with its [`RpcSender`]; returns the response body.
     ///
-    /// `from` must be authenticated. Bodies may be hostile.
+    /// The sender must be authenticated. Bodies may be hostile.
     ///
     /// # Errors
     ///
     /// [`Refusal`]; the request had no effect.
-    pub async fn handle(&self, from: NodeId, body: Bytes) -> Result<Bytes, Refusal> {
-        let (group, request) = Request::decode(from, &body)?;
+    pub async fn handle(&self, route: Route, body: Bytes) -> Result<Bytes, Refusal> {
+        let (group, request) = Request::decode(route.from, &body)?;
         let seat = self.seat();
-        if seat.left.contains(&group) || *seat.group.get_or_init(|| group) != group {
-            return Err(Refusal::Foreign { theirs: group });
+        if route.to != seat.me || seat.me == AgreedLog::NOBODY {
+            return Err(Refusal::OtherVoter);
         }
         if !seat.is_running() {
             return Err(Refusal::Stopped);
+        }
+        if seat.left.contains(&group) || seat.join(group) != group {
+            return Err(Refusal::Foreign { theirs: group });
         }
         let response = match request {
             Request::Append(request) => encoded(seat.raft.append_entries(request).await),
@@ -385,12 +371,12 @@ impl AgreedLog {
     /// Watches the partition table as applied here; `None` until there is one. A node that is
     /// neither voter nor learner gets none.
     pub fn tables(&self) -> watch::Receiver<Option<Arc<Table>>> {
-        self.shared.tables.subscribe()
+        self.shared.around.tables.subscribe()
     }
 
     /// Watches the leader, the term and the voters.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.shared.leadership.subscribe()
+        self.shared.around.leadership.subscribe()
     }
 
     /// Sets the voters, with their QUIC addresses. Returns at once; the change is made in the
@@ -404,17 +390,15 @@ impl AgreedLog {
     /// # Errors
     ///
     /// [`ProposeError::NotLeader`], or [`ProposeError::Unavailable`] for an empty list.
-    pub fn set_voters(&self, voters: BTreeMap<NodeId, SocketAddr>) -> Result<(), ProposeError> {
+    pub fn set_voters(&self, voters: BTreeMap<VoterId, SocketAddr>) -> Result<(), ProposeError> {
         if voters.is_empty() {
             return Err(ProposeError::Unavailable);
         }
-        let (term, is_me, leader) = {
-            let leadership = self.shared.leadership.borrow();
-            (leadership.term, leadership.is_me, leadership.leader)
-        };
-        if !is_me {
+        let Leadership { term, leader, .. } = *self.shared.around.leadership.borrow();
+        if leader != Some(self.seat().me) {
             return Err(ProposeError::NotLeader(leader));
         }
+        let voters = voters.into_iter().map(|(voter, address)| (voter, Address(address))).collect();
         let desired = Some(DesiredVoters { term, voters });
         self.shared.desired.send_if_modified(|current| {
             let differs = *current != desired;
@@ -432,7 +416,7 @@ impl AgreedLog {
         let metrics = seat.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         LogStatus {
-            group: seat.group.get().copied(),
+            group: seat.group(),
             role: match metrics.state {
                 _ if metrics.running_state.is_err() => Role::Stopped,
                 ServerState::Learner => Role::Learner,
@@ -457,13 +441,12 @@ impl AgreedLog {
     pub async fn resign(&self) {
         let (seat, timeout) = (self.seat(), Duration::from_millis(self.config().election_ms_max));
         let metrics = seat.raft.metrics().borrow_watched().clone();
-        let heir = voters::heir(&metrics, |voter| voter != self.shared.me);
+        let heir = voters::heir(&metrics, |voter| voter != seat.me);
         if let Some(heir) = heir.filter(|_| metrics.state == ServerState::Leader)
             && seat.raft.trigger().transfer_leader(heir).await.is_ok()
         {
-            let is_over = |metrics: &voters::Metrics| {
-                metrics.current_leader.is_some_and(|leader| leader != self.shared.me)
-            };
+            let is_over =
+                |metrics: &voters::Metrics| metrics.current_leader.is_some_and(|leader| leader != seat.me);
             // If it fails, the others elect a leader later.
             let _in_time = seat.raft.wait(Some(timeout)).metrics(is_over, "another voter leads").await;
         }
@@ -477,24 +460,44 @@ impl AgreedLog {
             task.abort();
         }
         self.seat().close().await;
-        self.shared.leadership.send_replace(Leadership::default());
+        if let Some(disk) = self.shared.around.disk.get() {
+            disk.close().await;
+        }
+        self.shared.around.leadership.send_replace(Leadership::default());
     }
 
-    /// Replaces `old` by a seat without a group. The caller holds `exchanging`.
-    async fn exchange_seat(&self, old: &Seat) -> Result<Arc<Seat>, StartError> {
-        let shared = &self.shared;
+    /// Replaces the seat by one of `voter`. It continues the saved log if that is of this voter and incarnation, and has no
+    /// group if not. The caller holds `exchanging`.
+    async fn exchange_seat(
+        &self,
+        voter: VoterId,
+        incarnation: Incarnation,
+        saved: &mut Option<Saved>,
+    ) -> Result<Arc<Seat>, StartError> {
+        let (shared, old) = (&self.shared, self.seat());
         if !old.is_running() {
             return Err(StartError::Stopped("shutdown was called".to_owned()));
         }
         old.close().await;
-        shared.leadership.send_replace(Leadership::default());
+        shared.around.leadership.send_replace(Leadership::default());
+        shared.around.tables.send_replace(None);
         shared.desired.send_replace(None);
-        let mut left = old.left.clone();
-        left.extend(old.group.get());
-        let seat =
-            Seat::open(shared.me, &shared.config, &shared.rpc, &shared.tables, &shared.leadership, left)
-                .await?;
-        let seat = Arc::new(seat);
+        let is_saved = saved.is_some();
+        let present =
+            || Saved { voter: Some(old.me), group: old.group(), left: old.left.clone(), ..Saved::default() };
+        let mut next = saved.take().unwrap_or_else(present);
+        let is_own = next.voter == Some(voter);
+        if !(is_saved && is_own && next.group.is_none_or(|group| group.incarnation == incarnation)) {
+            let mut left: Vec<GroupId> =
+                next.left.iter().copied().chain(next.group).filter(|_| is_own).collect();
+            left.drain(..left.len().saturating_sub(LEFT_MAX));
+            if let Some(disk) = shared.around.disk.get() {
+                let reset = disk.write(Change::Reset { voter, left: left.clone() }).await;
+                reset.map_err(|error| StartError::Stopped(error.to_string()))?;
+            }
+            next = Saved { left, ..Saved::default() };
+        }
+        let seat = Arc::new(Seat::open(voter, next, &shared.around).await?);
         *self.seat_slot() = seat.clone();
         Ok(seat)
     }
@@ -502,7 +505,7 @@ impl AgreedLog {
     /// Waits until exactly these nodes vote and this membership is committed, as far as this node
     /// knows.
     #[cfg(test)]
-    pub(super) async fn voters_settled(&self, voters: &[NodeId]) {
+    pub(super) async fn voters_settled(&self, voters: &[VoterId]) {
         let mut metrics = self.seat().raft.server_metrics();
         let settled = |membership: &super::command::StoredMembership| {
             membership.membership().get_joint_config().len() == 1
@@ -523,81 +526,11 @@ impl AgreedLog {
     }
 
     fn propose_timeout(&self) -> Duration {
-        Duration::from_millis(self.shared.config.propose_ms)
+        Duration::from_millis(self.shared.around.config.propose_ms)
     }
 
     pub(super) fn config(&self) -> &LogConfig {
-        &self.shared.config
-    }
-}
-
-/// Stands for the address of a founder whose table does not list it.
-const UNKNOWN_ADDRESS: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
-
-impl Seat {
-    async fn open(
-        me: NodeId,
-        config: &LogConfig,
-        rpc: &Arc<dyn RpcSender>,
-        tables: &TableWatch,
-        leadership: &watch::Sender<Leadership>,
-        left: Vec<GroupId>,
-    ) -> Result<Seat, StartError> {
-        let raft_config = config.to_openraft().map_err(|error| StartError::Config(error.to_string()))?;
-        let group = Arc::new(OnceLock::new());
-        let machine = TableMachine::new(tables.clone());
-        let network = Network {
-            me,
-            group: group.clone(),
-            rpc: rpc.clone(),
-            rpc_timeout: Duration::from_millis(config.rpc_ms),
-        };
-        let raft = Raft::new(me, Arc::new(raft_config), network, MemoryLog::default(), machine.clone())
-            .await
-            .map_err(|error| StartError::Stopped(error.to_string()))?;
-        let leadership_task = tokio::spawn(publish_leadership(raft.clone(), leadership.clone()));
-        Ok(Seat { raft, machine, group, left, leadership_task })
-    }
-
-    /// Stops this seat. Entries that are applied later are not published.
-    async fn close(&self) {
-        self.leadership_task.abort();
-        self.machine.retire();
-        // The only error is that the core panicked before; it is stopped either way.
-        self.raft.shutdown().await.ok();
-    }
-
-    fn is_running(&self) -> bool {
-        self.raft.metrics().borrow_watched().running_state.is_ok()
-    }
-}
-
-/// Publishes the leader, the term and the voters until openraft stops.
-async fn publish_leadership(raft: Raft, leadership: watch::Sender<Leadership>) {
-    let me = *raft.node_id();
-    let mut metrics = raft.server_metrics();
-    loop {
-        let now = {
-            let metrics = metrics.borrow_and_update();
-            let sets = metrics.membership_config.membership().get_joint_config();
-            Leadership {
-                leader: metrics.current_leader,
-                term: metrics.vote.leader_id.term,
-                voters: Voters::joint(sets.iter().map(|set| set.iter().copied().collect())),
-                is_me: metrics.state == ServerState::Leader && metrics.current_leader == Some(me),
-            }
-        };
-        leadership.send_if_modified(|published| {
-            let differs = *published != now;
-            if differs {
-                *published = now;
-            }
-            differs
-        });
-        if metrics.changed().await.is_err() {
-            leadership.send_replace(Leadership::default());
-            return;
-        }
+        &self.shared.around.config
     }
 }
 

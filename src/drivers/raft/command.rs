@@ -1,29 +1,46 @@
 //! The entries of the Raft log, and the types openraft is instantiated with.
 
-use crate::engine::ids::{NodeId, TableVersion};
+use crate::engine::ids::{TableVersion, VoterId};
 
 use crate::engine::table::{Applied, Table, TableEntry};
 use serde::{Deserialize, Serialize};
 use std::fmt;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 openraft::declare_raft_types!(
-    /// The types of the Raft log: nodes by their [`NodeId`], with their QUIC addresses.
+    /// The types of the Raft log: voters by their [`VoterId`], with their QUIC addresses.
     pub(super) LogTypes:
         D = LogCommand,
         R = Reply,
-        NodeId = NodeId,
-        Node = SocketAddr,
+        NodeId = VoterId,
+        Node = Address,
 );
 
 pub(super) type Raft = openraft::Raft<LogTypes, super::state_machine::TableMachine>;
-pub(super) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, NodeId>;
+pub(super) type LeaderId = openraft::impls::leader_id_adv::LeaderId<u64, VoterId>;
 pub(super) type Vote = openraft::Vote<LeaderId>;
 pub(super) type LogId = openraft::LogId<LeaderId>;
 pub(super) type LogEntry = <LogTypes as openraft::RaftTypeConfig>::Entry;
-pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, NodeId, SocketAddr>;
-pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, NodeId, SocketAddr>;
-pub(super) type Snapshot = openraft::Snapshot<LeaderId, NodeId, SocketAddr, SnapshotTable>;
+pub(super) type StoredMembership = openraft::StoredMembership<LeaderId, VoterId, Address>;
+pub(super) type SnapshotMeta = openraft::SnapshotMeta<LeaderId, VoterId, Address>;
+pub(super) type Snapshot = openraft::Snapshot<LeaderId, VoterId, Address, SnapshotTable>;
+
+/// The address that a voter had when it was added. It is only a hint for humans: links find voters by their ids.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub(super) struct Address(pub SocketAddr);
+
+impl Default for Address {
+    fn default() -> Address {
+        Address((Ipv4Addr::UNSPECIFIED, 0).into())
+    }
+}
+
+impl fmt::Debug for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
 
 /// The content of a snapshot: the partition table, or `None` before the group's first entry.
 pub(super) type SnapshotTable = Option<std::sync::Arc<Table>>;

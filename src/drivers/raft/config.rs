@@ -76,6 +76,11 @@ impl LogConfig {
             // A voter that was cut off and returns asks the others before it raises the term, so
             // that it does not depose a healthy leader.
             enable_pre_vote: Some(true),
+            // A leader that restarts may have an old table, so it has to be elected again.
+            enable_leader_restore: Some(false),
+            // Peers refuse a directory that they know to be set back. If none of them can know, the leader sends the
+            // missing entries again, instead of stopping.
+            allow_log_reversion: Some(true),
             removed_leader_step_down: openraft::StepDownPolicy::After(self.heartbeat_ms),
             ..openraft::Config::default()
         }

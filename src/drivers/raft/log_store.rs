@@ -1,6 +1,7 @@
-//! The log and the vote, in memory.
+//! The log and the vote. They are read from memory; a node with a data directory also writes them to its disk.
 
 use super::command::{LogEntry, LogId, LogTypes, Vote};
+use super::disk::{Change, Disk};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
@@ -12,25 +13,39 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The log and the vote of one voter. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct MemoryLog {
+pub(super) struct LogStore {
     shared: Arc<Mutex<Contents>>,
+    disk: Option<Disk>,
 }
 
 #[derive(Debug, Default)]
-struct Contents {
-    vote: Option<Vote>,
-    purged: Option<LogId>,
-    entries: BTreeMap<u64, LogEntry>,
+pub(super) struct Contents {
+    pub vote: Option<Vote>,
+    pub purged: Option<LogId>,
+    pub entries: BTreeMap<u64, LogEntry>,
 }
 
-impl MemoryLog {
+impl LogStore {
+    /// A store with these contents, which `disk` has, too.
+    pub(super) fn new(contents: Contents, disk: Option<Disk>) -> LogStore {
+        LogStore { shared: Arc::new(Mutex::new(contents)), disk }
+    }
+
+    /// Waits until the disk has a change, if there is a disk.
+    async fn save(&self, change: Change) -> io::Result<()> {
+        match &self.disk {
+            Some(disk) => disk.write(change).await,
+            None => Ok(()),
+        }
+    }
+
     fn contents(&self) -> MutexGuard<'_, Contents> {
         // No holder of this lock can leave the contents half changed.
         self.shared.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl RaftLogReader<LogTypes> for MemoryLog {
+impl RaftLogReader<LogTypes> for LogStore {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -43,8 +58,8 @@ impl RaftLogReader<LogTypes> for MemoryLog {
     }
 }
 
-impl RaftLogStorage<LogTypes> for MemoryLog {
-    type LogReader = MemoryLog;
+impl RaftLogStorage<LogTypes> for LogStore {
+    type LogReader = LogStore;
 
     async fn get_log_state(&mut self) -> Result<LogState<LogTypes>, io::Error> {
         let contents = self.contents();
@@ -58,7 +73,7 @@ impl RaftLogStorage<LogTypes> for MemoryLog {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         self.contents().vote = Some(*vote);
-        Ok(())
+        self.save(Change::Vote(*vote)).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<LogTypes>) -> Result<(), io::Error>
@@ -66,21 +81,27 @@ impl RaftLogStorage<LogTypes> for MemoryLog {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.contents().entries.extend(entries.into_iter().map(|entry| (entry.log_id().index, entry)));
-        callback.io_completed(Ok(()));
+        let entries: Vec<LogEntry> = entries.into_iter().collect();
+        self.contents().entries.extend(entries.iter().map(|entry| (entry.log_id().index, entry.clone())));
+        match &self.disk {
+            Some(disk) => disk.submit(Change::Append(entries), |outcome| callback.io_completed(outcome)),
+            None => callback.io_completed(Ok(())),
+        }
         Ok(())
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let first_gone = last_log_id.map_or(0, |id| id.index + 1);
         self.contents().entries.split_off(&first_gone);
-        Ok(())
+        self.save(Change::Truncate(first_gone)).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        let mut contents = self.contents();
-        contents.entries = contents.entries.split_off(&(log_id.index + 1));
-        contents.purged = Some(log_id);
-        Ok(())
+        {
+            let mut contents = self.contents();
+            contents.entries = contents.entries.split_off(&(log_id.index + 1));
+            contents.purged = Some(log_id);
+        }
+        self.save(Change::Purge(log_id)).await
     }
 }

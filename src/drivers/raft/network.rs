@@ -1,11 +1,11 @@
 //! Sends openraft's messages to other nodes.
 
-use super::command::{LogId, LogTypes, Snapshot, SnapshotTable, Vote};
+use super::command::{Address, LogId, LogTypes, Snapshot, SnapshotTable, Vote};
 use super::config::RPC_BODY_BYTES_MAX;
 use super::wire::{
-    Appended, GroupId, Installed, Request, Transferred, Voted, decode_response, encode_append,
+    Appended, GroupId, Installed, Request, Route, Transferred, Voted, decode_response, encode_append,
 };
-use crate::engine::ids::NodeId;
+use crate::engine::ids::VoterId;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -15,7 +15,6 @@ use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use serde::de::DeserializeOwned;
 use std::future::Future;
-use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -25,7 +24,7 @@ const OUTGOING_MAX: usize = 256;
 
 /// Sends requests of the Raft log to other nodes and returns their responses.
 pub trait RpcSender: Send + Sync + 'static {
-    /// Sends `body` to `to`'s [`AgreedLog::handle`](super::AgreedLog::handle) and returns its
+    /// Sends `body` to the receiver's [`AgreedLog::handle`](super::AgreedLog::handle) and returns its
     /// response. The bodies are opaque and at most [`RPC_BODY_BYTES_MAX`] long.
     ///
     /// # Errors
@@ -33,7 +32,7 @@ pub trait RpcSender: Send + Sync + 'static {
     /// See [`RpcFailure`]. After any of them the request may or may not have been served.
     fn call(
         &self,
-        to: NodeId,
+        route: Route,
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, RpcFailure>>;
@@ -56,8 +55,8 @@ pub enum RpcFailure {
 /// A request for the links' task to send.
 #[derive(Debug)]
 pub struct OutgoingRpc {
-    /// The node to send it to.
-    pub to: NodeId,
+    /// Its sender and receiver.
+    pub route: Route,
     /// The opaque request.
     pub body: Bytes,
     /// How long the response may take. The sender stops waiting by itself.
@@ -79,14 +78,14 @@ struct ChannelSender {
 impl RpcSender for ChannelSender {
     fn call(
         &self,
-        to: NodeId,
+        route: Route,
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, RpcFailure>> {
         let outgoing = self.outgoing.clone();
         let exchange = async move {
             let (reply, response) = oneshot::channel();
-            let rpc = OutgoingRpc { to, body, timeout, reply };
+            let rpc = OutgoingRpc { route, body, timeout, reply };
             outgoing.send(rpc).await.map_err(|_| RpcFailure::Unreachable)?;
             response.await.unwrap_or(Err(RpcFailure::Unreachable))
         };
@@ -97,7 +96,7 @@ impl RpcSender for ChannelSender {
 
 /// Makes openraft's clients for other nodes.
 pub(super) struct Network {
-    pub(super) me: NodeId,
+    pub(super) me: VoterId,
     pub(super) group: Arc<OnceLock<GroupId>>,
     pub(super) rpc: Arc<dyn RpcSender>,
     /// For requests that carry entries; a heartbeat has its own, shorter limit.
@@ -107,7 +106,7 @@ pub(super) struct Network {
 impl RaftNetworkFactory<LogTypes> for Network {
     type Network = Peer;
 
-    async fn new_client(&mut self, target: NodeId, _address: &SocketAddr) -> Peer {
+    async fn new_client(&mut self, target: VoterId, _address: &Address) -> Peer {
         Peer {
             me: self.me,
             target,
@@ -120,8 +119,8 @@ impl RaftNetworkFactory<LogTypes> for Network {
 
 /// openraft's client for one other node.
 pub(super) struct Peer {
-    me: NodeId,
-    target: NodeId,
+    me: VoterId,
+    target: VoterId,
     group: Arc<OnceLock<GroupId>>,
     rpc: Arc<dyn RpcSender>,
     rpc_timeout: Duration,
@@ -169,7 +168,7 @@ impl Peer {
         body: Bytes,
         timeout: Duration,
     ) -> Result<T, RPCError<LogTypes>> {
-        let call = self.rpc.call(self.target, body, timeout);
+        let call = self.rpc.call(Route { from: self.me, to: self.target }, body, timeout);
         let response = call.await.map_err(|failure| match failure {
             RpcFailure::Timeout => {
                 RPCError::Timeout(Timeout { action, id: self.me, target: self.target, timeout })
@@ -263,7 +262,7 @@ mod tests {
     use openraft::impls::leader_id_adv::LeaderId;
     use std::sync::Mutex;
 
-    const ME: NodeId = NodeId(1);
+    const ME: NodeId = VoterId(1);
 
     /// Accepts every request and records how many entries it carried.
     #[derive(Default)]
@@ -274,7 +273,7 @@ mod tests {
     impl RpcSender for Yes {
         fn call(
             &self,
-            _to: NodeId,
+            _route: Route,
             body: Bytes,
             _timeout: Duration,
         ) -> BoxFuture<'static, Result<Bytes, RpcFailure>> {
@@ -311,7 +310,7 @@ mod tests {
         let group = GroupId { incarnation: Incarnation(1), founder: ME };
         let mut peer = Peer {
             me: ME,
-            target: NodeId(2),
+            target: VoterId(2),
             group: Arc::new(OnceLock::from(group)),
             rpc: yes.clone(),
             rpc_timeout: Duration::from_secs(1),

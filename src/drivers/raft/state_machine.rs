@@ -4,7 +4,9 @@ use super::command::{
     LogCommand, LogEntry, LogId, LogTypes, Reply, Snapshot, SnapshotMeta, SnapshotTable, StoredMembership,
 };
 
-use crate::engine::ids::TableVersion;
+use super::disk::{Change, Disk};
+use crate::engine::ids::{TableVersion, VoterId};
+use crate::engine::quorum::Voters;
 use crate::engine::table::Table;
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
@@ -12,7 +14,7 @@ use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// The channel on which tables are published; shared by all state machines that a node has one
 /// after the other.
@@ -22,9 +24,12 @@ pub(super) type TableWatch = watch::Sender<Option<Arc<Table>>>;
 #[derive(Clone, Debug)]
 pub(super) struct TableMachine {
     shared: Arc<Mutex<State>>,
+    /// Where snapshots are saved. After a restart, openraft applies the entries behind the snapshot once a leader has
+    /// committed them again.
+    disk: Option<Disk>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct State {
     /// `None` until the group's first entry is applied. Copied on write, so that readers and
     /// snapshots keep what they hold.
@@ -38,16 +43,35 @@ struct State {
 }
 
 impl TableMachine {
-    pub(super) fn new(publish: TableWatch) -> Self {
-        TableMachine {
-            shared: Arc::new(Mutex::new(State {
-                table: None,
-                applied: None,
-                membership: StoredMembership::default(),
-                snapshot: None,
-                publish: Some(publish),
-            })),
+    /// A state machine that continues from `snapshot`, which `disk` has.
+    pub(super) fn new(publish: TableWatch, snapshot: Option<Snapshot>, disk: Option<Disk>) -> Self {
+        let mut state = State { publish: Some(publish), ..State::default() };
+        snapshot.into_iter().for_each(|snapshot| state.restore(snapshot));
+        TableMachine { shared: Arc::new(Mutex::new(state)), disk }
+    }
+
+    /// The table and the voters after a snapshot and all entries behind it.
+    pub(super) fn outcome<'a>(
+        snapshot: Option<&Snapshot>,
+        entries: impl Iterator<Item = &'a LogEntry>,
+    ) -> (SnapshotTable, Voters<VoterId>) {
+        let mut state = State::default();
+        snapshot.into_iter().for_each(|snapshot| state.restore(snapshot.clone()));
+        let first = state.applied.map_or(0, |applied| applied.index + 1);
+        for entry in entries.filter(|entry| entry.log_id.index >= first) {
+            state.apply(entry);
         }
+        (state.table, voters_of(&state.membership))
+    }
+
+    /// Queues a snapshot for the disk. The caller holds the lock, so that no snapshot replaces a later one there.
+    fn save(&self, snapshot: &Snapshot) -> impl Future<Output = io::Result<()>> + use<> {
+        let (done, saved) = oneshot::channel();
+        match &self.disk {
+            Some(disk) => disk.submit(Change::Snapshot(snapshot.clone()), |outcome| drop(done.send(outcome))),
+            None => drop(done.send(Ok(()))),
+        }
+        async { saved.await.map_err(io::Error::other)? }
     }
 
     /// The table as applied here.
@@ -66,7 +90,19 @@ impl TableMachine {
     }
 }
 
+/// The voters of a configuration.
+pub(super) fn voters_of(membership: &StoredMembership) -> Voters<VoterId> {
+    Voters::joint(membership.membership().get_joint_config().iter().map(|set| set.iter().copied().collect()))
+}
+
 impl State {
+    fn restore(&mut self, snapshot: Snapshot) {
+        self.table = snapshot.snapshot.clone();
+        self.applied = snapshot.meta.last_log_id;
+        self.membership = snapshot.meta.last_membership.clone();
+        self.snapshot = Some(snapshot);
+    }
+
     fn apply(&mut self, entry: &LogEntry) -> Reply {
         self.applied = Some(entry.log_id());
         let applied = match &entry.payload {
@@ -142,13 +178,14 @@ impl RaftStateMachine<LogTypes> for TableMachine {
         meta: &SnapshotMeta,
         snapshot: SnapshotTable,
     ) -> Result<(), io::Error> {
-        let mut state = self.state();
-        state.table = snapshot.clone();
-        state.applied = meta.last_log_id;
-        state.membership = meta.last_membership.clone();
-        state.snapshot = Some(Snapshot { meta: meta.clone(), snapshot });
-        state.publish();
-        Ok(())
+        let snapshot = Snapshot { meta: meta.clone(), snapshot };
+        let saved = {
+            let mut state = self.state();
+            state.restore(snapshot.clone());
+            state.publish();
+            self.save(&snapshot)
+        };
+        saved.await
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
@@ -161,10 +198,14 @@ impl RaftSnapshotBuilder<LogTypes> for TableMachine {
 
     /// The state as it is now: the table is shared, not copied, until the next entry changes it.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
-        let mut state = self.state();
-        let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
-        let snapshot = Snapshot { meta, snapshot: state.table.clone() };
-        state.snapshot = Some(snapshot.clone());
+        let (snapshot, saved) = {
+            let mut state = self.state();
+            let meta = SnapshotMeta { last_log_id: state.applied, last_membership: state.membership.clone() };
+            let snapshot = Snapshot { meta, snapshot: state.table.clone() };
+            state.snapshot = Some(snapshot.clone());
+            (snapshot.clone(), self.save(&snapshot))
+        };
+        saved.await?;
         Ok(snapshot)
     }
 }

@@ -1,14 +1,13 @@
 //! The task that changes the voters to those that the controller wants.
 
 use super::agreed_log::AgreedLog;
-use super::command::{LogTypes, Raft};
-use crate::engine::ids::NodeId;
+use super::command::{Address, LogTypes, Raft};
+use crate::engine::ids::VoterId;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::metrics::WaitError;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::watch;
 
@@ -19,7 +18,7 @@ pub(super) type Metrics = openraft::RaftMetrics<LogTypes>;
 pub(super) struct DesiredVoters {
     /// Void after this term: the next leader decides again.
     pub(super) term: u64,
-    pub(super) voters: BTreeMap<NodeId, SocketAddr>,
+    pub(super) voters: BTreeMap<VoterId, Address>,
 }
 
 /// Why the voters are not yet as desired.
@@ -78,13 +77,13 @@ fn leads(raft: &Raft, term: u64) -> bool {
 /// openraft doesn't let a leader without a vote commit, and the other voters would wait before they elect another.
 async fn change(
     raft: &Raft,
-    voters: &BTreeMap<NodeId, SocketAddr>,
+    voters: &BTreeMap<VoterId, Address>,
     timeout: Duration,
 ) -> Result<(), ChangeError> {
-    let wanted: BTreeSet<NodeId> = voters.keys().copied().collect();
+    let wanted: BTreeSet<VoterId> = voters.keys().copied().collect();
     let metrics = raft.metrics().borrow_watched().clone();
     let membership = metrics.membership_config.membership().clone();
-    let known: BTreeSet<NodeId> = membership.nodes().map(|(id, _)| *id).collect();
+    let known: BTreeSet<VoterId> = membership.nodes().map(|(id, _)| *id).collect();
 
     let heir = heir(&metrics, |id| wanted.contains(&id));
     if !wanted.contains(&metrics.id)
@@ -97,39 +96,39 @@ async fn change(
         return Ok(());
     }
 
-    let newcomers: BTreeMap<NodeId, SocketAddr> =
+    let newcomers: BTreeMap<VoterId, Address> =
         voters.iter().filter(|(id, _)| !known.contains(id)).map(|(id, address)| (*id, *address)).collect();
     if !newcomers.is_empty() {
         submit(raft, ChangeMembers::AddNodes(newcomers), true, timeout).await?;
     }
     // Learners that are no longer wanted: new voters that were given up before they had a vote.
-    let strays: BTreeSet<NodeId> = membership.learner_ids().filter(|id| !wanted.contains(id)).collect();
+    let strays: BTreeSet<VoterId> = membership.learner_ids().filter(|id| !wanted.contains(id)).collect();
     if !strays.is_empty() {
         submit(raft, ChangeMembers::RemoveNodes(strays), false, timeout).await?;
     }
 
     let is_joint = membership.get_joint_config().len() > 1;
-    let current: BTreeSet<NodeId> = membership.voter_ids().collect();
+    let current: BTreeSet<VoterId> = membership.voter_ids().collect();
     if current == wanted && !is_joint {
         return Ok(());
     }
     // A node must catch up before it gets a vote: without the log it can't help to commit, and this change itself
     // would hang.
-    let promoted: Vec<NodeId> = wanted.difference(&current).copied().collect();
+    let promoted: Vec<VoterId> = wanted.difference(&current).copied().collect();
     caught_up(raft, &promoted, timeout).await?;
     submit(raft, ChangeMembers::ReplaceAllVoters(wanted), false, timeout).await
 }
 
 /// The voter that should lead next: of those that may, the one with the longest log.
-pub(super) fn heir(metrics: &Metrics, may_lead: impl Fn(NodeId) -> bool) -> Option<NodeId> {
-    let matched = |id: &NodeId| metrics.replication.as_ref().and_then(|matched| *matched.get(id)?);
+pub(super) fn heir(metrics: &Metrics, may_lead: impl Fn(VoterId) -> bool) -> Option<VoterId> {
+    let matched = |id: &VoterId| metrics.replication.as_ref().and_then(|matched| *matched.get(id)?);
     metrics.membership_config.membership().voter_ids().filter(|&id| may_lead(id)).max_by_key(matched)
 }
 
 /// Waits until `learners` have all entries that are in the log now.
-async fn caught_up(raft: &Raft, learners: &[NodeId], timeout: Duration) -> Result<(), ChangeError> {
+async fn caught_up(raft: &Raft, learners: &[VoterId], timeout: Duration) -> Result<(), ChangeError> {
     let last_index = raft.metrics().borrow_watched().last_log_index;
-    let reached = |id: &NodeId, matched: &BTreeMap<NodeId, Option<super::command::LogId>>| {
+    let reached = |id: &VoterId, matched: &BTreeMap<VoterId, Option<super::command::LogId>>| {
         matched.get(id).is_some_and(|log_id| log_id.map(|log_id| log_id.index) >= last_index)
     };
     raft.wait(Some(timeout))
@@ -147,7 +146,7 @@ async fn caught_up(raft: &Raft, learners: &[NodeId], timeout: Duration) -> Resul
 
 async fn submit(
     raft: &Raft,
-    change: ChangeMembers<NodeId, SocketAddr>,
+    change: ChangeMembers<VoterId, Address>,
     retain: bool,
     timeout: Duration,
 ) -> Result<(), ChangeError> {

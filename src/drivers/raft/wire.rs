@@ -4,11 +4,13 @@
 //! response is a postcard body. The decoder also checks the content: openraft trusts its peers, so
 //! requests that it can't handle are refused here.
 
-use super::command::{LogCommand, LogEntry, LogId, LogTypes, Snapshot, SnapshotMeta, SnapshotTable, Vote};
+use super::command::{
+    Address, LogCommand, LogEntry, LogId, LogTypes, Snapshot, SnapshotMeta, SnapshotTable, Vote,
+};
 use super::config::{ENTRIES_PER_RPC_MAX, RPC_BODY_BYTES_MAX};
-use crate::engine::ids::{Incarnation, NodeId};
+use crate::engine::ids::{Incarnation, NodeId, VoterId};
 use crate::engine::table::Table;
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
@@ -16,11 +18,12 @@ use openraft::raft::{
 use openraft::{EntryPayload, Membership};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// The version of this wire format.
 const WIRE_VERSION: u8 = 1;
+/// In place of the version: a [`Route`] follows, and then the request.
+const ROUTED: u8 = 0x84;
 /// Version, kind, group.
 const HEADER_BYTES: usize = 2 + GROUP_BYTES;
 const GROUP_BYTES: usize = 16;
@@ -33,7 +36,7 @@ pub struct GroupId {
     /// The incarnation of the cluster that the group serves.
     pub incarnation: Incarnation,
     /// The node that formed the group.
-    pub founder: NodeId,
+    pub founder: VoterId,
 }
 
 impl GroupId {
@@ -43,7 +46,48 @@ impl GroupId {
 
     fn from_bytes(bytes: &[u8; GROUP_BYTES]) -> GroupId {
         let both = u128::from_le_bytes(*bytes);
-        GroupId { incarnation: Incarnation((both >> 64) as u64), founder: NodeId(both as u64) }
+        GroupId { incarnation: Incarnation((both >> 64) as u64), founder: VoterId(both as u64) }
+    }
+}
+
+/// The voters between which a request travels.
+///
+/// Links connect processes. As long as both processes use their own ids as voter ids, which they always do below level 4, a
+/// request is sent as it is. Otherwise [`ROUTED`] and both voter ids precede it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Route {
+    /// The voter that sends the request.
+    pub from: VoterId,
+    /// The voter that it is meant for. No other may answer it: the answer would count as this voter's.
+    pub to: VoterId,
+}
+
+impl Route {
+    fn between(sender: NodeId, receiver: NodeId) -> Route {
+        Route { from: sender.as_voter(), to: receiver.as_voter() }
+    }
+
+    /// The bytes that the process `sender` sends to the process `receiver` for a request on this route.
+    pub fn seal(self, sender: NodeId, receiver: NodeId, request: Bytes) -> Bytes {
+        match self == Route::between(sender, receiver) {
+            true => request,
+            false => [&[ROUTED][..], &self.from.0.to_le_bytes(), &self.to.0.to_le_bytes(), &request]
+                .concat()
+                .into(),
+        }
+    }
+
+    /// The route and the request in bytes that the process `receiver` has from the process `sender`.
+    ///
+    /// # Errors
+    /// [`Refusal::Malformed`] if the bytes end within the route.
+    pub fn open(sender: NodeId, receiver: NodeId, mut bytes: Bytes) -> Result<(Route, Bytes), Refusal> {
+        if bytes.first() != Some(&ROUTED) {
+            return Ok((Route::between(sender, receiver), bytes));
+        }
+        bytes.advance(1);
+        let mut voter = || bytes.try_get_u64_le().map(VoterId).map_err(|_| Refusal::Malformed("too short"));
+        Ok((Route { from: voter()?, to: voter()? }, bytes))
     }
 }
 
@@ -59,6 +103,9 @@ pub enum Refusal {
         /// The group named in the message.
         theirs: GroupId,
     },
+    /// It is meant for a voter that this node is not, or not yet.
+    #[error("message for another voter")]
+    OtherVoter,
     /// The log is shutting down, or has failed.
     #[error("the agreed log is stopped")]
     Stopped,
@@ -86,7 +133,7 @@ struct SnapshotBody<T> {
 #[derive(Serialize, Deserialize)]
 struct TransferBody {
     from_leader: Vote,
-    to: NodeId,
+    to: VoterId,
     last_log_id: Option<LogId>,
 }
 
@@ -127,7 +174,7 @@ impl Request {
 
     /// Decodes a request and the group it is meant for. Checks that openraft can handle it and that
     /// `from` sent it in its own name.
-    pub(super) fn decode(from: NodeId, bytes: &[u8]) -> Result<(GroupId, Request), Refusal> {
+    pub(super) fn decode(from: VoterId, bytes: &[u8]) -> Result<(GroupId, Request), Refusal> {
         if bytes.len() > RPC_BODY_BYTES_MAX {
             return Err(Refusal::Malformed("too long"));
         }
@@ -157,7 +204,7 @@ impl Request {
         Ok((group, request))
     }
 
-    fn check(&self, from: NodeId) -> Result<(), Refusal> {
+    fn check(&self, from: VoterId) -> Result<(), Refusal> {
         let (vote, committed) = match self {
             Request::Append(request) => {
                 check_entries(request)?;
@@ -219,7 +266,12 @@ pub fn recode(from: NodeId, bytes: &[u8]) -> Result<Option<Bytes>, Refusal> {
         Some((0xFF, rest)) => Ok(response::<Voted>(rest)),
         Some((0xFE, rest)) => Ok(response::<Installed>(rest)),
         Some((0xFD, rest)) => Ok(response::<Transferred>(rest)),
-        _ => Request::decode(from, bytes).map(|(group, request)| request.encode(group)),
+        _ => {
+            let receiver = NodeId(0);
+            let (route, body) = Route::open(from, receiver, Bytes::copy_from_slice(bytes))?;
+            let (group, request) = Request::decode(route.from, &body)?;
+            Ok(request.encode(group).map(|body| route.seal(from, receiver, body)))
+        }
     }
 }
 
@@ -257,7 +309,7 @@ fn check_entries(request: &AppendEntriesRequest<LogTypes>) -> Result<(), Refusal
 }
 
 /// Checks that every voter has an address: openraft looks it up and doesn't expect a gap.
-fn check_membership(membership: &Membership<NodeId, SocketAddr>) -> Result<(), Refusal> {
+fn check_membership(membership: &Membership<VoterId, Address>) -> Result<(), Refusal> {
     let complete = membership.voter_ids().all(|id| membership.get_node(&id).is_some());
     if complete { Ok(()) } else { Err(Refusal::Malformed("membership")) }
 }

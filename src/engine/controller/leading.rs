@@ -277,12 +277,12 @@ impl Leading {
     /// 6. surplus copies go, now that step 4 may have completed those that replace them;
     /// 7. missing copies get learners, as far as copying is not at its limit;
     /// 8. members that have left or are forgotten go, as soon as no partition depends on them;
-    /// 9. the cluster counts as small again, or its level rises.
+    /// 9. the cluster counts as small again, its level rises, or the table records new voters.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
         self.pauses.expire(now);
         self.judge_members(now, config, observed, &mut draft);
-        self.requests.change_members(&mut draft);
+        self.requests.change_members(&observed.stores, &mut draft);
         self.goal.update(&draft.table, observed.returns());
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
@@ -332,6 +332,11 @@ impl Leading {
             && draft.table.members.keys().all(|node| ready.contains(node))
         {
             draft.push(TableChange::RaiseLevel(*level));
+        }
+        if let Some(voters) = &observed.settled_voters
+            && !(draft.table.stores.of.is_empty() && draft.table.stores.voters.is_empty())
+        {
+            draft.push(TableChange::NoteVoters(voters.clone()));
         }
         draft.into_entry()
     }
@@ -407,12 +412,16 @@ impl Leading {
         let forget_us = config.forget_down_ms * 1_000;
         let expired = |node: NodeId| {
             let since = self.since_us.get(&node);
-            let has_returned = observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
+            let has_returned = self.table.has_successor(node)
+                || observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
             let is_former = |held: &Arc<Assignment>| held.former.iter().any(|former| former.node == node);
             // Its process has ended without a data folder, and the next one at its address is a member.
             let quic = self.table.members.get(&node).map(|member| member.quic);
             let mut live = self.table.live_members();
+            // A voter with a directory stays until another member votes in its place, so that the voters don't shrink.
+            let still_votes = self.table.has_store(node) && observed.voters().contains(&node);
             let is_replaced = observed.is_lost(now, node)
+                && !still_votes
                 && live.any(|member| member.node != node && Some(member.quic) == quic);
             (has_returned || is_replaced) && !self.table.partitions.iter().any(is_former)
                 || may_forget && since.is_some_and(|&(_, since_us)| now.mono_us >= since_us + forget_us)

@@ -28,9 +28,9 @@ mod tests;
 mod voters;
 
 pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
-pub use voters::{may_take_over, voters};
+pub use voters::{may_take_over, pending_voters, voters};
 
-use super::ids::{Level, NodeId, PartitionId};
+use super::ids::{Level, NodeId, PartitionId, VoterId};
 use super::mutants::Mutation;
 use super::table::{Member, Table, TableEntry};
 use super::time::Now;
@@ -185,11 +185,6 @@ impl Controller {
         }
     }
 
-    /// An operator says that the members that have not returned after an outage never will.
-    pub fn give_up_missing(&mut self) {
-        self.observed.gives_up_missing = true;
-    }
-
     /// Sets whether a node may still join that takes over when all members leave. While one may, they are not
     /// removed.
     pub fn expect_successors(&mut self, expects: bool) {
@@ -265,6 +260,28 @@ impl Controller {
     /// A node has a data folder.
     pub fn keeps_data(&mut self, node: NodeId) {
         self.observed.keeps_data(node);
+    }
+
+    /// A node's data directory has this voter id. The table records that from level 4 on.
+    pub fn keeps_store(&mut self, now: Now, node: NodeId, voter: VoterId) {
+        if self.observed.stores.insert(node, voter) != Some(voter) {
+            self.observe(now, node);
+        }
+    }
+
+    /// Sets the Raft voters for the table to record; `None` while they change.
+    pub fn settle_voters(&mut self, voters: Option<Vec<VoterId>>) {
+        if voters != self.observed.settled_voters {
+            self.observed.settled_voters = voters;
+            if let Some(leading) = &mut self.leading {
+                leading.wake_now();
+            }
+        }
+    }
+
+    /// Whether another process answers at a member's address, and no node has claimed the member's data directory.
+    pub fn is_lost(&self, now: Now, node: NodeId) -> bool {
+        self.observed.is_lost(now, node)
     }
 
     /// Another machine's data folder is at the address of a member, whose own may return elsewhere.

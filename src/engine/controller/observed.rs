@@ -1,6 +1,6 @@
 //! This node's own observations of other members: gossip's opinion and its links.
 
-use crate::engine::ids::{Level, NodeId};
+use crate::engine::ids::{Level, NodeId, VoterId};
 use crate::engine::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,8 +37,10 @@ pub(super) struct Observed {
     shortened: BTreeSet<NodeId>,
     /// See [`Controller::expect_successors`](super::Controller::expect_successors).
     pub(super) expects_successors: bool,
-    /// See [`Controller::give_up_missing`](super::Controller::give_up_missing).
-    pub(super) gives_up_missing: bool,
+    /// See [`Controller::keeps_store`](super::Controller::keeps_store).
+    pub(super) stores: BTreeMap<NodeId, VoterId>,
+    /// See [`Controller::settle_voters`](super::Controller::settle_voters).
+    pub(super) settled_voters: Option<Vec<VoterId>>,
     /// See [`Controller::raise_level`](super::Controller::raise_level).
     pub(super) raise: Option<(Level, BTreeSet<NodeId>)>,
     /// See [`Controller::hold_back`](super::Controller::hold_back).
@@ -92,15 +94,24 @@ impl Observed {
 
     /// A node has returned with the data folder of `processes`, which have ended. Returns whether that is news.
     pub(super) fn returned(&mut self, node: NodeId, processes: &[NodeId], is_whole: bool) -> bool {
-        // Those that returned with it before have ended.
-        self.returned.retain(|_, other| !processes.contains(other));
+        // Those that returned with it before have ended. The node may also withdraw an earlier claim.
+        let before = self.returned.len();
+        self.returned.retain(|process, other| match *other == node {
+            true => processes.contains(process),
+            false => !processes.contains(other),
+        });
+        let mut is_news = self.returned.len() < before;
         match is_whole {
             true => self.shortened.remove(&node),
             false => self.shortened.insert(node),
         };
-        let mut is_news = false;
         for &process in processes {
-            is_news |= *self.returned.entry(process).or_insert(node) == node;
+            let holder = self.returned.entry(process).or_insert(node);
+            // Of two nodes with copies of one directory, the first keeps its claim while it is there.
+            if !self.links_us.contains_key(holder) && self.links_us.contains_key(&node) {
+                *holder = node;
+            }
+            is_news |= *holder == node;
         }
         is_news
     }
@@ -168,16 +179,18 @@ impl Observed {
         self.strays.retain(|&node| wanted(node));
         self.replaced_us.retain(|&node, _| wanted(node));
         self.displaced.retain(|&node| wanted(node));
+        self.stores.retain(|&node, _| wanted(node) || self.links_us.contains_key(&node));
     }
 
     /// Whether a member that has had its status since `since_us` is dead. It is if gossip says so
     /// and there is no link; if there is neither an opinion nor a link for `unheard_us`; if another
-    /// process answers at its address; or if it has strayed.
+    /// process answers at its address, or has its data directory; or if it has strayed.
     pub(super) fn is_dead(&self, now: Now, node: NodeId, since_us: u64, unheard_us: u64) -> bool {
         self.strays.contains(&node)
             || self.is_replaced(node)
             || !self.links_us.contains_key(&node)
                 && match self.gossip.get(&node) {
+                    _ if self.returned.contains_key(&node) => true,
                     Some(alive) => !alive,
                     None => now.mono_us >= since_us.saturating_add(unheard_us),
                 }

@@ -5,7 +5,7 @@
 use super::draft::Draft;
 use super::goal::Goal;
 use super::message::Report;
-use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, TableVersion};
+use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
 use crate::engine::notifications::Classes;
 use crate::engine::table::{
     Assignment, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Member, MemberStatus, NAME_BYTES_MAX,
@@ -146,17 +146,26 @@ impl Requests {
         self.maps.retain(|map| is_news(map, table));
     }
 
-    /// Adds new members, and marks those that leave.
-    pub(super) fn change_members(&self, draft: &mut Draft) {
+    /// Adds new members, records the data directories that `stores` names, and marks the members that leave.
+    pub(super) fn change_members(&self, stores: &BTreeMap<NodeId, VoterId>, draft: &mut Draft) {
         for member in self.joins.values() {
             let (known, level) = (draft.table.members.get(&member.node), draft.table.level);
             let status = known.map_or(MemberStatus::Up, |known| known.status);
             let is_new = known.is_none();
             let member = Member { status, ..member.clone() };
-            draft.push(match is_new && level >= Level(3) {
-                true => TableChange::Admit(member, level),
-                false => TableChange::PutMember(member),
+            draft.push(match stores.get(&member.node) {
+                Some(&voter) if level >= Level::DURABLE => TableChange::Enter(member, voter),
+                _ if is_new && level >= Level(3) => TableChange::Admit(member, level),
+                _ => TableChange::PutMember(member),
             });
+        }
+        for (node, &voter) in stores {
+            if draft.table.level >= Level::DURABLE
+                && draft.table.stores.of.get(node) != Some(&voter)
+                && let Some(member) = draft.table.members.get(node).cloned()
+            {
+                draft.push(TableChange::Enter(member, voter));
+            }
         }
         for &node in &self.leaves {
             let status = draft.table.members.get(&node).map(|member| member.status);

@@ -24,6 +24,7 @@ use super::message::{Held, Order, Taken};
 use super::observed::Observed;
 use super::{ControllerConfig, ControllerOutput};
 use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
+use crate::engine::mutants::Mutant;
 use crate::engine::table::{Assignment, Former, Table, TableChange};
 use crate::engine::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -103,7 +104,8 @@ impl Asked {
         nodes.into_iter().collect()
     }
 
-    /// The nodes with which the partition continues, as they have returned with the copies of in-sync replicas.
+    /// The nodes with which the partition continues, as they have returned with the copies of in-sync replicas, and the last
+    /// record of their copies.
     fn brought_back(
         &self,
         now: Now,
@@ -111,7 +113,7 @@ impl Asked {
         table: &Table,
         assignment: &Assignment,
         observed: &Observed,
-    ) -> Option<Vec<NodeId>> {
+    ) -> Option<(Vec<NodeId>, Sequence)> {
         let copy_of =
             |node: &NodeId| self.answers.get(node)?.copy.filter(|(epoch, _)| *epoch >= assignment.origin);
         let back: BTreeSet<NodeId> = returned(table, assignment, observed).collect();
@@ -127,7 +129,7 @@ impl Asked {
             return None;
         }
         let best = back.iter().filter_map(copy_of).max()?;
-        Some(back.into_iter().filter(|node| copy_of(node) == Some(best)).collect())
+        Some((back.into_iter().filter(|node| copy_of(node) == Some(best)).collect(), best.1))
     }
 
     /// Whether all in-sync replicas ended before they knew that the partition had begun: nothing was written to it.
@@ -227,24 +229,6 @@ fn returned<'a>(
 ) -> impl Iterator<Item = NodeId> + 'a {
     let nodes = assignment.isr.iter().filter_map(|process| observed.returns().get(process).copied());
     nodes.filter(|&node| table.is_live(node))
-}
-
-/// Whether a node has continued the cluster after an outage, and so few of the others have entered yet that those who remain
-/// may continue without them. Until that is excluded, nothing is written: new nodes don't count.
-fn others_may_continue(table: &Table, observed: &Observed) -> bool {
-    let has_returned = |node: &NodeId| observed.returns().values().any(|returned| returned == node);
-    let is_online = |id| table.assignment(id).is_some_and(|held| held.epoch > Epoch(0)) && !table.is_dead(id);
-    if !table.goes_by_majority()
-        || observed.gives_up_missing
-        || !table.carried_by.as_ref().is_some_and(has_returned)
-        || table.partition_ids().any(is_online)
-    {
-        return false;
-    }
-    let entered =
-        table.live_members().filter(|member| member.weight > 0 && has_returned(&member.node)).count();
-    let is_there = |node| holder(table, observed, node).is_some();
-    entered < table.copies_needed() && entered < table.missing_nodes(is_there)
 }
 
 /// The live node that has the copy of this process: the process itself, or the one that has returned with its data folder.
@@ -418,21 +402,25 @@ impl Salvage {
     ) -> Vec<(PartitionId, Epoch)> {
         let mut lost = Vec::new();
         let (mut returned, mut recovered) = (0, 0);
-        let others_may_continue = others_may_continue(&draft.table, observed);
         for (&partition, asked) in &self.asked {
             let Some(assignment) = draft.table.assignment(partition) else { continue };
             let epoch = asked.epoch;
-            let is_too_early = others_may_continue && !asked.accepted;
-            if assignment.epoch != epoch || !draft.table.is_dead(partition) || is_too_early {
+            if assignment.epoch != epoch || !draft.table.is_dead(partition) {
                 continue;
             }
             if !asked.accepted
-                && let Some(isr) = asked.brought_back(now, config, &draft.table, assignment, observed)
+                && let Some((isr, last)) = asked.brought_back(now, config, &draft.table, assignment, observed)
                 && let [primary, ..] = *isr
             {
-                returned += usize::from(draft.push(match draft.table.level >= Level(3) {
-                    true => TableChange::Return { partition, epoch, isr },
-                    false => TableChange::Recover { partition, epoch, primary, accepted: true },
+                let is_absent = |process: &NodeId| match observed.returns().get(process) {
+                    Some(node) => !isr.contains(node),
+                    None => !observed.is_lost(now, *process) && !config.mutation.is(Mutant::ForgetAbsent),
+                };
+                let absent: Vec<NodeId> = assignment.isr.iter().copied().filter(is_absent).collect();
+                returned += usize::from(draft.push(match draft.table.level {
+                    Level::FIRST => TableChange::Recover { partition, epoch, primary, accepted: true },
+                    Level(3) => TableChange::Return { partition, epoch, isr },
+                    _ => TableChange::Resume { partition, epoch, isr, last, absent },
                 }));
                 continue;
             }

@@ -1,41 +1,58 @@
 //! The choice of Raft voters, and which node may continue without a majority of them.
 
-use crate::engine::ids::{Epoch, NodeId};
+use crate::engine::ids::{Epoch, NodeId, VoterId};
 use crate::engine::table::{Assignment, Member, MemberStatus, Survival, Table};
 use std::collections::BTreeSet;
 
-/// The voters that Raft should have, given the `current` ones and the members that answer (`live`).
+/// The voters that Raft should have, given the `current` ones, the members that answer (`live`), and the absent voters that
+/// are `expected` back with their data directories.
 ///
-/// One voter below three members, three from three, five from five. Current voters that live are kept, in the order
-/// of `current` (name the leader first); lost ones are replaced when another member can replace them. Deaths never
-/// shrink the set below three; graceful leaves may. A set without an answering majority is never chosen: an absent
-/// voter may be the one that is needed. Never empty if `current` isn't.
-pub fn voters(table: &Table, current: &[NodeId], live: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
+/// One voter below three members, three from three, five from five. Current voters that live or are expected are kept, in
+/// the order of `current` (name the leader first); lost ones are replaced when another member can replace them. Members with
+/// a data directory replace voters without one. Deaths never shrink the set below three, and those of voters with a directory
+/// never shrink it at all; graceful leaves may. A set without an answering majority is never chosen: an absent voter may be
+/// the one that is needed. Never empty if `current` isn't.
+pub fn voters(
+    table: &Table,
+    current: &[NodeId],
+    live: impl Fn(NodeId) -> bool,
+    expected: impl Fn(NodeId) -> bool,
+) -> Vec<NodeId> {
     let with = |status| table.members.values().filter(move |member| member.status == status);
     let up = with(MemberStatus::Up).count();
-    let stayed = up + with(MemberStatus::Down).count();
     // Members that left gracefully no longer count. Dead ones do, as long as the partition table lists them.
-    let target = match table.ever_three {
-        true => quorum_size(up).max(quorum_size(stayed).min(3)),
-        false => quorum_size(up),
-    };
+    let down = with(MemberStatus::Down).filter(|member| !table.has_successor(member.node));
+    let stayed = up + down.map(|member| table.voter_of(member.node)).collect::<BTreeSet<VoterId>>().len();
+    let mut target = quorum_size(up);
+    if table.ever_three {
+        target = target.max(quorum_size(stayed).min(3));
+    }
+    if current.iter().any(|&node| table.has_store(node) && !table.is_live(node)) {
+        target = target.max(quorum_size(stayed).min(quorum_size(current.len())));
+    }
 
     let able = |node: NodeId| {
         live(node) && table.members.get(&node).is_some_and(|member| member.status == MemberStatus::Up)
     };
-    let mut chosen: Vec<NodeId> = current.iter().copied().filter(|&node| able(node)).take(target).collect();
+    let mut chosen: Vec<NodeId> =
+        current.iter().copied().filter(|&node| able(node) || expected(node)).collect();
+    // Only voters with a directory can elect a leader after an outage.
+    chosen.sort_by_key(|&node| !table.has_store(node));
+    let with_store = chosen.iter().filter(|&&node| table.has_store(node)).count();
+    let spare = table.stores.of.keys().filter(|node| able(**node) && !chosen.contains(node)).count();
+    chosen.truncate(target.saturating_sub(spare).max(with_store).min(target));
 
     let mut zones: BTreeSet<&str> =
         chosen.iter().filter_map(|node| zone_of(table.members.get(node)?)).collect();
     while chosen.len() < target {
-        // Prefer zones without a voter; among those witnesses, which exist to vote.
+        // Prefer members with a directory, then zones without a voter, then witnesses, which exist to vote.
         let next = table
             .members
             .values()
             .filter(|member| able(member.node) && !chosen.contains(&member.node))
             .min_by_key(|member| {
                 let crowded = zone_of(member).is_some_and(|zone| zones.contains(zone));
-                (crowded, member.weight > 0, member.node)
+                (!table.has_store(member.node), crowded, member.weight > 0, member.node)
             });
         let Some(member) = next else { break };
         zones.extend(zone_of(member));
@@ -60,6 +77,21 @@ pub fn voters(table: &Table, current: &[NodeId], live: impl Fn(NodeId) -> bool) 
     }
     let answering = chosen.iter().filter(|&&node| able(node)).count();
     if answering * 2 > chosen.len() { chosen } else { current.to_vec() }
+}
+
+/// Why the voters that a table records are not yet those that its members allow; `None` if they are, or if no member has a
+/// data directory.
+pub fn pending_voters(table: &Table) -> Option<String> {
+    if table.stores.of.is_empty() {
+        return None;
+    }
+    let is_up = |member: &Member| member.status == MemberStatus::Up;
+    let voters = &table.stores.voters;
+    let voting = voters.iter().filter(|&&voter| table.member_of(voter).is_some_and(is_up)).count();
+    let up = table.members.values().filter(|member| is_up(member)).count();
+    // An even number of members leaves one without a vote, unless it stands in for a voter that is down.
+    let wanted = quorum_size(up).max(voters.len()).min(up);
+    (voting < wanted).then(|| format!("only {voting} of the {wanted} members that should vote do so yet"))
 }
 
 fn quorum_size(members: usize) -> usize {

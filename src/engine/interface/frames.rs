@@ -21,6 +21,8 @@ impl Engine {
         self.node.peers.heard(from, now.mono_us);
         self.node.peers.stated(from, now.mono_us, incarnation);
         self.node.membership.link_live(from, now.mono_us);
+        // The history of a stale directory has forked from this node's: only its announcements are read.
+        let is_refused = incarnation.0 != 0 && self.node.directories.refuses(from);
         let foreign = incarnation != self.node.facts.table.incarnation;
         let mut batch: Option<(message::Batch, Vec<(PartitionId, Refusal)>)> = None;
         let mut ahead = ArrayVec::new();
@@ -30,7 +32,11 @@ impl Engine {
                 self.prefetch_keys_of(&ahead);
             }
             for message in ahead.drain(..) {
-                self.take_message(from, frame, foreign.then_some(incarnation), message, &mut batch);
+                if !is_refused
+                    || matches!(message, Message::Returned(_) | Message::Store(_) | Message::Build { .. })
+                {
+                    self.take_message(from, frame, foreign.then_some(incarnation), message, &mut batch);
+                }
             }
             if let Err(error) = broken {
                 self.node.stats.frames_broken += 1;
@@ -68,6 +74,7 @@ impl Engine {
                     | Message::Join { .. }
                     | Message::Build { .. }
                     | Message::Returned(_)
+                    | Message::Store(_)
                     | Message::DiskLate(_)
                     | Message::Unite { .. }
                     | Message::TimePull { .. }

@@ -127,6 +127,7 @@ impl Engine {
             self.expect_service();
         }
         self.node.tell_changes(before, table);
+        self.journal_entry();
     }
 
     fn enter_incarnation(&mut self, table: &Table) {

@@ -2,13 +2,11 @@
 
 use super::Engine;
 use crate::engine::ids::{Level, PartitionId};
-use crate::engine::journal::{Buffer, Condition, Item, Position, ReplayError, Rewriting};
-use crate::engine::node::returning::Home;
+use crate::engine::journal::{Buffer, Item, Position, ReplayError, Rewriting};
+use crate::engine::node::Marks;
 use crate::engine::partition::Partition;
 use crate::engine::store::PreparedBlock;
-use crate::engine::table::Table;
 use crate::engine::time::Now;
-use std::sync::Arc;
 
 /// Smaller changes of the cluster's time against the machine's wall clock aren't written, in milliseconds.
 const TIME_MS_MIN: u64 = 100;
@@ -48,11 +46,6 @@ impl Engine {
         self.replay.as_ref().is_some_and(|replay| !replay.originals.is_empty())
     }
 
-    /// The data folder is a copy, and an operator says that it was moved.
-    pub fn folder_was_moved(&mut self) {
-        self.node.folder_was_moved();
-    }
-
     /// Whether the journal has no partition table: nothing in it can be used.
     pub fn lacks_table(&self) -> bool {
         self.replay.as_ref().is_some_and(|replay| replay.table.is_none())
@@ -62,70 +55,6 @@ impl Engine {
     pub fn lacks_segments(&self, first: Position) -> bool {
         let removed_before = self.replay.as_ref().and_then(|replay| replay.removed_before);
         removed_before.is_some_and(|before| first > before)
-    }
-
-    /// The whole journal has been read. The node continues or joins the cluster that was in it. Returns whether there was
-    /// any; if not, the node looks for a cluster as usual.
-    pub fn resume(&mut self, now: Now, condition: Condition) -> bool {
-        self.node.facts.now = now;
-        let Some(replay) = self.replay.as_deref_mut() else { return false };
-        replay.is_read = true;
-        // A node that has left its cluster looks for a new one.
-        let originals = replay.originals.clone();
-        let processes = [&originals[..], &replay.processes].concat();
-        let has_left = |table: &Table| !processes.iter().any(|node| table.members.contains_key(node));
-        let node = self.node.facts.me;
-        let Some(mut table) = replay.table.take().filter(|table| !has_left(table)) else {
-            self.replay = None;
-            // A cluster may have admitted one of them that never heard of it.
-            if let Some(journal) = self.journal() {
-                journal.push(&Item::Process { node });
-            }
-            self.node.begins_folder(if condition == Condition::Copied { Vec::new() } else { processes });
-            return false;
-        };
-        let (ahead_ms, latest_ms, promised) = (replay.ahead_ms, replay.latest_ms(), replay.promised);
-        let is_whole = condition == Condition::Whole || replay.is_stopped;
-        // A node that runs alone has no other data than the copy. But other nodes may have joined the original later.
-        // The copy continues as another cluster, so that they don't take it for a later incarnation of theirs.
-        let is_alone =
-            !self.node.is_given_seeds() && table.members.keys().all(|member| processes.contains(member));
-        if condition == Condition::Copied && is_alone {
-            table.incarnation = table.incarnation.offshoot(node);
-        }
-        let (table, is_copy) = (Arc::new(table), condition == Condition::Copied && !is_alone);
-        if let Some(journal) = self.journal() {
-            if is_copy {
-                journal.push(&Item::Copied);
-            }
-            let earlier = originals.into_iter().filter(|_| !is_copy);
-            earlier.chain([node]).for_each(|node| journal.push(&Item::Process { node }));
-        }
-        self.node.returns(Home { table, promised, ahead_ms, latest_ms, is_whole, is_copy }, processes);
-        true
-    }
-
-    /// Puts the copies from the journal into the partitions, which are new, before they get their roles.
-    pub(super) fn restore_copies(&mut self, table: &Table) {
-        let is_home = table.incarnation.0 != 0 && self.node.may_return_to(table.incarnation);
-        let Some(replay) = self.replay.take_if(|_| is_home) else { return };
-        self.node.has_returned(table);
-        self.rewriting = Rewriting::new(replay.needed_from());
-        let now = self.node.facts.now;
-        for (id, mut copy, is_whole, learnt) in replay.into_copies() {
-            let Some((partition, lane)) = self.lanes.enter(id) else { continue };
-            (partition.learnt, partition.learnt_since) = learnt;
-            match is_whole {
-                true => {
-                    // Their last uses before the stop are unknown, also by the clock.
-                    lane.memory.arena.begin_uses(now);
-                    copy.is_back = true;
-                    partition.copy = Some(copy);
-                }
-                // It was on its way from another node.
-                false => lane.condemn(copy.shard),
-            }
-        }
     }
 
     // ---- While the node runs ----
@@ -140,7 +69,7 @@ impl Engine {
     }
 
     /// The buffer for items of the whole node, if there is a journal.
-    fn journal(&mut self) -> Option<&mut Buffer> {
+    pub(super) fn journal(&mut self) -> Option<&mut Buffer> {
         self.lanes.lanes_mut().first_mut()?.state.journal.as_deref_mut()
     }
 
@@ -163,13 +92,14 @@ impl Engine {
                 journal.push(&Item::Process { node });
             }
         }
+        self.with_marks(Marks::write_all);
         self.journal_promise();
         self.journal_time(now, 0);
     }
 
     /// Notes which incarnation another node may have begun with this one's consent, unless a later one is known.
     pub(super) fn journal_promise(&mut self) {
-        let (incarnation, present) = (self.node.promised(), self.node.former_incarnation());
+        let (incarnation, present) = (self.node.directories.promised(), self.node.former_incarnation());
         if incarnation > present
             && incarnation.same_lineage(present)
             && let Some(journal) = self.journal()

@@ -4,7 +4,7 @@ use super::Engine;
 use crate::engine::config::EngineConfig;
 use crate::engine::controller::ControllerStatus;
 use crate::engine::database::DATABASES;
-use crate::engine::ids::{Epoch, Incarnation, Level, MapId, NodeId, TableVersion};
+use crate::engine::ids::{Epoch, Incarnation, Level, MapId, NodeId, TableVersion, VoterId};
 use crate::engine::lane::Lanes;
 use crate::engine::membership::MembershipCounters;
 use crate::engine::message::Load;
@@ -13,8 +13,9 @@ use crate::engine::node::{LevelObstacle, OnlyHere, only_here};
 use crate::engine::partition::Copy;
 use crate::engine::peers::Peers;
 use crate::engine::pubsub::Registry;
+use crate::engine::quorum::Voters;
 use crate::engine::stats::Stats;
-use crate::engine::table::{ClusterSettings, Member, Table};
+use crate::engine::table::{Assignment, ClusterSettings, Member, Table};
 use crate::engine::time::Now;
 use std::sync::Arc;
 
@@ -59,6 +60,18 @@ impl Engine {
     /// Whether this node is the Raft leader.
     pub fn is_leading(&self) -> bool {
         self.node.leading
+    }
+    /// The id under which this node takes part in Raft.
+    pub fn voter(&self) -> VoterId {
+        self.node.voter()
+    }
+    /// The voters, as the members that have their ids.
+    pub fn voters(&self) -> Voters {
+        self.node.voters()
+    }
+    /// The process that Raft's messages for a voter go to, and that alone may send messages in its name.
+    pub fn process_of(&self, voter: VoterId) -> NodeId {
+        self.node.process_of(voter)
     }
     /// The partitions here.
     pub fn partitions(&self) -> &Lanes {
@@ -202,10 +215,20 @@ impl Engine {
             && table.is_live(me)
             && table.partitions.iter().zip(self.lanes.iter()).all(|(assignment, partition)| {
                 assignment.epoch == Epoch(0)
-                    || (!assignment.learners.contains(&me)
+                    || ((!assignment.learners.contains(&me) || self.awaits_member(assignment))
                         && (!assignment.isr.contains(&me) || partition.copy.is_some()))
             })
             && table.partitions.iter().all(|assignment| assignment.epoch.0 > 0)
+    }
+
+    /// Whether learners are making copies that a served partition lacks. Those that only stand in for a member which is
+    /// expected back with its data directory don't count: they don't copy for a long time.
+    pub fn restores_copies(&self) -> bool {
+        self.table().restoring().any(|held| !self.awaits_member(held))
+    }
+
+    fn awaits_member(&self, held: &Assignment) -> bool {
+        held.former.iter().any(|former| self.node.is_away(former.node))
     }
 
     /// Whether some lanes don't have the newest table yet.

@@ -100,14 +100,13 @@ impl Engine {
             Message::Unite { asked_us, incarnation, agreed: true } => {
                 self.node.agreed_to_unite(from, asked_us, incarnation);
             }
+            Message::Store(news) => self.store_news(from, news),
             Message::DiskLate(is_late) => self.node.told_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
                 self.node.peers.builds.told(from, version, holds_level);
             }
             // Its program is too old for this cluster: the link is about to be closed.
             Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}
-            // It asks again.
-            Message::Join { .. } if self.node.is_outranked() => {}
             Message::Join { member, relayed } => {
                 if self.node.leading {
                     self.node.controller.join(now, *member);

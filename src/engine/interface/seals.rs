@@ -140,7 +140,7 @@ mod tests {
             let member = Member::up(me, "n1".to_owned(), ([127, 0, 0, 1], 7_000).into());
             let mut engine = Engine::new(member, config, MembershipConfig::default(), 1);
             engine.tick(start);
-            engine.node.begins_folder(earlier);
+            engine.node.begins_folder(earlier, Default::default());
             engine.order(me, Order::Seal { deposed: NodeId(2), partitions: Vec::new() });
             engine
         };

@@ -14,8 +14,7 @@ impl Engine {
         node.look_for_majority();
         node.tell_of_majority();
         node.tick_deciding(now);
-        node.tick_returning(now);
-        node.tick_telling(now);
+        node.tick_recovery(now);
         node.tick_joining(now);
         if let Some(reason) = node.tick_provisional(now) {
             self.forget_cluster(reason);
@@ -36,7 +35,7 @@ impl Engine {
         self.tick_membership(now);
         if self.installing.is_none() {
             // Another incarnation begins with this table: no lane may have a later one.
-            if !self.node.tick_takeover(now) && !self.node.tick_completing(now) {
+            if !self.node.tick_takeover(now) && !self.node.tick_reunion(now) {
                 self.node.tick_survival(now);
             }
         }
@@ -47,7 +46,7 @@ impl Engine {
         }
         let table = self.node.facts.table.clone();
         self.node.peers.retain(now.mono_us, |node| table.members.contains_key(&node));
-        self.node.forget_returned();
+        self.node.tick_directories(now);
     }
 
     /// Repeats joining, leaving, reporting and voting until the partition table shows the result.

@@ -16,6 +16,15 @@ const RETAINED_BYTES_MAX: usize = 1 << 20;
 pub struct Buffer {
     bytes: Vec<u8>,
     frames: SmallVec<[Begun; 1]>,
+    /// Whether the frames have changes that other nodes may rely on. Notes about peers, compaction and other housekeeping
+    /// don't count: two idle nodes would keep reporting them to each other.
+    has_changes: bool,
+    /// The end of the frames that were sealed last.
+    sealed: Position,
+    /// The end of the last sealed frames that had changes.
+    changed: Position,
+    /// How far the journal was synced when frames were sealed last.
+    synced: Position,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +52,27 @@ impl Buffer {
         if self.frames.last().is_none_or(|last| self.bytes.len() - last.at >= FRAME_BYTES_MAX) {
             self.begin_frame();
         }
+        self.has_changes |=
+            matches!(item, Item::Records { .. } | Item::Learned { .. } | Item::Table { .. } | Item::Own(_));
         item.encode(&mut self.bytes);
+    }
+
+    /// A position that the journal has reached once these frames are written. It grows with each change.
+    pub fn changed_until(&self) -> Position {
+        match self.ends_with_change() {
+            true => self.sealed.after(self.bytes.len()),
+            false => self.changed,
+        }
+    }
+
+    /// Everything before this position was on the disk when frames were sealed last.
+    pub fn synced(&self) -> Position {
+        self.synced
+    }
+
+    /// Whether the frames have changes, and no unfinished operation, which a start would cut off.
+    fn ends_with_change(&self) -> bool {
+        self.has_changes && self.frames.last().is_some_and(|last| !last.goes_on)
     }
 
     /// Appends an item to the frame of the one before: a crash keeps both or neither.
@@ -97,6 +126,7 @@ impl Buffer {
         log: &RecordLog,
         from: usize,
     ) {
+        self.has_changes = true;
         let all = log.records();
         let mut ends = log.iter().skip(from).map(|(_, range)| range).peekable();
         let Some(mut start) = ends.peek().map(|range| range.start) else { return };
@@ -126,12 +156,17 @@ impl Buffer {
             debug_assert!(end - start > FRAME_HEAD_BYTES, "no frame is empty");
             frame::seal(&mut self.bytes[start..end], store, at.after(start), goes_on, synced);
         }
+        (self.sealed, self.synced) = (at.after(self.bytes.len()), synced);
+        if self.ends_with_change() {
+            self.changed = self.sealed;
+        }
         &self.bytes
     }
 
     /// The frames are written, or given up.
     pub fn clear(&mut self) {
         self.frames.clear();
+        self.has_changes = false;
         match self.bytes.capacity() > RETAINED_BYTES_MAX {
             true => self.bytes = Vec::new(),
             false => self.bytes.clear(),

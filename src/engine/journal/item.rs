@@ -24,8 +24,11 @@
 //! | 18 learned | as 2 |
 //! | 19 unlearned | `partition u16` |
 //! | 20 promised | `incarnation u64` |
+//! | 21 own note | an [`OwnNote`] in postcard's encoding; from level 4 on |
+//! | 22 peer note | a [`PeerNote`] in postcard's encoding; from level 4 on |
 
 use super::Position;
+use super::marks::{OwnNote, PeerNote};
 use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
 use crate::engine::record::{take, take_slice};
 
@@ -49,6 +52,8 @@ const LEARNS: u8 = 17;
 const LEARNED: u8 = 18;
 const UNLEARNED: u8 = 19;
 const PROMISED: u8 = 20;
+const OWN_NOTE: u8 = 21;
+const PEER_NOTE: u8 = 22;
 
 /// Bytes before the fields of an item.
 const HEAD_BYTES: usize = 5;
@@ -186,7 +191,11 @@ pub enum Item<'a> {
         /// The partition.
         partition: PartitionId,
     },
-    /// The node has agreed that another one begins this incarnation. Those that it begins itself, or agrees with, are later.
+    /// The identity of this directory, and the process that writes to it.
+    Own(OwnNote),
+    /// How far another node's directory has come.
+    Peer(PeerNote),
+    /// The node has agreed that another node begins this incarnation. It only starts or accepts higher incarnations.
     Promised {
         /// The incarnation.
         incarnation: Incarnation,
@@ -235,6 +244,8 @@ impl<'a> Item<'a> {
             Item::Learned { .. } => LEARNED,
             Item::Unlearned { .. } => UNLEARNED,
             Item::Promised { .. } => PROMISED,
+            Item::Own(_) => OWN_NOTE,
+            Item::Peer(_) => PEER_NOTE,
         };
         out.extend_from_slice(&[kind, 0, 0, 0, 0]);
         match *self {
@@ -292,6 +303,8 @@ impl<'a> Item<'a> {
                 }
             }
             Item::Time { ahead_ms } => out.extend_from_slice(&ahead_ms.to_le_bytes()),
+            Item::Own(note) => append(&note, out),
+            Item::Peer(note) => append(&note, out),
             Item::Stopped | Item::Copied => {}
         }
         let len = u32::try_from(out.len() - start - HEAD_BYTES).expect("records are split far below 4 GiB");
@@ -335,6 +348,8 @@ impl<'a> Item<'a> {
                 clock: Version(number(rest)?),
             },
             TIME => Item::Time { ahead_ms: number(rest)?.cast_signed() },
+            OWN_NOTE => Item::Own(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
+            PEER_NOTE => Item::Peer(postcard::from_bytes(rest).map_err(|_| ItemError::Truncated)?),
             STOPPED => Item::Stopped,
             COPIED => Item::Copied,
             REPLACED => Item::Replaced { partition: partition()? },
@@ -352,6 +367,10 @@ impl<'a> Item<'a> {
         };
         Ok(item)
     }
+}
+
+fn append(note: &impl serde::Serialize, out: &mut Vec<u8>) {
+    postcard::to_io(note, out).expect("a vector takes any number of bytes");
 }
 
 fn number(rest: &mut &[u8]) -> Result<u64, ItemError> {

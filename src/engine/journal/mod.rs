@@ -15,6 +15,7 @@
 //! - [`frame`]: heads and checksums of segments and frames.
 //! - [`item`]: the contents of frames.
 //! - [`buffer`]: items that are to be written.
+//! - [`marks`]: how far a directory has come, by which other nodes recognise an old one.
 //! - [`rewriting`]: writes partitions again.
 //! - [`replay`]: rebuilds the partitions at the start of a node, and `learning` the records of learners.
 
@@ -22,6 +23,7 @@ pub mod buffer;
 pub mod frame;
 pub mod item;
 mod learning;
+pub mod marks;
 pub mod replay;
 pub mod rewriting;
 #[cfg(test)]

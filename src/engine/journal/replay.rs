@@ -3,9 +3,10 @@
 use super::Position;
 use super::item::{Item, ItemError};
 use super::learning::Learning;
+use super::marks::{OwnNote, PeerNote};
 use super::rewriting::KEPT_BYTES;
 use crate::engine::dedup::{DedupLimits, DedupTable};
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};
+use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
 use crate::engine::lane::Lanes;
 use crate::engine::message::Records;
 use crate::engine::partition::Copy;
@@ -14,6 +15,7 @@ use crate::engine::record::{self, RecordError};
 use crate::engine::store::{KeyRef, Shard};
 use crate::engine::table::Table;
 use crate::engine::time::Now;
+use std::collections::BTreeMap;
 
 /// The partitions as far as the journal has been read.
 #[derive(Default)]
@@ -28,6 +30,10 @@ pub struct Replay {
     pub ahead_ms: i64,
     /// The latest incarnation that another node was allowed to begin.
     pub promised: Incarnation,
+    /// The last note about this directory; `None` below level 4.
+    pub own: Option<OwnNote>,
+    /// The last note about each other directory.
+    pub peers: BTreeMap<VoterId, PeerNote>,
     /// The position before which segments may have been removed, if the journal says so.
     pub removed_before: Option<Position>,
     /// Whether the last process stopped on purpose, after it had written everything.
@@ -166,6 +172,8 @@ impl Replay {
             Item::Table { node, table } => self.take_table(lanes, node, table)?,
             Item::Time { ahead_ms } => self.ahead_ms = ahead_ms,
             Item::Stopped => {}
+            Item::Own(note) => self.own = Some(note),
+            Item::Peer(note) => drop(self.peers.insert(note.voter, note)),
             Item::Promised { incarnation } => self.promised = self.promised.max(incarnation),
             Item::Removed { before } => self.removed_before = Some(before),
             Item::Copied => self.originals.append(&mut self.processes),

@@ -7,10 +7,11 @@ use crate::engine::database::Spread;
 use crate::engine::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Version};
 use crate::engine::lane::Lanes;
 use crate::engine::membership::MembershipConfig;
+use crate::engine::node::Arrival;
 use crate::engine::node::{Engine, Output};
 use crate::engine::op::{Op, Submitted, Ticket};
 use crate::engine::partition::{Copy, Partition};
-use crate::engine::quorum::Voters;
+use crate::engine::quorum::{Leadership, Voters};
 use crate::engine::record::{self, Effect};
 use crate::engine::resp::Proto;
 use crate::engine::store::{Arena, EntryKind};
@@ -42,6 +43,21 @@ struct Lone {
     random: u64,
 }
 
+/// A directory without a Raft log: its only node continues as a new incarnation.
+fn whole() -> Arrival {
+    Arrival { condition: Condition::Whole, end: Position(0), log: None, is_moved: false }
+}
+
+fn led_by(engine: &Engine, table: &Table) -> Leadership {
+    let me = engine.voter();
+    Leadership {
+        incarnation: table.incarnation,
+        term: 1,
+        leader: Some(me),
+        voters: Voters::joint([vec![me]]),
+    }
+}
+
 impl Lone {
     fn engine(number: u64) -> Engine {
         let node = NodeId(number);
@@ -66,7 +82,7 @@ impl Lone {
         let settings =
             ClusterSettings { partitions: PARTITIONS, replicas: 1, min_copies: 1, survival: Survival::Auto };
         lone.engine.begin_replay();
-        assert!(!lone.engine.resume(lone.now, Condition::Whole));
+        assert!(!lone.engine.resume(lone.now, whole()));
         lone.engine.form(lone.now, Incarnation::first(seed), settings, 1);
         lone.turn();
         lone
@@ -89,9 +105,8 @@ impl Lone {
             while let Some(output) = self.engine.poll() {
                 match output {
                     Output::Form(table) => {
+                        self.engine.leadership(now, led_by(&self.engine, &table));
                         self.raft = Some(*table);
-                        let me = self.engine.me();
-                        self.engine.leadership(now, 1, Some(me), Voters::joint([vec![me]]));
                     }
                     Output::Propose(entry) => drop(self.raft.as_mut().expect("a table").apply(&entry)),
                     _ => continue,
@@ -213,13 +228,15 @@ impl Lone {
             self.engine.replay(now, at, &items).expect("a sound journal");
         }
         let now = self.now();
-        assert!(self.engine.resume(now, Condition::Whole));
+        assert!(self.engine.resume(now, whole()));
         self.segments.retain(|&begin| begin < end);
         self.segments.push(end);
         // Before anything expires, or is written.
-        let Some(Output::Form(table)) = self.engine.poll() else { panic!("no cluster is formed") };
+        let formed =
+            std::iter::from_fn(|| self.engine.poll()).find(|output| matches!(output, Output::Form(_)));
+        let Some(Output::Form(table)) = formed else { panic!("no cluster is formed") };
         self.raft = Some(*table.clone());
-        self.engine.leadership(now, 1, Some(NodeId(number)), Voters::joint([vec![NodeId(number)]]));
+        self.engine.leadership(now, led_by(&self.engine, &table));
         self.engine.table_committed(now, Arc::new(*table));
         let expected = self.history.last().map(|(_, contents)| contents.clone());
         assert_eq!(Some(self.contents()), expected, "after {end} bytes");
@@ -476,7 +493,7 @@ fn the_first_journal_is_read() {
             lone.engine.replay(now, *at, items).expect("a sound journal");
         }
         let now = lone.now();
-        assert!(lone.engine.resume(now, Condition::Whole));
+        assert!(lone.engine.resume(now, whole()));
         lone.turn();
         for (question, answer) in ANSWERS {
             assert_eq!(lone.run(question), answer, "{question}");

@@ -5,7 +5,7 @@ use super::{Ack, Batch, DatabaseLoad, Load, Message, Refusal};
 use crate::engine::controller::{Held, Order, Report, Sealed, Taken};
 use crate::engine::database::DATABASES;
 use crate::engine::ids::{Sequence, Version};
-use crate::engine::node::returning::PROCESSES_MAX;
+use crate::engine::node::directories::PROCESSES_MAX;
 
 /// No counter and no clock reaches this.
 pub const NUMBER_MAX: u64 = 1 << 62;
@@ -45,7 +45,7 @@ impl Message<'_> {
                     && [keys, bytes, room.unwrap_or(0)].into_iter().all(|figure| figure <= LOAD_MAX)
             }),
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
-            Message::Build { .. } | Message::DiskLate(_) => true,
+            Message::Build { .. } | Message::DiskLate(_) | Message::Store(_) => true,
             Message::TimePull { asked_us } | Message::Unite { asked_us, .. } => can_be(&[*asked_us]),
             Message::Time { asked_us, wall_ms, .. } => {
                 can_be(&[*asked_us]) && *wall_ms <= Version::MAX.wall_ms()

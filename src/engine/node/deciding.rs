@@ -32,7 +32,8 @@ impl Node {
 
     /// Checks whether there is a Raft leader that can commit entries.
     pub(in crate::engine) fn tick_deciding(&mut self, now: Now) {
-        self.peers.is_quorate = !self.leading || self.voters.have_majority(|voter| self.answers(voter));
+        self.peers.is_quorate =
+            !self.leading || self.voting.voters.have_majority(|voter| self.answers(voter));
         self.undecided_us = match self.is_led() {
             true => None,
             false => Some(self.undecided_us.unwrap_or(now.mono_us)),

@@ -75,6 +75,8 @@ pub enum Reason {
     /// Another node forms the cluster: the one with the lowest address or, if nodes return, with the latest partition
     /// table.
     Turn(SocketAddr),
+    /// Enough nodes have returned with their data directories, and elect a leader.
+    Election,
     /// The data folder is of another cluster than the one that the seeds are in.
     OtherCluster,
     /// The cluster of the data folder may have continued without this node.
@@ -100,6 +102,7 @@ impl fmt::Display for Reason {
             ),
             Reason::Silence => f.write_str("some seeds have not answered, and may be in a cluster"),
             Reason::Turn(addr) => write!(f, "{addr} forms the cluster"),
+            Reason::Election => f.write_str("the nodes that have returned are electing a leader"),
             Reason::OtherCluster => f.write_str(
                 "the data folder is of another cluster than the seeds are in. If those nodes have lost their folders, this one may \
                  have the only copy of the data: stop them, and continue with it by `ringdove accept-loss --of-members`. To give \

@@ -4,7 +4,6 @@ use super::{Node, Output};
 use crate::engine::ids::{Epoch, Incarnation, NodeId, TableVersion};
 use crate::engine::membership::GossipId;
 use crate::engine::message::{Message, TableStep};
-use crate::engine::quorum::Voters;
 use crate::engine::table::{Assignment, MemberStatus, Table};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -205,7 +204,10 @@ impl Node {
 
     /// Whether to install a table that comes from the Raft log. It may be that of a cluster that this node has just
     /// abandoned.
-    pub(in crate::engine) fn takes_committed(&mut self, table: &Table) -> bool {
+    pub(in crate::engine) fn takes_committed(&mut self, table: &Arc<Table>) -> bool {
+        if let Some(recovery) = &mut self.recovery {
+            recovery.applied(table);
+        }
         let is_expected = self.facts.table.incarnation.0 != 0 || self.awaits_table(table);
         is_expected
             && (!self.is_foreign(table.incarnation) || self.is_survived_by(table))
@@ -270,6 +272,16 @@ impl Node {
             self.outputs.push_back(Output::Removed);
         }
         self.outputs.push_back(Output::TableChanged);
+        self.marks.retain_notes(|voter| table.member_of(voter).is_some());
+        // Nodes that return learn from this that the voters keep their Raft logs.
+        self.change_directory(|_, store| store.level = table.level);
+        let now = self.facts.now;
+        if before.incarnation != table.incarnation {
+            self.look_for_replaced(now);
+            self.follow_leader(now);
+        } else if before.members != table.members || before.stores != table.stores {
+            self.map_voters(now);
+        }
         let live = |table: &Table| table.live_members().map(|member| member.node).collect::<Vec<_>>();
         live(before) != live(&table)
     }
@@ -281,15 +293,12 @@ impl Node {
         let begins = table.carried_by == Some(self.facts.me);
         let keeps_copies =
             former.0 != 0 && (begins || self.is_survived_by(table) || self.is_counted_on(table));
-        if former.0 != 0 && !begins {
+        if former.0 != 0 {
             // This node has no part in the Raft log of the previous incarnation any more.
-            self.outputs.push_back(Output::Rejoined);
-            self.controller.set_voters(self.facts.now, Vec::new());
-            self.voters = Voters::default();
-            if self.leading {
-                self.leading = false;
-                self.controller.resign();
-            }
+            self.join_log(table.incarnation, table.level);
+        }
+        if std::mem::take(&mut self.leading) {
+            self.controller.resign();
         }
         self.entered_us = self.facts.now.mono_us;
         if former.0 != 0 && !keeps_copies && table.incarnation.0 != 0 {
@@ -308,11 +317,7 @@ impl Node {
         self.pending_seals.clear();
         self.peers.new_incarnation(table.incarnation);
         self.may_have_missed();
-        // While forming a cluster, the leader keeps the term and leader that Raft reported.
-        if !self.leading {
-            self.peers.term = 0;
-            self.peers.leader = None;
-        }
+        (self.peers.term, self.peers.leader) = (0, None);
         match keeps_copies {
             true => self.membership.set_incarnation(self.facts.now, table.incarnation),
             false => self.membership.change_cluster(self.facts.now, table.incarnation),

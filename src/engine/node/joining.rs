@@ -4,6 +4,7 @@
 //! doesn't survive among nodes that were never part of it. A request to join is a promise: until it is answered or
 //! has timed out, the node asks no other cluster. So a cluster that lists a node really has it.
 
+use super::recovery::Recovery;
 use super::{JOIN_REPEAT_US, Node, Output, PROVISIONAL_US};
 use crate::engine::ids::{Incarnation, NodeId, TableVersion};
 use crate::engine::message::Message;
@@ -114,7 +115,9 @@ impl Node {
     /// step.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> Outlook {
         self.facts.now = now;
-        if self.is_returning() {
+        if let Some(recovery) = &mut self.recovery {
+            let is_linked = |&(_, dialled): &(SocketAddr, Dialled)| matches!(dialled, Dialled::Linked(_));
+            recovery.seeds_answered(seeds.unresolved == 0 && seeds.found.iter().all(is_linked));
             return Outlook::Wait(self.joining.waits_for.unwrap_or(Reason::Silence));
         }
         let own = self.member.quic;
@@ -205,6 +208,7 @@ impl Node {
         let mut table = Table::new(incarnation, settings);
         table.apply(&[TableChange::PutMember(self.member.clone())]);
         table.level = self.first_level();
+        self.join_log(incarnation, table.level);
         self.outputs.push_back(Output::Form(Box::new(table)));
     }
 
@@ -217,13 +221,15 @@ impl Node {
     /// Whether a node without a cluster may accept this table from its Raft log.
     pub(in crate::engine) fn awaits_table(&self, table: &Table) -> bool {
         let me = self.facts.me;
-        let founded = self.has_founded(table.incarnation);
+        let founded =
+            self.has_founded(table.incarnation) || self.recovery.as_ref().is_some_and(Recovery::is_entering);
         let asked = self.joining.asked.is_some_and(|(asked, _)| asked.same_lineage(table.incarnation));
         // Without seeds, and before it has formed or asked for a cluster, it accepts the one that its Raft log
         // contains.
         let Joining { seeds, founded: own, asked: other, given_up, .. } = &self.joining;
         let is_first = seeds.is_none() && own.is_none() && other.is_none() && given_up.is_none();
         table.members.contains_key(&me)
+            && self.recovery.as_ref().is_none_or(|recovery| recovery.accepts(table))
             && (founded || is_first || (asked && self.joining.given_up != Some(table.incarnation)))
     }
 
@@ -248,12 +254,12 @@ impl Node {
 
     /// The linked nodes that are in a cluster, each with its incarnation.
     pub(in crate::engine) fn linked_members(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
-        let linked = self.peers.iter().filter(|(_, peer)| peer.linked);
+        let linked = self.peers.iter().filter(|&(node, peer)| peer.linked && !self.directories.refuses(node));
         linked.filter_map(|(node, peer)| Some((node, peer.stated.filter(|stated| stated.0 != 0)?)))
     }
 
     /// The linked nodes that are in the cluster of this lineage.
-    fn linked_in(&self, incarnation: Incarnation) -> Vec<NodeId> {
+    pub(super) fn linked_in(&self, incarnation: Incarnation) -> Vec<NodeId> {
         let is_in = |(node, stated): (NodeId, Incarnation)| stated.same_lineage(incarnation).then_some(node);
         self.linked_members().filter_map(is_in).collect()
     }
@@ -275,6 +281,7 @@ impl Node {
         let now_us = now.mono_us;
         if self.facts.table.incarnation.0 != 0
             || self.leaving
+            || self.recovery.as_ref().is_some_and(|recovery| !recovery.may_join())
             || now_us < self.last_join_us.saturating_add(JOIN_REPEAT_US) && self.last_join_us != 0
         {
             return;
@@ -334,7 +341,7 @@ impl Node {
             return false;
         }
         if table.members.contains_key(&self.facts.me) {
-            return true;
+            return self.recovery.as_ref().is_none_or(|recovery| recovery.accepts(table));
         }
         let seen = Seen { version: table.version, is_lone: table.has_begun() && table.members.len() == 1 };
         if self.joining.seen.len() >= SEEN_MAX {

@@ -162,7 +162,7 @@ impl Node {
         let now_us = self.facts.now.mono_us;
         // A link to a dead node lasts a while.
         let answers = |node| self.answers(node);
-        if self.voters.have_majority(answers) && !self.is_deserted() {
+        if self.voting.voters.have_majority(answers) {
             // The voters that answer elect a leader.
             return Err(LossRefusal::TooEarly);
         }

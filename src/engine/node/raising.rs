@@ -96,6 +96,17 @@ impl Node {
     pub(in crate::engine) fn tick_level(&mut self, now: Now) {
         let table = &self.facts.table;
         let next = table.level.next();
+        // An earlier leader has appended the entry for level 4, and a node has resumed its Raft log because of it.
+        let is_overdue = self.leading
+            && table.level < Level::DURABLE
+            && self.is_durable(table)
+            && !table
+                .members
+                .keys()
+                .any(|&node| self.peers.builds.get(node).is_some_and(|it| it.level_max < Level::DURABLE));
+        if is_overdue {
+            return self.controller.raise_level(Some((next, table.members.keys().copied().collect())));
+        }
         if !self.leading
             || table.incarnation.0 == 0
             || next > self.level_max()

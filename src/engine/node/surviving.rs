@@ -45,8 +45,9 @@ impl Node {
             .map(|member| member.node)
             .peekable();
         let silence = self.facts.config.mutation.is(Mutant::TakeSilenceForDeath);
-        // Those with data folders are waited for.
-        let is_gone = |node| self.replaced.contains(&node) && !self.may_return(node);
+        // Those with data directories are waited for. Of three voters or more, an operator must give up even an emptied one.
+        let is_voted_on = |node| table.has_store(node) && table.stores.voters.len() >= 3;
+        let is_gone = |node| self.replaced.contains(&node) && !self.may_return(node) && !is_voted_on(node);
         if gone.peek().is_none() || !gone.all(|node| silence || is_gone(node)) {
             return;
         }

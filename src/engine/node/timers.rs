@@ -1,8 +1,8 @@
 //! Work that is due when time has passed.
 
-use super::{JOIN_REPEAT_US, Node, Output, VOTERS_REPEAT_US};
+use super::{JOIN_REPEAT_US, Node};
 use crate::engine::controller::{self, Report};
-use crate::engine::ids::NodeId;
+use crate::engine::ids::{Level, NodeId};
 use crate::engine::lane::Survey;
 use crate::engine::message::{self, Message, Unavailable};
 use crate::engine::partition::primary::{IN_DOUBT, ReplyTo};
@@ -68,34 +68,6 @@ impl Node {
         }
     }
 
-    /// Orders changes of the voters, if this node is the Raft leader.
-    pub(in crate::engine) fn tick_voters(&mut self, now: Now) {
-        let (now_us, me) = (now.mono_us, self.facts.me);
-        let table = self.facts.table.clone();
-        if self.leading && !self.controller.holds_back() {
-            // The leader first: if a voter has to go, it is another one.
-            let mut current = self.controller.voters().to_vec();
-            current.sort_by_key(|&node| node != me);
-            // A node that died a moment ago is still linked: a set of voters must not depend on it.
-            let lately_us = now_us.saturating_sub(self.facts.config.peers.lease_us);
-            // The only voter has no other that could lead in its place. While it is being replaced, there are two.
-            let stays = self.stop.is_none() || current.len() > 2;
-            let alive = |node: NodeId| {
-                let peers = &self.peers;
-                let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
-                if node == me { stays } else { self.membership.is_alive(node) && answers }
-            };
-            let voters = controller::voters(&table, &current, alive);
-            if !current.is_empty()
-                && !voters.is_empty()
-                && (voters != self.voters_ordered.0 || now_us >= self.voters_ordered.1 + VOTERS_REPEAT_US)
-            {
-                self.voters_ordered = (voters.clone(), now_us);
-                self.outputs.push_back(Output::Voters(voters));
-            }
-        }
-    }
-
     /// Reports to the controller when each node last answered, and sends a heartbeat to those that haven't lately.
     pub(in crate::engine) fn ask_who_answers(&mut self, now: Now) {
         const LATELY_US: u64 = 100_000;
@@ -145,11 +117,20 @@ impl Node {
     pub(in crate::engine) fn tick_takeover(&mut self, now: Now) -> bool {
         let me = self.facts.me;
         let table = self.facts.table.clone();
-        if table.incarnation.0 == 0 || self.leading || !table.members.contains_key(&me) || self.leaving {
+        // The other node may write alone as soon as this one has asked to stop or to leave.
+        let is_ending = self.leaving || self.stop.is_some();
+        if table.incarnation.0 == 0 || self.leading || !table.members.contains_key(&me) || is_ending {
             self.leader_lost_us = None;
             return false;
         }
-        let alive = |node: NodeId| node == me || self.membership.is_alive(node) || self.peers.linked(node);
+        // A voter that has returned with its Raft log is elected again.
+        let resumes = |node: NodeId| {
+            let store = self.holder_of(node).and_then(|(_, other)| other.store);
+            store.is_some_and(|store| store.level >= Level::DURABLE && store.voter == table.voter_of(node))
+        };
+        let alive = |node: NodeId| {
+            node == me || self.membership.is_alive(node) || self.peers.linked(node) || resumes(node)
+        };
         if !controller::may_take_over(&table, me, alive, |node| self.may_return(node)) {
             self.leader_lost_us = None;
             return false;

@@ -8,8 +8,7 @@ use super::{
     NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
 };
 use crate::engine::database::Places;
-use crate::engine::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion};
-use std::collections::BTreeMap;
+use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use std::sync::Arc;
 
 /// The result of applying one entry.
@@ -137,6 +136,11 @@ impl Table {
             }
             TableChange::Swap { swap, by, epochs } => self.swap(swap, *by, epochs),
             TableChange::Return { partition, epoch, isr } => self.bring_back(*partition, *epoch, isr),
+            TableChange::Enter(member, voter) => self.enter(member, *voter),
+            TableChange::NoteVoters(voters) => self.note_voters(voters),
+            TableChange::Resume { partition, epoch, isr, last, absent } => {
+                self.resume(*partition, *epoch, isr, *last, absent)
+            }
             TableChange::SetCopies(copies) => {
                 let CopyCounts { replicas, min_copies } = *copies;
                 let fits = *copies != self.settings.copies()
@@ -153,7 +157,7 @@ impl Table {
     /// Removes eligible replicas that can no longer be recovered from: a write may now be acknowledged, or a read
     /// served, without any learner, and no live node would know of it. Checked once per entry: primaries see only
     /// whole entries.
-    fn forget_former(&mut self) {
+    pub(super) fn forget_former(&mut self) {
         let needed = self.copies_needed();
         for assignment in &mut self.partitions {
             let enough = assignment.isr.len() >= needed || assignment.learners.is_empty();
@@ -175,7 +179,7 @@ impl Table {
         self.assignment(partition).is_some_and(|assignment| self.is_live(assignment.primary))
     }
 
-    fn put_member(&mut self, member: &Member) -> bool {
+    pub(super) fn put_member(&mut self, member: &Member) -> bool {
         let named = member.name.len() <= NAME_BYTES_MAX
             && member.zone.as_ref().is_none_or(|zone| zone.len() <= NAME_BYTES_MAX);
         if !named || self.is_retired(member.node) {
@@ -200,8 +204,10 @@ impl Table {
     }
 
     fn set_status(&mut self, node: NodeId, status: MemberStatus) -> bool {
+        // A directory has one live process at a time.
+        let is_superseded = status != MemberStatus::Down && self.has_successor(node);
         let Some(member) = self.members.get_mut(&node) else { return false };
-        let fits = member.status != status && may_become(member.status, status);
+        let fits = member.status != status && may_become(member.status, status) && !is_superseded;
         if fits {
             member.status = status;
             self.note_three();
@@ -209,7 +215,7 @@ impl Table {
         fits
     }
 
-    fn note_three(&mut self) {
+    pub(super) fn note_three(&mut self) {
         self.ever_three |= self.live_members().count() >= 3;
     }
 
@@ -238,13 +244,14 @@ impl Table {
         } else if self.names(node) {
             return false;
         }
-        self.members.remove(&node);
         self.retire(node);
         true
     }
 
-    /// Remembers that a member was removed.
-    fn retire(&mut self, node: NodeId) {
+    /// Removes a member, and remembers that it was one.
+    pub(super) fn retire(&mut self, node: NodeId) {
+        self.members.remove(&node);
+        self.stores.of.remove(&node);
         if self.retired.len() >= RETIRED_COUNT_MAX {
             self.retired.remove(0);
         }
@@ -256,133 +263,6 @@ impl Table {
         self.partitions.iter().any(|assignment| {
             assignment.epoch > Epoch(0) && (assignment.primary == node || assignment.holds(node))
         })
-    }
-
-    /// The partition table of the incarnation that `survivor`, the survivor of a small cluster, begins with its own
-    /// copies. The copies of the other members are void in it, even if those come back, and no node may count on
-    /// them: they are no longer named. Partitions that `survivor` has no complete copy of begin empty.
-    pub fn after_takeover(&self, incarnation: Incarnation, survivor: NodeId) -> Table {
-        let mut table = self.clone();
-        table.apply(&[TableChange::NewIncarnation(incarnation)]);
-        table.carried_by = Some(survivor);
-        for member in table.members.values_mut().filter(|member| member.node != survivor) {
-            if member.status == MemberStatus::Up {
-                member.status = MemberStatus::Down;
-            }
-        }
-        for assignment in table.partitions.iter_mut().filter(|assignment| assignment.epoch > Epoch(0)) {
-            let epoch = assignment.epoch.next();
-            let origin = if assignment.isr.contains(&survivor) { assignment.origin } else { epoch };
-            let isr = vec![survivor];
-            let carried = Assignment { epoch, origin, primary: survivor, isr, ..Assignment::default() };
-            *assignment = Arc::new(carried);
-        }
-        debug_assert_eq!(table.checks(), Ok(()));
-        table
-    }
-
-    /// The partition table of the incarnation that `survivor` begins with all members that `survive`, when most are
-    /// lost for good. Partitions that only the others held are offline in it; the rest continues as after any
-    /// failure.
-    pub fn survived_by(
-        &self,
-        incarnation: Incarnation,
-        survivor: NodeId,
-        survives: impl Fn(NodeId) -> bool,
-    ) -> Table {
-        // A majority that includes the lost members would never answer.
-        let former = Table { ever_three: false, ..self.clone() };
-        former.carried_on(incarnation, survivor, survives)
-    }
-
-    /// The partition table of the incarnation that `survivor` begins with all members that `survive`, when others have
-    /// returned: `is_back` names the processes whose data folders they have, with everything in them. The rest is missing.
-    ///
-    /// A missing primary may have removed the copies of survivors from the in-sync set, and continued with a process that is
-    /// back and never heard of that. So these copies count only as far as those of the others confirm.
-    pub fn completed_by(
-        &self,
-        incarnation: Incarnation,
-        survivor: NodeId,
-        survives: impl Fn(NodeId) -> bool,
-        is_back: impl Fn(NodeId) -> bool,
-    ) -> Table {
-        let mut former = self.clone();
-        for assignment in &mut former.partitions {
-            let is_missing = !survives(assignment.primary) && !is_back(assignment.primary);
-            let may_have_gone_on = is_missing && assignment.ack_set().any(&is_back);
-            if !may_have_gone_on || !assignment.isr.iter().any(|&node| survives(node)) {
-                continue;
-            }
-            let assignment = Arc::make_mut(assignment);
-            let left_out = assignment.isr.extract_if(.., |node| survives(*node));
-            let left_out = left_out.map(|node| Former { node, shared_until: Sequence::MAX });
-            assignment.former.extend(left_out);
-        }
-        former.carried_on(incarnation, survivor, survives)
-    }
-
-    fn carried_on(
-        mut self,
-        incarnation: Incarnation,
-        survivor: NodeId,
-        survives: impl Fn(NodeId) -> bool,
-    ) -> Table {
-        self.incarnation = incarnation;
-        self.version = self.version.next();
-        self.carried_by = Some(survivor);
-        for member in self.members.values_mut().filter(|member| !survives(member.node)) {
-            member.status = MemberStatus::Down;
-        }
-        self.note_three();
-        for partition in self.partition_ids() {
-            // A live primary begins a new epoch: its log continues, but messages that were in flight don't count.
-            let epoch = self.partitions[partition.index()].epoch;
-            self.apply_change(&TableChange::CancelHandover { partition, epoch });
-        }
-        self.forget_former();
-        debug_assert_eq!(self.checks(), Ok(()));
-        self
-    }
-
-    /// The table with which the only member continues as a new process, which is `member`. Its partitions begin a new
-    /// epoch.
-    pub fn resumed_by(&self, incarnation: Incarnation, member: Member) -> Table {
-        let node = member.node;
-        let mut table = Table {
-            incarnation,
-            version: self.version.next(),
-            carried_by: Some(node),
-            ever_three: false,
-            swaps: BTreeMap::new(),
-            ..self.clone()
-        };
-        for former in std::mem::take(&mut table.members).into_keys() {
-            table.retire(former);
-        }
-        table.members.insert(node, member);
-        for assignment in table.partitions.iter_mut().filter(|assignment| assignment.epoch > Epoch(0)) {
-            let Assignment { epoch, origin, .. } = **assignment;
-            let isr = vec![node];
-            let resumed =
-                Assignment { epoch: epoch.next(), origin, primary: node, isr, ..Assignment::default() };
-            *assignment = Arc::new(resumed);
-        }
-        debug_assert_eq!(table.checks(), Ok(()));
-        table
-    }
-
-    /// The table with which `member` continues after all members have stopped. The others may return, with their copies:
-    /// until then they are down, and the partitions offline.
-    pub fn reunited_by(&self, incarnation: Incarnation, member: Member) -> Table {
-        let carried_by = Some(member.node);
-        let swaps = BTreeMap::new();
-        let mut table =
-            Table { incarnation, version: self.version.next(), carried_by, swaps, ..self.clone() };
-        table.members.values_mut().for_each(|former| former.status = MemberStatus::Down);
-        table.members.insert(member.node, member);
-        debug_assert_eq!(table.checks(), Ok(()));
-        table
     }
 
     /// Starts a partition empty on `primary` and `backups`, at the epoch after `epoch`.
@@ -507,6 +387,27 @@ impl Table {
         })
     }
 
+    /// An offline partition continues with the copies of in-sync replicas. The `absent` ones have every write that was
+    /// acknowledged so far, so they stay eligible until another copy is complete.
+    fn resume(
+        &mut self,
+        partition: PartitionId,
+        epoch: Epoch,
+        isr: &[NodeId],
+        last: Sequence,
+        absent: &[NodeId],
+    ) -> bool {
+        let were_in_sync = |held: &Assignment| absent.iter().all(|node| held.isr.contains(node));
+        let fits = self.level >= Level::DURABLE
+            && is_distinct(absent)
+            && self.assignment(partition).is_some_and(were_in_sync)
+            && self.bring_back(partition, epoch, isr);
+        if fits && let Some(assignment) = self.in_epoch(partition, epoch.next()) {
+            assignment.former.extend(absent.iter().map(|&node| Former { node, shared_until: last }));
+        }
+        fits
+    }
+
     /// Exchanges the keys of two databases. Their primaries have stopped serving them in the present epochs.
     fn swap(&mut self, swap: &Swap, by: NodeId, epochs: &[Epoch; 2]) -> bool {
         let &Swap { number, databases } = swap;
@@ -564,6 +465,6 @@ fn take(nodes: &mut Vec<NodeId>, node: NodeId) -> bool {
     nodes.len() < before
 }
 
-pub(super) fn is_distinct(nodes: &[NodeId]) -> bool {
+pub(super) fn is_distinct<Id: PartialEq>(nodes: &[Id]) -> bool {
     nodes.iter().enumerate().all(|(i, node)| !nodes[..i].contains(node))
 }

@@ -2,6 +2,7 @@
 //! nodes.
 
 use super::apply::is_distinct;
+use super::stores::VOTERS_MAX;
 use super::{
     COPIES_MAX, MAP_COUNT_MAX, MEMBER_COUNT_MAX, NAME_BYTES_MAX, RETIRED_COUNT_MAX, Survival, Table,
 };
@@ -35,6 +36,9 @@ impl Table {
         check(self.maps.len() <= MAP_COUNT_MAX, || "too many maps".into())?;
         check(self.places.are_possible(), || "a database without a map".into())?;
         check(self.swaps.len() <= MEMBER_COUNT_MAX, || "too many swaps".into())?;
+        check(self.stores.voters.len() <= VOTERS_MAX, || "too many voters".into())?;
+        let are_members = self.stores.of.keys().all(|node| self.members.contains_key(node));
+        check(are_members, || "a data directory without a member".into())?;
         for (node, member) in &self.members {
             check(*node == member.node, || format!("{node} filed under another id"))?;
             check(!self.is_retired(*node), || format!("{node} is a removed member"))?;

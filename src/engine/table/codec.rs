@@ -4,7 +4,7 @@
 //! begins with an incarnation of 0, which no table in force has, and its level, which determines the fields that
 //! follow.
 
-use super::{Assignment, ClusterSettings, MapDefinition, Member, Table};
+use super::{Assignment, ClusterSettings, MapDefinition, Member, Stores, Table};
 use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
@@ -19,6 +19,8 @@ const FIELD_COUNT: usize = 9;
 const HEAD_COUNT: usize = 2;
 /// The fields that follow them from level 3 on.
 const THIRD_COUNT: usize = 3;
+/// The fields that follow those from level 4 on.
+const FOURTH_COUNT: usize = 1;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -36,11 +38,13 @@ impl Serialize for Table {
             notifications,
             places,
             swaps,
+            stores,
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
         let third_count = if *level >= Level(3) { THIRD_COUNT } else { 0 };
-        let mut fields = serializer.serialize_tuple(head_count + FIELD_COUNT + third_count)?;
+        let fourth_count = if *level >= Level::DURABLE { FOURTH_COUNT } else { 0 };
+        let mut fields = serializer.serialize_tuple(head_count + FIELD_COUNT + third_count + fourth_count)?;
         if is_later {
             fields.serialize_element(&Incarnation(0))?;
             fields.serialize_element(level)?;
@@ -59,13 +63,16 @@ impl Serialize for Table {
             fields.serialize_element(places)?;
             fields.serialize_element(swaps)?;
         }
+        if *level >= Level::DURABLE {
+            fields.serialize_element(stores)?;
+        }
         fields.end()
     }
 }
 
 impl<'de> Deserialize<'de> for Table {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Table, D::Error> {
-        deserializer.deserialize_tuple(HEAD_COUNT + FIELD_COUNT + THIRD_COUNT, TableVisitor)
+        deserializer.deserialize_tuple(HEAD_COUNT + FIELD_COUNT + THIRD_COUNT + FOURTH_COUNT, TableVisitor)
     }
 }
 
@@ -105,6 +112,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             places = take(&mut fields)?;
             swaps = take(&mut fields)?;
         }
+        let stores: Stores = if level >= Level::DURABLE { take(&mut fields)? } else { Stores::default() };
         Ok(Table {
             incarnation,
             version,
@@ -119,6 +127,7 @@ impl<'de> Visitor<'de> for TableVisitor {
             notifications,
             places,
             swaps,
+            stores,
         })
     }
 }

@@ -16,7 +16,7 @@ mod levels;
 mod logs;
 mod primaries;
 mod promises;
-mod settled;
+pub(super) mod settled;
 
 pub use settled::{lost, unsettled};
 

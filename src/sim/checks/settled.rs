@@ -1,9 +1,10 @@
 //! Liveness: once faults have stopped, all partitions are complete and served again.
 
-use crate::engine::ids::{Epoch, PartitionId};
+use crate::engine::ids::{Epoch, NodeId, PartitionId};
 use crate::engine::partition::Role;
 use crate::engine::table::{Assignment, MemberStatus};
 use crate::sim::cluster::Cluster;
+use std::sync::Arc;
 
 /// The partitions that are offline for a good reason: no live node has a complete copy.
 pub fn lost(cluster: &Cluster) -> Vec<PartitionId> {
@@ -13,6 +14,24 @@ pub fn lost(cluster: &Cluster) -> Vec<PartitionId> {
         table.is_dead(id) && !assignment.isr.iter().any(|&node| cluster.lives(node))
     });
     lost.collect()
+}
+
+/// A reason why the cluster has not all its copies, as far as the partition tables of its nodes show; `None` if it has.
+pub fn uncopied(cluster: &Cluster) -> Option<&'static str> {
+    let (live, table) = (cluster.live(), cluster.agreed()?);
+    let is_current = |&node: &NodeId| {
+        table.is_live(node) && cluster.engine(node).has_table(table.incarnation, table.version)
+    };
+    let is_whole =
+        |held: &Arc<Assignment>| held.learners.is_empty() && held.isr.len() == table.replicas_wanted();
+    match () {
+        () if !live.iter().all(is_current) => Some("a node lacks the table"),
+        () if table.live_members().count() != live.len() => Some("a dead node counts as live"),
+        () if table.is_short_of_copies() || !table.partitions.iter().all(is_whole) => {
+            Some("copies are being made")
+        }
+        () => None,
+    }
 }
 
 /// Why the cluster is not settled yet; `None` if it is: all members have the same partition table,

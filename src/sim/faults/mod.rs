@@ -48,6 +48,18 @@ counts! {
         pub clock_steps: u64,
         /// Outages of the Raft log.
         pub log_outages: u64,
+        /// Processes stopped gracefully, to return with their data directories.
+        pub stops: u64,
+        /// Times that two data directories returned at each other's addresses.
+        pub swaps: u64,
+        /// Data directories emptied.
+        pub emptied: u64,
+        /// Data directories set back to a backup.
+        pub restored: u64,
+        /// Those of both that happened while another node was away.
+        pub second_losses: u64,
+        /// Disks that were full for a while.
+        pub full_disks: u64,
         /// Raft leaders deposed.
         pub depositions: u64,
     }
@@ -70,6 +82,7 @@ pub struct Faults {
     seats: Vec<(NodeId, Seat)>,
     /// Machines whose process was killed, and when it is started again.
     restarts: Vec<(u64, Seat)>,
+    operator: outages::Operator,
     /// The number of faults so far.
     pub counts: FaultCounts,
 }
@@ -86,6 +99,7 @@ impl Faults {
             machines: 0,
             seats: Vec::new(),
             restarts: Vec::new(),
+            operator: outages::Operator::default(),
             counts: FaultCounts::default(),
         }
     }
@@ -210,6 +224,7 @@ impl Faults {
 
     /// Heals all cuts and starts killed processes again; paused processes resume by themselves.
     pub fn stop(&mut self, cluster: &mut Cluster) {
+        self.end_operations(cluster);
         cluster.network.heal();
         cluster.log_config = Default::default();
         self.cuts_until_us = 0;

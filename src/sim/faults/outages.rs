@@ -1,43 +1,294 @@
-//! Nodes with data folders: any number of them is killed, at any time, and all return. If they always sync, machines lose
-//! power, too. Nothing that was acknowledged is lost, and the cluster recovers by itself.
+//! Nodes with data directories under a random operator.
+//!
+//! Any number of nodes is killed or stopped, at any time, and all return, perhaps at each other's addresses. If they always
+//! sync, machines lose power, too. Nodes are added and leave, disks fill up, changes of the voters stop halfway, and one directory
+//! at a time is emptied or set back to a backup. Nothing that was acknowledged is lost, and the cluster recovers by itself.
 
 use super::Faults;
+use crate::engine::controller::pending_voters;
 use crate::engine::ids::NodeId;
-use crate::sim::cluster::Cluster;
+use crate::sim::checks::settled::uncopied;
+use crate::sim::cluster::{Cluster, Seat};
+use crate::sim::disk::Disk;
+use std::collections::BTreeMap;
+
+const SECOND_US: u64 = 1_000_000;
+/// The maximum number of machines that are in use at once.
+const MACHINES_MAX: usize = 6;
+/// How often a node that stops asks whether it may.
+const STOP_STEP_US: u64 = 20_000;
+/// A node that stops waits no longer for its handovers.
+const STOP_US_MAX: u64 = 3 * SECOND_US;
+/// A backup is restored only once it is this old: a power cut may take the notes that tell it from the original.
+const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
+
+/// What the operator has begun.
+#[derive(Debug, Default)]
+pub(super) struct Operator {
+    /// When the next fault is due.
+    due_us: u64,
+    /// Nodes that are stopping, and until when they wait for their handovers.
+    stopping: Vec<(NodeId, u64)>,
+    /// Nodes whose disks are full, and until when.
+    full: Vec<(NodeId, u64)>,
+    /// Until when changes of the voters stop halfway.
+    joint_until_us: u64,
+    /// A backup of the directory of each machine, and when it was taken.
+    backups: BTreeMap<u16, (Disk, u64)>,
+    /// While a node is away, a second one is about to lose its directory. No other fault happens meanwhile.
+    second_loss: Option<SecondLoss>,
+}
+
+/// One node is away, and another loses its directory before the first one's replicas are rebuilt.
+#[derive(Clone, Copy, Debug)]
+struct SecondLoss {
+    away: Seat,
+    /// How many more times the operator looks, or breaks a link, before the second loss.
+    steps: u64,
+}
 
 impl Faults {
     pub(super) fn act_with_outages(&mut self, cluster: &mut Cluster) -> u64 {
         let now_us = cluster.now().mono_us;
+        self.tend(cluster, now_us);
+        if now_us >= self.operator.due_us {
+            self.operator.due_us = now_us
+                + match self.operator.second_loss {
+                    Some(second) => self.approach_second_loss(cluster, second),
+                    None => self.operate(cluster),
+                };
+        }
+        let wait_us = self.operator.due_us - now_us;
+        if self.operator.stopping.is_empty() { wait_us } else { wait_us.min(STOP_STEP_US) }
+    }
+
+    /// Ends everything that the operator has begun.
+    pub(super) fn end_operations(&mut self, cluster: &mut Cluster) {
+        self.tend(cluster, u64::MAX);
+        self.restarts.extend(self.operator.second_loss.take().map(|second| (0, second.away)));
+    }
+
+    /// Continues the stops, and ends the faults that are over at `now_us`.
+    fn tend(&mut self, cluster: &mut Cluster, now_us: u64) {
+        for (node, until_us) in std::mem::take(&mut self.operator.stopping) {
+            if !cluster.lives(node) {
+                continue;
+            }
+            let is_ready =
+                cluster.runs(node) && cluster.input(node, |engine, now| engine.prepare_stop(now)) == 0;
+            if !is_ready && now_us < until_us {
+                self.operator.stopping.push((node, until_us));
+                continue;
+            }
+            cluster.input(node, |engine, now| {
+                engine.says_goodbye(now);
+                engine.end_journal();
+            });
+            self.end_for_a_while(cluster, node);
+            cluster.close_links(node);
+        }
+        for (node, _) in self.operator.full.extract_if(.., |(_, until_us)| *until_us <= now_us) {
+            cluster.input(node, |engine, _| engine.set_disk_full(false));
+        }
+        cluster.log_config.stays_joint = now_us < self.operator.joint_until_us;
+    }
+
+    /// Begins one fault. Returns the time until the next.
+    fn operate(&mut self, cluster: &mut Cluster) -> u64 {
+        let now_us = cluster.now().mono_us;
         let live = cluster.live();
         let left_us = self.end_us.saturating_sub(now_us);
-        let by_majority = cluster.agreed().is_some_and(|table| table.ever_three);
+        // Below three members, a survivor takes over alone: a pause or a cut would make two clusters.
+        let by_majority = !live.is_empty()
+            && cluster.agreed().is_some_and(|table| table.ever_three)
+            && live.iter().all(|&node| cluster.engine(node).table().ever_three);
+        let is_calm = self.is_calm(cluster);
+        if is_calm
+            && let Some(machine) = cluster.random.pick(&live).and_then(|node| cluster.nodes[&node].disk)
+        {
+            self.operator.backups.entry(machine).or_insert_with(|| (cluster.disks[&machine].clone(), now_us));
+        }
         match cluster.random.below(100) {
-            0..45 if !live.is_empty() && (by_majority || self.terms.nodes < 3) => {
-                let share = [200_000, 500_000, 1_000_000][cluster.random.below(3) as usize];
-                let doomed: Vec<NodeId> =
-                    live.iter().copied().filter(|_| cluster.random.per_million(share)).collect();
-                self.crashed_us = now_us;
-                let lose_power = cluster.always_syncs && cluster.random.per_million(500_000);
-                for node in doomed {
-                    let seat = self.kill_one(cluster, node);
-                    if lose_power {
-                        cluster.cut_power(node);
-                        self.counts.power_cuts += 1;
-                    }
-                    let away_us = [1_000_000, 5_000_000, 25_000_000][cluster.random.below(3) as usize];
-                    let back_us = now_us + cluster.random.between(10_000, away_us);
-                    self.restarts.extend(seat.map(|seat| (back_us, seat)));
-                }
+            0..25 if is_calm && live.len() > 1 && cluster.settings().replicas > 1 => {
+                return self.lose_data(cluster, &live);
             }
-            // A pause or a cut would make two clusters of two nodes.
-            45..65 if by_majority => {
-                let us = cluster.random.between(500_000, 10_000_000);
+            0..42 => self.end_some(cluster, &live),
+            42..52 => self.swap_addresses(cluster),
+            // While a pair is split or about to take over, a third node may join either side.
+            52..62 if live.len() + self.restarts.len() < MACHINES_MAX && (by_majority || is_calm) => {
+                let node = self.start(cluster);
+                self.counts.joins += 1;
+                tracing::info!(at_us = now_us, %node, "fault: join");
+            }
+            62..68 if is_calm => self.leave(cluster, &live),
+            68..76 if by_majority => {
+                let us = cluster.random.between(500_000, 10 * SECOND_US);
                 self.pause(cluster, &live, us);
             }
-            65..85 if by_majority && self.cuts_until_us == 0 => self.cut(cluster, &live, left_us),
-            85..95 => self.nuisance(cluster, &live),
+            76..86 if by_majority && self.cuts_until_us == 0 => self.cut(cluster, &live, left_us),
+            86..90 => {
+                if let Some(node) = cluster.random.pick(&live) {
+                    cluster.input(node, |engine, _| engine.set_disk_full(true));
+                    self.operator.full.push((node, now_us + cluster.random.below(5 * SECOND_US)));
+                    self.counts.full_disks += 1;
+                    tracing::info!(at_us = now_us, %node, "fault: full disk");
+                }
+            }
+            90..94 => {
+                self.operator.joint_until_us = now_us + cluster.random.below(15 * SECOND_US);
+                tracing::info!(at_us = now_us, "fault: changes of the voters stop halfway");
+            }
+            94..100 => self.nuisance(cluster, &live),
             _ => {}
         }
-        cluster.random.between(300_000, 8_000_000)
+        let us_max = [1, 3, 8][cluster.random.below(3) as usize] * SECOND_US;
+        cluster.random.between(100_000, us_max)
     }
+
+    /// Whether every node runs, every partition has all its copies, and the voters are complete. An operator waits for that
+    /// before giving up a directory.
+    fn is_calm(&self, cluster: &Cluster) -> bool {
+        cluster.now().mono_us >= self.calm_from_us
+            && self.restarts.is_empty()
+            && self.operator.stopping.is_empty()
+            && cluster.latest_log().is_some_and(|log| !log.is_joint && pending_voters(&log.table).is_none())
+            && cluster.live().iter().all(|&node| !cluster.engine(node).is_leaving())
+            && uncopied(cluster).is_none()
+    }
+
+    /// Kills or stops some of the nodes, or all.
+    fn end_some(&mut self, cluster: &mut Cluster, live: &[NodeId]) {
+        let share = [200_000, 500_000, 1_000_000][cluster.random.below(3) as usize];
+        let is_graceful = cluster.random.per_million(300_000);
+        let lose_power = cluster.always_syncs && cluster.random.per_million(500_000);
+        let now_us = cluster.now().mono_us;
+        for &node in live {
+            if !cluster.random.per_million(share) {
+                continue;
+            }
+            if is_graceful && !cluster.engine(node).is_leaving() {
+                tracing::info!(at_us = now_us, %node, "fault: stop");
+                self.operator.stopping.push((node, now_us + STOP_US_MAX));
+                self.counts.stops += 1;
+                continue;
+            }
+            self.end_for_a_while(cluster, node);
+            if lose_power {
+                cluster.cut_power(node);
+                self.counts.power_cuts += 1;
+            }
+        }
+    }
+
+    /// Ends a process, and plans the next one.
+    fn end_for_a_while(&mut self, cluster: &mut Cluster, node: NodeId) {
+        let now_us = cluster.now().mono_us;
+        self.crashed_us = now_us;
+        let seat = self.kill_one(cluster, node);
+        let away_us = [1, 5, 25][cluster.random.below(3) as usize] * SECOND_US;
+        let back_us = now_us + cluster.random.between(10_000, away_us);
+        self.restarts.extend(seat.map(|seat| (back_us, seat)));
+    }
+
+    /// Two nodes that are down will return at each other's addresses.
+    fn swap_addresses(&mut self, cluster: &mut Cluster) {
+        let [.., (_, first), (_, second)] = &mut self.restarts[..] else { return };
+        std::mem::swap(&mut first.machine, &mut second.machine);
+        let machines = [first.machine, second.machine];
+        swap(&mut cluster.disks, machines);
+        swap(&mut self.operator.backups, machines);
+        self.counts.swaps += 1;
+        tracing::info!(at_us = cluster.now().mono_us, ?machines, "fault: addresses swapped");
+    }
+
+    /// One directory is emptied or set back, at once or while another node is away. Returns the time until the next fault.
+    fn lose_data(&mut self, cluster: &mut Cluster, live: &[NodeId]) -> u64 {
+        let Some(node) = cluster.random.pick(live) else { return SECOND_US };
+        let others: Vec<NodeId> = live.iter().copied().filter(|&other| other != node).collect();
+        let has_outage = cluster.random.per_million(500_000);
+        let is_plain = live.iter().all(|&node| cluster.engine(node).member().weight > 0);
+        let Some(seat) = self.kill_one(cluster, node) else { return SECOND_US };
+        if live.len() > 2 && is_plain && cluster.random.per_million(500_000) {
+            self.operator.second_loss = Some(SecondLoss { away: seat, steps: cluster.random.below(3) });
+            // The others return together, so that nothing is decided without one of them.
+            for other in others.into_iter().filter(|_| has_outage) {
+                let seat = self.kill_one(cluster, other);
+                self.restarts.extend(seat.map(|seat| (cluster.now().mono_us + SECOND_US, seat)));
+            }
+            return 5 * SECOND_US;
+        }
+        self.spoil(cluster, seat.machine);
+        self.restarts.push((cluster.now().mono_us + cluster.random.between(10_000, 5 * SECOND_US), seat));
+        others.into_iter().filter(|_| has_outage).for_each(|other| self.end_for_a_while(cluster, other));
+        match live.len() {
+            // A pair takes no further fault until it is one again.
+            2 => 40 * SECOND_US,
+            _ => cluster.random.between(100_000, 8 * SECOND_US),
+        }
+    }
+
+    /// Takes the next step towards a second loss. Returns the time until the one after it.
+    fn approach_second_loss(&mut self, cluster: &mut Cluster, second: SecondLoss) -> u64 {
+        let live = cluster.live();
+        let (Some(one), Some(other)) = (cluster.random.pick(&live), cluster.random.pick(&live)) else {
+            return SECOND_US;
+        };
+        let is_served = cluster.agreed().is_some_and(|table| {
+            table
+                .partitions
+                .iter()
+                .all(|held| held.ack_set().chain([held.primary]).all(|node| live.contains(&node)))
+        });
+        if !is_served {
+            return SECOND_US / 4;
+        }
+        if second.steps > 0 {
+            self.operator.second_loss = Some(SecondLoss { steps: second.steps - 1, ..second });
+            // The link is made again at once, and learners are attached again.
+            if one != other {
+                cluster.break_link(one, other);
+            }
+            return cluster.random.between(300_000, SECOND_US);
+        }
+        self.operator.second_loss = None;
+        let now_us = cluster.now().mono_us;
+        if let Some(seat) = self.kill_one(cluster, one) {
+            self.spoil(cluster, seat.machine);
+            self.restarts.push((now_us + cluster.random.between(10_000, 10 * SECOND_US), seat));
+            self.counts.second_losses += 1;
+        }
+        self.restarts.push((now_us + cluster.random.between(10_000, 5 * SECOND_US), second.away));
+        20 * SECOND_US
+    }
+
+    /// Empties the directory of a machine whose process has ended, or restores its backup.
+    fn spoil(&mut self, cluster: &mut Cluster, machine: u16) {
+        let now_us = cluster.now().mono_us;
+        cluster.disks.remove(&machine);
+        match self
+            .operator
+            .backups
+            .remove(&machine)
+            .filter(|(_, taken_us)| now_us >= taken_us + BACKUP_AGE_US_MIN)
+        {
+            Some((mut backup, _)) => {
+                // Not every file system shows that files are copies.
+                backup.is_copy = cluster.random.per_million(300_000);
+                tracing::info!(at_us = now_us, machine, backup.is_copy, "fault: directory restored");
+                cluster.disks.insert(machine, backup);
+                self.counts.restored += 1;
+            }
+            None => {
+                tracing::info!(at_us = now_us, machine, "fault: directory emptied");
+                self.counts.emptied += 1;
+            }
+        }
+    }
+}
+
+/// Exchanges what a map has for two machines.
+fn swap<T>(map: &mut BTreeMap<u16, T>, [first, second]: [u16; 2]) {
+    let (of_first, of_second) = (map.remove(&first), map.remove(&second));
+    map.extend(of_first.map(|value| (second, value)));
+    map.extend(of_second.map(|value| (first, value)));
 }

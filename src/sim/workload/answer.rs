@@ -13,7 +13,7 @@ pub(super) enum Reply {
     Array(Option<Vec<Reply>>),
     /// The operation is known not to have happened.
     Refused,
-    /// Memory was full: the operation is known not to have happened.
+    /// Memory or a disk was full: the operation is known not to have happened.
     Full,
     /// It is unknown whether the operation has happened.
     InDoubt,
@@ -33,7 +33,7 @@ impl Reply {
                 (Fate::NotRun(Unavailable::ChangingHands), b"TRYAGAIN")
                 | (Fate::NotRun(Unavailable::CopiesShort), b"NOREPLICAS")
                 | (Fate::NotRun(Unavailable::NoPrimary), b"CLUSTERDOWN") => Reply::Refused,
-                (Fate::Answered, b"OOM") => Reply::Full,
+                (Fate::Answered, b"OOM" | b"MISCONF") => Reply::Full,
                 (Fate::InDoubt, b"INDOUBT") => Reply::InDoubt,
                 (Fate::Forgotten, b"INDOUBT") => Reply::Forgotten,
                 _ => unexpected(),

@@ -1,7 +1,9 @@
 //! The in-process network, and helpers for the tests.
 
 use super::super::*;
-use crate::engine::ids::{Incarnation, NodeId};
+use crate::engine::ids::{Incarnation, NodeId, VoterId};
+use crate::engine::node::recovery::StoredLog;
+use crate::engine::quorum::Leadership;
 use crate::engine::table::{
     ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table, TableChange,
     TableEntry,
@@ -11,6 +13,7 @@ use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
@@ -21,33 +24,32 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// State that all links share.
 #[derive(Default)]
 struct Links {
-    logs: Mutex<BTreeMap<NodeId, AgreedLog>>,
-    cut: Mutex<BTreeSet<NodeId>>,
+    logs: Mutex<BTreeMap<VoterId, AgreedLog>>,
+    cut: Mutex<BTreeSet<VoterId>>,
     /// Requests sent, by sender and by receiver, and how many were refused.
     traffic: watch::Sender<Traffic>,
 }
 
 #[derive(Clone, Default)]
 struct Traffic {
-    from: BTreeMap<NodeId, usize>,
-    to: BTreeMap<NodeId, usize>,
+    from: BTreeMap<VoterId, usize>,
+    to: BTreeMap<VoterId, usize>,
     refusals: usize,
 }
 
 /// One node's end of the links.
 struct Link {
-    me: NodeId,
     links: Arc<Links>,
 }
 
 impl RpcSender for Link {
     fn call(
         &self,
-        to: NodeId,
+        route: Route,
         body: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, RpcFailure>> {
-        let (links, from) = (self.links.clone(), self.me);
+        let (links, Route { from, to }) = (self.links.clone(), route);
         let exchange = async move {
             links.traffic.send_modify(|traffic| {
                 *traffic.from.entry(from).or_default() += 1;
@@ -55,7 +57,7 @@ impl RpcSender for Link {
             });
             links.pass(from, to).await;
             let log = links.logs.lock().unwrap().get(&to).cloned().ok_or(RpcFailure::Unreachable)?;
-            let response = log.handle(from, body).await;
+            let response = log.handle(route, body).await;
             links.pass(to, from).await;
             response.map_err(|_| {
                 links.traffic.send_modify(|traffic| traffic.refusals += 1);
@@ -69,7 +71,7 @@ impl RpcSender for Link {
 
 impl Links {
     /// Waits for ever if the link is cut: messages on it are lost, and the sender gets no error.
-    async fn pass(&self, from: NodeId, to: NodeId) {
+    async fn pass(&self, from: VoterId, to: VoterId) {
         let is_cut = {
             let cut = self.cut.lock().unwrap();
             cut.contains(&from) || cut.contains(&to)
@@ -100,11 +102,24 @@ impl Cluster {
         };
         let cluster = Cluster { links: Arc::default(), config };
         for node in 1..=count {
-            let link = Arc::new(Link { me: NodeId(node), links: cluster.links.clone() });
-            let log = AgreedLog::start(NodeId(node), cluster.config.clone(), link).await.unwrap();
-            cluster.links.logs.lock().unwrap().insert(NodeId(node), log);
+            let link = Arc::new(Link { links: cluster.links.clone() });
+            let log = AgreedLog::start(VoterId(node), cluster.config.clone(), link).await.unwrap();
+            cluster.links.logs.lock().unwrap().insert(VoterId(node), log);
         }
         cluster
+    }
+
+    /// Stops `node`, if it runs, and starts it with the Raft log in `directory`. Returns what the log had.
+    pub async fn restart(&self, node: u64, directory: &Path) -> Option<StoredLog> {
+        self.log(node).shutdown().await;
+        let link = Arc::new(Link { links: self.links.clone() });
+        let log = AgreedLog::start(AgreedLog::NOBODY, self.config.clone(), link).await.unwrap();
+        let loaded = Loaded::read(directory).await.unwrap().unwrap();
+        let stored = loaded.summary();
+        log.keep_on(loaded).await;
+        log.join(VoterId(node), Incarnation(1)).await.unwrap();
+        self.links.logs.lock().unwrap().insert(VoterId(node), log);
+        stored
     }
 
     pub fn config(&self) -> &LogConfig {
@@ -112,7 +127,7 @@ impl Cluster {
     }
 
     pub fn log(&self, node: u64) -> AgreedLog {
-        self.links.logs.lock().unwrap()[&NodeId(node)].clone()
+        self.links.logs.lock().unwrap()[&VoterId(node)].clone()
     }
 
     /// Forms incarnation 1 at `node`, with the node as its first member.
@@ -127,13 +142,13 @@ impl Cluster {
         self.wait_for_voters(leader, voters).await;
     }
 
-    pub fn addresses(&self, nodes: &[u64]) -> BTreeMap<NodeId, SocketAddr> {
-        nodes.iter().map(|&node| (NodeId(node), member(node).quic)).collect()
+    pub fn addresses(&self, nodes: &[u64]) -> BTreeMap<VoterId, SocketAddr> {
+        nodes.iter().map(|&node| (VoterId(node), member(node).quic)).collect()
     }
 
     /// Cuts all links of `node`.
     pub fn isolate(&self, node: u64) {
-        self.links.cut.lock().unwrap().insert(NodeId(node));
+        self.links.cut.lock().unwrap().insert(VoterId(node));
     }
 
     /// Mends all links.
@@ -151,12 +166,12 @@ impl Cluster {
 
     /// Waits until `node` has sent `count` more requests.
     pub async fn wait_for_attempts(&self, node: u64, count: usize) {
-        self.wait_for_traffic(count, |traffic| traffic.from.get(&NodeId(node)).copied().unwrap_or(0)).await;
+        self.wait_for_traffic(count, |traffic| traffic.from.get(&VoterId(node)).copied().unwrap_or(0)).await;
     }
 
     /// Waits until `count` more requests have been sent to `node`.
     pub async fn wait_for_attempts_to(&self, node: u64, count: usize) {
-        self.wait_for_traffic(count, |traffic| traffic.to.get(&NodeId(node)).copied().unwrap_or(0)).await;
+        self.wait_for_traffic(count, |traffic| traffic.to.get(&VoterId(node)).copied().unwrap_or(0)).await;
     }
 
     async fn wait_for_traffic(&self, count: usize, seen: impl Fn(&Traffic) -> usize) {
@@ -179,7 +194,7 @@ impl Cluster {
 
     /// Waits until exactly these nodes vote and the change is complete.
     pub async fn wait_for_voters(&self, node: u64, voters: &[u64]) {
-        let expected: Vec<NodeId> = voters.iter().map(|&node| NodeId(node)).collect();
+        let expected: Vec<VoterId> = voters.iter().map(|&node| VoterId(node)).collect();
         patiently("voters", self.log(node).voters_settled(&expected)).await;
     }
 
@@ -187,7 +202,7 @@ impl Cluster {
     pub async fn wait_for_leader(&self, nodes: &[u64]) -> u64 {
         let waits = nodes.iter().map(|&node| {
             async move {
-                self.wait_until(node, |leadership| leadership.is_me).await;
+                self.wait_until(node, |leadership| leadership.leader == Some(VoterId(node))).await;
                 node
             }
             .boxed()

@@ -3,13 +3,16 @@
 //! Every wait is for an event; `PATIENCE` only bounds a failing test.
 
 mod cluster;
+mod durability;
 
 use super::*;
-use crate::engine::ids::{Incarnation, NodeId, TableVersion};
+use crate::engine::ids::{Incarnation, NodeId, TableVersion, VoterId};
 use crate::engine::table::TableChange;
 use bytes::Bytes;
 use cluster::{Cluster, PATIENCE, entry, member, table};
 use std::time::Duration;
+
+const ROUTE: Route = Route { from: VoterId(1), to: VoterId(7) };
 
 #[tokio::test]
 async fn a_single_voter_leads_at_once() {
@@ -23,8 +26,8 @@ async fn a_single_voter_leads_at_once() {
     assert!(published.map_id("a").is_some(), "published before the proposer hears of it");
     assert_eq!(*log.read_table().await.unwrap(), *published);
     let leadership = log.leadership().borrow().clone();
-    assert!(leadership.is_me);
-    assert_eq!(leadership.voters.all(), [NodeId(1)]);
+    assert_eq!(leadership.leader, Some(VoterId(1)));
+    assert_eq!(leadership.voters.all(), [VoterId(1)]);
     assert_eq!(log.status().role, Role::Leader);
     log.shutdown().await;
     assert_eq!(log.propose(entry("b")).await.unwrap_err(), ProposeError::Stopped);
@@ -60,9 +63,9 @@ async fn grows_from_one_to_three_to_five() {
     }
     assert!(matches!(
         cluster.log(2).propose(entry("no")).await,
-        Err(ProposeError::NotLeader(Some(NodeId(1))))
+        Err(ProposeError::NotLeader(Some(VoterId(1))))
     ));
-    assert_eq!(cluster.log(2).read_table().await.unwrap_err(), ReadError::NotLeader(Some(NodeId(1))));
+    assert_eq!(cluster.log(2).read_table().await.unwrap_err(), ReadError::NotLeader(Some(VoterId(1))));
 }
 
 #[tokio::test]
@@ -82,7 +85,7 @@ async fn another_leader_goes_on_when_the_leader_dies() {
     assert_eq!(cluster.log(1).read_table().await.unwrap_err(), ReadError::Unavailable);
     cluster.heal();
     cluster.wait_for_map(1, "after").await;
-    cluster.wait_until(1, |leadership| !leadership.is_me).await;
+    cluster.wait_until(1, |leadership| leadership.leader != Some(VoterId(1))).await;
 }
 
 #[tokio::test]
@@ -97,7 +100,10 @@ async fn a_minority_commits_nothing() {
     assert!(matches!(error, ProposeError::InDoubt | ProposeError::Unavailable), "{error}");
     assert_eq!(cluster.log(1).propose(entry("late")).await.unwrap_err(), ProposeError::Unavailable);
     assert!(cluster.table_of(1).map_id("early").is_none());
-    assert!(!cluster.log(2).leadership().borrow().is_me && !cluster.log(3).leadership().borrow().is_me);
+    assert!(
+        cluster.log(2).leadership().borrow().leader != Some(VoterId(2))
+            && cluster.log(3).leadership().borrow().leader != Some(VoterId(3))
+    );
 }
 
 #[tokio::test]
@@ -118,7 +124,7 @@ async fn a_voter_that_was_cut_off_does_not_unseat_the_leader() {
     assert_eq!(cluster.table_of(3), cluster.table_of(1));
     assert_eq!(cluster.log(1).status().term, term);
     assert_eq!(cluster.log(3).status().term, term);
-    assert!(cluster.log(1).leadership().borrow().is_me);
+    assert_eq!(cluster.log(1).leadership().borrow().leader, Some(VoterId(1)));
 }
 
 #[tokio::test]
@@ -154,13 +160,13 @@ async fn a_leader_that_leaves_hands_over() {
     cluster.form(1).await;
     cluster.grow(1, &[1, 2, 3]).await;
     cluster.log(1).set_voters(cluster.addresses(&[2, 3])).unwrap();
-    cluster.wait_until(1, |leadership| !leadership.is_me).await;
+    cluster.wait_until(1, |leadership| leadership.leader != Some(VoterId(1))).await;
     let leader = cluster.wait_for_leader(&[2, 3]).await;
     cluster.log(leader).propose(entry("while the other still votes")).await.unwrap();
     cluster.grow(leader, &[2, 3]).await;
     cluster.log(1).shutdown().await;
     cluster.log(leader).propose(entry("after")).await.unwrap();
-    assert_eq!(cluster.log(leader).leadership().borrow().voters.all(), [NodeId(2), NodeId(3)]);
+    assert_eq!(cluster.log(leader).leadership().borrow().voters.all(), [VoterId(2), VoterId(3)]);
 }
 
 #[tokio::test]
@@ -182,7 +188,7 @@ async fn an_unreachable_newcomer_never_votes_and_can_be_given_up() {
     cluster.isolate(3);
     cluster.log(1).set_voters(cluster.addresses(&[1, 2, 3])).unwrap();
     cluster.wait_for_attempts_to(3, 5).await;
-    assert_eq!(cluster.log(1).leadership().borrow().voters.all(), [NodeId(1)]);
+    assert_eq!(cluster.log(1).leadership().borrow().voters.all(), [VoterId(1)]);
     cluster.log(1).propose(entry("alone")).await.unwrap();
     cluster.grow(1, &[1, 2]).await;
     cluster.log(1).propose(entry("together")).await.unwrap();
@@ -215,9 +221,9 @@ async fn foreign_groups_are_refused() {
     cluster.log(1).set_voters(cluster.addresses(&[1, 2, 3])).unwrap();
     cluster.wait_for_attempts_to(2, 3).await;
     assert_eq!(cluster.table_of(2), before);
-    assert!(cluster.log(2).leadership().borrow().is_me);
-    assert_eq!(cluster.log(1).leadership().borrow().voters.all(), [NodeId(1)]);
-    assert_eq!(cluster.log(3).status().group.map(|group| group.founder), Some(NodeId(1)));
+    assert_eq!(cluster.log(2).leadership().borrow().leader, Some(VoterId(2)));
+    assert_eq!(cluster.log(1).leadership().borrow().voters.all(), [VoterId(1)]);
+    assert_eq!(cluster.log(3).status().group.map(|group| group.founder), Some(VoterId(1)));
     assert!(cluster.refusals() > 0);
 }
 
@@ -245,7 +251,7 @@ async fn a_survivor_takes_over_with_its_table() {
     log.set_voters(cluster.addresses(&[1, 2, 3])).unwrap();
     cluster.wait_for_attempts_to(1, 3).await;
     assert_eq!(cluster.table_of(1).incarnation, Incarnation(1));
-    cluster.log(1).abandon().await.unwrap();
+    cluster.log(1).join(VoterId(1), Incarnation(0)).await.unwrap();
     cluster.wait_for_map(1, "alone").await;
     cluster.wait_for_voters(2, &[1, 2, 3]).await;
     assert_eq!(cluster.table_of(1).incarnation, Incarnation(2));
@@ -257,7 +263,7 @@ async fn a_group_left_is_never_answered_again() {
     let cluster = Cluster::new(3).await;
     cluster.form(1).await;
     cluster.grow(1, &[1, 2, 3]).await;
-    cluster.log(3).abandon().await.unwrap();
+    cluster.log(3).join(VoterId(3), Incarnation(0)).await.unwrap();
     // The leader keeps sending to node 3, which has forgotten its votes and must not vote again.
     cluster.wait_for_attempts_to(3, 5).await;
     assert_eq!(cluster.log(3).status().group, None);
@@ -274,7 +280,7 @@ async fn a_survivor_takes_over_whatever_cluster_it_gave_up_before() {
     let cluster = Cluster::new(1).await;
     let of_lineage = |lineage: u64| table(Incarnation(lineage << 32));
     cluster.log(1).form(entry("own"), of_lineage(9)).await.unwrap();
-    cluster.log(1).abandon().await.unwrap();
+    cluster.log(1).join(VoterId(1), Incarnation(0)).await.unwrap();
     cluster.log(1).form(entry("carried on"), of_lineage(5)).await.unwrap();
     assert!(cluster.table_of(1).map_id("carried on").is_some());
 }
@@ -284,7 +290,7 @@ async fn hostile_bytes_are_refused() {
     let cluster = Cluster::new(2).await;
     cluster.form(1).await;
     let log = cluster.log(1);
-    let from = NodeId(2);
+    let from = Route { from: VoterId(2), to: VoterId(1) };
     for length in [0usize, 1, 17, 18, 19, 64, 4096] {
         for fill in [0u8, 1, 0x7f, 0xff] {
             for kind in 0..=6 {
@@ -326,17 +332,17 @@ async fn entries_beyond_one_request_are_sent_in_several() {
 #[tokio::test]
 async fn the_channel_bridges_to_one_thread() {
     let (sender, mut outgoing) = channel();
-    let call = tokio::spawn(sender.call(NodeId(7), Bytes::from_static(b"ping"), PATIENCE));
+    let call = tokio::spawn(sender.call(ROUTE, Bytes::from_static(b"ping"), PATIENCE));
     let rpc = outgoing.recv().await.unwrap();
-    assert_eq!((rpc.to, &rpc.body[..]), (NodeId(7), &b"ping"[..]));
+    assert_eq!((rpc.route, &rpc.body[..]), (ROUTE, &b"ping"[..]));
     rpc.reply.send(Ok(Bytes::from_static(b"pong"))).unwrap();
     assert_eq!(call.await.unwrap().unwrap(), "pong");
 
-    let unanswered = tokio::spawn(sender.call(NodeId(7), Bytes::new(), Duration::from_millis(1)));
+    let unanswered = tokio::spawn(sender.call(ROUTE, Bytes::new(), Duration::from_millis(1)));
     let kept = outgoing.recv().await;
     assert_eq!(unanswered.await.unwrap(), Err(RpcFailure::Timeout));
     drop((kept, outgoing));
-    assert_eq!(sender.call(NodeId(7), Bytes::new(), PATIENCE).await, Err(RpcFailure::Unreachable));
+    assert_eq!(sender.call(ROUTE, Bytes::new(), PATIENCE).await, Err(RpcFailure::Unreachable));
 }
 
 #[test]

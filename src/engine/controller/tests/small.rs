@@ -19,7 +19,7 @@ fn set(table: &mut Table, id: u64, status: MemberStatus) {
 
 fn chosen(table: &Table, current: &[u64], dead: &[u64]) -> Vec<u64> {
     let current: Vec<NodeId> = current.iter().copied().map(NodeId).collect();
-    voters(table, &current, |node| !dead.contains(&node.0)).iter().map(|node| node.0).collect()
+    voters(table, &current, |node| !dead.contains(&node.0), |_| false).iter().map(|node| node.0).collect()
 }
 
 #[test]

@@ -1,0 +1,266 @@
+//! The Raft log of a data directory: one redb file, and the thread that writes and syncs it.
+//!
+//! The file is only read at the start. Changes are written in the order in which they were submitted, and each is synced before
+//! it is reported as done, whatever `--sync` says.
+//!
+//! | table | key | value, in postcard's encoding |
+//! |---|---|---|
+//! | `state` | `voter` | the voter id that everything else belongs to |
+//! | | `writes` | the number of changes that were synced under this id |
+//! | | `group`, `left` | the Raft group, and the last groups that the voter has left |
+//! | | `vote`, `purged`, `snapshot` | as openraft defines them |
+//! | `entries` | index | a log entry |
+
+use super::command::{LogEntry, LogId, Snapshot, SnapshotMeta, Vote};
+use super::log_store::Contents;
+use super::reserved_file::ReservedFile;
+use super::wire::GroupId;
+use crate::engine::ids::VoterId;
+use crate::engine::table::Table;
+use redb::{Database, ReadableDatabase, ReadableTable, TableDefinition, WriteTransaction};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use tokio::sync::{oneshot, watch};
+
+/// The name of the file in a data directory.
+pub const FILE_NAME: &str = "raft.redb";
+/// Nothing is read while the node runs, so the cache only needs the pages that a change touches.
+const CACHE_BYTES: usize = 256 << 10;
+
+const STATE: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("state");
+const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
+
+/// Everything in the file.
+#[derive(Debug, Default)]
+pub(super) struct Saved {
+    pub voter: Option<VoterId>,
+    pub writes: u64,
+    pub group: Option<GroupId>,
+    pub left: Vec<GroupId>,
+    pub log: Contents,
+    pub snapshot: Option<Snapshot>,
+}
+
+/// A change of the file.
+#[derive(Debug)]
+pub(super) enum Change {
+    /// Drops the group with its vote, entries and snapshot. The count of changes begins again if the voter is another.
+    Reset {
+        voter: VoterId,
+        left: Vec<GroupId>,
+    },
+    Group(GroupId),
+    Vote(Vote),
+    Append(Vec<LogEntry>),
+    /// Drops the entries from this index on.
+    Truncate(u64),
+    Purge(LogId),
+    Snapshot(Snapshot),
+}
+
+/// How far the file has come.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Synced {
+    /// The voter id in the file.
+    pub voter: VoterId,
+    /// The number of changes that were synced under this id.
+    pub writes: u64,
+    /// Why nothing can be written any more.
+    pub failure: Option<String>,
+}
+
+type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+enum Job {
+    Change(Change, Done),
+    Close(oneshot::Sender<()>),
+}
+
+/// The handle on the file. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Disk {
+    jobs: mpsc::Sender<Job>,
+    synced: watch::Receiver<Synced>,
+}
+
+impl Disk {
+    /// Opens the file at `path`, or makes it. This blocks.
+    ///
+    /// # Errors
+    /// The system's, or [`io::ErrorKind::InvalidData`] if the file is damaged.
+    pub(super) fn open(path: &Path) -> io::Result<(Disk, Saved)> {
+        let file = ReservedFile::open(path)?;
+        let mut builder = Database::builder();
+        builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
+        let database = builder.create_with_backend(file).map_err(|error| to_io(error.into()))?;
+        let saved = read(&database).map_err(to_io)?;
+        let (jobs, queue) = mpsc::channel();
+        let (report, synced) = watch::channel(Synced {
+            voter: saved.voter.unwrap_or_default(),
+            writes: saved.writes,
+            failure: None,
+        });
+        std::thread::Builder::new()
+            .name("raft log".to_owned())
+            .spawn(move || serve(database, &queue, &report))?;
+        Ok((Disk { jobs, synced }, saved))
+    }
+
+    /// Watches how far the file has come.
+    pub fn synced(&self) -> watch::Receiver<Synced> {
+        self.synced.clone()
+    }
+
+    /// Queues a change; `done` is called on the file's thread once the change is synced or has failed.
+    pub(super) fn submit(&self, change: Change, done: impl FnOnce(io::Result<()>) + Send + 'static) {
+        if let Err(mpsc::SendError(Job::Change(_, done))) =
+            self.jobs.send(Job::Change(change, Box::new(done)))
+        {
+            done(Err(closed()));
+        }
+    }
+
+    /// Makes a change, and waits until it is synced.
+    pub(super) async fn write(&self, change: Change) -> io::Result<()> {
+        let (done, result) = oneshot::channel();
+        self.submit(change, |outcome| drop(done.send(outcome)));
+        result.await.unwrap_or_else(|_| Err(closed()))
+    }
+
+    /// Closes the file, after the changes that are queued.
+    pub(super) async fn close(&self) {
+        let (done, is_closed) = oneshot::channel();
+        if self.jobs.send(Job::Close(done)).is_ok() {
+            let _closed_before = is_closed.await;
+        }
+    }
+}
+
+fn closed() -> io::Error {
+    io::Error::other("the Raft log is closed")
+}
+
+fn to_io(error: redb::Error) -> io::Error {
+    match error {
+        redb::Error::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof => error,
+        other => io::Error::new(io::ErrorKind::InvalidData, other.to_string()),
+    }
+}
+
+/// Writes the queued changes, as many as wait in one transaction. A failure is final: a later sync that succeeds proves nothing.
+fn serve(database: Database, queue: &mpsc::Receiver<Job>, report: &watch::Sender<Synced>) {
+    while let Ok(first) = queue.recv() {
+        let (mut changes, mut waiting, mut closing) = (Vec::new(), Vec::new(), None);
+        for job in std::iter::once(first).chain(queue.try_iter()) {
+            match job {
+                Job::Change(change, done) => {
+                    changes.push(change);
+                    waiting.push(done);
+                }
+                Job::Close(done) => closing = Some(done),
+            }
+        }
+        let mut synced = report.borrow().clone();
+        if synced.failure.is_none() && !changes.is_empty() {
+            match commit(&database, &changes, &synced) {
+                Ok(committed) => synced = committed,
+                Err(error) => synced.failure = Some(error.to_string()),
+            }
+            report.send_replace(synced.clone());
+        }
+        for done in waiting {
+            done(synced.failure.clone().map_or(Ok(()), |failure| Err(io::Error::other(failure))));
+        }
+        if let Some(done) = closing {
+            drop(database);
+            let _gave_up = done.send(());
+            return;
+        }
+    }
+}
+
+fn commit(database: &Database, changes: &[Change], before: &Synced) -> Result<Synced, redb::Error> {
+    let transaction = database.begin_write()?;
+    let mut after = before.clone();
+    for change in changes {
+        if let Change::Reset { voter, .. } = *change
+            && voter != after.voter
+        {
+            (after.voter, after.writes) = (voter, 0);
+        }
+        apply(&transaction, change)?;
+        after.writes += 1;
+    }
+    transaction.open_table(STATE)?.insert("writes", &*encode(&after.writes)?)?;
+    transaction.commit()?;
+    Ok(after)
+}
+
+fn apply(transaction: &WriteTransaction, change: &Change) -> Result<(), redb::Error> {
+    let (mut state, mut entries) = (transaction.open_table(STATE)?, transaction.open_table(ENTRIES)?);
+    let (key, value) = match change {
+        Change::Reset { voter, left } => {
+            state.retain(|_, _| false)?;
+            entries.retain(|_, _| false)?;
+            state.insert("left", &*encode(left)?)?;
+            ("voter", encode(voter)?)
+        }
+        Change::Group(group) => ("group", encode(group)?),
+        Change::Vote(vote) => ("vote", encode(vote)?),
+        Change::Append(appended) => {
+            for entry in appended {
+                entries.insert(entry.log_id.index, &*encode(entry)?)?;
+            }
+            return Ok(());
+        }
+        Change::Truncate(first) => return Ok(entries.retain_in(*first.., |_, _| false)?),
+        Change::Purge(last) => {
+            entries.retain_in(..=last.index, |_, _| false)?;
+            ("purged", encode(last)?)
+        }
+        Change::Snapshot(Snapshot { meta, snapshot }) => ("snapshot", encode(&(meta, snapshot))?),
+    };
+    state.insert(key, &*value)?;
+    Ok(())
+}
+
+fn read(database: &Database) -> Result<Saved, redb::Error> {
+    let transaction = database.begin_read()?;
+    let state = match transaction.open_table(STATE) {
+        Err(redb::TableError::TableDoesNotExist(_)) => return Ok(Saved::default()),
+        state => state?,
+    };
+    let mut log =
+        Contents { vote: get(&state, "vote")?, purged: get(&state, "purged")?, ..Contents::default() };
+    for entry in transaction.open_table(ENTRIES)?.iter()? {
+        let (index, entry) = entry?;
+        log.entries.insert(index.value(), decode(entry.value())?);
+    }
+    let snapshot: Option<(SnapshotMeta, Option<Arc<Table>>)> = get(&state, "snapshot")?;
+    Ok(Saved {
+        voter: get(&state, "voter")?,
+        writes: get(&state, "writes")?.unwrap_or_default(),
+        group: get(&state, "group")?,
+        left: get(&state, "left")?.unwrap_or_default(),
+        log,
+        snapshot: snapshot.map(|(meta, snapshot)| Snapshot { meta, snapshot }),
+    })
+}
+
+fn get<T: DeserializeOwned>(
+    state: &impl ReadableTable<&'static str, &'static [u8]>,
+    key: &str,
+) -> Result<Option<T>, redb::Error> {
+    Ok(state.get(key)?.map(|value| decode(value.value())).transpose()?)
+}
+
+fn encode(value: &impl Serialize) -> io::Result<Vec<u8>> {
+    postcard::to_stdvec(value).map_err(io::Error::other)
+}
+
+fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
+    postcard::from_bytes(bytes).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
+}

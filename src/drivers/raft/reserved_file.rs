@@ -1,0 +1,85 @@
+//! The file under the Raft log. It keeps room in reserve, so that a full disk doesn't stop elections and failovers.
+
+use redb::{BackendError, StorageBackend};
+use rustix::fs::FallocateFlags;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The room that is reserved. The log of a cluster with the default number of partitions needs less than half of it.
+const RESERVED_BYTES: u64 = 16 << 20;
+/// Bytes that are cleared at a time.
+const CLEAR_BYTES: usize = 64 << 10;
+
+/// A file that never returns room to the file system.
+#[derive(Debug)]
+pub(super) struct ReservedFile {
+    file: File,
+    /// The length that the database has set. The file may be longer.
+    len: AtomicU64,
+}
+
+impl ReservedFile {
+    /// Opens the file, or makes it.
+    pub fn open(path: &Path) -> io::Result<ReservedFile> {
+        let file =
+            File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
+        // An earlier node of this process may still be closing the file.
+        file.lock()?;
+        let len = file.metadata()?.len();
+        match rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES)
+            .map_err(io::Error::from)
+        {
+            // A new log on a full disk would fail at its first write.
+            Err(error) if len == 0 && is_full(&error) => return Err(error),
+            // Not every file system can reserve room.
+            Err(error) => tracing::debug!(%error, "cannot reserve room for the Raft log"),
+            Ok(()) => {}
+        }
+        if len == 0
+            && let Some(directory) = path.parent()
+        {
+            File::open(directory)?.sync_all()?;
+        }
+        Ok(ReservedFile { file, len: AtomicU64::new(len) })
+    }
+}
+
+/// Whether an error means that the disk or the quota is full.
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+impl StorageBackend for ReservedFile {
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.len.load(Ordering::Relaxed))
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        Ok(self.file.read_exact_at(out, offset)?)
+    }
+
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        let (before, on_disk) = (self.len()?, self.file.metadata()?.len());
+        // The database expects zeros where it grows.
+        for at in (before..len.min(on_disk)).step_by(CLEAR_BYTES) {
+            let bytes = (len.min(on_disk) - at).min(CLEAR_BYTES as u64);
+            self.file.write_all_at(&vec![0; bytes as usize], at)?;
+        }
+        if len > on_disk {
+            self.file.set_len(len)?;
+        }
+        self.len.store(len, Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.file.sync_data()?)
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.file.write_all_at(data, offset)?)
+    }
+}

@@ -1,0 +1,120 @@
+//! One instance of openraft: this node's membership in one Raft group, under one voter id.
+
+use super::agreed_log::StartError;
+use super::command::Raft;
+use super::config::LogConfig;
+use super::disk::{Change, Disk, Saved};
+use super::log_store::LogStore;
+use super::network::{Network, RpcSender};
+use super::state_machine::{TableMachine, TableWatch, voters_of};
+use super::wire::GroupId;
+use crate::engine::ids::VoterId;
+use crate::engine::quorum::Leadership;
+use openraft::ServerState;
+use openraft::async_runtime::watch::WatchReceiver;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+/// What all seats of a node share, one after the other.
+pub(super) struct Surroundings {
+    pub config: LogConfig,
+    pub rpc: Arc<dyn RpcSender>,
+    pub tables: TableWatch,
+    pub leadership: watch::Sender<Leadership>,
+    /// The Raft log of the data directory, once it has been read.
+    pub disk: OnceLock<Disk>,
+}
+
+/// This node's membership in one Raft group.
+pub(super) struct Seat {
+    pub me: VoterId,
+    pub raft: Raft,
+    pub machine: TableMachine,
+    group: Arc<OnceLock<GroupId>>,
+    /// Groups that this voter has left. It has forgotten its votes there, so it must never take part in them again.
+    pub left: Vec<GroupId>,
+    disk: Option<Disk>,
+    leadership_task: JoinHandle<()>,
+}
+
+impl Seat {
+    /// Starts openraft from `saved`, which the disk has if there is one.
+    pub async fn open(me: VoterId, saved: Saved, around: &Surroundings) -> Result<Seat, StartError> {
+        let Saved { group, left, log, snapshot, .. } = saved;
+        let config = around.config.to_openraft().map_err(|error| StartError::Config(error.to_string()))?;
+        let group = Arc::new(group.map_or_else(OnceLock::new, OnceLock::from));
+        let disk = around.disk.get().cloned();
+        let machine = TableMachine::new(around.tables.clone(), snapshot, disk.clone());
+        let rpc_timeout = Duration::from_millis(around.config.rpc_ms);
+        let network = Network { me, group: group.clone(), rpc: around.rpc.clone(), rpc_timeout };
+        let raft =
+            Raft::new(me, Arc::new(config), network, LogStore::new(log, disk.clone()), machine.clone())
+                .await
+                .map_err(|error| StartError::Stopped(error.to_string()))?;
+        let leadership_task =
+            tokio::spawn(publish_leadership(raft.clone(), group.clone(), around.leadership.clone()));
+        Ok(Seat { me, raft, machine, group, left, disk, leadership_task })
+    }
+
+    /// The group, once this seat has one.
+    pub fn group(&self) -> Option<GroupId> {
+        self.group.get().copied()
+    }
+
+    /// Joins `group` unless this seat has a group already, and returns the group that it has then.
+    pub fn join(&self, group: GroupId) -> GroupId {
+        *self.group.get_or_init(|| {
+            // It reaches the disk before any vote or entry of the group. If it fails, they do, too.
+            self.disk.iter().for_each(|disk| disk.submit(Change::Group(group), drop));
+            group
+        })
+    }
+
+    /// Stops this seat. Entries that are applied later are not published.
+    pub async fn close(&self) {
+        self.leadership_task.abort();
+        self.machine.retire();
+        // The only error is that the core panicked before; it is stopped either way.
+        self.raft.shutdown().await.ok();
+    }
+
+    pub fn is_running(&self) -> bool {
+        self.raft.metrics().borrow_watched().running_state.is_ok()
+    }
+}
+
+/// Publishes the leader, the term and the voters until openraft stops.
+async fn publish_leadership(
+    raft: Raft,
+    group: Arc<OnceLock<GroupId>>,
+    leadership: watch::Sender<Leadership>,
+) {
+    let me = *raft.node_id();
+    let mut metrics = raft.server_metrics();
+    loop {
+        let now = {
+            let metrics = metrics.borrow_and_update();
+            Leadership {
+                incarnation: group.get().map(|group| group.incarnation).unwrap_or_default(),
+                term: metrics.vote.leader_id.term,
+                leader: metrics
+                    .current_leader
+                    .filter(|&leader| leader != me || metrics.state == ServerState::Leader),
+                voters: voters_of(&metrics.membership_config),
+            }
+        };
+        leadership.send_if_modified(|published| {
+            let differs = *published != now;
+            if differs {
+                *published = now;
+            }
+            differs
+        });
+        if metrics.changed().await.is_err() {
+            leadership.send_replace(Leadership::default());
+            return;
+        }
+    }
+}

@@ -1,0 +1,126 @@
+//! The Raft log of a data directory.
+
+use super::super::command::LogTypes;
+use super::super::disk::{Change, Disk};
+use super::super::log_store::LogStore;
+use super::super::state_machine::TableMachine;
+use super::super::*;
+use super::cluster::{Cluster, entry};
+use crate::engine::ids::{Incarnation, NodeId, VoterId};
+use bytes::Bytes;
+use openraft::StorageError;
+use openraft::testing::log::{StoreBuilder, Suite};
+use tempfile::TempDir;
+
+struct OnDisk;
+
+impl StoreBuilder<LogTypes, LogStore, TableMachine, TempDir> for OnDisk {
+    async fn build(&self) -> Result<(TempDir, LogStore, TableMachine), StorageError<LogTypes>> {
+        let directory = tempfile::tempdir().unwrap();
+        let (disk, saved) = Disk::open(&directory.path().join(FILE_NAME)).unwrap();
+        let machine = TableMachine::new(Default::default(), saved.snapshot, Some(disk.clone()));
+        Ok((directory, LogStore::new(saved.log, Some(disk)), machine))
+    }
+}
+
+#[tokio::test]
+async fn the_store_passes_the_test_suite_of_openraft() {
+    Suite::test_all(OnDisk).await.unwrap();
+}
+
+/// Three voters with directories, and the names of the maps that they have committed.
+async fn three_voters(maps: usize) -> (Cluster, [TempDir; 3], Vec<String>) {
+    let cluster = Cluster::new(3).await;
+    let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    for (node, directory) in (1..).zip(&directories) {
+        assert!(cluster.restart(node, directory.path()).await.is_none());
+    }
+    cluster.form(1).await;
+    cluster.grow(1, &[1, 2, 3]).await;
+    let names: Vec<String> = (0..maps).map(|number| format!("map {number}")).collect();
+    for name in &names {
+        cluster.log(1).propose(entry(name)).await.unwrap();
+    }
+    (cluster, directories, names)
+}
+
+#[tokio::test]
+async fn any_majority_of_the_voters_has_every_committed_entry_after_a_restart_of_all() {
+    // With and without a snapshot.
+    for (maps, back) in [(5, [2, 3]), (100, [1, 3])] {
+        let (cluster, directories, names) = three_voters(maps).await;
+        for node in 1..=3 {
+            cluster.log(node).shutdown().await;
+        }
+        for node in back {
+            let stored = cluster.restart(node, directories[node as usize - 1].path()).await.unwrap();
+            assert_eq!((stored.voter, stored.incarnation), (VoterId(node), Incarnation(1)));
+        }
+        let leader = cluster.wait_for_leader(&back).await;
+        cluster.log(leader).propose(entry("later")).await.unwrap();
+        let table = cluster.table_of(leader);
+        assert!(names.iter().all(|name| table.map_id(name).is_some()));
+        assert_eq!(cluster.log(leader).status().voters, [1, 2, 3].map(VoterId));
+    }
+}
+
+#[tokio::test]
+async fn a_voter_never_answers_a_group_that_it_left_before_a_restart() {
+    let (cluster, directories, _) = three_voters(1).await;
+    cluster.log(3).join(VoterId(3), Incarnation(2)).await.unwrap();
+    let stored = cluster.restart(3, directories[2].path()).await.unwrap();
+    assert!(stored.table.is_none());
+    cluster.wait_for_attempts_to(3, 3).await;
+    assert_eq!(cluster.log(3).status().group, None);
+}
+
+#[tokio::test]
+async fn a_damaged_log_is_replaced_by_an_empty_one() {
+    let (cluster, directories, _) = three_voters(5).await;
+    cluster.log(3).shutdown().await;
+    let path = directories[2].path().join(FILE_NAME);
+    let whole = std::fs::read(&path).unwrap();
+    let renamed: Vec<u8> = whole.iter().map(|&byte| if byte == b'm' { b'n' } else { byte }).collect();
+    for damaged in [&whole[..whole.len() / 3], &whole[..7], b"some other file", &renamed] {
+        std::fs::write(&path, damaged).unwrap();
+        let loaded = Loaded::read(directories[2].path()).await.unwrap().unwrap();
+        assert!(loaded.summary().is_none());
+        loaded.disk().close().await;
+    }
+}
+
+#[tokio::test]
+async fn the_file_opens_again_after_it_has_grown_and_was_emptied() {
+    let (cluster, directories, _) = three_voters(0).await;
+    for number in 0..30 {
+        let long = (0..2_000).flat_map(|_| entry(&format!("{number:0>200}"))).collect();
+        cluster.log(1).propose(long).await.unwrap();
+    }
+    cluster.log(1).shutdown().await;
+    let path = directories[0].path().join(FILE_NAME);
+    for voter in (1..4).map(VoterId) {
+        let (disk, saved) = Disk::open(&path).unwrap();
+        assert_eq!(saved.voter, Some(voter));
+        for _ in 0..20 {
+            disk.write(Change::Reset { voter: VoterId(voter.0 + 1), left: Vec::new() }).await.unwrap();
+        }
+        disk.close().await;
+    }
+}
+
+#[tokio::test]
+async fn only_the_voter_that_a_request_is_meant_for_answers_it() {
+    let (sender, receiver) = (NodeId(8), NodeId(9));
+    let request = Bytes::from_static(&[1, 2, 3]);
+    let plain = Route { from: VoterId(8), to: VoterId(9) };
+    assert_eq!(plain.seal(sender, receiver, request.clone()), request, "earlier builds read it");
+    for route in [plain, Route { to: VoterId(5), ..plain }, Route { from: VoterId(5), ..plain }] {
+        let sealed = route.seal(sender, receiver, request.clone());
+        assert_eq!(Route::open(sender, receiver, sealed), Ok((route, request.clone())));
+    }
+    // Voter 2 has lost its log, and its process has another id now.
+    let (cluster, _directories, _) = three_voters(1).await;
+    cluster.log(2).join(VoterId(7), Incarnation(1)).await.unwrap();
+    cluster.wait_for_attempts_to(2, 3).await;
+    assert_eq!(cluster.log(2).status().group, None);
+}

@@ -1,0 +1,417 @@
+//! What nodes tell each other about their data directories.
+//!
+//! On each new link, a node names the earlier processes that have used its directory ([`Returned`]). From level 4 on, it also
+//! announces the directory's voter id and standing ([`Store`]). The peer compares the standing with its own notes, and answers
+//! whether the directory is stale (see [`marks`](crate::engine::journal::marks)).
+
+use super::{Node, Output};
+use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use crate::engine::journal::marks::{Progress, Standing};
+use crate::engine::lane::Returns;
+use crate::engine::message::Message;
+use crate::engine::mutants::Mutant;
+use crate::engine::peers::Peer;
+use crate::engine::table::{Member, Table};
+use crate::engine::time::Now;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+/// How often the others are told about this node's directory while they may need it.
+const TELL_AGAIN_US: u64 = 2_000_000;
+/// How often an announcement is repeated until it is answered.
+const ASK_AGAIN_US: u64 = 300_000;
+/// The maximum number of earlier processes of a data directory that are remembered.
+pub const PROCESSES_MAX: usize = 256;
+
+/// What a node with a data directory tells the others about it, at all levels.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Returned {
+    /// The incarnation of the cluster in the directory when the process started.
+    pub incarnation: Incarnation,
+    /// The version of its partition table.
+    pub version: TableVersion,
+    /// Whether the directory has everything that the earlier processes have written.
+    pub is_whole: bool,
+    /// The earlier processes that have used the directory; they have ended. Empty if the directory is a copy or stale.
+    pub processes: Vec<NodeId>,
+    /// Whether the directory is a copy of which an operator says that it was moved.
+    pub was_moved: bool,
+    /// Whether the node had another address when it last wrote to the directory.
+    pub had_other_address: bool,
+    /// The latest incarnation that the node has allowed another node to begin.
+    pub promised: Incarnation,
+}
+
+impl Returned {
+    /// Whether the directory has a cluster, but is a copy or stale, so that it speaks for no member.
+    pub fn is_void(&self) -> bool {
+        self.incarnation.0 != 0 && self.processes.is_empty()
+    }
+}
+
+/// What a node announces about its data directory from level 4 on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Store {
+    /// The voter id that the node uses.
+    pub voter: VoterId,
+    /// The voter id that the directory had, if the node can't use it.
+    pub former: Option<VoterId>,
+    /// What the directory had when the process started.
+    pub standing: Standing,
+    /// The level of the newest partition table that the node has, in its journal or Raft log.
+    pub level: Level,
+    /// Whether the directory's Raft log made it the only voter when the process started.
+    pub is_sole_voter: bool,
+    /// Whether the node was started with `--data-moved`.
+    pub is_moved: bool,
+    /// Whether the node is in its cluster.
+    pub entry: Entry,
+}
+
+/// Whether a node that has started with a data directory is in its cluster, and how it got there.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Entry {
+    /// It is not in the cluster yet.
+    Waiting,
+    /// It entered together with other members, none of which found its directory stale.
+    Confirmed,
+    /// It continued alone, as the only voter. If its directory is stale, its Raft log is a fork of the cluster's.
+    Alone,
+}
+
+/// A message about a data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum StoreNews {
+    /// The sender's directory. It follows [`Message::Returned`], and is repeated until it is answered.
+    Opened(Box<Store>),
+    /// The answer to [`StoreNews::Opened`].
+    Checked {
+        /// Whether the receiver's directory lacks something that it had reported to the sender.
+        is_stale: bool,
+    },
+    /// How far the sender's journal has come.
+    Reached(Progress),
+}
+
+/// The data directories of this node and of its peers.
+#[derive(Debug, Default)]
+pub struct Directories {
+    own: Option<(Returned, Store)>,
+    others: BTreeMap<NodeId, Other>,
+    /// When this node last told all peers about its directory.
+    told_us: u64,
+    /// When this node last repeated its announcement to the peers that haven't answered.
+    asked_us: u64,
+    /// Whether this node's disk falls behind with its journal.
+    is_late: bool,
+}
+
+/// The data directory of another node.
+#[derive(Debug, Default)]
+pub(super) struct Other {
+    pub returned: Returned,
+    /// `None` for builds below level 4, and until the announcement has arrived.
+    pub store: Option<Store>,
+    /// Whether this node has found it stale.
+    pub is_stale: bool,
+    /// Whether its disk falls behind with its journal.
+    is_late: bool,
+}
+
+impl Other {
+    /// Whether neither the vote nor the claims of this directory count here. A stale directory that other members have
+    /// accepted is part of the cluster's history, and can't be refused any more.
+    pub fn is_refused(&self) -> bool {
+        self.is_stale && self.store.is_some_and(|store| store.entry != Entry::Confirmed)
+    }
+}
+
+impl Directories {
+    /// The earlier processes that have used this node's directory.
+    pub fn processes(&self) -> &[NodeId] {
+        self.own.as_ref().map_or(&[], |(own, _)| &own.processes)
+    }
+
+    /// What this node tells about its directory; `None` without one.
+    pub(super) fn own(&self) -> Option<&(Returned, Store)> {
+        self.own.as_ref()
+    }
+
+    /// The directory of another node.
+    pub(super) fn of(&self, node: NodeId) -> Option<&Other> {
+        self.others.get(&node)
+    }
+
+    /// Whether the directory of `node` [is refused](Other::is_refused).
+    #[inline]
+    pub fn refuses(&self, node: NodeId) -> bool {
+        self.others.get(&node).is_some_and(Other::is_refused)
+    }
+
+    /// The latest of this incarnation and those that nodes have allowed others to begin.
+    pub(super) fn latest_promised(&self, incarnation: Incarnation) -> Incarnation {
+        let own = self.own.iter().map(|(own, _)| own);
+        let all = own.chain(self.others.values().map(|other| &other.returned));
+        let promised = all.map(|returned| returned.promised).filter(|other| other.same_lineage(incarnation));
+        promised.fold(incarnation, Incarnation::max)
+    }
+
+    /// The latest incarnation that this node has allowed another one to begin.
+    pub fn promised(&self) -> Incarnation {
+        self.own.as_ref().map_or(Incarnation(0), |(own, _)| own.promised)
+    }
+
+    /// Allows another node to begin this incarnation. Returns false if a later one was allowed already.
+    pub(super) fn promise(&mut self, incarnation: Incarnation) -> bool {
+        let Some((own, _)) = &mut self.own else { return false };
+        let is_later = incarnation >= own.promised || !incarnation.same_lineage(own.promised);
+        if is_later {
+            own.promised = incarnation;
+        }
+        is_later
+    }
+}
+
+impl Node {
+    /// Sets what this node tells about its directory, and tells all peers.
+    pub(super) fn uses_directory(&mut self, returned: Returned, store: Store) {
+        let (now, me) = (self.facts.now, self.facts.me);
+        self.facts.processes = returned.processes.as_slice().into();
+        self.has_news = true;
+        self.controller.keeps_data(me);
+        self.controller.keeps_store(now, me, store.voter);
+        self.controller.returned(now, me, &returned.processes, returned.is_whole);
+        self.directories.own = Some((returned, store));
+        self.linked().into_iter().for_each(|node| self.announce(node));
+    }
+
+    /// Changes what this node tells about its directory, if it has one.
+    pub(super) fn change_directory(&mut self, change: impl FnOnce(&mut Returned, &mut Store)) {
+        let Some((mut returned, mut store)) = self.directories.own.clone() else { return };
+        change(&mut returned, &mut store);
+        if self.directories.own.as_ref().is_some_and(|own| (&own.0, &own.1) != (&returned, &store)) {
+            self.uses_directory(returned, store);
+        }
+    }
+
+    /// The earlier processes that have used this node's data directory.
+    pub(in crate::engine) fn processes(&self) -> &[NodeId] {
+        self.directories.processes()
+    }
+
+    /// Until when other nodes may read on leases from an earlier process of this node.
+    pub(in crate::engine) fn earlier_leases_end_us(&self) -> u64 {
+        match self.processes() {
+            [] => 0,
+            _ if self.facts.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
+            _ => self.started_us + self.facts.config.peers.lease_us,
+        }
+    }
+
+    /// Tells a peer about this node's directory, and waits for its answer from now on.
+    pub(in crate::engine) fn announce(&mut self, node: NodeId) {
+        self.marks.awaits_answer(node);
+        self.tell_directory(node);
+    }
+
+    pub(super) fn tell_directory(&mut self, node: NodeId) {
+        let Some((returned, store)) = &self.directories.own else { return };
+        self.peers.send_control(node, &Message::Returned(Box::new(returned.clone())));
+        self.peers.send_control(node, &Message::Store(StoreNews::Opened(Box::new(*store))));
+        if self.directories.is_late {
+            self.peers.send_control(node, &Message::DiskLate(true));
+        }
+    }
+
+    /// Whether a linked node has checked this node's directory, or runs a build that doesn't check.
+    pub(super) fn has_checked(&self, node: NodeId) -> bool {
+        self.peers.linked(node)
+            && self.peers.builds.has_told(node)
+            && (self.marks.has_answered(node) || self.peers.level(node) < Level::DURABLE)
+    }
+
+    /// Repeats the announcement where it may have been lost, and forgets the directories of nodes that are gone.
+    pub(in crate::engine) fn tick_directories(&mut self, now: Now) {
+        let peers = &self.peers;
+        self.directories.others.retain(|&node, _| peers.get(node).is_some());
+        self.marks.retain_peers(|node| peers.linked(node));
+        if self.directories.own.is_none() || now.mono_us < self.directories.asked_us + ASK_AGAIN_US {
+            return;
+        }
+        self.directories.asked_us = now.mono_us;
+        let table = &self.facts.table;
+        let is_needed = now.mono_us >= self.directories.told_us + TELL_AGAIN_US
+            && (self.is_returning() || table.partition_ids().any(|id| table.is_dead(id)));
+        if is_needed {
+            self.directories.told_us = now.mono_us;
+        }
+        for node in self.linked() {
+            if is_needed || (self.peers.level(node) >= Level::DURABLE && !self.has_checked(node)) {
+                self.tell_directory(node);
+                self.tell_build(node);
+            }
+        }
+    }
+
+    /// Another node names the earlier processes of its directory.
+    pub(in crate::engine) fn told_processes(&mut self, from: NodeId, returned: Returned) {
+        let now = self.facts.now;
+        tracing::debug!(%from, ?returned, "a node has a data directory");
+        let other = self.directories.others.entry(from).or_default();
+        let before = std::mem::replace(&mut other.returned, returned.clone());
+        other.is_late = false;
+        for withdrawn in before.processes.into_iter().filter(|node| !returned.processes.contains(node)) {
+            self.peers.returns(withdrawn, Returns::Never);
+        }
+        let returns = Returns::As { node: from, at_us: now.mono_us };
+        returned.processes.iter().for_each(|&ended| self.peers.returns(ended, returns));
+        self.peers.returns(from, Returns::Perhaps);
+        self.judge_address(from, &returned);
+        self.controller.keeps_data(from);
+        self.controller.returned(now, from, &returned.processes, returned.is_whole);
+        if self.is_twin(from, &returned) {
+            self.outputs.push_back(Output::Twin(from));
+        }
+    }
+
+    /// Another node announces its directory: this node checks it against its notes, and answers.
+    pub(in crate::engine) fn check_store(&mut self, from: NodeId, store: Store) {
+        let Some(other) = self.directories.others.get_mut(&from) else { return };
+        let was_stale = other.is_stale;
+        other.store = Some(store);
+        other.is_stale = !self.facts.config.mutation.is(Mutant::TrustCopies)
+            && self.marks.finds_stale(from, &other.returned.processes, &store);
+        let is_stale = other.is_stale;
+        if is_stale && !was_stale {
+            let address = self.peers.get(from).and_then(|peer| peer.quic).map(|quic| quic.to_string());
+            tracing::warn!(
+                node = %from, address,
+                "the data directory of another node lacks writes that it had reported: it was set back to an older state"
+            );
+        }
+        self.controller.keeps_store(self.facts.now, from, store.voter);
+        // A node that is about to take over must not let its peer resume the old incarnation.
+        if self.facts.now.mono_us >= self.begins_until_us {
+            self.peers.send_control(from, &Message::Store(StoreNews::Checked { is_stale }));
+        }
+    }
+
+    /// Another node reports how far its journal has come. Returns whether there is a new note to write.
+    pub(in crate::engine) fn told_progress(&mut self, from: NodeId, progress: Progress) -> bool {
+        let other = self.directories.of(from).filter(|other| !other.is_refused());
+        let Some(store) = other.and_then(|other| other.store) else { return false };
+        self.marks.note(from, store.voter, progress);
+        true
+    }
+
+    /// Tells the others whether this node's disk falls behind.
+    pub(in crate::engine) fn set_disk_late(&mut self, is_late: bool) {
+        if std::mem::replace(&mut self.directories.is_late, is_late) != is_late {
+            for node in self.linked() {
+                self.peers.send_control(node, &Message::DiskLate(is_late));
+            }
+        }
+    }
+
+    /// Another node tells whether its disk falls behind.
+    pub(in crate::engine) fn told_disk_late(&mut self, from: NodeId, is_late: bool) {
+        if let Some(other) = self.directories.others.get_mut(&from) {
+            other.is_late = is_late;
+        }
+    }
+
+    /// Whether each write here is soon on the disk of another node.
+    pub(in crate::engine) fn others_keep_up(&self) -> bool {
+        let me = self.facts.me;
+        let keeps_up = |&node: &NodeId| {
+            self.peers.linked(node) && self.directories.of(node).is_some_and(|other| !other.is_late)
+        };
+        let mut own = self.facts.table.partitions.iter().filter(|held| held.isr.contains(&me));
+        own.all(|held| held.isr.iter().any(keeps_up))
+    }
+
+    pub(super) fn linked(&self) -> Vec<NodeId> {
+        self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect()
+    }
+
+    /// The directories of the linked nodes.
+    pub(super) fn linked_directories(&self) -> impl Iterator<Item = (NodeId, &Other)> + Clone {
+        let others = self.directories.others.iter().map(|(&node, other)| (node, other));
+        others.filter(|&(node, _)| self.peers.linked(node))
+    }
+
+    /// Judges the directories of members that had the address of a node before, which has the directory of `own`.
+    fn judge_address(&mut self, from: NodeId, own: &Returned) {
+        let Some(quic) = self.peers.get(from).and_then(|peer| peer.quic) else { return };
+        if own.had_other_address {
+            return self.displace(quic, &own.processes, &self.facts.table.clone());
+        }
+        let was_there = |&(node, peer): &(NodeId, &Peer)| {
+            node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
+        };
+        let lost = self.peers.iter().filter(was_there).map(|(node, _)| node);
+        for node in lost.collect::<Vec<_>>() {
+            self.peers.returns(node, Returns::Never);
+        }
+    }
+
+    /// A node has come to this address with the directory of the processes `own`. The directory of the member that was
+    /// there may return elsewhere, too.
+    pub(super) fn displace(&mut self, quic: SocketAddr, own: &[NodeId], table: &Table) {
+        let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
+        for member in table.members.values().filter(was_there) {
+            self.controller.displaced(self.facts.now, member.node);
+        }
+    }
+
+    /// Whether this node has a copy of the data directory that another one uses, and has to end.
+    fn is_twin(&self, other: NodeId, returned: &Returned) -> bool {
+        let Some((own, _)) = &self.directories.own else { return false };
+        let is_member =
+            self.peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
+        let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
+        // If both have returned with it, one of them stays: the one that is in the cluster, or has the original.
+        let both_returned = is_same && !returned.processes.contains(&self.facts.me);
+        let comes_second = (own.was_moved, self.facts.me) > (returned.was_moved, other);
+        let is_out = self.facts.table.incarnation.0 == 0;
+        own.processes.contains(&other)
+            || (both_returned && if is_member == is_out { is_out } else { comes_second })
+    }
+
+    /// Whether a member has a data directory, and returns with it, or has done so.
+    pub(in crate::engine) fn may_return(&self, node: NodeId) -> bool {
+        // A directory may name a process that this node has never met.
+        self.peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
+            || self.processes().contains(&node)
+            || self.directories.others.values().any(|other| other.returned.processes.contains(&node))
+    }
+
+    /// The linked node that has returned with the data directory of this process, which has ended.
+    pub(super) fn holder_of(&self, process: NodeId) -> Option<(NodeId, &Other)> {
+        let holds = |other: &Other| !other.is_refused() && other.returned.processes.contains(&process);
+        let holders = self.linked_directories().filter(|(_, other)| holds(other));
+        // The link to an earlier process lasts a while after its end.
+        holders.max_by_key(|&(node, _)| self.peers.get(node).map(|peer| peer.linked_us))
+    }
+
+    /// Whether a member's process is known to have ended.
+    pub(in crate::engine) fn has_ended(&self, node: NodeId) -> bool {
+        self.replaced.contains(&node) || self.holder_of(node).is_some()
+    }
+
+    /// Whether a member is down, and is expected back with its data directory.
+    pub(in crate::engine) fn is_away(&self, node: NodeId) -> bool {
+        let table = &self.facts.table;
+        !table.is_live(node)
+            && (table.has_store(node) || self.may_return(node))
+            && !self.processes().contains(&node)
+            && self.holder_of(node).is_none()
+            && !self.controller.is_lost(self.facts.now, node)
+    }
+
+    /// Whether a node belongs to a cluster that it is not in at the moment.
+    pub(in crate::engine) fn has_home(&self, node: NodeId) -> bool {
+        self.directories.of(node).is_some_and(|other| other.returned.incarnation.0 != 0)
+    }
+}

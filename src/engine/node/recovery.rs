@@ -1,0 +1,329 @@
+//! The state machine of a node that has started with a data directory and is not in its cluster yet.
+//!
+//! The invariant: *a node only acts by a partition table that is at least as new as every table under which a write was
+//! acknowledged.* From level 4 on, Raft keeps it. Voters sync their votes and logs, so any majority of them has every committed
+//! table, and a restart is an ordinary election. This module only decides when the directory may take part:
+//!
+//! | phase | the node | it ends when |
+//! |---|---|---|
+//! | [`Phase::Checking`] | lets its peers compare the directory with their notes | they have answered, or after two seconds |
+//! | [`Phase::Waiting`] | asks running members to admit it | its Raft log may resume, or it may begin an incarnation |
+//! | [`Phase::Voting`] | takes part in Raft under the directory's voter id | it is admitted or elected |
+//! | [`Phase::Entering`] | was elected, and has proposed the entry that admits it | that entry is committed |
+//! | [`Phase::Founding`] | begins a new incarnation (`reunion`) | the first table of that incarnation is committed |
+//!
+//! The state ends with the first partition table that lists this process. Partitions then continue from the copies that nodes
+//! have brought back (`controller/salvage.rs`).
+//!
+//! Raft knows nothing of a takeover, with which the survivor of two nodes begins a new incarnation on its own. So the only
+//! voter of a cluster doesn't resume before every member that its table lists as live has answered.
+
+mod entering;
+mod reunion;
+mod roll_call;
+mod starting;
+
+pub(super) use reunion::Reunion;
+pub use starting::{Home, StoredLog};
+
+use super::directories::Entry;
+use super::forming::Reason;
+use super::{Node, Output};
+use crate::engine::ids::{Incarnation, Level, NodeId};
+use crate::engine::mutants::Mutant;
+use crate::engine::table::{Member, Table};
+use crate::engine::time::Now;
+use roll_call::RollCall;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// Members are given this long to answer, where the node can continue without them.
+const ASKING_US: u64 = 2_000_000;
+/// Once a running member has answered, the others are given this long.
+const OTHERS_US: u64 = 200_000;
+/// A node that has another address than before waits this long for its earlier process, which may still run.
+const TWIN_US: u64 = 1_000_000;
+/// After a pause of this length, the wait for other members begins again.
+const PAUSE_US: u64 = 1_000_000;
+/// After this time, the members that are still missing may never return.
+const PATIENCE_US: u64 = 7_000_000;
+
+/// The state of a node that has started with a data directory and is not in its cluster yet.
+#[derive(Debug)]
+pub struct Recovery {
+    home: Home,
+    phase: Phase,
+    /// The newest partition table that this node has, for the addresses of the members.
+    latest: Arc<Table>,
+    since_us: u64,
+    /// When this state was last looked at.
+    looked_us: u64,
+    /// Whether all addresses of the seeds have answered.
+    have_seeds_answered: bool,
+    /// Whether this node was elected although no other member has checked its directory.
+    is_alone: bool,
+}
+
+/// See the [module](self).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Phase {
+    Checking,
+    Waiting,
+    Voting,
+    Entering { until_us: u64 },
+    Founding { until_us: u64 },
+}
+
+impl Recovery {
+    /// Whether the node may ask a cluster to admit it.
+    pub(super) fn may_join(&self) -> bool {
+        self.phase != Phase::Checking
+    }
+
+    /// Whether the node has proposed the entry that admits it.
+    pub(super) fn is_entering(&self) -> bool {
+        matches!(self.phase, Phase::Entering { .. })
+    }
+
+    /// Whether the node may enter its cluster with this table. A process that has voted under the directory's voter id keeps
+    /// that id, which a table below level 4 can't record.
+    pub(super) fn accepts(&self, table: &Table) -> bool {
+        let has_voted = matches!(self.phase, Phase::Voting | Phase::Entering { .. });
+        !has_voted || table.level >= Level::DURABLE || table.incarnation != self.home.table.incarnation
+    }
+
+    /// Notes whether all addresses of the seeds have answered.
+    pub(super) fn seeds_answered(&mut self, have_all: bool) {
+        self.have_seeds_answered = have_all;
+    }
+
+    /// The Raft log has applied a table.
+    pub(super) fn applied(&mut self, table: &Arc<Table>) {
+        if table.incarnation == self.latest.incarnation && table.version > self.latest.version {
+            self.latest = table.clone();
+        }
+    }
+
+    fn has_lasted(&self, now: Now, us: u64) -> bool {
+        now.mono_us >= self.since_us + us
+    }
+}
+
+impl Node {
+    /// Whether this node has a cluster to return to, and is not in it yet.
+    pub fn is_returning(&self) -> bool {
+        self.recovery.is_some()
+    }
+
+    /// Whether a node that returns may be in the cluster of this incarnation: its data directory is of the same one. Other
+    /// nodes may be in any.
+    pub(in crate::engine) fn may_return_to(&self, incarnation: Incarnation) -> bool {
+        self.recovery.as_ref().is_none_or(|recovery| recovery.home.compare(incarnation).is_some())
+    }
+
+    /// The incarnation that this node is in or, if it returns, was in.
+    pub(in crate::engine) fn former_incarnation(&self) -> Incarnation {
+        self.recovery.as_ref().map_or(&self.facts.table, |recovery| &recovery.home.table).incarnation
+    }
+
+    /// Takes the next step, if the node is not in its cluster yet.
+    pub(in crate::engine) fn tick_recovery(&mut self, now: Now) {
+        let Some(recovery) = self.recovery.as_mut().filter(|_| !self.leaving) else { return };
+        if std::mem::replace(&mut recovery.looked_us, now.mono_us) + PAUSE_US < now.mono_us {
+            recovery.since_us = now.mono_us;
+        }
+        let latest = recovery.latest.clone();
+        for &Member { node, quic, .. } in latest.members.values() {
+            // Its own earlier processes, too: one that answers shows that this directory is a clone.
+            if quic != self.member.quic {
+                self.maintain(node, quic);
+            }
+        }
+        // Each step may enable the next.
+        while let Some(phase) = self.next_phase(now) {
+            self.recovery.iter_mut().for_each(|recovery| recovery.phase = phase);
+        }
+        if let Some(recovery) = &self.recovery {
+            let reason = self.reason_to_wait(recovery, &self.roll_call(now, recovery));
+            self.joining.wait_for(reason);
+        }
+    }
+
+    /// Does what the present phase allows, and returns the next phase if this one is over.
+    fn next_phase(&mut self, now: Now) -> Option<Phase> {
+        let recovery = self.recovery.as_ref()?;
+        let roll = self.roll_call(now, recovery);
+        let is_elected = self.is_elected(recovery) && !self.has_found_later(recovery);
+        match recovery.phase {
+            Phase::Checking => self.is_checked(now, recovery, &roll).then_some(Phase::Waiting),
+            Phase::Waiting if self.may_resume_log(now, recovery, &roll) => {
+                tracing::info!(voter = %self.voter(), "resuming the Raft log of the data directory");
+                self.join_log(recovery.home.table.incarnation, Level::DURABLE);
+                // A leader at level 3 raises the level when it hears this.
+                self.change_directory(|_, store| store.level = store.level.max(Level::DURABLE));
+                Some(Phase::Voting)
+            }
+            Phase::Voting
+                if is_elected && (roll.missing.is_empty() || recovery.has_lasted(now, ASKING_US)) =>
+            {
+                self.enter_as_leader(now, &roll)
+            }
+            Phase::Waiting | Phase::Voting => self.try_reunion(now, &roll),
+            Phase::Entering { until_us } => (now.mono_us >= until_us).then_some(Phase::Voting),
+            Phase::Founding { until_us } => (now.mono_us >= until_us).then_some(Phase::Waiting),
+        }
+    }
+
+    /// Whether the peers have had their chance to find this directory stale, or in use by another process.
+    fn is_checked(&self, now: Now, recovery: &Recovery, roll: &RollCall) -> bool {
+        let has_moved = self.directories.own().is_some_and(|(own, _)| own.had_other_address);
+        let have_answered = self.linked().into_iter().all(|node| self.has_checked(node))
+            && (roll.missing.is_empty()
+                || (self.is_cluster_running(recovery) && recovery.has_lasted(now, OTHERS_US)));
+        (have_answered && (!has_moved || recovery.has_lasted(now, TWIN_US)))
+            || recovery.has_lasted(now, ASKING_US)
+    }
+
+    /// Whether the cluster's voters keep their Raft logs across restarts: this directory or that of a peer has seen level 4.
+    pub(super) fn is_durable(&self, table: &Table) -> bool {
+        let mutation = self.facts.config.mutation;
+        let has_seen = |&(node, other): &(NodeId, &super::directories::Other)| {
+            let stated = self.peers.get(node).and_then(|peer| peer.stated).filter(|stated| stated.0 != 0);
+            stated.unwrap_or(other.returned.incarnation) == table.incarnation
+                && other.store.is_some_and(|store| store.level >= Level::DURABLE)
+        };
+        !mutation.is(Mutant::ContinueWithoutOne)
+            && !mutation.is(Mutant::CountAddresses)
+            && (table.level >= Level::DURABLE || self.linked_directories().any(|other| has_seen(&other)))
+    }
+
+    /// Whether the directory's Raft log may take part in its incarnation again.
+    fn may_resume_log(&self, now: Now, recovery: &Recovery, roll: &RollCall) -> bool {
+        let home = &recovery.home;
+        let may_lead_alone = || roll.missing.is_empty() && self.has_asked_all(now, recovery, roll);
+        home.log.is_some()
+            && self.is_durable(&home.table)
+            && !self.has_found_later(recovery)
+            && (!home.is_sole_voter() || may_lead_alone())
+    }
+
+    /// Whether members that were down, and the seeds, have had time to say that they have continued without this node.
+    fn has_asked_all(&self, now: Now, recovery: &Recovery, roll: &RollCall) -> bool {
+        let knows_seeds = roll.present > 0 || !self.is_given_seeds() || recovery.have_seeds_answered;
+        (roll.unheard == 0 && knows_seeds) || recovery.has_lasted(now, ASKING_US)
+    }
+
+    fn is_elected(&self, recovery: &Recovery) -> bool {
+        let told = &self.voting.told;
+        told.leader == Some(self.voter()) && told.incarnation == recovery.home.table.incarnation
+    }
+
+    /// Whether a linked node is in the incarnation of the directory, or in a later one.
+    fn is_cluster_running(&self, recovery: &Recovery) -> bool {
+        self.linked_members().any(|(_, stated)| recovery.home.is_in(stated))
+    }
+
+    /// Whether a linked node is in a later incarnation than the directory, or has returned with a directory of one.
+    fn has_found_later(&self, recovery: &Recovery) -> bool {
+        let running = self.linked_members().map(|(_, stated)| stated);
+        let returned = self.other_returned().map(|(_, returned)| returned.incarnation);
+        running.chain(returned).any(|other| recovery.home.compare(other) == Some(Ordering::Greater))
+    }
+
+    fn reason_to_wait(&self, recovery: &Recovery, roll: &RollCall) -> Reason {
+        let is_foreign = |(_, stated): (NodeId, Incarnation)| recovery.home.compare(stated).is_none();
+        let missing = roll.absent().count();
+        let has_leader = recovery.phase == Phase::Voting && self.voting.told.leader.is_some();
+        match recovery.phase {
+            _ if self.is_cluster_running(recovery) => Reason::Admission,
+            Phase::Checking => Reason::Silence,
+            Phase::Entering { .. } | Phase::Founding { .. } => Reason::Election,
+            _ if self.linked_members().any(is_foreign) => Reason::OtherCluster,
+            _ if has_leader && self.has_voters(recovery) => Reason::Election,
+            _ if missing > 0 || recovery.home.is_copy => {
+                Reason::Members { missing, is_copy: recovery.home.is_copy }
+            }
+            _ => self.first_in_order(recovery).map_or(Reason::Election, Reason::Turn),
+        }
+    }
+
+    /// Whether the linked nodes have a majority of the votes, by the Raft log of this node or the partition table.
+    fn has_voters(&self, recovery: &Recovery) -> bool {
+        let is_there = |voter| voter == self.voter() || self.peers.linked(self.process_of(voter));
+        let noted = &recovery.latest.stores.voters;
+        match self.voting.told.voters.all().is_empty() {
+            true => noted.iter().filter(|&&voter| is_there(voter)).count() * 2 > noted.len(),
+            false => self.voting.told.voters.have_majority(is_there),
+        }
+    }
+
+    /// A peer has checked this node's directory. Returns whether the directory has just turned out to be stale, which the
+    /// journal has to record.
+    pub(in crate::engine) fn was_checked(&mut self, by: NodeId, is_stale: bool) -> bool {
+        self.marks.answered(by);
+        let Some((own, store)) = self.directories.own().filter(|_| is_stale) else { return false };
+        let by = self.peers.get(by).and_then(|peer| peer.quic).map(|quic| quic.to_string());
+        match store.entry {
+            Entry::Waiting if own.processes.is_empty() => false,
+            Entry::Waiting => {
+                tracing::warn!(
+                    by,
+                    "the data directory lacks writes that another node knows of: it was set back to an older state. This node \
+                     joins as a new one, and its data counts only as far as it equals that of other nodes"
+                );
+                self.give_up_identity();
+                true
+            }
+            Entry::Alone => {
+                self.outputs.push_back(Output::Stale);
+                self.change_directory(|own, store| {
+                    (own.processes, store.entry) = (Vec::new(), Entry::Waiting)
+                });
+                true
+            }
+            // The peer sets its data aside.
+            Entry::Confirmed => false,
+        }
+    }
+
+    /// The directory is stale: it no longer speaks for its earlier processes, and no longer votes.
+    fn give_up_identity(&mut self) {
+        let (former, voter) = (self.voter(), self.facts.me.as_voter());
+        self.voting.me = voter;
+        self.change_directory(|own, store| {
+            own.processes.clear();
+            (store.voter, store.former, store.is_sole_voter) = (voter, store.former.or(Some(former)), false);
+        });
+        let Some(recovery) = &mut self.recovery else { return };
+        (recovery.home.is_copy, recovery.home.log) = (true, None);
+        if std::mem::replace(&mut recovery.phase, Phase::Waiting) != Phase::Checking {
+            self.join_log(Incarnation(0), Level::DURABLE);
+        }
+    }
+
+    /// Whether this node has entered the incarnation in force a moment ago.
+    pub(in crate::engine) fn has_just_entered(&self) -> bool {
+        const MOMENT_US: u64 = 15_000_000;
+        self.facts.now.mono_us < self.entered_us + MOMENT_US
+    }
+
+    /// Whether this node waits for members of its cluster that may never return.
+    pub(in crate::engine) fn waits_for_members(&self) -> bool {
+        self.recovery.as_ref().is_some_and(|recovery| recovery.has_lasted(self.facts.now, PATIENCE_US))
+            && matches!(self.waits_for(), Some(Reason::Members { .. }))
+    }
+
+    /// The members that may have later data and have not returned, for humans.
+    pub fn missing_members(&self) -> Vec<String> {
+        let Some(recovery) = &self.recovery else { return Vec::new() };
+        let roll = self.roll_call(self.facts.now, recovery);
+        let absent = roll.absent().filter_map(|node| recovery.latest.members.get(&node));
+        absent.map(|member| format!("{} ({})", member.name, member.quic)).collect()
+    }
+
+    /// How far the cluster's time is ahead of the machine's wall clock, in milliseconds. Until the node is in its cluster
+    /// again, as it was.
+    pub(in crate::engine) fn time_ahead_ms(&self, now: Now) -> i64 {
+        self.recovery.as_ref().map_or_else(|| self.time.ahead_ms(now), |recovery| recovery.home.ahead_ms)
+    }
+}

@@ -1,0 +1,103 @@
+//! How a node that has returned gets into its cluster, and whether it gives up data then.
+
+use super::roll_call::RollCall;
+use super::{Phase, Recovery};
+use crate::engine::ids::{Epoch, Incarnation, Level, NodeId};
+use crate::engine::node::directories::Entry;
+use crate::engine::node::{Node, Output};
+use crate::engine::table::{Assignment, MemberStatus, Table, TableChange};
+use crate::engine::time::Now;
+use std::sync::Arc;
+
+/// The entry that admits a leader is proposed again after this time.
+const PROPOSAL_US: u64 = 2_000_000;
+
+impl Node {
+    /// This node was elected before any partition table lists its process. It proposes the entry that admits it. Once that is
+    /// committed, the node has every entry of earlier leaders, and starts its controller.
+    pub(super) fn enter_as_leader(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
+        let Recovery { home, latest: table, .. } = self.recovery.as_ref()?;
+        let (table, incarnation) = (table.clone(), home.table.incarnation);
+        let running: Vec<NodeId> = self.linked_in(incarnation);
+        // Members that kept running have the cluster's time. Without them, it continues as the directory has it.
+        if running.is_empty() {
+            self.time.resume(now, incarnation, home.ahead_ms, home.latest_ms);
+        } else if !self.time.join(now, incarnation) {
+            running.into_iter().for_each(|node| self.ask_time(node));
+            return None;
+        }
+        self.facts.now = self.time.read(now);
+        // The entry that raised the level may have been in the log of another voter only.
+        let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
+        // All at once: while a dead primary counted as live, its in-sync replicas would be removed one by one.
+        let gone = table.live_members().map(|member| member.node).filter(|&node| !self.has_checked(node));
+        let gone = gone.filter(|&node| node != self.facts.me);
+        entry.extend(gone.map(|node| TableChange::SetStatus(node, MemberStatus::Down)));
+        entry.push(TableChange::Enter(self.member.clone(), self.voter()));
+        let is_own = |node: &NodeId| self.processes().contains(node);
+        if table.live_members().all(|member| is_own(&member.node)) {
+            // No other node has a say in partitions that only this directory has.
+            let is_only_here = |held: &Assignment| {
+                held.epoch > Epoch(0) && held.former.is_empty() && held.ack_set().all(|node| is_own(&node))
+            };
+            let own = table.partition_ids().zip(&table.partitions).filter(|(_, held)| is_only_here(held));
+            let isr = vec![self.facts.me];
+            entry.extend(own.map(|(partition, held)| TableChange::Return {
+                partition,
+                epoch: held.epoch,
+                isr: isr.clone(),
+            }));
+            entry.extend(table.members.keys().copied().filter(is_own).map(TableChange::RemoveMember));
+        }
+        tracing::info!(%incarnation, present = roll.present, "elected after a restart: continuing the cluster");
+        self.outputs.push_back(Output::Propose(entry));
+        self.recovery.as_mut()?.is_alone = roll.present == 0;
+        Some(Phase::Entering { until_us: now.mono_us + PROPOSAL_US })
+    }
+
+    /// The first partition table of a cluster is about to come into force. If this node has returned, and the cluster may lack
+    /// writes that its directory has, returns the directory's incarnation and the cause.
+    pub(in crate::engine) fn has_entered(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
+        let recovery = self.recovery.take();
+        self.reunion = Default::default();
+        let is_alone = recovery.as_ref().is_some_and(|recovery| recovery.is_alone);
+        self.change_directory(|_, store| {
+            store.entry = if is_alone { Entry::Alone } else { Entry::Confirmed }
+        });
+        self.join_log(table.incarnation, table.level);
+        let home = recovery?.home;
+        if home.is_copy {
+            return None;
+        }
+        if self.linked_directories().any(|(_, other)| other.is_stale && !other.is_refused()) {
+            let cause = "the cluster has continued with a directory that was set back, and may lack writes that this node has";
+            return Some((home.table.incarnation, cause));
+        }
+        // The founder of the new incarnation had every acknowledged write if it was in sync wherever this node was.
+        let lacks_founder = |held: &Arc<Assignment>| {
+            held.isr.iter().any(|node| self.processes().contains(node))
+                && !table.carried_by.is_some_and(|founder| held.isr.contains(&founder))
+        };
+        let is_agreed = table.incarnation == home.table.incarnation
+            || table.incarnation == self.directories.promised()
+            || table.carried_by == Some(self.facts.me);
+        let cause = "other nodes have continued the cluster without this one, and may lack writes that only it had accepted";
+        (!is_agreed && home.table.partitions.iter().any(lacks_founder))
+            .then_some((home.table.incarnation, cause))
+    }
+
+    /// Notes the members at whose address another process answers. Those that were found before this node was in the cluster
+    /// are not reported again.
+    pub(in crate::engine) fn look_for_replaced(&mut self, now: Now) {
+        let (me, table) = (self.facts.me, self.facts.table.clone());
+        for member in table.members.values().filter(|member| member.node != me) {
+            let is_other = self
+                .peers
+                .iter()
+                .any(|(node, peer)| node != member.node && peer.linked && peer.quic == Some(member.quic));
+            if (is_other || member.quic == self.member.quic) && !table.is_live(member.node) {
+                self.is_replaced(now, member.node);
+            }
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! Beginning a new incarnation where Raft can't continue the old one.
+//!
+//! That is so below level 4, where no node uses its Raft log after a restart, and in a cluster of one or two nodes whose only
+//! voter has lost its log. The rule is conservative: *every member that the newest partition table lists as live must be
+//! there*, running or with its directory. Then none of them can have acted by a newer table. Nothing is inferred about absent
+//! members; only an operator can give them up.
+//!
+//! A member that still runs begins the incarnation, since it has its replicas in memory. Otherwise the node with the newest
+//! table does. It first asks the nodes that have returned ([`Message::Unite`]), as version 0.1.1 does. They write their
+//! consent to their journals, and only start or accept higher incarnations afterwards.
+
+use super::roll_call::RollCall;
+use super::{ASKING_US, PATIENCE_US, Phase, Recovery};
+use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use crate::engine::message::Message;
+use crate::engine::mutants::Mutant;
+use crate::engine::node::directories::Returned;
+use crate::engine::node::loss::{LossRefusal, Remaining};
+use crate::engine::node::{Node, Output};
+use crate::engine::table::Table;
+use crate::engine::time::Now;
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// A consent is of use for this long after the founder has asked.
+const AGREED_US: u64 = 1_000_000;
+/// A node that has consented waits this long for the founder, before it consents to another or becomes one.
+const BACKED_US: u64 = 5_000_000;
+/// Forming the next incarnation takes no longer.
+const FORMING_US: u64 = 5_000_000;
+
+/// The consents between a founder and the nodes that have returned.
+#[derive(Debug, Default)]
+pub struct Reunion {
+    /// The incarnation that this node would begin.
+    proposed: Incarnation,
+    /// The nodes that have consented: when this node asked them, and the incarnation that it proposed.
+    agreed: BTreeMap<NodeId, (u64, Incarnation)>,
+    /// The founder that this node has consented to, and when.
+    backs: Option<(NodeId, u64)>,
+}
+
+/// Whether a cluster has a single voter, as it has at most two nodes.
+fn is_small(table: &Table) -> bool {
+    let nodes: BTreeSet<VoterId> = table.members.keys().map(|&node| table.voter_of(node)).collect();
+    match table.level >= Level::DURABLE {
+        true => nodes.len() <= 2 || table.stores.voters.len() == 1,
+        false => !table.ever_three,
+    }
+}
+
+impl Node {
+    /// Begins the next incarnation, if Raft can't continue the directory's, everybody is there, and it is this node's turn.
+    pub(super) fn try_reunion(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
+        let recovery = self.recovery.as_ref()?;
+        let table = &recovery.latest;
+        let mutation = self.facts.config.mutation;
+        let guesses = mutation.is(Mutant::ContinueWithoutOne) || mutation.is(Mutant::CountAddresses);
+        let is_complete = match self.is_durable(table) {
+            _ if mutation.is(Mutant::ReturnAlone) && !roll.missing.is_empty() => true,
+            true => roll.missing.is_empty() && is_small(table) && self.lacks_voter(recovery, roll),
+            false if guesses && table.ever_three && roll.absent().count() == 1 => {
+                recovery.has_lasted(now, PATIENCE_US)
+            }
+            // Members without directories were restarted, too. A majority of them may have admitted others, though.
+            false => {
+                let are_few = roll.lost.len() == roll.without_directory && roll.lost.len() <= roll.present;
+                roll.missing.is_empty() && (is_small(table) || are_few)
+            }
+        };
+        let may_begin = is_complete
+            && !recovery.home.is_copy
+            && self.has_asked_all(now, recovery, roll)
+            && !self.is_cluster_running(recovery)
+            && self.first_in_order(recovery).is_none()
+            && self.backed().is_none();
+        if !may_begin {
+            return None;
+        }
+        let returned = self.other_returned().filter(|(_, returned)| self.may_return_to(returned.incarnation));
+        let incarnation = self.unites_with(now, &returned.map(|(node, _)| node).collect())?;
+        self.found(now, incarnation, false)
+    }
+
+    /// Whether no node of a small cluster can be elected, because a Raft log is gone and no other has the only vote.
+    fn lacks_voter(&self, recovery: &Recovery, roll: &RollCall) -> bool {
+        let others = self
+            .other_returned()
+            .filter_map(|(node, _)| self.directories.of(node)?.store.map(|it| (node, it)));
+        let (mut has_voter, mut lacks_log) = (recovery.home.is_sole_voter(), recovery.home.log.is_none());
+        for (node, store) in others {
+            has_voter |= store.is_sole_voter;
+            lacks_log |= store.voter == node.as_voter();
+        }
+        !has_voter && (lacks_log || !roll.lost.is_empty())
+    }
+
+    /// Whether `other`, which has returned, comes before this node as a founder: it has the newer table, or the lower id.
+    fn comes_before(&self, recovery: &Recovery, other: NodeId, returned: &Returned) -> bool {
+        let Some(order) = recovery.home.compare(returned.incarnation) else { return false };
+        let order =
+            order.then(returned.version.cmp(&recovery.home.table.version)).then(self.facts.me.cmp(&other));
+        order == Ordering::Greater
+    }
+
+    /// The address of a node that has returned and comes before this one as a founder.
+    pub(super) fn first_in_order(&self, recovery: &Recovery) -> Option<SocketAddr> {
+        let mut others = self.other_returned();
+        let (first, _) = others.find(|&(node, returned)| self.comes_before(recovery, node, returned))?;
+        self.peers.get(first)?.quic
+    }
+
+    /// Begins an incarnation from the directory's table. If members are given up, writes don't need copies on them.
+    fn found(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
+        let Recovery { home, latest, .. } = self.recovery.as_ref()?;
+        let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
+        self.time.resume(now, incarnation, home.ahead_ms, home.latest_ms);
+        self.facts.now = self.time.read(now);
+        self.founded(incarnation);
+        self.join_log(incarnation, former.level);
+        let is_own = |node: &NodeId| self.processes().contains(node);
+        let mut members =
+            former.members.keys().filter(|&&node| former.goes_by_majority() || former.is_live(node));
+        let is_alone = members.all(is_own)
+            && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
+        let table = match is_alone {
+            true => former.resumed_by(incarnation, self.member.clone(), self.voter()),
+            false => former.reunited_by(incarnation, self.member.clone(), self.voter()),
+        };
+        tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data folder");
+        self.outputs.push_back(Output::Form(Box::new(table)));
+        Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
+    }
+
+    /// An operator accepts that the missing members never return. Returns how many there are; `None` if this node is not
+    /// returning.
+    pub(in crate::engine) fn continue_without_missing(&mut self) -> Option<Result<usize, LossRefusal>> {
+        let (now, recovery) = (self.facts.now, self.recovery.as_ref()?);
+        // A member that still runs has its copies in memory: it decides, and keeps them.
+        let running = self.linked_members().find(|&(_, stated)| recovery.home.is_in(stated));
+        let running = running.and_then(|(node, _)| self.peers.get(node)?.quic);
+        let elects = self.is_durable(&recovery.latest)
+            && self.has_voters(recovery)
+            && (recovery.phase == Phase::Voting && !recovery.has_lasted(now, PATIENCE_US));
+        // At first, the node may not have found those yet that run.
+        if !recovery.has_lasted(now, ASKING_US)
+            || elects
+            || !matches!(recovery.phase, Phase::Waiting | Phase::Voting)
+        {
+            return Some(Err(LossRefusal::TooEarly));
+        }
+        if let Some(quic) = running.or_else(|| self.first_in_order(recovery)) {
+            return Some(Err(LossRefusal::Another { resp: None, quic }));
+        }
+        let missing = self.roll_call(now, recovery).absent().count();
+        tracing::warn!(missing, "an operator accepted the loss of the members that have not returned");
+        // If one of them returns and continues the cluster before it finds this node, the later incarnation counts.
+        let incarnation =
+            self.directories.latest_promised(self.former_incarnation()).decided_by(self.facts.me);
+        let phase = self.found(now, incarnation, missing > 0)?;
+        self.recovery.as_mut()?.phase = phase;
+        Some(Ok(missing))
+    }
+
+    /// Below level 4: too few members run to elect a leader, and all others have returned. One of those that run begins the
+    /// next incarnation, and admits them. Returns whether that is the way to continue, now or soon.
+    pub(in crate::engine) fn tick_reunion(&mut self, now: Now) -> bool {
+        let table = self.facts.table.clone();
+        if !self.lacks_leader() || self.is_durable(&table) {
+            return false;
+        }
+        let silent = table.live_members().map(|member| member.node).filter(|&node| !self.answers(node));
+        let mut returned: BTreeSet<NodeId> = BTreeSet::new();
+        for process in silent {
+            match self.holder_of(process) {
+                Some((node, _)) if table.members.contains_key(&node) => {}
+                Some((node, _)) => drop(returned.insert(node)),
+                None if self.processes().contains(&process) => {}
+                // It had no directory, and was restarted.
+                None if self.replaced.contains(&process) && !self.may_return(process) => {}
+                None => return false,
+            }
+        }
+        // Members that were down may have returned, too. Those of 0.1.0 would drop their replicas in a new incarnation.
+        let waiting = self
+            .other_returned()
+            .filter(|(_, returned)| returned.incarnation.same_lineage(table.incarnation));
+        returned.extend(waiting.map(|(node, _)| node));
+        let is_outdated = |&node: &NodeId| self.peers.linked(node) && self.peers.level(node) == Level::FIRST;
+        if returned.is_empty() || table.members.keys().any(is_outdated) {
+            return false;
+        }
+        let own = (table.incarnation, table.version);
+        let is_newer = |node: &&NodeId| {
+            self.directories.of(**node).is_some_and(|it| (it.returned.incarnation, it.returned.version) > own)
+        };
+        if let Some(&node) = returned.iter().find(is_newer) {
+            self.pull_table(node);
+            return true;
+        }
+        let Remaining { there, .. } = match self.remaining() {
+            Ok(remaining) => remaining,
+            Err(refusal) => return matches!(refusal, LossRefusal::Another { .. } | LossRefusal::TooEarly),
+        };
+        let Some(incarnation) = self.unites_with(now, &returned) else { return true };
+        tracing::warn!(
+            %incarnation, members = there.len(), returned = returned.len(),
+            "too few members run to decide anything, and the others have returned with their data: continuing with these as a \
+             new incarnation of the cluster"
+        );
+        self.begin_incarnation(
+            (*table).clone().carried_on(incarnation, self.facts.me, |node| there.contains(&node)),
+        );
+        true
+    }
+
+    /// The partition table in this node's directory, if a member of that cluster lacks it. From level 4 on it may have
+    /// entries that are not committed, and only Raft hands tables on.
+    pub(in crate::engine) fn table_lacked(
+        &self,
+        incarnation: Incarnation,
+        version: TableVersion,
+    ) -> Option<Arc<Table>> {
+        let table = &self.recovery.as_ref()?.home.table;
+        let is_newer = (table.incarnation, table.version) > (incarnation, version);
+        (table.incarnation.same_lineage(incarnation) && is_newer && !self.is_durable(table))
+            .then(|| table.clone())
+    }
+
+    /// The next incarnation, if these nodes, which have returned, have just consented that this one begins it. If not, they
+    /// are asked.
+    fn unites_with(&mut self, now: Now, returned: &BTreeSet<NodeId>) -> Option<Incarnation> {
+        let former = self.former_incarnation();
+        let latest = self.directories.latest_promised(former);
+        if latest == former || latest > self.reunion.proposed {
+            self.reunion.proposed = latest.successor(self.facts.me);
+        }
+        let incarnation = self.reunion.proposed;
+        let has_agreed = |node: &NodeId| {
+            let agreed = self.reunion.agreed.get(node);
+            agreed.is_some_and(|&(asked_us, proposed)| {
+                proposed == incarnation && now.mono_us < asked_us + AGREED_US
+            })
+        };
+        if returned.iter().all(has_agreed) {
+            return Some(incarnation);
+        }
+        let ask = Message::Unite { asked_us: now.mono_us, incarnation, agreed: false };
+        returned.iter().for_each(|&node| self.peers.send_control(node, &ask));
+        None
+    }
+
+    /// A node that has returned consents that this one begins an incarnation.
+    pub(in crate::engine) fn agreed_to_unite(
+        &mut self,
+        from: NodeId,
+        asked_us: u64,
+        incarnation: Incarnation,
+    ) {
+        if asked_us <= self.facts.now.mono_us {
+            self.reunion.agreed.insert(from, (asked_us, incarnation));
+        }
+    }
+
+    /// Another node asks this one, which has returned, whether it may begin an incarnation. Returns whether this node
+    /// consents, which has to be in the journal before the answer is sent.
+    pub(in crate::engine) fn asked_to_unite(
+        &mut self,
+        from: NodeId,
+        asked_us: u64,
+        incarnation: Incarnation,
+    ) -> bool {
+        let Some(stated) = self.peers.get(from).and_then(|peer| peer.stated) else { return false };
+        let is_founder = match &self.recovery {
+            // A new node has no say, and version 0.1.1 asks it all the same.
+            None => self.facts.table.incarnation.0 == 0,
+            Some(Recovery { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
+            Some(recovery) if stated.0 != 0 => recovery.home.is_in(stated),
+            Some(recovery) => {
+                let comes_before = |returned: &Returned| self.comes_before(recovery, from, returned);
+                !self.is_cluster_running(recovery)
+                    && (recovery.home.is_copy
+                        || self.directories.of(from).is_some_and(|it| comes_before(&it.returned)))
+            }
+        };
+        if !is_founder || self.backed().is_some_and(|backed| backed != from) {
+            return false;
+        }
+        if !self.directories.promise(incarnation) {
+            // It has to propose a later one.
+            self.tell_directory(from);
+            return false;
+        }
+        self.reunion.backs = Some((from, self.facts.now.mono_us));
+        self.peers.send_control(from, &Message::Unite { asked_us, incarnation, agreed: true });
+        true
+    }
+
+    /// The founder that this node has just consented to.
+    fn backed(&self) -> Option<NodeId> {
+        let (node, agreed_us) = self.reunion.backs?;
+        (self.facts.now.mono_us < agreed_us + BACKED_US && !self.has_ended(node)).then_some(node)
+    }
+}

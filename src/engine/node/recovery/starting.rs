@@ -1,0 +1,172 @@
+//! What a node finds in its data directory, and the identity that it starts with.
+
+use super::{Phase, Recovery};
+use crate::engine::ids::{Incarnation, Level, NodeId, VoterId};
+use crate::engine::journal::marks::Standing;
+use crate::engine::node::Node;
+use crate::engine::node::directories::{Entry, PROCESSES_MAX, Returned, Store};
+use crate::engine::quorum::Voters;
+use crate::engine::table::Table;
+use std::cmp::Ordering;
+use std::sync::Arc;
+
+/// What the Raft log in a data directory has.
+#[derive(Clone, Debug, Default)]
+pub struct StoredLog {
+    /// The voter id that it belongs to.
+    pub voter: VoterId,
+    /// The incarnation of its group; 0 if the node was in none.
+    pub incarnation: Incarnation,
+    /// The partition table after all its entries, whether they are committed or not.
+    pub table: Option<Arc<Table>>,
+    /// The voters after all its entries.
+    pub voters: Voters<VoterId>,
+    /// How many changes it has synced.
+    pub writes: u64,
+}
+
+/// The cluster in the data directory.
+#[derive(Debug)]
+pub struct Home {
+    /// The newest partition table, of the journal or of the Raft log.
+    pub table: Arc<Table>,
+    /// The Raft log, if the node may use it.
+    pub log: Option<StoredLog>,
+    /// The voter id that the directory had.
+    pub voter: Option<VoterId>,
+    /// See [`Returned::promised`].
+    pub promised: Incarnation,
+    /// How far the cluster's time was ahead of the machine's wall clock, in milliseconds.
+    pub ahead_ms: i64,
+    /// The cluster's time at the latest write.
+    pub latest_ms: u64,
+    /// How far the directory reaches.
+    pub standing: Standing,
+    /// Whether the directory is a copy or stale.
+    pub is_copy: bool,
+    /// Whether the node was started with `--data-moved`.
+    pub is_moved: bool,
+}
+
+impl Home {
+    /// Whether the Raft log makes this node the only voter.
+    pub(super) fn is_sole_voter(&self) -> bool {
+        self.log.as_ref().is_some_and(|log| {
+            log.incarnation == self.table.incarnation && log.voters.settled() == Some(&[log.voter])
+        })
+    }
+
+    /// Whether the cluster is there, if it has members of this incarnation.
+    pub(super) fn is_in(&self, incarnation: Incarnation) -> bool {
+        self.compare(incarnation).is_some_and(|order| order != Ordering::Less)
+    }
+
+    /// How another incarnation compares with this one: it is earlier, the same or later. `None` if it is of another
+    /// cluster.
+    pub(super) fn compare(&self, other: Incarnation) -> Option<Ordering> {
+        let own = self.table.incarnation;
+        if own.same_lineage(other) {
+            return Some(other.cmp(&own));
+        }
+        // Members whose loss an operator has accepted return to the cluster that the others continued.
+        let continues = |&survivor: &NodeId| other.same_lineage(own.offshoot(survivor));
+        self.table.members.keys().any(continues).then_some(Ordering::Greater)
+    }
+}
+
+/// Drops the oldest processes beyond the limit, except those that `table` lists: the others know the directory by them.
+fn bounded(mut processes: Vec<NodeId>, table: Option<&Table>) -> Vec<NodeId> {
+    let mut surplus = processes.len().saturating_sub(PROCESSES_MAX);
+    processes.retain(|process| {
+        let is_dropped = surplus > 0 && !table.is_some_and(|table| table.members.contains_key(process));
+        surplus -= usize::from(is_dropped);
+        !is_dropped
+    });
+    processes.drain(..surplus);
+    processes
+}
+
+impl Node {
+    /// The data directory has a cluster, which these earlier processes were in.
+    pub(in crate::engine) fn returns(&mut self, home: Home, mut processes: Vec<NodeId>) {
+        let (table, quic) = (home.table.clone(), self.member.quic);
+        if home.is_copy {
+            tracing::warn!(
+                "the data folder is a copy: the cluster may have later data, so this one counts only as far as it equals \
+                 that of other nodes. If it was moved on purpose, and the original is gone, start with --data-moved"
+            );
+            processes.clear();
+        }
+        let processes = bounded(processes, Some(&table));
+        let former = processes.iter().rev().find_map(|process| table.members.get(process));
+        let had_other_address = former.is_some_and(|former| former.quic != quic);
+        if had_other_address {
+            self.displace(quic, &processes, &table);
+        }
+        if let Some(log) = &home.log {
+            self.voting.me = log.voter;
+        }
+        let returned = Returned {
+            incarnation: table.incarnation,
+            version: table.version,
+            is_whole: home.standing.is_whole,
+            processes,
+            was_moved: home.is_moved,
+            had_other_address,
+            promised: home.promised,
+        };
+        let store = Store {
+            voter: self.voter(),
+            former: home.voter.filter(|_| home.log.is_none()),
+            standing: home.standing,
+            level: table.level,
+            is_sole_voter: home.is_sole_voter(),
+            is_moved: home.is_moved,
+            entry: Entry::Waiting,
+        };
+        let now = self.facts.now;
+        self.recovery = Some(Recovery {
+            phase: if home.is_copy { Phase::Waiting } else { Phase::Checking },
+            home,
+            latest: table,
+            since_us: now.mono_us,
+            looked_us: now.mono_us,
+            have_seeds_answered: false,
+            is_alone: false,
+        });
+        self.uses_directory(returned, store);
+        self.tick_recovery(now);
+    }
+
+    /// This node has a data directory without a cluster, which these processes have used.
+    pub(in crate::engine) fn begins_folder(&mut self, processes: Vec<NodeId>, standing: Standing) {
+        let returned =
+            Returned { is_whole: true, processes: bounded(processes, None), ..Returned::default() };
+        let store = Store {
+            voter: self.voter(),
+            former: None,
+            standing,
+            level: Level::FIRST,
+            is_sole_voter: false,
+            is_moved: false,
+            entry: Entry::Waiting,
+        };
+        self.uses_directory(returned, store);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::table::{ClusterSettings, Member, Survival, TableChange};
+
+    #[test]
+    fn a_crash_loop_does_not_push_out_the_process_that_the_table_lists() {
+        let settings =
+            ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
+        let mut table = Table::new(Incarnation(1), settings);
+        table.apply(&[TableChange::PutMember(Member::up(NodeId(1), "n".into(), ([127, 0, 0, 1], 1).into()))]);
+        let kept = bounded((1..=300).map(NodeId).collect(), Some(&table));
+        assert_eq!((kept.len(), kept[0], kept[PROCESSES_MAX - 1]), (PROCESSES_MAX, NodeId(1), NodeId(300)));
+    }
+}

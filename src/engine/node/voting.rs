@@ -1,0 +1,203 @@
+//! This node's part in Raft: its voter id, the processes behind the voter ids of others, and the voters that it orders while
+//! it leads.
+
+use super::{Node, Output};
+use crate::engine::controller;
+use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use crate::engine::mutants::Mutant;
+use crate::engine::quorum::{Leadership, Voters};
+use crate::engine::table::MemberStatus;
+use crate::engine::time::Now;
+use std::collections::BTreeMap;
+
+/// An order to change the voters is repeated after this time.
+const ORDER_AGAIN_US: u64 = 2_000_000;
+/// A voter with a data directory may be absent for this long before another member replaces it, so that a restart doesn't
+/// change the voters.
+const RESTART_US: u64 = 10_000_000;
+
+/// This node's part in Raft.
+#[derive(Debug, Default)]
+pub struct Voting {
+    /// This node's voter id.
+    pub(super) me: VoterId,
+    /// What its Raft instance has reported last. It takes effect while the node is in that incarnation.
+    pub(super) told: Leadership,
+    /// The voters in force, as the members that have their ids.
+    pub(super) voters: Voters,
+    /// The voters as last ordered, and when.
+    ordered: (Vec<VoterId>, u64),
+    /// The first version of the partition table in which this leader has seen that the cluster has had three members.
+    three_since: Option<TableVersion>,
+    /// Since when each voter has not answered this leader.
+    absent_us: BTreeMap<VoterId, u64>,
+}
+
+impl Voting {
+    pub(super) fn new(me: NodeId) -> Voting {
+        Voting { me: me.as_voter(), ..Voting::default() }
+    }
+}
+
+impl Node {
+    /// This node's voter id.
+    pub fn voter(&self) -> VoterId {
+        self.voting.me
+    }
+
+    /// The voters, as the members that have their ids. A node without a Raft log knows them from the partition table.
+    pub fn voters(&self) -> Voters {
+        let table = &self.facts.table;
+        let noted = &table.stores.voters;
+        match noted.is_empty() || noted.contains(&self.voting.me) && !self.voting.voters.all().is_empty() {
+            true => self.voting.voters.clone(),
+            false => Voters::joint([noted.clone()]).map(|voter| self.member_behind(voter)),
+        }
+    }
+
+    /// The process that Raft's messages for a voter go to, and that alone may send messages in its name. The process of a
+    /// stale directory never is one.
+    pub fn process_of(&self, voter: VoterId) -> NodeId {
+        if voter == self.voting.me {
+            return self.facts.me;
+        }
+        let holders = self.linked_directories().filter(|(_, other)| {
+            !other.is_refused() && other.store.is_some_and(|store| store.voter == voter)
+        });
+        // The link to an earlier process lasts a while after its end.
+        let latest = holders.max_by_key(|&(node, _)| self.peers.get(node).map(|peer| peer.linked_us));
+        latest.map_or(voter.first_process(), |(node, _)| node)
+    }
+
+    fn member_behind(&self, voter: VoterId) -> NodeId {
+        self.facts.table.member_of(voter).map_or(voter.first_process(), |member| member.node)
+    }
+
+    /// Lets the Raft log of this node take part in an incarnation that is at this level, and in no other. Below level 4, the
+    /// other members only know this node by its process id.
+    pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
+        if level < Level::DURABLE && incarnation.0 != 0 {
+            self.voting.me = self.facts.me.as_voter();
+        }
+        let voter = self.voting.me;
+        self.change_directory(|_, store| store.voter = voter);
+        self.outputs.push_back(Output::JoinLog(voter, incarnation));
+    }
+
+    /// This node's Raft instance reports the leader and the voters.
+    pub(in crate::engine) fn leadership(&mut self, now: Now, told: Leadership) {
+        self.voting.told = told;
+        self.follow_leader(now);
+    }
+
+    /// Acts on the leader and the voters that Raft has reported, if they are of the incarnation in force.
+    pub(in crate::engine) fn follow_leader(&mut self, now: Now) {
+        self.map_voters(now);
+        let (me, Leadership { incarnation, term, leader, .. }) = (self.facts.me, &self.voting.told);
+        let (term, is_current) = (*term, *incarnation == self.facts.table.incarnation);
+        let leader = leader.filter(|_| is_current).map(|leader| self.process_of(leader));
+        let leading = leader == Some(me);
+        // If this node was elected, that overrides the leader that others have reported.
+        if leading || (leader.is_some() && term >= self.peers.term) {
+            if self.peers.leader != leader && self.leaving {
+                // It has to know at once.
+                self.last_report_us = 0;
+            }
+            self.peers.term = term;
+            self.peers.leader = leader;
+            self.leader_lost_us = None;
+        }
+        if leading && !self.leading {
+            tracing::info!(term, "elected Raft leader");
+            self.leading = true;
+            self.voting.ordered = (Vec::new(), 0);
+            self.voting.absent_us.clear();
+            self.voting.three_since = None;
+            let table = self.facts.table.clone();
+            self.controller.lead(now, table.clone());
+            for node in self.linked() {
+                self.controller.link(now, node, true);
+            }
+            self.push_table(None, &table);
+        } else if !leading && self.leading {
+            tracing::info!(term, "no longer Raft leader");
+            self.leading = false;
+            self.controller.resign();
+        }
+    }
+
+    /// Finds the members behind the voter ids, after either has changed.
+    pub(super) fn map_voters(&mut self, now: Now) {
+        let told = &self.voting.told;
+        let none = Voters::default();
+        let voters = if told.incarnation == self.facts.table.incarnation { &told.voters } else { &none };
+        let settled = voters.settled().map(<[VoterId]>::to_vec);
+        self.voting.voters = voters.map(|voter| self.member_behind(voter));
+        self.controller.settle_voters(settled);
+        self.controller.set_voters(now, self.voting.voters.all());
+    }
+
+    /// Whether a member may still believe that the cluster is a pair, and take over. Until that is excluded, the only voter
+    /// stays the only one: after a restart it waits for all members, which a majority of three voters would not.
+    fn may_be_taken_over(&mut self) -> bool {
+        let table = &self.facts.table;
+        if !table.ever_three || table.stores.of.is_empty() {
+            self.voting.three_since = None;
+            return false;
+        }
+        let since = *self.voting.three_since.get_or_insert(table.version);
+        let knows = |node: NodeId| self.peers.get(node).is_some_and(|peer| peer.table_version >= since);
+        table.live_members().any(|member| member.node != self.facts.me && !knows(member.node))
+    }
+
+    /// Orders changes of the voters, if this node is the Raft leader.
+    pub(in crate::engine) fn tick_voters(&mut self, now: Now) {
+        let (now_us, me) = (now.mono_us, self.facts.me);
+        let table = self.facts.table.clone();
+        if !self.leading || self.controller.holds_back() || table.voter_of(me) != self.voting.me {
+            return;
+        }
+        // The leader first: if a voter has to go, it is another one.
+        let mut current = self.voting.voters.all();
+        current.sort_by_key(|&node| node != me);
+        if current.len() == 1 && self.stop.is_none() && !self.leaving && self.may_be_taken_over() {
+            return;
+        }
+        // A node that died a moment ago is still linked: a set of voters must not depend on it.
+        let lately_us = now_us.saturating_sub(self.facts.config.peers.lease_us);
+        // The only voter has no other that could lead in its place. While it is being replaced, there are two.
+        let stays = self.stop.is_none() || current.len() > 2;
+        let mut absent_us = std::mem::take(&mut self.voting.absent_us);
+        let alive = |node: NodeId| {
+            let peers = &self.peers;
+            let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
+            // The table must know a member's directory before the member votes.
+            let announced = self.directories.of(node).and_then(|other| other.store);
+            let is_recorded = table.level < Level::DURABLE
+                || announced.is_none_or(|store| table.stores.of.get(&node) == Some(&store.voter));
+            if node == me { stays } else { self.membership.is_alive(node) && answers && is_recorded }
+        };
+        let absent = current.iter().filter(|&&node| !alive(node) || !table.is_live(node));
+        let since_us = |voter: VoterId| absent_us.get(&voter).copied().unwrap_or(now_us);
+        absent_us = absent.map(|&node| table.voter_of(node)).map(|voter| (voter, since_us(voter))).collect();
+        let expected = |node: NodeId| {
+            node != me
+                && !self.facts.config.mutation.is(Mutant::ContinueWithoutOne)
+                && (table.has_store(node) || table.level >= Level::DURABLE && self.may_return(node))
+                && table.members.get(&node).is_some_and(|member| member.status != MemberStatus::Leaving)
+                && absent_us.get(&table.voter_of(node)).is_some_and(|since_us| now_us < since_us + RESTART_US)
+                && !self.controller.is_lost(now, node)
+        };
+        let voters = controller::voters(&table, &current, alive, expected);
+        self.voting.absent_us = absent_us;
+        let voters: Vec<VoterId> = voters.into_iter().map(|node| table.voter_of(node)).collect();
+        let (ordered, ordered_us) = &self.voting.ordered;
+        if !current.is_empty()
+            && !voters.is_empty()
+            && (voters != *ordered || now_us >= ordered_us + ORDER_AGAIN_US)
+        {
+            self.voting.ordered = (voters.clone(), now_us);
+            self.outputs.push_back(Output::Voters(voters));
+        }
+    }
+}

@@ -1,0 +1,108 @@
+//! The first partition table of an incarnation that nodes begin outside of Raft.
+
+use super::{Assignment, Member, MemberStatus, Table, TableChange};
+use crate::engine::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+impl Table {
+    /// The partition table of the incarnation that `survivor`, the survivor of a small cluster, begins with its own
+    /// copies. The copies of the other members are void in it, even if those come back, and no node may count on
+    /// them: they are no longer named. Partitions that `survivor` has no complete copy of begin empty.
+    pub fn after_takeover(&self, incarnation: Incarnation, survivor: NodeId) -> Table {
+        let mut table = self.clone();
+        table.apply(&[TableChange::NewIncarnation(incarnation)]);
+        table.carried_by = Some(survivor);
+        table.stores.voters.clear();
+        for member in table.members.values_mut().filter(|member| member.node != survivor) {
+            if member.status == MemberStatus::Up {
+                member.status = MemberStatus::Down;
+            }
+        }
+        for assignment in table.partitions.iter_mut().filter(|assignment| assignment.epoch > Epoch(0)) {
+            let epoch = assignment.epoch.next();
+            let origin = if assignment.isr.contains(&survivor) { assignment.origin } else { epoch };
+            let isr = vec![survivor];
+            let carried = Assignment { epoch, origin, primary: survivor, isr, ..Assignment::default() };
+            *assignment = Arc::new(carried);
+        }
+        debug_assert_eq!(table.checks(), Ok(()));
+        table
+    }
+
+    /// The partition table of the incarnation that `survivor` begins with all members that `survive`, when most are
+    /// lost for good. Partitions that only the others held are offline in it; the rest continues as after any
+    /// failure.
+    pub fn survived_by(
+        &self,
+        incarnation: Incarnation,
+        survivor: NodeId,
+        survives: impl Fn(NodeId) -> bool,
+    ) -> Table {
+        // A majority that includes the lost members would never answer.
+        let former = Table { ever_three: false, ..self.clone() };
+        former.carried_on(incarnation, survivor, survives)
+    }
+
+    /// The partition table of the incarnation that `survivor` begins with all members that `survive`. The other members are
+    /// down in it, and may return with their data directories.
+    pub fn carried_on(
+        mut self,
+        incarnation: Incarnation,
+        survivor: NodeId,
+        survives: impl Fn(NodeId) -> bool,
+    ) -> Table {
+        self.stores.voters.clear();
+        self.incarnation = incarnation;
+        self.version = self.version.next();
+        self.carried_by = Some(survivor);
+        for member in self.members.values_mut().filter(|member| !survives(member.node)) {
+            member.status = MemberStatus::Down;
+        }
+        self.note_three();
+        for partition in self.partition_ids() {
+            // A live primary begins a new epoch: its log continues, but messages that were in flight don't count.
+            let epoch = self.partitions[partition.index()].epoch;
+            self.apply_change(&TableChange::CancelHandover { partition, epoch });
+        }
+        self.forget_former();
+        debug_assert_eq!(self.checks(), Ok(()));
+        self
+    }
+
+    /// The table with which `member`, a new process with the voter id `voter`, continues after all members have stopped. The
+    /// earlier members are down in it, and the partitions are offline until nodes have returned with their copies.
+    pub fn reunited_by(&self, incarnation: Incarnation, member: Member, voter: VoterId) -> Table {
+        let carried_by = Some(member.node);
+        let swaps = BTreeMap::new();
+        let mut table =
+            Table { incarnation, version: self.version.next(), carried_by, swaps, ..self.clone() };
+        table.members.values_mut().for_each(|former| former.status = MemberStatus::Down);
+        table.stores.voters.clear();
+        if table.level >= Level::DURABLE {
+            table.stores.of.insert(member.node, voter);
+        }
+        table.members.insert(member.node, member);
+        debug_assert_eq!(table.checks(), Ok(()));
+        table
+    }
+
+    /// The table with which the only node of a cluster continues as the new process `member`. Its partitions begin a new
+    /// epoch.
+    pub fn resumed_by(&self, incarnation: Incarnation, member: Member, voter: VoterId) -> Table {
+        let node = member.node;
+        let mut table = Table { ever_three: false, ..self.reunited_by(incarnation, member, voter) };
+        for &former in self.members.keys() {
+            table.retire(former);
+        }
+        for assignment in table.partitions.iter_mut().filter(|assignment| assignment.epoch > Epoch(0)) {
+            let Assignment { epoch, origin, .. } = **assignment;
+            let isr = vec![node];
+            let resumed =
+                Assignment { epoch: epoch.next(), origin, primary: node, isr, ..Assignment::default() };
+            *assignment = Arc::new(resumed);
+        }
+        debug_assert_eq!(table.checks(), Ok(()));
+        table
+    }
+}

@@ -1,0 +1,86 @@
+//! The data directories of the members, and the Raft voters that they are.
+
+use super::apply::is_distinct;
+use super::{Member, MemberStatus, Table};
+use crate::engine::ids::{Level, NodeId, VoterId};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// The maximum number of voters that a table records.
+pub(super) const VOTERS_MAX: usize = 16;
+
+/// The data directories of the members.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stores {
+    /// The voter id of each member that has a directory. Processes that used the same directory have the same id, and at
+    /// most one of them is live.
+    pub of: BTreeMap<NodeId, VoterId>,
+    /// The Raft voters after their last completed change; empty until a leader has recorded them, which it only does if
+    /// some member has a directory. Raft itself never reads this list.
+    pub voters: Vec<VoterId>,
+}
+
+impl Table {
+    /// The id under which a member takes part in Raft.
+    pub fn voter_of(&self, node: NodeId) -> VoterId {
+        self.stores.of.get(&node).copied().unwrap_or(node.as_voter())
+    }
+
+    /// The member that has a voter id: the live one if several processes of its directory are listed.
+    pub fn member_of(&self, voter: VoterId) -> Option<&Member> {
+        self.processes_of(voter).max_by_key(|member| member.status != MemberStatus::Down)
+    }
+
+    /// Whether a member is known to have a data directory.
+    pub fn has_store(&self, node: NodeId) -> bool {
+        self.stores.of.contains_key(&node)
+    }
+
+    /// Whether another process is live with the data directory of this member.
+    pub fn has_successor(&self, node: NodeId) -> bool {
+        let is_successor = |member: &Member| member.node != node && member.status != MemberStatus::Down;
+        !self.stores.of.is_empty() && self.processes_of(self.voter_of(node)).any(is_successor)
+    }
+
+    fn processes_of(&self, voter: VoterId) -> impl Iterator<Item = &Member> {
+        let listed = self.stores.of.iter().filter(move |(_, other)| **other == voter).map(|(&node, _)| node);
+        let first = Some(voter.first_process()).filter(|node| !self.has_store(*node));
+        listed.chain(first).filter_map(|node| self.members.get(&node))
+    }
+
+    /// Applies [`TableChange::Enter`](super::TableChange::Enter).
+    pub(super) fn enter(&mut self, member: &Member, voter: VoterId) -> bool {
+        let node = member.node;
+        if self.level < Level::DURABLE || self.is_retired(node) {
+            return false;
+        }
+        let mut is_changed = false;
+        if member.status != MemberStatus::Down {
+            // First, so that two processes of one directory never count as two members.
+            let earlier = self.processes_of(voter).map(|earlier| earlier.node).filter(|&other| other != node);
+            for earlier in earlier.collect::<Vec<NodeId>>() {
+                if let Some(earlier) = self.members.get_mut(&earlier) {
+                    is_changed |=
+                        std::mem::replace(&mut earlier.status, MemberStatus::Down) != MemberStatus::Down;
+                }
+            }
+        }
+        is_changed |= self.put_member(member);
+        if self.members.contains_key(&node) {
+            is_changed |= self.stores.of.insert(node, voter) != Some(voter);
+        }
+        is_changed
+    }
+
+    /// Applies [`TableChange::NoteVoters`](super::TableChange::NoteVoters).
+    pub(super) fn note_voters(&mut self, voters: &[VoterId]) -> bool {
+        let fits = self.level >= Level::DURABLE
+            && voters.len() <= VOTERS_MAX
+            && is_distinct(voters)
+            && self.stores.voters != voters;
+        if fits {
+            self.stores.voters = voters.to_vec();
+        }
+        fits
+    }
+}
