@@ -1,13 +1,13 @@
-//! A program that uses every public Rust item of version 0.1.0 that needs no running node; `maps` uses the others. It
-//! is written like programs that rely on the items: names, arguments and results are those of that version, enums are
-//! matched in full, and structs without a default are written out. If something no longer compiles here, it breaks
-//! such programs.
+//! A program that uses the public Rust items of versions 0.1.0 and 0.1.1 that need no running node; `maps`,
+//! `collections` and `types` use the others. It is written like programs that rely on the items: names, arguments and
+//! results are those of the releases, enums are matched in full, and structs without a default are written out. If
+//! something no longer compiles here, it breaks such programs.
 
 use bytes::Bytes;
 use ringdove::config::{
     Bounded, ByteSize, ConfigError, Conflict, Credentials, CredentialsError, Eviction, HostPort, Label,
-    Limits, ListenAddress, LogFilter, LogFormat, Millis, NodeConfig, Origin, PartitionCount, Password,
-    RespTls, Settings, Switch,
+    Limits, LineFormat, ListenAddress, LogFilter, LogFormat, Millis, NodeConfig, Origin, PartitionCount,
+    Password, RespTls, Settings, Switch, SyncPolicy,
 };
 use ringdove::drivers::node::serve::{Addresses, StartError};
 use ringdove::drivers::pki::files::{self, FilesError};
@@ -21,8 +21,8 @@ use ringdove::engine::resp::{Reply, ReplyError, ReplyLimits};
 use ringdove::engine::table::{ClusterSettings, MapDefaults, Survival};
 use ringdove::error::WriteOutcome;
 use ringdove::map::{
-    Coded, Counter, FencingToken, Inserted, Key, Lock, MapOptions, Raw, Scan, SetOptions, SetOutcome, Text,
-    TimeToLive, Value, Versioned,
+    Coded, Counter, FencingToken, Inserted, Key, List, Lock, MapOptions, Raw, Scan, Set, SetOptions,
+    SetOutcome, SortedSet, Text, TimeToLive, Value, Versioned,
 };
 use ringdove::{Caller, Client, ClientConfig, Error, Event, Map, Message, Node, NodeBuilder, Subscription};
 use std::borrow::Cow;
@@ -57,6 +57,10 @@ fn types_can_do_what_they_could() {
     is_shared::<Scan<str, Client>>();
     is_shared::<Lock<Client>>();
     is_handle::<Counter<Client>>();
+    is_handle::<ringdove::map::Hash<str, u64, Client>>();
+    is_handle::<List<u64, LocalCaller>>();
+    is_handle::<Set<str, Client>>();
+    is_handle::<SortedSet<[u8], LocalCaller>>();
     is_value::<Message>();
     is_value::<Event>();
     is_value::<Error>();
@@ -99,6 +103,9 @@ fn types_can_do_what_they_could() {
     is_parsed::<HostPort>();
     is_parsed::<Label>();
     is_parsed::<LogFilter>();
+    is_small::<(SyncPolicy, LineFormat, ringdove::types::ViewMember)>();
+    is_parsed::<SyncPolicy>();
+    is_parsed::<LineFormat>();
 
     is_error::<Error>();
     is_error::<NodeError>();
@@ -132,6 +139,7 @@ fn errors_say_whether_a_write_was_done() {
         (Error::TryAgain, WriteOutcome::NotDone),
         (Error::NoReplicas, WriteOutcome::NotDone),
         (Error::ClusterDown, WriteOutcome::NotDone),
+        (Error::Offline, WriteOutcome::NotDone),
         (Error::OutOfMemory(text()), WriteOutcome::NotDone),
         (Error::WrongType, WriteOutcome::NotDone),
         (Error::NotAuthorised(text()), WriteOutcome::NotDone),
@@ -156,6 +164,7 @@ fn errors_say_whether_a_write_was_done() {
     for (reply, error) in [
         ("TRYAGAIN x", Error::TryAgain),
         ("MOVED 1 a:1", Error::TryAgain),
+        ("LOADING x", Error::TryAgain),
         ("NOREPLICAS x", Error::NoReplicas),
         ("CLUSTERDOWN x", Error::ClusterDown),
         ("INDOUBT x", Error::InDoubt),
@@ -338,6 +347,20 @@ fn single_settings_are_values() {
     match LogFormat::default() {
         LogFormat::Text | LogFormat::Plain => {}
     }
+    let policies: [Eviction; 3] = Eviction::ALL;
+    assert_eq!(policies.map(|policy| policy.to_string()), ["noeviction", "allkeys-lru", "volatile-ttl"]);
+    for policy in [SyncPolicy::Always, SyncPolicy::EverySecond, SyncPolicy::Never] {
+        let word: &'static str = policy.as_str();
+        assert_eq!(word.parse(), Ok(policy));
+        match policy {
+            SyncPolicy::Always | SyncPolicy::EverySecond | SyncPolicy::Never => {}
+        }
+    }
+    assert_eq!((SyncPolicy::default(), LineFormat::default()), (SyncPolicy::EverySecond, LineFormat::Text));
+    assert_eq!(
+        (LineFormat::from(LogFormat::Plain), "json".parse()),
+        (LineFormat::Plain, Ok(LineFormat::Json))
+    );
     match "auto".parse().expect("a rule") {
         Survival::Auto | Survival::Majority | Survival::Takeover => {}
     }
@@ -372,6 +395,15 @@ fn configurations_are_written_and_checked() {
         copy_bytes_per_s: 1,
         log_filter: "info".to_owned(),
         log_format: LogFormat::Plain,
+        cluster_name: Some("doves".to_owned()),
+        expected_nodes: Some(3u16),
+        hold_level: true,
+        data: Some(PathBuf::from("/var/lib/ringdove")),
+        data_moved: true,
+        data_damaged: true,
+        sync: SyncPolicy::Always,
+        rebuild_after: Duration::from_secs(1),
+        log_json: true,
         ..NodeConfig::default()
     };
     assert_eq!(config.check(), Ok(()));
@@ -445,6 +477,10 @@ fn secrets_and_certificates_are_read() {
     let password: Result<Password, String> = Password::read(&path);
     let password = password.expect("a password");
     assert!(password.matches(b"correct horse battery staple") && password.expose().len() == 28);
+    let again: Result<Password, String> = Password::read_again(&path);
+    let again = again.expect("a password");
+    let file: Option<&Path> = again.file();
+    assert_eq!((file, Password::new("word").file()), (Some(path.as_path()), None));
     let secret: Result<Secret, SecretError> = Secret::from_file(&path);
     assert!(!secret.expect("a secret").is_development() && Secret::development().is_development());
     assert!(matches!(Secret::new("short"), Err(SecretError::TooShort(5))));
@@ -515,7 +551,7 @@ fn layers_of_settings_are_written_out() {
         zone: Some(Label("z".to_owned())),
         replicas: Some(Bounded::<1, 8>(2)),
         min_copies: Some(Bounded::<1, 8>(1)),
-        partitions: Some(PartitionCount(64)),
+        partitions: Some(PartitionCount(1)),
         survival: Some(Survival::Majority),
         weight: Some(Bounded::<1, 10_000>(1)),
         witness: Some(Switch(false)),
@@ -543,6 +579,17 @@ fn layers_of_settings_are_written_out() {
         drain_timeout: Some(Millis(1)),
         log: Some(LogFilter("info".to_owned())),
         log_format: Some(LogFormat::Plain),
+        cluster: Some(Label("doves".to_owned())),
+        expect_nodes: Some(Bounded::<1, 4_096>(3)),
+        // Its type has no public name.
+        together: Some("0".parse().expect("a database")),
+        data: path(),
+        data_moved: Some(Switch(true)),
+        data_damaged: Some(Switch(true)),
+        sync: Some(SyncPolicy::Always),
+        rebuild_after: Some(Millis(1_000)),
+        hold_level: Some(Switch(true)),
+        log_lines: Some(LineFormat::Plain),
         ..Settings::default()
     };
     let refused =

@@ -7,14 +7,15 @@ use crate::harness::process::{self, Process};
 use crate::harness::resp::Resp;
 use crate::harness::wait::eventually;
 use ringdove::drivers::admin_http::ClusterStatus;
+use ringdove::drivers::pki::{Role, files};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 const DEADLINE: Duration = Duration::from_secs(60);
-/// Labels whose values are names, ids and numbers of a node.
-const OF_A_NODE: [&str; 6] = ["name", "node", "version", "incarnation", "peer", "le"];
+/// Labels whose values depend on the node and on the commands that it has run.
+const OF_A_NODE: [&str; 7] = ["name", "node", "version", "incarnation", "peer", "le", "command"];
 
 /// Status, content type and, for plain text, the body up to a colon.
 fn answer(address: SocketAddr, method: &str, path: &str) -> String {
@@ -98,7 +99,8 @@ fn join_slowly(first: &Process) -> Process {
         let stored = resp.call(&["SET", &format!("{{one}}{number}"), &"v".repeat(100_000)]).expect("a reply");
         assert!(stored.error().is_none(), "{stored:?}");
     }
-    process::start(&["--name", "two", "--zone", "z", "--seed", &first.quic.to_string()])
+    // The cluster has another number of partitions, so this node reports its settings as ignored.
+    process::start(&["--name", "two", "--zone", "z", "--partitions", "8", "--seed", &first.quic.to_string()])
 }
 
 /// The JSON fields that a node reports while copies are in progress.
@@ -116,6 +118,43 @@ fn fields_of_copying(node: &Process, found: &mut BTreeSet<String>) {
         fields("/v1/partitions ", &partitions, found);
         Ok(())
     });
+}
+
+/// Waits until a node reports a value at the JSON pointer `field`, and adds all fields of that report.
+fn fields_with(node: &Process, field: &str, found: &mut BTreeSet<String>) {
+    let (cluster, _) = eventually(field, DEADLINE, || match json(node, "/v1/cluster") {
+        cluster if cluster.pointer(field).is_some_and(|value| !value.is_null()) => Ok(cluster),
+        cluster => Err(cluster.to_string()),
+    });
+    fields("/v1/cluster ", &cluster, found);
+}
+
+/// The JSON fields and metrics that need a data directory, certificates, a bound on memory, another database or a
+/// level that is held.
+fn optional_parts(found: &mut BTreeSet<String>, samples: &mut BTreeSet<String>) {
+    let root = tempfile::tempdir().expect("a directory");
+    files::init(root.path()).expect("an authority");
+    let certs = files::issue(root.path(), "node", Role::Node).expect("certificates");
+    let data = root.path().join("data");
+    let [certs_flag, data_flag] = [&certs, &data].map(|path| path.to_str().expect("UTF-8"));
+    let node = process::start(&["--data", data_flag, "--certs", certs_flag, "--max-memory", "64mb"]);
+    node.serve();
+    let mut resp = Resp::connect(node.resp).expect("the node accepts");
+    for command in ["SELECT 1", "SET key value", "INCR key"] {
+        resp.words(command).expect("a reply");
+    }
+    fields_with(&node, "/data_folder/synced_ms", found);
+    fields_with(&node, "/databases/0/bytes_max", found);
+    metrics(&get(node.admin, "/metrics").expect("an answer").body, samples);
+    std::fs::remove_dir_all(&data).expect("the data directory");
+    // Only the fault is of interest: other figures of a deleted directory may be missing.
+    let mut faulty = BTreeSet::new();
+    fields_with(&node, "/data_folder/fault", &mut faulty);
+    found.extend(faulty.into_iter().filter(|field| field.contains(".fault: ")));
+
+    let holding = process::start(&["--hold-level"]);
+    holding.serve();
+    fields_with(&holding, "/level_obstacle", found);
 }
 
 #[test]
@@ -136,8 +175,10 @@ fn http_clients_find_what_they_found() {
 
     let (mut found, mut samples) = (BTreeSet::new(), BTreeSet::new());
     fields("bench --json ", &bench(first.resp), &mut found);
-    let _second = join_slowly(&first);
+    let second = join_slowly(&first);
     fields_of_copying(&first, &mut found);
+    fields_with(&second, "/ignored_settings", &mut found);
+    optional_parts(&mut found, &mut samples);
     fields("/v1/cluster ", &json(&waiting, "/v1/cluster"), &mut found);
     // No partition goes offline in this test.
     let dead = ClusterStatus { dead_partitions: vec![1], ..ClusterStatus::default() };

@@ -1,9 +1,10 @@
-//! Every operation of version 0.1.0 on maps, through the client and through a node in this process.
+//! Every operation of versions 0.1.0 and 0.1.1 on maps, through the client and through a node in this process.
 
 use super::super::harness::cluster::turn;
+use super::collections;
 use ringdove::config::NodeConfig;
 use ringdove::drivers::node::serve::Addresses;
-use ringdove::drivers::pki::{Secret, SecretError, TlsError};
+use ringdove::drivers::pki::{Secret, SecretError, TlsError, Trust};
 use ringdove::embed::LocalCaller;
 use ringdove::engine::client_wire::ClusterView;
 use ringdove::engine::ids::{Incarnation, MapId, NodeId, PartitionId, Slot, TableVersion, Version};
@@ -121,7 +122,10 @@ async fn use_node(node: &Node) -> Result<(), Error> {
     mortal.set(&1, &"x".to_owned()).await?;
     assert!(matches!(mortal.ttl(&1).await?, TimeToLive::For(_)));
     count_and_lock(node.unnamed()).await?;
-    node.command(&[b"SET", b"k", b"v"]).await?;
+    collections::use_all(node.map("collections of the node").await?).await?;
+    let bytes: Map<[u8], Raw, LocalCaller> = node.bytes();
+    let reply: Reply = node.command(&[b"SET", b"k", b"v"]).await?;
+    assert_eq!((reply.error(), bytes.get(&b"k"[..]).await?), (None, Some(Raw::from("v"))));
     let members: usize = node.members().await;
     assert_eq!(members, 1);
     let mut channels: Subscription = node.subscribe(["news"]).await?;
@@ -137,6 +141,9 @@ async fn use_client(client: Client) -> Result<(), Error> {
     let map: Map<str, u64, Client> = client.map("by the client").await?;
     // Handles and their futures can be sent to other threads.
     tokio::spawn(read_and_write(map)).await.expect("no panic")?;
+    tokio::spawn(collections::use_all(client.map("collections of the client").await?))
+        .await
+        .expect("no panic")?;
     let defaults = MapDefaults { ttl_ms: 0, idle_ms: 0, bytes_max: 0 };
     let id: MapId = client.open_map("by the client", defaults).await?;
     let again: Map<str, u64, Client> = client.map_with("by the client", MapOptions::default()).await?;
@@ -173,7 +180,7 @@ fn programs_use_nodes_clients_and_maps() {
     runtime.block_on(async {
         let builder: NodeBuilder = Node::builder().config(NodeConfig::default()).ephemeral_ports();
         let builder: Result<NodeBuilder, SecretError> =
-            builder.name("one").zone("z").secret_file(file.path());
+            builder.cluster("doves").name("one").zone("z").secret_file(file.path());
         let builder = builder.expect("a secret").partitions(8).max_memory(64 << 20);
         let node = builder.start().await.expect("a node");
         use_node(&node).await.expect("all of it works");
@@ -185,6 +192,7 @@ fn programs_use_nodes_clients_and_maps() {
             config.expect("trust").deadline(Duration::from_secs(60)).connect_timeout(Duration::from_secs(20));
         let config =
             config.silence_max(Duration::from_secs(20)).in_flight_max(100).in_flight_bytes_max(1 << 20);
+        let config: ClientConfig = config.trust(Trust::from_secret(&secret).expect("trust")).tell_offline();
         let client: Result<Client, Error> = Client::connect(config).await;
         use_client(client.expect("a client")).await.expect("all of it works");
 

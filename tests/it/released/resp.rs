@@ -2,13 +2,14 @@
 
 use super::lists::{changed, missing};
 use crate::harness::cluster::Cluster;
+use crate::harness::process::{self, Process};
 use crate::harness::resp::Resp;
 use ringdove::engine::resp::Reply;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
 /// A reply as one line. Errors are reduced to their code, as texts may be improved.
-fn shown(reply: &Reply) -> String {
+pub fn shown(reply: &Reply) -> String {
     let all = |replies: &[Reply]| replies.iter().map(shown).collect::<Vec<_>>().join(", ");
     let pairs = |(key, value): &(Reply, Reply)| format!("{}: {}", shown(key), shown(value));
     match reply {
@@ -79,13 +80,20 @@ fn info(resp: &mut Resp) -> BTreeSet<String> {
         other => panic!("{command} gives no text but {other:?}"),
     };
     let text = format!(
-        "{}# CLUSTER INFO\n{}# CLIENT INFO\n{}",
+        "{}{}# CLUSTER INFO\n{}# CLIENT INFO\n{}",
         text("INFO"),
+        text("INFO commandstats latencystats"),
         text("CLUSTER INFO"),
         text("CLIENT INFO").replace(' ', "\n").replace('=', ":")
     );
     let (mut section, mut found) = ("", BTreeSet::new());
-    for line in text.lines() {
+    // One command stands for all in the sections that have a line for each.
+    let is_of_other_command = |line: &&str| {
+        ["cmdstat_", "latency_percentiles_usec_"]
+            .iter()
+            .any(|prefix| line.strip_prefix(prefix).is_some_and(|rest| !rest.starts_with("set:")))
+    };
+    for line in text.lines().filter(|line| !is_of_other_command(line)) {
         match (line.strip_prefix("# "), line.split_once(':')) {
             (Some(title), _) => section = title,
             // The value has fields of its own.
@@ -106,10 +114,19 @@ fn parameters(resp: &mut Resp, port: u16) -> BTreeSet<String> {
     let text = |reply: &Reply| shown(reply).trim_matches('"').to_owned();
     let value = |value: &Reply| match text(value) {
         value if value == port.to_string() => "the port".to_owned(),
+        value if value.starts_with('/') => "a path".to_owned(),
         value if value.is_empty() => "empty".to_owned(),
         value => value,
     };
     array(&reply).chunks(2).map(|pair| format!("{}: {}", text(&pair[0]), value(&pair[1]))).collect()
+}
+
+/// The parameters and the fields of INFO, after a write and an error.
+fn parameters_and_info(node: &Process) -> [BTreeSet<String>; 2] {
+    let resp = &mut Resp::connect(node.resp).expect("the node accepts");
+    resp.words("SET key value").unwrap();
+    resp.words("INCR key").unwrap();
+    [parameters(resp, node.resp.port()), info(resp)]
 }
 
 #[test]
@@ -119,9 +136,16 @@ fn redis_clients_find_what_they_found() {
     let mut commands = BTreeSet::new();
     array(&resp.words("COMMAND").unwrap()).iter().for_each(|command| describe(command, &mut commands));
     let mut lost = missing("commands.txt", &commands);
-    lost += &missing("parameters.txt", &parameters(resp, cluster.nodes[0].resp.port()));
-    resp.words("SET key value").unwrap();
-    lost += &missing("info.txt", &info(resp));
+    let directory = tempfile::tempdir().expect("a directory");
+    let durable = process::start(&["--data", directory.path().to_str().expect("UTF-8")]);
+    durable.serve();
+    let found = parameters_and_info(&cluster.nodes[0]).into_iter().zip(parameters_and_info(&durable));
+    for (list, (mut found, with_directory)) in ["parameters.txt", "info.txt"].into_iter().zip(found) {
+        let only_there: Vec<String> =
+            with_directory.difference(&found).map(|line| format!("with a data directory, {line}")).collect();
+        found.extend(only_there);
+        lost += &missing(list, &found);
+    }
     assert!(lost.is_empty(), "\n{lost}");
 }
 

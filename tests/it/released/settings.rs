@@ -1,7 +1,7 @@
 //! Every setting in all of its spellings: flag, environment variable and line of the file.
 
 use clap::{Args, Command, FromArgMatches};
-use ringdove::config::{Credentials, Eviction, LogFormat, NodeConfig, RespTls, Settings};
+use ringdove::config::{Credentials, Eviction, LogFormat, NodeConfig, RespTls, Settings, SyncPolicy};
 use ringdove::engine::table::Survival;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -21,9 +21,10 @@ fn is_witness(config: &NodeConfig) -> bool {
     config.is_witness() && config.weight == 0
 }
 
-/// The meaning of each setting of version 0.1.0.
+/// The meaning of each setting of versions 0.1.0 and 0.1.1.
 fn cases(word: &str) -> Vec<Case> {
     let seed = ("seed", "db1.lan:7379");
+    let data = ("data", "/var/lib/ringdove");
     vec![
         case(&[seed], |c| c.seeds.len() == 1 && c.seeds[0].to_string() == "db1.lan:7379"),
         case(&[("seed", "a:1,[::1]:2")], |c| {
@@ -89,6 +90,18 @@ fn cases(word: &str) -> Vec<Case> {
         case(&[("log", "info,ringdove::drivers=debug")], |c| c.log_filter == "info,ringdove::drivers=debug"),
         case(&[("log-format", "text")], |c| c.log_format == LogFormat::Text),
         case(&[("log-format", "plain")], |c| c.log_format == LogFormat::Plain),
+        case(&[("log-format", "json")], |c| c.log_json),
+        case(&[("cluster", "doves")], |c| c.cluster_name.as_deref() == Some("doves")),
+        case(&[("expect-nodes", "3"), seed], |c| c.expected_nodes == Some(3)),
+        case(&[("together", "0")], |c| c.cluster.partitions == 1),
+        case(&[("hold-level", "true")], |c| c.hold_level),
+        case(&[data], |c| c.data.as_deref() == Some(Path::new("/var/lib/ringdove"))),
+        case(&[("data-moved", "true"), data], |c| c.data_moved),
+        case(&[("data-damaged", "true"), data], |c| c.data_damaged),
+        case(&[("sync", "always"), data], |c| c.sync == SyncPolicy::Always),
+        case(&[("sync", "everysec"), data], |c| c.sync == SyncPolicy::EverySecond),
+        case(&[("sync", "no"), data], |c| c.sync == SyncPolicy::Never),
+        case(&[("rebuild-after", "5m")], |c| c.rebuild_after == Duration::from_secs(300)),
     ]
 }
 
@@ -200,4 +213,7 @@ fn what_is_not_set_is_as_it_was() {
     assert_eq!((config.resp_tls, &*config.log_filter), (RespTls::Off, "info"));
     assert!(config.credentials.is_development() && config.require_pass.is_none() && config.seeds.is_empty());
     assert!(!config.resp_redirect && !config.split_transactions && !config.enable_debug_command);
+    assert_eq!((config.cluster_name, config.expected_nodes, config.data), (None, None, None));
+    assert_eq!((config.sync, config.rebuild_after), (SyncPolicy::EverySecond, Duration::from_secs(60)));
+    assert!(!config.hold_level && !config.data_moved && !config.data_damaged && !config.log_json);
 }

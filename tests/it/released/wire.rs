@@ -1,7 +1,7 @@
-//! The protocol between nodes and programs with the Rust client of version 0.1.0, byte for byte.
+//! The protocol between nodes and programs with the Rust client of versions 0.1.0 and 0.1.1, byte for byte.
 
 use super::lists::missing;
-use ringdove::engine::client_wire::frame::encode_request;
+use ringdove::engine::client_wire::frame::{OFFLINE, encode_request};
 use ringdove::engine::client_wire::{ClusterView, FromNode, Outcome, Refusal, RequestHead, ToNode};
 use ringdove::engine::dedup::RequestTag;
 use ringdove::engine::ids::{ClientId, Incarnation, MapId, NodeId, PartitionId, TableVersion};
@@ -47,6 +47,14 @@ fn clients_and_nodes_understand_each_other() {
         ("in doubt", response(Outcome::InDoubt)),
         ("refused, no replicas", refused(Refusal::NoReplicas)),
         ("refused, cluster down", refused(Refusal::ClusterDown)),
+        (
+            "refused, offline",
+            FromNode::Response {
+                id: 1,
+                outcome: Outcome::Refused(Refusal::ClusterDown),
+                reply: OFFLINE.as_bytes(),
+            },
+        ),
         ("refused, unknown map", refused(Refusal::UnknownMap)),
         ("refused, map", refused(Refusal::MapRefused)),
         ("refused, too large", refused(Refusal::TooLarge)),
