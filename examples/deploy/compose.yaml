@@ -19,7 +19,8 @@ x-node: &node
     test: [CMD, ringdove, status]
     interval: 5s
     start_period: 60s
-  restart: on-failure
+  # Unlike on-failure, this also starts the nodes after a reboot.
+  restart: unless-stopped
 
 services:
   node1:

@@ -22,6 +22,7 @@ tests:
       - { eval_time: 10m, alertname: RingdovePartitionsLost }
       - { eval_time: 10m, alertname: RingdoveNoMajority }
       - { eval_time: 10m, alertname: RingdoveTwoClusters }
+      - { eval_time: 10m, alertname: RingdoveAllNodesDown }
       - { eval_time: 10m, alertname: RingdoveMemoryFull }
       - { eval_time: 10m, alertname: RingdoveDataFolderFaulty }
       - { eval_time: 10m, alertname: RingdoveDiskSlow }
@@ -56,6 +57,7 @@ tests:
   - name: a replay and a large journal raise alerts only if they last
     interval: 1m
     input_series:
+      - { series: 'ringdove_cluster_info{instance="healthy",incarnation="1"}', values: "1x40" }
       - { series: 'ringdove_journal_replay_seconds{instance="reading"}', values: "0+60x40" }
       - { series: 'ringdove_journal_replay_left_bytes{instance="reading"}', values: "1000x40" }
       - { series: 'ringdove_journal_bytes{instance="reading"}', values: "9e9+0x40" }
@@ -77,3 +79,28 @@ tests:
         exp_samples:
           - { labels: '{alertname="RingdoveCompactionBehind",instance="behind"}', value: 1 }
           - { labels: '{alertname="RingdoveReplaySlow",instance="reading"}', value: 1 }
+  - name: a node that is in no cluster yet is not a second cluster
+    interval: 15s
+    input_series:
+      - { series: 'ringdove_cluster_info{instance="a",incarnation="4f75362e00000000"}', values: "1x40" }
+      - { series: 'ringdove_cluster_info{instance="starting",incarnation="0000000000000000"}', values: "1x40" }
+      - { series: 'ringdove_cluster_info{instance="late",incarnation="4f75362e0001a3b0"}', values: "_x20 1x20" }
+    alert_rule_test:
+      - { eval_time: 4m, alertname: RingdoveTwoClusters }
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 9m
+        exp_samples:
+          - { labels: '{alertname="RingdoveTwoClusters"}', value: 1 }
+  - name: an alert fires when the last node stops answering
+    interval: 15s
+    input_series:
+      - { series: 'ringdove_cluster_info{instance="a",incarnation="1"}', values: "1x4 stale" }
+      - { series: 'ringdove_cluster_info{instance="b",incarnation="1"}', values: "1x20 stale" }
+    alert_rule_test:
+      - { eval_time: 5m, alertname: RingdoveAllNodesDown }
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 7m
+        exp_samples:
+          - { labels: '{alertname="RingdoveAllNodesDown",severity="page"}', value: 1 }

@@ -2,6 +2,14 @@
 groups:
   - name: ringdove
     rules:
+      # The other alerts need at least one node that reports its metrics.
+      - alert: RingdoveAllNodesDown
+        expr: absent(ringdove_cluster_info)
+        for: 1m
+        labels: { severity: page }
+        annotations:
+          summary: Prometheus reaches no node of the cluster
+          action: Check whether the nodes run, and whether Prometheus can reach their admin ports. Start stopped nodes with their data directories.
       - alert: RingdovePartitionsLost
         expr: max(ringdove_dead_partitions) > 0
         for: 15s
@@ -23,13 +31,16 @@ groups:
         annotations:
           summary: "{{ $value }} partitions have had no live primary for 30 s"
           action: A failover takes 3 s. `ringdove status` says what it waits for.
+      # A node reports incarnation 0 while it reads its data directory or waits for a cluster.
       - alert: RingdoveTwoClusters
-        expr: count(count by (incarnation) (ringdove_cluster_info)) > 1
+        expr: count(count by (incarnation) (ringdove_cluster_info{incarnation!~"0+"})) > 1
         for: 2m
         labels: { severity: page }
         annotations:
           summary: There are {{ $value }} clusters where one was meant
-          action: Give all nodes the same seeds, and restart those of the smaller cluster. What was written there is lost.
+          action: >-
+            Do not restart or empty any node yet, because each cluster may have writes that the other lacks. First save each
+            cluster with `ringdove backup FILE --quic ADDRESS`. Then repair the network, and give all nodes the same seeds.
       - alert: RingdoveNodeDown
         expr: max(ringdove_members{status="down"}) > 0
         for: 2m

@@ -84,3 +84,16 @@ fn manifests_fit_their_schemas() {
         run(&check, &["--builtin-schema", "vendor.compose-spec", "compose.yaml"]);
     }
 }
+
+#[test]
+fn the_package_depends_on_the_programs_that_it_calls() {
+    let read = |file: &str| std::fs::read_to_string(folder().join(file)).expect("a file");
+    let manifest: toml::Table = read("../../Cargo.toml").parse().expect("TOML");
+    let depends = manifest["package"]["metadata"]["deb"]["depends"].as_str().expect("a list of packages");
+    for (file, program, package) in
+        [("ringdove.service", "/bin/kill", "procps"), ("debian/postinst", "adduser", "adduser")]
+    {
+        let is_declared = depends.split(", ").any(|declared| declared == package);
+        assert_eq!(read(file).contains(program), is_declared, "{file} calls {program} of {package}");
+    }
+}
