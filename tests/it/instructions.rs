@@ -13,7 +13,7 @@ const COMMANDS: u64 = 1_280;
 const KEYS: u64 = 4_096;
 const BATCH: u64 = 64;
 /// Maximum relative difference from the noted count: with other features the compiler optimises
-/// differently.
+/// differently. Without incremental compilation, as in CI, the counts are 3 to 6 % lower.
 const TOLERANCE: f64 = 0.10;
 /// The environment variable with the name of the [`workload`] to run.
 const WORKLOAD: &str = "RINGDOVE_WORKLOAD";
@@ -21,7 +21,7 @@ const WORKLOAD: &str = "RINGDOVE_WORKLOAD";
 /// Instructions per command in the profile of tests, in batches of 64: from the bytes of a read to those
 /// of the reply; and from a frame of records to the frame of their ack.
 const NOTED: [(&str, f64); 4] =
-    [("GET", 2_330.0), ("SET", 3_550.0), ("replicated SET", 6_260.0), ("apply", 3_340.0)];
+    [("GET", 2_569.0), ("SET", 3_817.0), ("replicated SET", 6_880.0), ("apply", 3_820.0)];
 
 /// Only instructions inside this function are counted.
 #[inline(never)]

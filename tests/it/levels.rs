@@ -97,7 +97,9 @@ fn a_program_that_the_cluster_has_outgrown_says_so_and_ends() {
     later.join().unwrap();
     let said = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{said}");
-    for part in ["can't join", "level 4", "supports level 3 at most", env!("CARGO_PKG_VERSION"), "install"] {
+    let needed = format!("level {}", Level::NEWEST.next());
+    let supported = format!("supports level {} at most", Level::NEWEST);
+    for part in ["can't join", &needed, &supported, env!("CARGO_PKG_VERSION"), "install"] {
         assert!(said.contains(part), "`{part}` is missing in {said}");
     }
 }

@@ -23,7 +23,8 @@ fn ids_keep_their_methods() {
     let _: fn(PartitionId, u16) -> (Slot, Slot) = PartitionId::slots;
     let _: fn(PartitionId) -> usize = PartitionId::index;
     let _: fn(Version) -> u64 = Version::wall_ms;
-    let _: (fn(u16) -> MapId, fn(MapId) -> Option<u16>) = (MapId::of_database, MapId::database);
+    let _: fn(u16) -> MapId = MapId::of_database;
+    let _: fn(MapId) -> Option<u16> = MapId::database;
     assert_eq!(MapId::of_database(3).database(), Some(3));
     assert_eq!(
         (Epoch(1u64).next(), TableVersion(1u64).next(), Sequence(1u64).next(), Sequence::MAX),
