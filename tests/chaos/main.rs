@@ -20,11 +20,14 @@ use std::time::Duration;
 /// Runs a row once.
 #[track_caller]
 fn smoke(name: &str) {
-    if name == "upgrade" && rig::upgrade::released().is_none() {
+    if name.starts_with("upgrade") && rig::upgrade::released().is_none() {
         if !std::env::var("RINGDOVE_RELEASED").is_ok_and(|path| path == "none") {
-            harness::tools::missing("RINGDOVE_RELEASED names no program of the first release; see .ci/run");
+            harness::tools::missing("RINGDOVE_RELEASED names no released program; see .ci/run");
         }
         return;
+    }
+    if name.starts_with("upgrade-") && !rig::upgrade::release_has_directories() {
+        return eprintln!("SKIPPED: the released program has no data directories");
     }
     // They would slow each other down.
     let _turn = harness::cluster::turn();
@@ -95,6 +98,9 @@ rows! {
     clock: "clock",
     rolling_restart: "rolling",
     upgrade_and_return: "upgrade",
+    upgrade_and_return_with_directories: "upgrade-data",
+    upgrade_of_a_stopped_cluster: "upgrade-stopped",
+    upgrade_with_outages: "upgrade-outage",
     grow_and_shrink: "grow",
     kill_during_migration: "migration",
     two_of_three_copies: "two-of-three",

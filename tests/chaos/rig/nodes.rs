@@ -7,7 +7,7 @@ use crate::harness::http;
 use crate::harness::process::{self, Process};
 use ringdove::drivers::admin_http::{ClusterStatus, Health, PartitionsStatus, Standing};
 use rustix::process::{Pid, Signal, kill_process};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -33,6 +33,8 @@ pub struct Nodes {
     pub program: Option<PathBuf>,
     /// Whether nodes of this build keep the cluster at its level.
     pub holds_level: bool,
+    /// The parent of the nodes' data directories, if they have any. After the nodes, so that it is removed last.
+    pub directories: Option<tempfile::TempDir>,
     /// Additional environment variables for the nodes of a place.
     environment: Vec<Vec<(String, String)>>,
     /// The clock for the times of kills.
@@ -50,6 +52,7 @@ impl Nodes {
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             program: None,
             holds_level: false,
+            directories: None,
             environment: vec![Vec::new(); places],
             recorder,
         }
@@ -60,11 +63,16 @@ impl Nodes {
         self.environment[place] = variables;
     }
 
-    /// Starts a node, with the others as its seeds.
+    /// Starts a node. Its seeds are the running nodes and, if nodes have data directories, all places that had a node.
     pub fn start(&mut self, place: usize) {
         let mut flags = self.network.flags(place);
         flags.extend(["--name".to_owned(), format!("dove-{}", place + 1)]);
-        for seed in self.running() {
+        let mut seeds = BTreeSet::from_iter(self.running());
+        if let Some(parent) = &self.directories {
+            flags.extend(["--data".to_owned(), parent.path().join(place.to_string()).display().to_string()]);
+            seeds.extend(self.past.iter().map(|(place, _)| *place));
+        }
+        for seed in seeds {
             flags.extend(["--seed".to_owned(), self.network.seed(seed)]);
         }
         flags.extend(self.flags.iter().cloned());

@@ -114,6 +114,31 @@ pub static ROWS: &[Row] = &[
         ..PLAIN
     },
     Row {
+        name: "upgrade-data",
+        title: "the same with data directories, then SIGKILL of all",
+        nodes: 3,
+        places: 4,
+        prepare: upgrade::begin_released_with_directories,
+        fault: upgrade::there_and_back,
+        ..PLAIN
+    },
+    Row {
+        name: "upgrade-stopped",
+        title: "all released nodes stop, this build opens their directories",
+        nodes: 3,
+        prepare: upgrade::begin_released_with_directories,
+        fault: upgrade::all_at_once,
+        ..PLAIN
+    },
+    Row {
+        name: "upgrade-outage",
+        title: "SIGKILL of all in the middle of an upgrade",
+        nodes: 3,
+        prepare: upgrade::begin_released_with_directories,
+        fault: upgrade::outages_in_between,
+        ..PLAIN
+    },
+    Row {
         name: "grow",
         title: "join 5→7 and leave 7→5 at full load",
         places: 7,

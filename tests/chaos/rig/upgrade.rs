@@ -1,13 +1,18 @@
-//! Nodes of the released build are replaced by this one under load, by the released one again, and once more.
+//! Upgrades from a released build under load: node by node and back, all nodes at once, and with outages in between.
 //!
-//! The variable `RINGDOVE_RELEASED` names the released program.
+//! The variable `RINGDOVE_RELEASED` names the released program. After each row, the stage reads back every
+//! acknowledged write.
 
+use super::nodes::wait;
 use super::rows::client_errors;
 use super::stage::Stage;
+use crate::harness::http;
 use crate::harness::resp::Resp;
+use ringdove::engine::ids::Level;
 use ringdove::engine::resp::Reply;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
@@ -15,84 +20,176 @@ use std::time::Duration;
 
 /// The variable with the path of the released program.
 const VARIABLE: &str = "RINGDOVE_RELEASED";
-/// The feature level of the released build, and that of this one.
-const LEVELS: [u16; 2] = [2, 3];
+const DEADLINE: Duration = Duration::from_secs(60);
 const PUBLISH_EVERY: Duration = Duration::from_millis(5);
 const CHANNEL: &str = "upgrade";
+
+/// The program that a node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Build {
+    Released,
+    Current,
+}
 
 /// The released program, if there is one to test with.
 pub fn released() -> Option<PathBuf> {
     std::env::var_os(VARIABLE).map(PathBuf::from).filter(|path| path.is_file())
 }
 
-/// The nodes begin as the released build.
-pub fn begin_released(stage: &mut Stage) {
-    stage.nodes.holds_level = true;
-    stage.nodes.program = Some(released().unwrap_or_else(|| panic!("{VARIABLE} names no released program")));
+fn released_program() -> PathBuf {
+    released().unwrap_or_else(|| panic!("{VARIABLE} names no released program"))
 }
 
-/// Replaces all nodes, one after the other: by this build, the released one, and this one.
+/// The newest level of the released program, which prints it as in `ringdove 0.1.1 (protocol 3)`.
+fn released_level() -> Level {
+    let output = Command::new(released_program()).arg("-V").output().expect("the released program runs");
+    let version = String::from_utf8_lossy(&output.stdout);
+    let level = version.split_once("(protocol ").and_then(|(_, rest)| rest.split(')').next()?.parse().ok());
+    Level(level.unwrap_or_else(|| panic!("no level in `{version}`")))
+}
+
+/// Whether the released program has data directories. Version 0.1.0 has none.
+pub fn release_has_directories() -> bool {
+    released_level() > Level::FIRST
+}
+
+/// The nodes begin as the released build. Nodes of this build will hold the level.
+pub fn begin_released(stage: &mut Stage) {
+    stage.nodes.holds_level = true;
+    stage.nodes.program = Some(released_program());
+}
+
+/// The nodes begin as the released build, each with a data directory.
+pub fn begin_released_with_directories(stage: &mut Stage) {
+    assert!(release_has_directories(), "{VARIABLE} names a program without data directories");
+    begin_released(stage);
+    stage.nodes.directories = Some(tempfile::tempdir().expect("a directory"));
+}
+
+/// Replaces the nodes one after the other by this build, by the released one, and by this one again. Then lets the
+/// level rise. Nodes with data directories are all killed as soon as it has risen.
 pub fn there_and_back(stage: &mut Stage) -> Result<(), String> {
-    let released = stage.nodes.program.take();
+    let has_directories = stage.nodes.directories.is_some();
     stage.trouble_everywhere("upgrade");
     let places = stage.nodes.running();
-    let mut errors = replace(stage, &places, "this build")?;
-    places.iter().try_for_each(|&place| expect_level(stage, place, LEVELS[0]))?;
-    let returning = stage.either(&places[..1], &places);
-    stage.nodes.program = released;
-    errors += replace(stage, returning, "the released build")?;
-    stage.nodes.program = None;
-    errors += replace(stage, returning, "this build again")?;
-    if errors > 0 {
-        return Err(format!("{errors} client errors during the upgrades"));
+    replace(stage, &places, Build::Current)?;
+    expect_level(stage, released_level())?;
+    // The released build has to open every directory, including that of the Raft leader.
+    let returning = if has_directories { &places } else { stage.either(&places[..1], &places) };
+    replace(stage, returning, Build::Released)?;
+    replace(stage, returning, Build::Current)?;
+    raise_level(stage)?;
+    if has_directories {
+        outage(stage, &[Build::Current; 3])?;
+        expect_level(stage, Level::NEWEST)?;
     }
-    if stage.either(false, true) {
-        raise_level(stage, &places)?;
-    }
+    expect_refusal(stage)?;
     stage.calm("upgraded");
     stage.heal()
 }
 
-fn raise_level(stage: &mut Stage, places: &[usize]) -> Result<(), String> {
-    for &place in places {
+/// Stops all released nodes, and only then starts this build on their data directories.
+pub fn all_at_once(stage: &mut Stage) -> Result<(), String> {
+    stage.trouble_everywhere("SIGTERM of all nodes");
+    for place in stage.nodes.running() {
+        stage.nodes.stop(place, DEADLINE)?;
+    }
+    stage.nodes.holds_level = false;
+    start_all(stage, &[Build::Current; 3])?;
+    stage.calm("upgraded");
+    stage.heal()
+}
+
+/// Kills all nodes once while most of them run the released build, and once while most of them run this one.
+pub fn outages_in_between(stage: &mut Stage) -> Result<(), String> {
+    stage.trouble_everywhere("upgrade");
+    let mut builds = [Build::Released; 3];
+    for place in 0..2 {
+        replace(stage, &[place], Build::Current)?;
+        builds[place] = Build::Current;
+        outage(stage, &builds)?;
+    }
+    stage.calm("recovered twice");
+    stage.heal()
+}
+
+fn start(stage: &mut Stage, place: usize, build: Build) {
+    stage.nodes.program = (build == Build::Released).then(released_program);
+    stage.nodes.start(place);
+}
+
+/// Starts a node at each place, and waits until the cluster serves its clients again.
+fn start_all(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
+    for (place, &build) in builds.iter().enumerate() {
+        start(stage, place, build);
+    }
+    await_readiness(stage)?;
+    stage.work(200)
+}
+
+/// Kills all nodes, and starts these builds in their places.
+fn outage(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
+    stage.mark("SIGKILL of all nodes");
+    for place in stage.nodes.running() {
+        stage.nodes.kill(place);
+    }
+    start_all(stage, builds)
+}
+
+/// Waits for what the manual tells operators to wait for before they stop the next node.
+fn await_readiness(stage: &Stage) -> Result<(), String> {
+    stage.nodes.settle(DEADLINE)?;
+    let is_ready = |place: usize| match http::get(stage.nodes.at(place).admin, "/readyz?cluster=1")? {
+        answer if answer.status == 200 => Ok(()),
+        answer => Err(format!("node {}: {}", place + 1, answer.body)),
+    };
+    wait("all nodes are ready", DEADLINE, || stage.nodes.running().into_iter().try_for_each(is_ready))
+        .map(drop)
+}
+
+/// Lets the level rise to the newest. No client may see an error meanwhile.
+fn raise_level(stage: &mut Stage) -> Result<(), String> {
+    stage.mark("the level may rise");
+    let from_us = stage.recorder.now_us();
+    stage.nodes.holds_level = false;
+    for place in stage.nodes.running() {
         let mut redis = connect(stage.nodes.at(place).resp)?;
         let set = redis.words("CONFIG SET hold-level no").map_err(|error| error.to_string())?;
         if !matches!(set, Reply::Simple(_)) {
             return Err(format!("CONFIG SET hold-level no: {set:?}"));
         }
     }
-    let raised = || places.iter().try_for_each(|&place| expect_level(stage, place, LEVELS[1]));
-    let (_, took) = super::nodes::wait("the level rises", Duration::from_secs(90), raised)?;
+    let (_, took) = wait("the level rises", Duration::from_secs(90), || expect_level(stage, Level::NEWEST))?;
     stage.report.at_most("level raised after s", took.as_secs_f64(), 40.0);
-    expect_refusal(stage)
+    match client_errors(stage, None, from_us, stage.recorder.now_us()) {
+        0 => Ok(()),
+        errors => Err(format!("{errors} client errors while the level rose")),
+    }
 }
 
 /// The released build can't join any more, and reports the reason.
 fn expect_refusal(stage: &mut Stage) -> Result<(), String> {
     const PLACE: usize = 3;
-    stage.nodes.program = released();
-    stage.nodes.start(PLACE);
+    start(stage, PLACE, Build::Released);
+    let levels = [Level::NEWEST, released_level()].map(|level| format!("level {level}"));
     let refused = || {
-        let said = |line: &str| (line.contains("level 3") && line.contains("level 2")).then_some(());
+        let said = |line: &str| levels.iter().all(|level| line.contains(level)).then_some(());
         stage.nodes.at(PLACE).lines.find(said).ok_or("it doesn't say why it can't join".to_owned())
     };
-    super::nodes::wait("the released build is refused", Duration::from_secs(30), refused)?;
+    wait("the released build is refused", DEADLINE, refused)?;
     stage.nodes.kill(PLACE);
-    stage.nodes.program = None;
     Ok(())
 }
 
-fn expect_level(stage: &Stage, place: usize, expected: u16) -> Result<(), String> {
-    let status = stage.nodes.status(place)?;
-    match status.level == expected {
-        true => Ok(()),
-        false => Err(format!("level {} at node {}: {:?}", status.level, place + 1, status.level_obstacle)),
-    }
+fn expect_level(stage: &Stage, expected: Level) -> Result<(), String> {
+    stage.nodes.running().into_iter().try_for_each(|place| match stage.nodes.status(place)? {
+        status if status.level == expected.0 => Ok(()),
+        status => Err(format!("level {} at node {}: {:?}", status.level, place + 1, status.level_obstacle)),
+    })
 }
 
-/// Returns the number of failed requests, without those to the node that was stopped.
-fn replace(stage: &mut Stage, places: &[usize], by: &str) -> Result<usize, String> {
-    let mut errors = 0;
+/// Replaces the nodes at `places` one after the other. Only clients of the stopped node may see an error.
+fn replace(stage: &mut Stage, places: &[usize], build: Build) -> Result<(), String> {
     for &place in places {
         let others: Vec<SocketAddr> = stage
             .nodes
@@ -102,15 +199,19 @@ fn replace(stage: &mut Stage, places: &[usize], by: &str) -> Result<usize, Strin
             .map(|other| stage.nodes.at(other).resp)
             .collect();
         let messages = Messages::between(&others)?;
-        stage.mark(&format!("node {} becomes {by}", place + 1));
+        let step = format!("node {} becomes {build:?}", place + 1);
+        stage.mark(&step);
         let from_us = stage.recorder.now_us();
-        stage.nodes.stop(place, Duration::from_secs(60))?;
-        stage.nodes.start(place);
-        stage.nodes.settle(Duration::from_secs(60))?;
-        errors += client_errors(stage, Some(place), from_us, stage.recorder.now_us());
+        stage.nodes.stop(place, DEADLINE)?;
+        start(stage, place, build);
+        await_readiness(stage).map_err(|reason| format!("{step}: {reason}"))?;
+        let errors = client_errors(stage, Some(place), from_us, stage.recorder.now_us());
         messages.expect_all()?;
+        if errors > 0 {
+            return Err(format!("{step}: {errors} client errors"));
+        }
     }
-    Ok(errors)
+    Ok(())
 }
 
 /// Messages that are published at the first of some nodes, and a subscriber at the last one.

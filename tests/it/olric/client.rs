@@ -253,7 +253,7 @@ fn numbers_that_many_clients_change_at_once_are_right() {
     );
 }
 
-/// While a cluster is upgraded, its other nodes don't know what such a client sends.
+/// While a cluster is upgraded from 0.1.0, its other nodes don't know what such a client sends. Those of 0.1.1 do.
 #[test]
 fn one_node_that_knows_olrics_commands_is_enough() {
     let _turn = turn();
@@ -261,7 +261,7 @@ fn one_node_that_knows_olrics_commands_is_enough() {
         if std::env::var("RINGDOVE_RELEASED").is_ok_and(|path| path == "none") {
             return;
         }
-        return tools::missing("RINGDOVE_RELEASED names no program of the first release; see .ci/run");
+        return tools::missing("RINGDOVE_RELEASED names no released program; see .ci/run");
     };
     released.serve();
     let node = process::start(&["--seed", &released.quic.to_string()]);
@@ -273,7 +273,14 @@ fn one_node_that_knows_olrics_commands_is_enough() {
         }
     });
     let mut client = OlricClient::new(&node.resp.to_string());
-    assert_eq!(client.members, [node.resp.to_string()]);
+    let mut knowing = vec![node.resp.to_string()];
+    if released.status().expect("a status").level >= ringdove::engine::ids::Level::OLRIC.0 {
+        knowing.push(released.resp.to_string());
+    }
+    let mut members = client.members.clone();
+    members.sort();
+    knowing.sort();
+    assert_eq!(members, knowing);
     for number in 0..64 {
         let key = &format!("key{number}");
         client.put("m", key, "text");
