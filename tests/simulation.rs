@@ -7,7 +7,7 @@ use ringdove::sim::campaign::Campaign;
 use ringdove::sim::operations;
 use ringdove::sim::scenario::Scenario;
 
-/// The number of seeds; `RINGDOVE_SIM_SEEDS` overrides it. The nightly run is
+/// The number of seeds; `RINGDOVE_SIM_SEEDS` overrides it. The long run of CI uses
 /// `examples/simulate.rs`.
 const SEEDS: u64 = 100;
 
