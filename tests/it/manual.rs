@@ -85,12 +85,14 @@ fn run(page: &str, cluster: bool) {
 
     let folder = tempfile::tempdir().expect("a folder");
     let at = |name: &str| folder.path().join(name);
-    for name in ["bin", "nodes", "work/target/release"] {
+    for name in ["bin", "nodes", "work/target/debug", "work/target/release"] {
         fs::create_dir_all(at(name)).expect("a folder");
     }
     let programs = root().join("tests/it/manual/programs.sh");
     PROGRAMS.iter().for_each(|name| symlink(&programs, at("bin").join(name)).expect("a link"));
-    symlink(&programs, at("work/target/release/ringdove")).expect("a link");
+    for program in ["work/target/debug/ringdove", "work/target/release/ringdove"] {
+        symlink(&programs, at(program)).expect("a link");
+    }
     symlink(root().join("examples"), at("work/examples")).expect("a link");
     fs::write(at("script"), script).expect("a file");
     let path = std::env::var("PATH").unwrap_or_default();

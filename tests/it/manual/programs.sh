@@ -66,7 +66,7 @@ cargo)
       [ -e "$PROJECT/$folder/$target.rs" ] || [ -e "$PROJECT/$folder/$target/main.rs" ] || fail "there is no $kind $target"
     done
   done
-  if [ "$*" = 'run --release' ]; then
+  if [ "$*" = run ] || [ "$*" = 'run --release' ]; then
     start node
     await "$node" 'ringdove ready' || fail "the node is not ready"
     kill "$node"
