@@ -20,6 +20,8 @@ impl Level {
     pub const OLRIC: Level = Level(3);
     /// From this level on, voters with a data directory keep their Raft log on disk.
     pub const DURABLE: Level = Level(4);
+    /// From this level on, a learner that is attached again keeps its records, or asks for its snapshot at once.
+    pub const STAND_INS: Level = Level(4);
 
     /// The next level.
     pub fn next(self) -> Level {

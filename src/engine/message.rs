@@ -256,7 +256,8 @@ pub enum Message<'a> {
     },
     /// The sizes of the databases that the sending node leads.
     Databases(Vec<DatabaseLoad>),
-    /// The learner that is being attached has an old copy. Sent before [`Message::Attached`].
+    /// The learner asks for its snapshot at once. Sent before [`Message::Attached`], it also asks for outlines: the learner
+    /// may have some of the entries.
     Base {
         /// The partition.
         partition: PartitionId,

@@ -11,6 +11,8 @@ use super::store::{FencingToken, Keyspace, KeyspaceContext};
 /// A bug: what the engine does wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
+    /// A learner drops the records that it has received whenever it is attached again, and does not ask for a snapshot.
+    StandInForgets,
     /// A backup takes records of any epoch, from any node.
     SkipEpochCheck,
     /// A write is acknowledged before the backups have it.

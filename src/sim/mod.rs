@@ -89,6 +89,8 @@ mod sharing_tests;
 #[cfg(test)]
 mod split_tests;
 #[cfg(test)]
+mod stand_in_tests;
+#[cfg(test)]
 mod stop_tests;
 pub mod terms;
 pub mod testing;

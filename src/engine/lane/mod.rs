@@ -28,7 +28,7 @@ pub(super) use state::next_random;
 pub use timers::Survey;
 
 use super::config::EngineConfig;
-use super::ids::{NodeId, PartitionId};
+use super::ids::{Level, NodeId, PartitionId};
 use super::journal::Item;
 use super::notifications::Classes;
 use super::partition::{Partition, Role};
@@ -103,6 +103,9 @@ impl Lane {
         self.release_notifications();
         self.observe(table.notifications);
         self.state.facts.set_table(table.clone());
+        // From this level on, a primary completes no copy before the learners of earlier epochs have attached.
+        let is_known = table.version == before.version.next() || before.level >= Level::STAND_INS;
+        self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
         self.journal_table();
         self.state.outbox.incarnation = table.incarnation;
         for partition in &mut self.partitions {

@@ -49,6 +49,9 @@ pub struct LaneState {
     pub(in crate::engine) has_made_room: bool,
     /// Events of keys that are to be published, if any are.
     pub notifications: Option<Box<Notifications>>,
+    /// Whether a replica may have been rebuilt between the partition table in force and the one before it here, without the
+    /// learners of this node having been attached meanwhile.
+    pub(in crate::engine) may_have_missed_rebuilds: bool,
     /// The last tick.
     pub(super) ticked_us: u64,
     /// Since when the process runs without a pause. Nothing that others failed to do before counts against them.
@@ -93,6 +96,7 @@ impl LaneState {
             unsaved: VecDeque::new(),
             restored: (0, 0),
             has_made_room: false,
+            may_have_missed_rebuilds: false,
             ticked_us: 0,
             runs_since_us: 0,
             notifications: None,
@@ -162,8 +166,8 @@ impl LaneState {
         self.memory.condemn(shard);
     }
 
-    /// Whether another node than `learner` is expected to return with its copy of a partition. It was lost at `since_us`, or
-    /// a moment before.
+    /// Whether another node than `learner` is expected to return with its copy of a partition. It left the in-sync set at
+    /// `since_us`.
     pub fn expects_return(&self, partition: PartitionId, learner: NodeId, since_us: u64) -> bool {
         let Some(assignment) = self.facts.table.assignment(partition) else { return false };
         let (now_us, config) = (self.facts.now.mono_us, &self.facts.config);

@@ -81,7 +81,8 @@ impl Partition {
             || self.copy.as_ref().is_some_and(|copy| copy.is_used_up)
     }
 
-    /// Gives up these records in the journal: it has become too long.
+    /// Gives up these records in the journal: it has become too long. They would not survive a restart, so the learner asks
+    /// for its snapshot.
     pub(in crate::engine) fn let_segments_go(&mut self, lane: &mut LaneState) {
         let learnt = match &mut self.learnt {
             Some(Learnt::Records(staging)) => Some(staging),
@@ -93,6 +94,9 @@ impl Partition {
         }
         if had_any {
             lane.journal_unlearned(self.id);
+            if let Some(staging) = &self.staging {
+                self.offer_base(lane, staging.primary(), staging.attempt());
+            }
         }
     }
 

@@ -8,6 +8,7 @@
 //! - [`snapshot`]: sending a copy to a learner, and building it there.
 //! - [`handover`]: making another in-sync replica the primary.
 //! - [`salvage`]: recovery from an eligible replica when no in-sync one is left.
+//! - `stand_in`: learners that take the writes while a member is away, and how they keep them.
 //! - `saving`: what the journal is told, if there is one.
 //! - [`divergence`]: writes that a primary accepted after the cluster had continued without it.
 //!
@@ -25,6 +26,7 @@ pub(super) mod queues;
 pub mod salvage;
 pub(in crate::engine) mod saving;
 pub mod snapshot;
+mod stand_in;
 mod unfinished;
 
 use super::dedup::{DedupLimits, DedupTable};
@@ -42,6 +44,7 @@ use log::Tail;
 use primary::{OldLease, Primary};
 use salvage::{EarlyPart, Merging, Passing};
 use snapshot::Staging;
+use stand_in::{Absences, Attachment};
 use std::collections::BTreeMap;
 use unfinished::Unfinished;
 
@@ -72,6 +75,10 @@ pub struct Partition {
     unfinished: Unfinished,
     /// Whether this node has attached since the table lists it as a learner: writes may have waited for its acks.
     took: bool,
+    /// What this learner knows about the records that it has received.
+    attachment: Attachment,
+    /// Since when the eligible replicas have been away.
+    absences: Absences,
     /// The overlay that this eligible replica is receiving.
     merging: Option<Merging>,
     /// Parts of it that wait for others.
@@ -281,6 +288,8 @@ impl Partition {
             reports_learnt: false,
             unfinished: Unfinished::default(),
             took: false,
+            attachment: Attachment::default(),
+            absences: Absences::default(),
             merging: None,
             early_parts: BTreeMap::new(),
             passing: None,
@@ -309,6 +318,10 @@ impl Partition {
         // The partition began empty at an epoch that is new to this node. If this node is in sync, nothing was
         // acknowledged without it: an empty copy is complete.
         let is_news = self.epoch < assignment.origin;
+        let has_restarted =
+            assignment.isr.contains(&lane.facts.me) && self.copy.as_ref().is_some_and(|copy| copy.is_back);
+        self.absences.update(assignment, lane.facts.now.mono_us, has_restarted);
+        self.follow_attachment(lane, assignment);
         if new_epoch {
             self.enter_epoch(lane, assignment);
         }
@@ -322,18 +335,12 @@ impl Partition {
 
     /// Forgets what belongs to the epoch that ends.
     fn enter_epoch(&mut self, lane: &mut LaneState, assignment: &Assignment) {
-        // The same primary continues its log: records received from it stay valid until it attaches this
-        // learner again.
-        let goes_on = assignment.primary == self.primary && assignment.epoch == self.epoch.next();
+        self.carry_records_over(lane, assignment);
         self.note_earlier_leases(lane, assignment);
         self.epoch = assignment.epoch;
         self.promised = self.promised.max(assignment.epoch);
         self.drop_passing(lane);
         self.unfinished.clear();
-        // Every new primary starts its learners again, with attempts that it numbers itself.
-        if !goes_on {
-            self.drop_staging(lane);
-        }
     }
 
     /// Decides what the copy here is worth under the new assignment.
@@ -378,7 +385,7 @@ impl Partition {
             self.took = false;
             self.drop_staging(lane);
             if self.is_primary() && !new_epoch {
-                self.update_ack_set(lane, assignment);
+                self.update_ack_set(lane, assignment, false);
             } else if self.is_primary() {
                 self.renew(lane, assignment);
             } else {
@@ -454,6 +461,7 @@ impl Partition {
 
     /// Drops a learner's unfinished copy.
     fn drop_staging(&mut self, lane: &mut LaneState) {
+        self.give_up_records(lane, Sequence::MAX);
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
             lane.condemn(staging.copy.shard);
@@ -482,6 +490,7 @@ impl Partition {
         self.drop_staging(lane);
         self.drop_learnt(lane);
         self.discard_copy(lane);
+        (self.attachment, self.absences) = Default::default();
         self.epoch = Epoch(0);
         self.earlier_leases.clear();
         self.promised = Epoch(0);

@@ -82,6 +82,8 @@ pub struct Primary {
     blocked: Option<Box<Blocked>>,
     /// When this node promised the epoch after this one.
     pub(super) sealed_us: Option<u64>,
+    /// Since when the eligible replicas have been away, if snapshots may wait for their return.
+    pub(super) absent_since_us: Option<u64>,
 }
 
 /// A primary's partition, and the lane that it is in.
@@ -486,14 +488,18 @@ impl Primary {
 
     /// Whether records that the whole ack set has may be committed: only when no earlier primary could still serve
     /// reads without them. With too few copies, commits wait for the learners that are about to attach. If there are
-    /// none, records are committed, but their writes are not acknowledged (see [`Primary::release`]).
+    /// none, records are committed, but their writes are not acknowledged (see [`Primary::release`]). While there are
+    /// eligible replicas, commits also wait for a learner that is attached again: its records would have a gap otherwise.
     #[inline]
     fn may_commit(&mut self, lane: &LaneState) -> bool {
         if !self.old_leases.is_empty() {
             self.drop_expired_leases(lane);
         }
         let is_awaited = |follower: &Follower| {
-            !follower.is_attached() && (follower.holds_commits(lane.facts.now.mono_us) || self.is_short(lane))
+            !follower.is_attached()
+                && (follower.holds_commits(lane.facts.now.mono_us)
+                    || self.is_short(lane)
+                    || (self.replaceable && follower.is_reattaching()))
         };
         self.old_leases.iter().all(|old_lease| old_lease.in_sync) && !self.followers.iter().any(is_awaited)
     }

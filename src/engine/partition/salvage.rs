@@ -74,12 +74,14 @@ impl Partition {
             return None;
         }
         let learns = matches!(self.role, Role::Follower { in_sync: false, .. });
-        let current = learns && self.copy.as_ref().is_some_and(|copy| copy.is_current(self.epoch));
+        let is_current = self.copy.as_ref().is_some_and(|copy| copy.is_current(self.epoch));
+        let current = learns && (is_current || self.has_completed());
         let earlier = self.taken_earlier(lane);
         let was_complete =
             matches!((&self.learnt, &earlier), (Some(Learnt::All), Some(Taken::Records { .. })));
         let own = match (&self.staging, &self.copy) {
             _ if !learns || !self.took => Taken::Nothing,
+            (Some(staging), _) if self.is_behind_dropped(staging.copy.last) => Taken::Lost,
             (Some(staging), _) => Taken::Records { after: staging.after(), last: staging.copy.last },
             // The snapshot is complete: the copy also has all writes from before it attached.
             (None, Some(copy)) if current => Taken::Records { after: copy.last, last: copy.last },

@@ -17,6 +17,7 @@ mod logs;
 mod primaries;
 mod promises;
 mod settled;
+mod stand_ins;
 
 pub use settled::{lost, unsettled};
 
@@ -105,6 +106,7 @@ pub struct Checks {
     copies: copies::Copies,
     clocks: clocks::Clocks,
     leases: leases::Leases,
+    stand_ins: stand_ins::StandIns,
     /// Partitions whose loss an operator has accepted.
     excused: Vec<PartitionId>,
 }
@@ -163,6 +165,7 @@ impl Checks {
         named("(c) all in-sync replicas have every committed write", self.commits.look(seen))?;
         named("(j) no read lease is valid after a later epoch commits", self.leases.look(seen))?;
         named("(f) no complete copy is given up early", self.copies.look(seen, &self.commits))?;
+        named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.look(seen))?;
         named("(i) clocks never go back", self.clocks.look(seen))
     }
 

@@ -39,7 +39,7 @@ impl Partition {
             primary.pending.insert(WHOLE_PARTITION, copy.last, copy.commit);
         }
         self.role = Role::Primary(Box::new(primary));
-        self.update_ack_set(lane, assignment);
+        self.update_ack_set(lane, assignment, true);
         lane.stats.promotions += 1;
         tracing::debug!(partition = %self.id, epoch = %self.epoch, "became primary");
     }
@@ -56,7 +56,7 @@ impl Partition {
         // Moves the log into the tail, from which it is sent to the followers in the new epoch.
         primary.send_log(&mut cx);
         cx.copy.tail.trim(cx.copy.commit);
-        self.update_ack_set(lane, assignment);
+        self.update_ack_set(lane, assignment, true);
     }
 
     /// Updates the followers to the replicas that the table lists.
@@ -64,11 +64,14 @@ impl Partition {
         &mut self,
         lane: &mut LaneState,
         assignment: &Assignment,
+        is_new_epoch: bool,
     ) {
+        let absent_since_us = self.absences.first_us();
         let is_sealed = self.promised > self.epoch;
         let mut earlier_leases = self.earlier_leases.clone();
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.replaceable = !assignment.former.is_empty();
+        primary.absent_since_us = absent_since_us;
         // Send the executed effects before the set changes: all records of a group go to the same replicas.
         if primary.log.count() > 0 && primary.has_subscribers() {
             primary.send_log(&mut cx);
@@ -88,7 +91,7 @@ impl Partition {
             primary.follow_in_sync(&mut cx, node);
         }
         for &node in assignment.learners.iter().filter(|node| **node != me) {
-            primary.follow_learner(&mut cx, node, assignment, is_sealed);
+            primary.follow_learner(&mut cx, node, assignment, is_sealed, is_new_epoch);
         }
         self.advance_commit(lane);
         self.advance_handover(lane);
@@ -186,6 +189,7 @@ impl Primary {
         node: NodeId,
         assignment: &Assignment,
         is_sealed: bool,
+        is_new_epoch: bool,
     ) {
         if self.place_of(node).is_some() {
             return;
@@ -200,6 +204,8 @@ impl Primary {
         if let Some(shared) = shared {
             self.spell_out(cx, &shared);
         }
-        self.restart_snapshot(cx, self.followers.len() - 1);
+        // A learner that an earlier table added may have been attached in an earlier epoch.
+        let is_repeated = is_new_epoch && since < cx.lane.facts.table.version;
+        self.begin_attempt(cx, self.followers.len() - 1, is_repeated);
     }
 }

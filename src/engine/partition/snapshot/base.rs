@@ -118,17 +118,26 @@ impl Partition {
         true
     }
 
-    /// Tells the primary that attaches this learner about an old copy, if there is one.
-    pub(super) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
-        if self.copy.as_ref().is_some_and(Copy::is_base) && lane.facts.table.level >= Level(3) {
+    /// Asks the primary for outlines, which it never defers. A learner does so if it has entries already, from an old copy or
+    /// an earlier attempt, and if it cannot wait for its snapshot.
+    pub(in crate::engine::partition) fn offer_base(
+        &self,
+        lane: &mut LaneState,
+        primary: NodeId,
+        attempt: u64,
+    ) {
+        let has_entries = self.copy.as_ref().is_some_and(Copy::is_base)
+            || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
+            || self.has_completed();
+        if (has_entries || self.needs_snapshot_now()) && lane.facts.table.level >= Level(3) {
             lane.outbox.send(primary, &Message::Base { partition: self.id, attempt });
         }
     }
 
-    /// The learner that is being attached has an old copy.
+    /// The learner asks for outlines, and for its snapshot at once.
     pub fn has_base(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64) {
         match self.sending_to(lane, from, attempt) {
-            Some((primary, _, index)) => primary.followers[index].outline(),
+            Some((primary, _, index)) => primary.followers[index].hurry(),
             None => lane.stats.refused.unasked += 1,
         }
     }
@@ -144,8 +153,8 @@ impl Partition {
         entries: &[u8],
     ) {
         let Some(staging) = &mut self.staging else {
-            lane.stats.refused.unasked += 1;
-            return;
+            let answer = Message::Lacks { partition: self.id, attempt, number, hashes: &[] };
+            return self.skip_chunk(lane, from, attempt, &answer);
         };
         if !staging.is_sent_by(lane, from, attempt, self.epoch) {
             return;
@@ -180,12 +189,13 @@ impl Staging {
         true
     }
 
-    /// Whether records have brought all of this entry: it was written after this learner had attached.
+    /// Whether all of this entry is here already: records or an earlier attempt have brought it.
     pub(super) fn has_received(&self, arena: &Arena, hash: u64, version: Version) -> bool {
         let mut is_whole = false;
+        let is_adopted = || self.adopted_earlier().binary_search(&hash).is_ok();
         self.copy.shard.with_hash(arena, hash, |entry| {
             // Of a collection, records bring only the elements that have changed.
-            is_whole |= entry.version >= version && !entry.value.kind().is_collection();
+            is_whole |= entry.version >= version && (!entry.value.kind().is_collection() || is_adopted());
         });
         is_whole
     }

@@ -2,7 +2,7 @@
 
 use super::source::{Chunk, Source};
 use crate::engine::controller::Report;
-use crate::engine::ids::{NodeId, Sequence, TableVersion};
+use crate::engine::ids::{Level, NodeId, Sequence, TableVersion};
 use crate::engine::lane::LaneState;
 use crate::engine::message::{Message, SnapshotVerdict};
 use crate::engine::partition::primary::{Context, Follower, Primary, Stage};
@@ -28,6 +28,12 @@ pub struct Sending {
     end_sent_us: Option<u64>,
     /// Whether the end was ever sent: an earlier verdict is invalid.
     end_told: bool,
+    /// Whether the learner may have acknowledged records in an earlier attempt.
+    is_repeated: bool,
+    /// Whether the snapshot must not wait for the return of an eligible replica.
+    is_urgent: bool,
+    /// Whether the snapshot waits for the return of an eligible replica.
+    pub is_deferred: bool,
     /// Bytes sent, for progress.
     pub bytes_sent: u64,
     /// When it began.
@@ -54,6 +60,18 @@ impl Sending {
 impl Primary {
     /// Starts the snapshot for the learner at `index` from the beginning, under a new attempt.
     pub(in crate::engine::partition) fn restart_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
+        let follower = &self.followers[index];
+        self.begin_attempt(cx, index, follower.is_attached() || follower.is_reattaching());
+    }
+
+    /// Begins an attempt to attach the learner at `index`. The attempt `is_repeated` if the learner may have acknowledged
+    /// records in an earlier one.
+    pub(in crate::engine::partition) fn begin_attempt(
+        &mut self,
+        cx: &mut Context<'_>,
+        index: usize,
+        is_repeated: bool,
+    ) {
         let executed = self.sent_last(cx.copy);
         let Context { lane, copy, id, .. } = cx;
         let follower = &mut self.followers[index];
@@ -68,7 +86,16 @@ impl Primary {
         let kept_from = copy.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
         follower.sent = kept_from.filter(|&after| after >= copy.commit).unwrap_or(executed);
         let now_us = lane.facts.now.mono_us;
-        let sending = Sending { started_us: now_us, last_progress_us: now_us, ..Sending::default() };
+        // Below this level, the learner may be a build that drops its records without saying so.
+        let may_forget = is_repeated && lane.facts.table.level < Level::STAND_INS;
+        let is_urgent = may_forget || follower.sending().is_some_and(|earlier| earlier.is_urgent);
+        let sending = Sending {
+            started_us: now_us,
+            last_progress_us: now_us,
+            is_repeated,
+            is_urgent,
+            ..Sending::default()
+        };
         follower.stage = Stage::Attaching(Box::new(sending));
         lane.mark_for_tick(*id);
         self.attach(cx, index);
@@ -122,10 +149,15 @@ impl Primary {
     /// Sends a chunk if it is this snapshot's turn, or asks for a turn. After the last chunk, sends the end.
     pub(in crate::engine::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
         let (unsent, has_old_leases) = (self.unsent(), self.has_old_leases(cx.lane));
+        // A learner that has missed tables relies on this: no copy was completed since it was last attached.
+        let awaits_learner = self.followers.iter().any(Follower::is_reattaching);
+        let absent_since_us = self.absent_since_us;
         let Follower { node, attempt, sent, .. } = self.followers[index];
         let Some(sending) = self.followers[index].copying() else { return };
         let &mut Context { ref mut lane, ref mut copy, id: partition, .. } = cx;
-        if !sending.source.is_outlined() && lane.expects_return(partition, node, sending.started_us) {
+        sending.is_deferred = !sending.is_urgent
+            && absent_since_us.is_some_and(|since_us| lane.expects_return(partition, node, since_us));
+        if sending.is_deferred {
             return;
         }
         while !sending.source.is_at_end() && lane.snapshots.may_send(node, partition) {
@@ -156,6 +188,7 @@ impl Primary {
             && sending.end_sent_us.is_none()
             && unsent == 0
             && !has_old_leases
+            && !awaits_learner
             && sent == copy.last
         {
             sending.end_sent_us = Some(lane.facts.now.mono_us);
@@ -180,10 +213,21 @@ impl Follower {
         matches!(&self.stage, Stage::Attaching(sending) if now_us < sending.holds_commits_until_us)
     }
 
-    /// The learner has an old copy.
-    pub(super) fn outline(&mut self) {
-        if let Stage::Attaching(sending) = &mut self.stage {
-            sending.source.outline();
+    /// Whether this learner is not attached now, but may have acknowledged records in an earlier attempt.
+    #[inline]
+    pub(in crate::engine::partition) fn is_reattaching(&self) -> bool {
+        matches!(&self.stage, Stage::Attaching(sending) if sending.is_repeated)
+    }
+
+    /// The learner asks for its snapshot at once. If it asks while it attaches, it is sent outlines.
+    pub(super) fn hurry(&mut self) {
+        match &mut self.stage {
+            Stage::Attaching(sending) => {
+                sending.source.outline();
+                sending.is_urgent = true;
+            }
+            Stage::Copying(sending) => sending.is_urgent = true,
+            Stage::Complete(_) | Stage::InSync => {}
         }
     }
 
@@ -242,7 +286,8 @@ impl Partition {
         let sent = follower.sent;
         let is_behind = sent < primary.sent_last(cx.copy);
         if sent < cx.copy.commit || (is_behind && cx.copy.tail.from(sent.next()).is_none()) {
-            primary.restart_snapshot(&mut cx, index);
+            // The learner has answered in this epoch, and its records cannot be continued: nothing has to wait for it.
+            primary.begin_attempt(&mut cx, index, false);
             // A busy partition would commit during every attempt. For a slow learner, commits would wait in vain.
             if is_prompt && let Stage::Attaching(sending) = &mut primary.followers[index].stage {
                 sending.holds_commits_until_us = now_us + COMMITS_HELD_US;
@@ -305,6 +350,7 @@ impl Partition {
                     "a learner's copy differs from its primary's after a snapshot; sending it again"
                 );
                 cx.lane.stats.snapshot_mismatches += 1;
+                sending.is_urgent = true;
                 primary.restart_snapshot(&mut cx, index);
             }
         }

@@ -178,11 +178,6 @@ impl Source {
         }
     }
 
-    /// Whether the learner has an old copy.
-    pub fn is_outlined(&self) -> bool {
-        self.outlining.is_some()
-    }
-
     /// The learner lacks the entries of these keys.
     pub fn lacks(&mut self, hashes: &[u8]) {
         self.outlining.iter_mut().for_each(|outlining| outlining.lacks(hashes));

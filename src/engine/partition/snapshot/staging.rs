@@ -34,7 +34,11 @@ pub struct Staging {
     pub(super) first_version: Option<Version>,
     /// The hashes of the keys whose entries were taken from the old copy.
     pub(super) adopted: Vec<u64>,
-    /// Whether some of them have changed since, or are gone, and could not be returned.
+    /// How many of them were taken in earlier attempts. Those come first, in order.
+    adopted_earlier: usize,
+    /// Whether a chunk has been applied.
+    pub(super) has_chunks: bool,
+    /// Whether some entries from the old copy have changed since, or are gone, and could not be returned.
     pub(super) has_lost: bool,
     /// Whether the journal has the records received.
     pub(in crate::engine) is_journaled: bool,
@@ -74,34 +78,73 @@ impl Partition {
             lane.stats.refused.sender += 1;
             return;
         }
-        // A complete copy of this epoch needs no snapshot. But if the primary never received the
-        // confirmation and starts a new attempt, the copy is only kept until replaced.
-        if self.staging.is_none()
-            && let Some(copy) = &mut self.copy
-            && copy.is_current(epoch)
-        {
-            if matches!(self.role, Role::Follower { in_sync: true, .. }) || attempt <= copy.attempt {
-                return;
-            }
-            copy.former = true;
-        }
-        let staged = self.staging.as_ref().filter(|staging| staging.primary == from);
-        let staged = staged.map(|staging| staging.attempt);
-        if staged.is_some_and(|staged| staged > attempt) {
+        if matches!(self.role, Role::Follower { in_sync: true, .. }) {
             return;
         }
-        if staged != Some(attempt) {
-            self.drop_staging(lane);
+        // Each primary numbers its own attempts, so only those of one epoch can be compared.
+        let known = match &self.staging {
+            Some(staging) => (staging.copy.epoch == epoch).then_some(staging.attempt),
+            None => self.copy.as_ref().filter(|copy| copy.is_current(epoch)).map(|copy| copy.attempt),
+        };
+        if known.is_some_and(|known| known > attempt) {
+            return;
+        }
+        if known != Some(attempt) {
             self.unfinished.clear();
-            if lane.facts.config.mutation.is(Mutant::WipeOnReattach) {
-                self.discard_copy(lane);
+            match self.can_continue_after(after) {
+                true => self.continue_copy(lane, from, attempt),
+                false => self.begin_copy(lane, from, attempt, after),
             }
-            self.staging = Some(Box::new(Staging::new(epoch, from, attempt, after)));
-            lane.journal_learns(self.id, after);
         }
         self.took = true;
         self.offer_base(lane, from, attempt);
         lane.outbox.send(from, &Message::Attached { partition: self.id, attempt });
+    }
+
+    /// Begins an empty copy, which receives the records after `after`.
+    fn begin_copy(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64, after: Sequence) {
+        self.drop_staging(lane);
+        // A complete copy is only kept until it is replaced.
+        self.copy.iter_mut().for_each(|copy| copy.former = true);
+        if lane.facts.config.mutation.is(Mutant::WipeOnReattach) {
+            self.discard_copy(lane);
+        }
+        self.staging = Some(Box::new(Staging::new(self.epoch, primary, attempt, after)));
+        self.attachment.is_prefix = !lane.facts.config.mutation.is(Mutant::StandInForgets);
+        lane.journal_learns(self.id, after);
+    }
+
+    /// Makes the copy that this learner has, complete or not, the copy of a new attempt. The journal needs no item for this,
+    /// because the next records follow those that it has.
+    fn continue_copy(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
+        if let Some(staging) = &mut self.staging {
+            (staging.copy.epoch, staging.primary, staging.attempt) = (self.epoch, primary, attempt);
+            staging.early.clear();
+            staging.early_bytes = 0;
+            staging.adopted.sort_unstable();
+            staging.adopted_earlier = staging.adopted.len();
+        } else if let Some(copy) = &mut self.copy {
+            (copy.epoch, copy.attempt) = (self.epoch, attempt);
+            // A sync that is in progress confirms the copy of the earlier attempt only.
+            if !copy.is_saved && !lane.unsaved.contains(&self.id) {
+                lane.unsaved.push_back(self.id);
+            }
+        }
+    }
+
+    /// The complete copy of this learner, if it belongs to this attempt of `from`.
+    fn completed_in(&self, from: NodeId, attempt: u64) -> Option<&Copy> {
+        let copy = self.copy.as_ref().filter(|_| self.follows(from));
+        copy.filter(|copy| copy.is_current(self.epoch) && copy.attempt == attempt)
+    }
+
+    /// Answers a chunk or an outline that arrives without an unfinished copy. An attempt that continues from a complete copy
+    /// needs nothing of it.
+    pub(super) fn skip_chunk(&self, lane: &mut LaneState, from: NodeId, attempt: u64, answer: &Message<'_>) {
+        match self.has_completed() && self.completed_in(from, attempt).is_some() {
+            true => lane.outbox.send(from, answer),
+            false => lane.stats.refused.unasked += 1,
+        }
     }
 
     /// A chunk of the snapshot.
@@ -118,8 +161,8 @@ impl Partition {
         dedup: &[u8],
     ) {
         let Some(staging) = &mut self.staging else {
-            lane.stats.refused.unasked += 1;
-            return;
+            let answer = Message::SnapshotAck { partition: self.id, attempt, number };
+            return self.skip_chunk(lane, from, attempt, &answer);
         };
         if !staging.is_sent_by(lane, from, attempt, self.epoch) {
             return;
@@ -158,16 +201,17 @@ impl Partition {
             lane.outbox.send(from, &Message::SnapshotDone { partition: id, attempt, verdict });
         };
         let Some(staging) = &mut self.staging else {
-            // The copy is complete already: the answer was lost, or waited for the disk.
-            let copy = self.copy.as_ref();
-            match copy.filter(|copy| copy.is_current(self.epoch) && copy.attempt == attempt) {
-                Some(copy) if matches!(self.role, Role::Follower { primary, .. } if primary == from) => {
-                    let verdict = copy.verdict(lane);
-                    reply(lane, verdict);
-                }
-                _ => lane.stats.refused.unasked += 1,
+            // The copy is complete already: the answer was lost or waited for the disk, or an earlier attempt completed it.
+            let Some(copy) = self.completed_in(from, attempt) else {
+                lane.stats.refused.unasked += 1;
+                return;
+            };
+            if copy.last == sequence && copy.shard.digest() != digest && self.has_completed() {
+                self.give_up_records(lane, Sequence::MAX);
+                return reply(lane, SnapshotVerdict::Different);
             }
-            return;
+            let verdict = copy.verdict(lane);
+            return reply(lane, verdict);
         };
         if !staging.is_sent_by(lane, from, attempt, self.epoch) {
             return;
@@ -179,6 +223,7 @@ impl Partition {
         let equal = staging.copy.shard.len() as u64 == count && staging.copy.shard.digest() == digest;
         if !equal && !lane.facts.config.mutation.is(Mutant::CompleteTooEarly) {
             self.copy.iter_mut().for_each(|base| base.is_spoilt = true);
+            self.give_up_records(lane, Sequence::MAX);
             reply(lane, SnapshotVerdict::Different);
             return;
         }
@@ -222,6 +267,8 @@ impl Staging {
             after,
             first_version: None,
             adopted: Vec::new(),
+            adopted_earlier: 0,
+            has_chunks: false,
             has_lost: false,
             is_journaled: true,
         }
@@ -232,8 +279,13 @@ impl Staging {
         self.attempt
     }
 
+    /// The hashes of the keys whose entries earlier attempts took from the old copy, in order.
+    pub(super) fn adopted_earlier(&self) -> &[u64] {
+        self.adopted.get(..self.adopted_earlier).unwrap_or_default()
+    }
+
     /// The primary that sends it.
-    pub(super) fn primary(&self) -> NodeId {
+    pub(in crate::engine::partition) fn primary(&self) -> NodeId {
         self.primary
     }
 
@@ -293,6 +345,7 @@ impl Staging {
             };
             self.copy.dedup.merge(&table);
         }
+        self.has_chunks = true;
         lane.stats.snapshot_bytes_received += entries.len() as u64;
         let ack = Message::SnapshotAck { partition, attempt: self.attempt, number };
         lane.outbox.send(self.primary, &ack);
@@ -411,7 +464,7 @@ impl Staging {
     }
 
     /// The sequence at which it attached.
-    pub(in crate::engine::partition) fn after(&self) -> Sequence {
+    pub fn after(&self) -> Sequence {
         self.after
     }
 

@@ -1,0 +1,180 @@
+//! Stand-ins: learners that take the writes of a partition while a member with a data directory is away.
+//!
+//! The snapshot for a stand-in is deferred, because the absent member may return with its copy. Until then, the second
+//! copy of a write consists of that eligible replica and the records that the stand-in has received since.
+//!
+//! **Invariant.** A snapshot is deferred only while the learner has every record that it has acknowledged since the
+//! partition table made it a learner. Three rules maintain this:
+//!
+//! 1. A new attempt to attach the learner continues from the records that the learner has, if they are a prefix of the
+//!    primary's log and reach the sequence at which the attempt begins ([`Partition::can_continue_after`]).
+//! 2. While there are eligible replicas, the primary commits nothing without a learner that it is attaching again. So the
+//!    attempt never begins beyond the learner's last record (`Primary::may_commit`).
+//! 3. A learner that has to drop records asks for its snapshot at once ([`Partition::needs_snapshot_now`]). Builds before
+//!    level 4 drop their records silently, so below that level the primary defers only the first attempt.
+
+use super::{Copy, Partition};
+use crate::engine::ids::{NodeId, Sequence, TableVersion};
+use crate::engine::lane::LaneState;
+use crate::engine::table::Assignment;
+
+/// What a learner knows about the records that it has received since the partition table made it a learner.
+#[derive(Debug, Default)]
+pub(super) struct Attachment {
+    /// The table version that made this node a learner.
+    since: Option<TableVersion>,
+    /// Whether the records end in a prefix of the current primary's log. They are in the unfinished copy if there is one,
+    /// and otherwise in the complete copy.
+    pub(super) is_prefix: bool,
+    /// The last dropped record that may have been acknowledged to a client, while the eligible replicas lack it.
+    dropped_until: Option<Sequence>,
+}
+
+/// When this node saw each eligible replica of a partition leave the in-sync set. Every node keeps track of this, so the
+/// delay before a rebuild does not begin again with a new primary.
+#[derive(Debug, Default)]
+pub(super) struct Absences {
+    /// The time is `None` for a replica that is not worth waiting for.
+    since_us: Vec<(NodeId, Option<u64>)>,
+}
+
+impl Absences {
+    /// Takes note of a new assignment. `has_restarted` says that the partition continues from this node's data directory.
+    ///
+    /// After a restart, the primary has no log from which a stand-in could receive the last records that the eligible
+    /// replicas may lack. The two would not add up to a copy, so nothing is deferred.
+    pub(super) fn update(&mut self, assignment: &Assignment, now_us: u64, has_restarted: bool) {
+        let since_us = |node: NodeId| {
+            let known = self.since_us.iter().find(|(known, _)| *known == node);
+            known.map_or(Some(now_us), |&(_, since_us)| since_us).filter(|_| !has_restarted)
+        };
+        self.since_us = assignment.former.iter().map(|former| (former.node, since_us(former.node))).collect();
+    }
+
+    /// The time from which the delay before a rebuild is measured; `None` if there is no delay.
+    pub(super) fn first_us(&self) -> Option<u64> {
+        self.since_us.iter().map(|&(_, since_us)| since_us).min().flatten()
+    }
+}
+
+impl Partition {
+    /// The copy in which this learner has records that a new attempt could continue from.
+    fn continuable(&self) -> Option<&Copy> {
+        let complete = || self.copy.as_ref().filter(|copy| !copy.former && !copy.is_back);
+        let staged = self.staging.as_ref().map(|staging| &staging.copy);
+        staged.or_else(complete).filter(|_| self.attachment.is_prefix)
+    }
+
+    /// Whether this learner can keep its records when the primary sends those after `after`.
+    pub(super) fn can_continue_after(&self, after: Sequence) -> bool {
+        self.continuable().is_some_and(|copy| after <= copy.last)
+    }
+
+    /// Whether this learner has completed its copy, perhaps in an earlier epoch, and the primary's log continues it.
+    pub(super) fn has_completed(&self) -> bool {
+        self.staging.is_none() && self.continuable().is_some()
+    }
+
+    /// Forgets an attachment that a new assignment has ended. Call it before the assignment takes effect.
+    pub(super) fn follow_attachment(&mut self, lane: &LaneState, assignment: &Assignment) {
+        let since = assignment.attachment(lane.facts.me);
+        if since != self.attachment.since {
+            self.attachment = Attachment { since, ..Attachment::default() };
+        }
+        if assignment.former.is_empty() {
+            self.attachment.dropped_until = None;
+        }
+        if self.merging.is_some() && self.staging.is_none() {
+            // An overlay has changed the complete copy, which is no longer the result of a log.
+            self.give_up_records(lane, Sequence::MAX);
+        }
+    }
+
+    /// Decides whether the records of this learner stay valid in the epoch of `assignment`. Call it before the epoch changes.
+    pub(super) fn carry_records_over(&mut self, lane: &mut LaneState, assignment: &Assignment) {
+        let shared_until = self.log_shared_until(lane, assignment);
+        let last = self.continuable().map(|copy| copy.last);
+        if last.zip(shared_until).is_none_or(|(last, shared_until)| last > shared_until) {
+            self.give_up_records(lane, shared_until.unwrap_or(Sequence::MAX));
+            self.drop_staging(lane);
+        }
+    }
+
+    /// The sequence up to which the log of the current primary is known to be the log of the primary in `assignment`.
+    fn log_shared_until(&self, lane: &LaneState, assignment: &Assignment) -> Option<Sequence> {
+        if assignment.primary == self.primary && assignment.epoch == self.epoch.next() {
+            return Some(Sequence::MAX);
+        }
+        if lane.may_have_missed_rebuilds {
+            // The table describes the copy that the node has now, which may be another one.
+            return None;
+        }
+        if assignment.isr.contains(&self.primary) {
+            return Some(Sequence::MAX);
+        }
+        let listed = assignment.former.iter().filter(|former| former.node == self.primary);
+        listed.map(|former| former.shared_until).min()
+    }
+
+    /// No later attempt continues from the records of this learner. Those beyond `shared_until` were never acknowledged.
+    pub(super) fn give_up_records(&mut self, lane: &LaneState, shared_until: Sequence) {
+        let last = self.continuable().map(|copy| copy.last.min(shared_until));
+        let has_records = self.staging.as_ref().is_none_or(|staging| staging.copy.last > staging.after());
+        if has_records && self.stands_in(lane) {
+            self.attachment.dropped_until = self.attachment.dropped_until.max(last);
+        }
+        self.attachment.is_prefix = false;
+    }
+
+    /// Whether the records of this learner end before an acknowledged write that it once had. It must not report them then,
+    /// because the controller takes the last record of the learners as a bound of what was acknowledged.
+    pub(super) fn is_behind_dropped(&self, last: Sequence) -> bool {
+        self.attachment.dropped_until.is_some_and(|dropped| last < dropped)
+    }
+
+    /// Whether this learner lacks records that it has acknowledged, or would lack them after a restart.
+    pub(super) fn needs_snapshot_now(&self) -> bool {
+        self.attachment.dropped_until.is_some()
+            || self.staging.as_ref().is_some_and(|staging| !staging.is_journaled)
+    }
+
+    /// Whether the partition has eligible replicas, which lack the records of its learners.
+    fn stands_in(&self, lane: &LaneState) -> bool {
+        lane.facts.table.assignment(self.id).is_some_and(|assignment| !assignment.former.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::engine::table::Former;
+
+    fn without(nodes: &[u64]) -> Assignment {
+        let former = nodes.iter().map(|&node| Former { node: NodeId(node), shared_until: Sequence::MAX });
+        Assignment { former: former.collect(), ..Assignment::default() }
+    }
+
+    #[test]
+    fn the_delay_begins_with_the_earliest_absence() {
+        let mut absences = Absences::default();
+        for (now_us, nodes, first_us) in [
+            (1, &[7][..], Some(1)),
+            (2, &[7, 8], Some(1)),
+            (3, &[8], Some(2)),
+            (4, &[], None),
+            (5, &[8], Some(5)),
+        ] {
+            absences.update(&without(nodes), now_us, false);
+            assert_eq!(absences.first_us(), first_us, "at {now_us}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_deferred_after_a_restart() {
+        let mut absences = Absences::default();
+        absences.update(&without(&[7]), 1, false);
+        absences.update(&without(&[7]), 2, true);
+        absences.update(&without(&[7, 8]), 3, false);
+        assert_eq!(absences.first_us(), None);
+    }
+}

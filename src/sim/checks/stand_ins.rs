@@ -1,0 +1,47 @@
+//! (k) A snapshot waits for the return of an eligible replica only while the learner has all committed records that it
+//! has received. They are the second copy of those writes.
+
+use super::{Finding, Seen};
+use crate::engine::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
+use crate::engine::partition::Role;
+use std::collections::BTreeMap;
+
+/// A learner's attachment, and the eligible replica for which it stands in.
+type StandIn = (Incarnation, PartitionId, NodeId, TableVersion, NodeId);
+
+/// The stand-ins that were seen with committed records.
+#[derive(Debug, Default)]
+pub(super) struct StandIns {
+    /// The sequence after which the records of each began.
+    began_after: BTreeMap<StandIn, Sequence>,
+}
+
+impl StandIns {
+    /// Checks the learners of a primary whose snapshots are deferred.
+    pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
+        let Seen { cluster, node, engine, incarnation, partition, .. } = seen;
+        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.copy) else { return Ok(()) };
+        let id = partition.id;
+        let Some(assignment) = engine.table().assignment(id) else { return Ok(()) };
+        let Some(absent) = assignment.former.first() else { return Ok(()) };
+        for follower in primary.followers.iter().filter(|it| it.sending().is_some_and(|it| it.is_deferred)) {
+            let learner = follower.node;
+            let staging =
+                cluster.engine(learner).partitions().get(id.index()).and_then(|it| it.staging.as_ref());
+            let staging = staging.filter(|staging| staging.attempt() == follower.attempt);
+            let (Some(staging), Some(since)) = (staging, assignment.attachment(learner)) else { continue };
+            let (key, after) = ((incarnation, id, learner, since, absent.node), staging.after());
+            match self.began_after.get(&key) {
+                Some(&first) if first < after => {
+                    return Err(format!(
+                        "{node} {id}: learner {learner} had the records after {first} and has only those after {after}, \
+                         but its snapshot is deferred"
+                    ));
+                }
+                None if copy.commit > after => drop(self.began_after.insert(key, after)),
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,355 @@
+//! Acknowledged writes keep their copies while a member with a data directory is away and learners stand in for it.
+
+use super::cluster::Cluster;
+use super::disk_tests::{KEYS, audit, empty_cluster, seat, write};
+use super::testing::{SECOND_US, submit, whole};
+use crate::engine::config::EngineConfig;
+use crate::engine::ids::{Level, NodeId, PartitionId};
+use crate::engine::journal::Position;
+use crate::engine::mutants::Mutation;
+use crate::engine::partition::Partition;
+use crate::engine::table::{Assignment, TableChange};
+use std::sync::Arc;
+
+const SEEDS: u64 = 3;
+
+/// A cluster whose first node has been killed, and which has acknowledged the writes of round 1 since.
+struct Absence {
+    cluster: Cluster,
+    nodes: Vec<NodeId>,
+    /// When the first node was killed.
+    since_us: u64,
+}
+
+impl Absence {
+    fn new(seed: u64, count: u16, replicas: u8) -> Absence {
+        Absence::of(empty_cluster(seed, replicas, Mutation::default()), count)
+    }
+
+    fn of(mut cluster: Cluster, count: u16) -> Absence {
+        let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(seat(machine))).collect();
+        assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
+        write(&mut cluster, nodes[0], 0);
+        cluster.run(3 * SECOND_US);
+        let since_us = cluster.now().mono_us;
+        cluster.crash(nodes[0]);
+        cluster.run(12 * SECOND_US);
+        write(&mut cluster, nodes[1], 1);
+        let absence = Absence { cluster, nodes, since_us };
+        assert!(!absence.short().is_empty(), "no learner stands in");
+        absence
+    }
+
+    /// The partitions of which the absent node is an eligible replica.
+    fn short(&self) -> Vec<(PartitionId, Arc<Assignment>)> {
+        let table = self.cluster.agreed().expect("a table");
+        let all = table.partition_ids().zip(table.partitions.iter().cloned());
+        all.filter(|(_, held)| held.former.iter().any(|former| former.node == self.nodes[0])).collect()
+    }
+
+    fn partition(&self, node: NodeId, id: PartitionId) -> &Partition {
+        &self.cluster.engine(node).partitions()[id.index()]
+    }
+
+    /// Bytes of snapshots that the nodes have sent, the dead ones included.
+    fn sent_bytes(&self) -> u64 {
+        self.nodes.iter().map(|&node| self.cluster.engine(node).stats().snapshot_bytes_sent).sum()
+    }
+
+    /// Begins a new epoch in every partition but the first, with the same primary.
+    fn swap_databases(&mut self) {
+        let node = self.nodes[2];
+        for databases in (1..15).step_by(2).map(|number| [number, number + 1]).chain([[15, 1]]) {
+            let swap = self.cluster.input(node, |engine, _| engine.swap(databases).ok()).expect("a request");
+            let is_done = |cluster: &Cluster| cluster.engine(node).table().swaps.get(&node) == Some(&swap);
+            assert!(self.cluster.run_until(5 * SECOND_US, is_done), "{databases:?} are not swapped");
+        }
+    }
+
+    /// Begins a new epoch in the partitions that have stand-ins, by one entry with this change for each.
+    fn change_epochs(&mut self, change: fn(PartitionId, &Assignment) -> TableChange) {
+        let short = self.short();
+        let entry: Vec<TableChange> = short.iter().map(|(id, held)| change(*id, held)).collect();
+        // Only the leader's proposal has an effect.
+        for node in self.cluster.live() {
+            self.cluster.propose(node, entry.clone());
+        }
+        self.cluster.run(SECOND_US);
+        let table = self.cluster.agreed().expect("a table");
+        assert!(short.iter().all(|(id, held)| table.partitions[id.index()].epoch > held.epoch));
+    }
+
+    /// Replaces the link between two nodes.
+    fn relink(&mut self, one: NodeId, other: NodeId) {
+        self.cluster.network.unlink(one, other);
+        self.cluster.input(one, |engine, now| engine.link_down(now, other));
+        self.cluster.input(other, |engine, now| engine.link_down(now, one));
+        self.cluster.connect(one, other);
+    }
+
+    /// Asserts that the absent node's copies and the records of the stand-ins contain every committed write.
+    fn assert_stand_ins_complete_the_copies(&self) {
+        let short = self.short();
+        assert!(!short.is_empty(), "no learner stands in");
+        for (id, held) in short {
+            let copy_at = |node| self.partition(node, id).copy.as_ref().expect("a copy");
+            let (kept, commit) = (copy_at(self.nodes[0]).last, copy_at(held.primary).commit);
+            let stagings = held.learners.iter().filter_map(|&node| self.partition(node, id).staging.as_ref());
+            let ranges: Vec<_> = stagings.map(|staging| (staging.after(), staging.copy.last)).collect();
+            let is_complete = ranges.iter().any(|&(after, last)| after <= kept && last >= commit);
+            assert!(
+                is_complete,
+                "{id}: the absent node has {kept} of {commit} records, the learners {ranges:?}"
+            );
+        }
+    }
+
+    /// Asserts that no write loses a copy in a `disturbance`, and that no snapshot is needed for that.
+    fn survives(&mut self, disturbance: impl FnOnce(&mut Absence)) {
+        let before = self.sent_bytes();
+        disturbance(self);
+        self.cluster.run(2 * SECOND_US);
+        self.assert_stand_ins_complete_the_copies();
+        assert_eq!(self.sent_bytes(), before, "the partitions were copied before the delay was over");
+    }
+
+    /// Kills the second node for good, lets the first one return, and reads the writes of a round.
+    fn lose_the_second_node(&mut self, round: u64) {
+        self.cluster.crash(self.nodes[1]);
+        self.cluster.start_on(seat(0));
+        // The cluster waits for the second node, too, before it replaces that node's copies.
+        let us_max = EngineConfig::default().rebuild_after_us + 45 * SECOND_US;
+        assert!(self.cluster.run_until(us_max, whole), "{:?}", self.cluster.agreed());
+        let reader = self.cluster.live()[0];
+        audit(&mut self.cluster, reader, round);
+    }
+
+    /// Asserts that all partitions have their copies again long before the delay of a rebuild is over.
+    fn assert_rebuilt_at_once(&mut self) {
+        assert!(self.cluster.run_until(20 * SECOND_US, whole), "{:?}", self.cluster.agreed());
+        assert!(self.cluster.now().mono_us < self.since_us + EngineConfig::default().rebuild_after_us);
+    }
+}
+
+fn cancel_handover(partition: PartitionId, held: &Assignment) -> TableChange {
+    TableChange::CancelHandover { partition, epoch: held.epoch }
+}
+
+fn hand_over(partition: PartitionId, held: &Assignment) -> TableChange {
+    let to = *held.isr.iter().find(|&&node| node != held.primary).expect("a backup");
+    TableChange::Handover { partition, epoch: held.epoch, to }
+}
+
+#[test]
+fn a_stand_in_keeps_its_records_when_databases_are_swapped() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 3, 2);
+        absence.survives(Absence::swap_databases);
+        absence.lose_the_second_node(1);
+    }
+}
+
+#[test]
+fn a_stand_in_keeps_its_records_when_a_handover_is_cancelled() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 3, 2);
+        absence.survives(|absence| absence.change_epochs(cancel_handover));
+        absence.lose_the_second_node(1);
+    }
+}
+
+#[test]
+fn a_stand_in_keeps_its_records_over_a_new_link() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 3, 2);
+        absence.survives(|absence| absence.relink(absence.nodes[1], absence.nodes[2]));
+        absence.lose_the_second_node(1);
+    }
+}
+
+#[test]
+fn a_stand_in_keeps_its_records_when_another_primary_takes_over() {
+    for seed in 0..SEEDS {
+        Absence::new(seed, 4, 3).survives(|absence| absence.change_epochs(hand_over));
+    }
+}
+
+#[test]
+fn a_stand_in_keeps_its_records_after_a_failover() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 5, 3);
+        let (id, held) = absence.short().remove(0);
+        absence.cluster.crash(held.primary);
+        absence.cluster.run(12 * SECOND_US);
+        assert!(absence.short().iter().any(|(other, now)| *other == id && now.primary != held.primary));
+        absence.assert_stand_ins_complete_the_copies();
+    }
+}
+
+/// With two stand-ins, a write has enough copies without one of them.
+#[test]
+fn nothing_is_committed_without_a_stand_in_that_is_attached_again() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 4, 2);
+        let (id, held) = absence.short().remove(0);
+        let (primary, first) = (held.primary, held.learners[0]);
+        let second = *absence.nodes[1..].iter().find(|&&node| !held.holds(node)).expect("another node");
+        for node in absence.cluster.live() {
+            let entry = vec![TableChange::AddLearner { partition: id, epoch: held.epoch, node: second }];
+            absence.cluster.propose(node, entry);
+        }
+        absence.cluster.run(SECOND_US);
+        assert!(absence.partition(second, id).staging.is_some());
+        absence.survives(|absence| {
+            absence.cluster.network.slow_down(first, 50_000);
+            absence.relink(primary, first);
+            for number in 0..10 * KEYS {
+                let key = format!("k{}", number % KEYS);
+                submit(&mut absence.cluster, primary, 2_000_000 + number, &[b"SET", key.as_bytes(), b"v2"]);
+                absence.cluster.run(500);
+            }
+        });
+    }
+}
+
+/// The journal of the stand-in has the records of all attempts as one sequence.
+#[test]
+fn the_records_of_several_attempts_survive_an_outage() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 3, 2);
+        absence.swap_databases();
+        for number in 0..KEYS {
+            let key = format!("later{number}");
+            submit(
+                &mut absence.cluster,
+                absence.nodes[1],
+                2_000_000 + number,
+                &[b"SET", key.as_bytes(), b"v"],
+            );
+        }
+        absence.cluster.run(SECOND_US);
+        absence.cluster.crash(absence.nodes[2]);
+        absence.cluster.crash(absence.nodes[1]);
+        absence.cluster.start_on(seat(2));
+        absence.lose_the_second_node(1);
+    }
+}
+
+/// The learner is attached again after it has completed its copy, and before the partition table says so.
+#[test]
+fn a_stand_in_keeps_a_complete_copy() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 3, 2);
+        let (primary, learner) = (absence.nodes[1], absence.nodes[2]);
+        let (id, _) = absence.short().into_iter().find(|(_, held)| held.primary == primary).expect("one");
+        let attempt = |cluster: &Cluster| {
+            let Partition { staging, copy, .. } = &cluster.engine(learner).partitions()[id.index()];
+            staging.as_ref().map(|staging| staging.attempt()).or(copy.as_ref().map(|copy| copy.attempt))
+        };
+        let is_complete =
+            |cluster: &Cluster| cluster.engine(learner).partitions()[id.index()].staging.is_none();
+        assert!(absence.cluster.run_until(60 * SECOND_US, is_complete));
+        let first = attempt(&absence.cluster);
+        absence.relink(primary, learner);
+        assert!(absence.cluster.run_until(SECOND_US, |cluster| attempt(cluster) != first));
+        assert!(is_complete(&absence.cluster), "seed {seed}: the copy was begun again");
+        match seed % 2 {
+            0 => absence.lose_the_second_node(1),
+            _ => assert!(absence.cluster.run_until(5 * SECOND_US, whole), "{:?}", absence.cluster.agreed()),
+        }
+    }
+}
+
+/// The primary dies when only the stand-in has received its last writes.
+#[test]
+fn a_stand_in_that_is_ahead_of_the_next_primary_is_rebuilt_at_once() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 5, 3);
+        let (id, held) = absence.short().remove(0);
+        let backup = *held.isr.iter().find(|&&node| node != held.primary).expect("a backup");
+        absence.cluster.network.cut(held.primary, backup);
+        for number in 0..4 * KEYS {
+            let key = format!("in-doubt{number}");
+            submit(&mut absence.cluster, held.primary, 2_000_000 + number, &[b"SET", key.as_bytes(), b"v"]);
+        }
+        absence.cluster.run(SECOND_US / 10);
+        let learner = held.learners[0];
+        let received = absence.partition(learner, id).staging.as_ref().expect("records").copy.last;
+        assert!(received > absence.partition(backup, id).copy.as_ref().expect("a copy").last);
+        absence.cluster.crash(held.primary);
+        let is_in_sync = |cluster: &Cluster| {
+            cluster.agreed().is_some_and(|table| table.partitions[id.index()].isr.contains(&learner))
+        };
+        assert!(absence.cluster.run_until(20 * SECOND_US, is_in_sync), "seed {seed}");
+        audit(&mut absence.cluster, backup, 1);
+    }
+}
+
+#[test]
+fn a_stand_in_that_restarts_is_rebuilt_at_once() {
+    for seed in 0..SEEDS {
+        for count in [3, 5] {
+            let mut absence = Absence::new(seed, count, 2);
+            let (id, held) = absence.short().remove(0);
+            let machine = absence.nodes.iter().position(|&node| node == held.learners[0]).expect("a node");
+            absence.cluster.crash(held.learners[0]);
+            absence.cluster.start_on(seat(machine as u16));
+            let has_two_copies = |cluster: &Cluster| {
+                cluster.agreed().is_some_and(|table| table.partitions[id.index()].isr.len() >= 2)
+            };
+            assert!(absence.cluster.run_until(20 * SECOND_US, has_two_copies), "seed {seed}, {count} nodes");
+            audit(&mut absence.cluster, held.primary, 1);
+        }
+    }
+}
+
+#[test]
+fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
+    for seed in 0..SEEDS {
+        let mut absence = Absence::new(seed, 3, 2);
+        let (learner, before) = (absence.nodes[2], absence.short().len());
+        absence.cluster.input(learner, |engine, _| {
+            // Compaction passes over all partitions, and only those with a learner's records still need old segments.
+            for step in 0..1_000 {
+                engine.rewrite(Position(u64::MAX / 2 + step), 1 << 20);
+            }
+            assert!(engine.needs_segments());
+            engine.let_segments_go();
+        });
+        absence.cluster.run(5 * SECOND_US);
+        assert_eq!(absence.short().len(), before - 1, "seed {seed}");
+    }
+}
+
+/// A learner of an earlier build drops its records whenever it is attached.
+#[test]
+fn below_level_4_a_stand_in_that_is_attached_again_is_rebuilt_at_once() {
+    for seed in 0..SEEDS {
+        let mut cluster = empty_cluster(seed, 2, Mutation::default());
+        cluster.level_max = Level(3);
+        let mut absence = Absence::of(cluster, 3);
+        match seed % 2 {
+            0 => absence.change_epochs(cancel_handover),
+            _ => absence.relink(absence.nodes[1], absence.nodes[2]),
+        }
+        absence.assert_rebuilt_at_once();
+    }
+}
+
+#[test]
+fn the_delay_of_a_rebuild_is_measured_from_the_loss_of_the_member() {
+    let delay_us = EngineConfig::default().rebuild_after_us;
+    for seed in 0..SEEDS {
+        for (count, replicas, change) in [(3, 2, cancel_handover as fn(_, &_) -> _), (4, 3, hand_over)] {
+            let mut absence = Absence::new(seed, count, replicas);
+            let before = absence.sent_bytes();
+            while absence.cluster.now().mono_us < absence.since_us + delay_us - 10 * SECOND_US {
+                absence.cluster.run(7 * SECOND_US);
+                absence.change_epochs(change);
+            }
+            assert_eq!(absence.sent_bytes(), before, "seed {seed}, {replicas} replicas");
+            let is_rebuilt = absence.cluster.run_until(20 * SECOND_US, whole);
+            assert!(is_rebuilt, "seed {seed}, {replicas} replicas: {:?}", absence.cluster.agreed());
+        }
+    }
+}
