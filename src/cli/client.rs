@@ -136,7 +136,7 @@ pub enum DataCommand {
     /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
     /// folder.
     Leave(At<leave::LeaveArgs>),
-    /// Copy all keys of a running cluster to a file, in the format of Redis's dump.rdb
+    /// Copy all keys of a running cluster, or of a data directory, to a file, in the format of Redis's dump.rdb
     ///
     /// Each key is copied as it is at one moment, and different keys at different ones: don't rename keys or swap
     /// databases meanwhile. Locks are left out.

@@ -270,7 +270,29 @@ fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         ByteSize(replay.bytes),
         seconds(replay.ms),
         ByteSize(folder.rewritten_bytes),
-    )
+    )?;
+    for set in &folder.set_aside {
+        writeln!(
+            text,
+            "set aside {} ago: {} keys, {}, because {}\n  to inspect it: ringdove backup --from {} FILE",
+            span(set.age_s),
+            set.keys,
+            ByteSize(set.bytes),
+            visible(&set.reason),
+            visible(&set.path),
+        )?;
+    }
+    Ok(())
+}
+
+/// A duration in its largest sensible unit.
+fn span(seconds: u64) -> String {
+    match seconds {
+        ..120 => format!("{seconds} s"),
+        120..7_200 => format!("{} min", seconds / 60),
+        7_200..172_800 => format!("{} h", seconds / 3_600),
+        _ => format!("{} days", seconds / 86_400),
+    }
 }
 
 fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {

@@ -9,6 +9,7 @@
 //! was received: the lease check of a read relies on it.
 
 mod availability;
+mod compacting;
 mod databases;
 mod frames;
 mod giving_way;

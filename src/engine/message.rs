@@ -314,6 +314,9 @@ pub enum Message<'a> {
         /// The `id` of the [`Message::Forward`].
         id: u64,
     },
+    /// Whether the sender's disk is full, so that primaries refuse the writes that it would have to keep. A node repeats
+    /// this while its disk stays full.
+    DiskFull(bool),
     /// Consecutive records of one partition, from its primary. Not in postcard's layout, hence the last variant:
     /// serde would number variants after it differently for writing and for reading.
     #[serde(skip)]
@@ -340,6 +343,7 @@ impl Message<'_> {
             | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
+            Message::DiskFull(_) => Level(4),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
             _ => Level::FIRST,

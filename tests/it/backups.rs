@@ -1,7 +1,8 @@
 //! `ringdove backup` and `ringdove restore`, also with files of a Redis server.
 
+use crate::data_folder::serve;
 use crate::differential::RedisServer;
-use crate::harness::cluster::Cluster;
+use crate::harness::cluster::{Cluster, turn};
 use crate::harness::process::{Process, ringdove, start};
 use crate::harness::resp::Resp;
 use crate::harness::tools;
@@ -13,7 +14,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;
 use std::net::SocketAddr;
-use std::path::Path;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -246,4 +248,143 @@ fn a_dumb_terminal_gets_no_escape_sequences() {
         let output = command.output().expect("it runs");
         assert!(output.status.success() && output.stdout.contains(&0x1b) == has_escapes, "{output:?}");
     }
+}
+
+/// Runs `backup --from`, and returns whether it succeeded, and what it said.
+pub fn back_up_directory(directory: &Path, file: &Path, flags: &[&str]) -> (bool, String) {
+    let output = ringdove().args(["backup", "--from"]).args([directory, file]).args(flags).output();
+    let output = output.expect("the program runs");
+    (output.status.success(), String::from_utf8_lossy(&output.stderr).into_owned())
+}
+
+/// Starts a new node, and loads a backup into it.
+pub fn restored(file: &Path) -> Process {
+    let node = start(&[]);
+    node.serve();
+    let (is_restored, said) = run("restore", file, &node, &[]);
+    assert!(is_restored, "{said}");
+    node
+}
+
+/// The files below a directory, with their lengths and the times of their last changes.
+fn listing(directory: &Path) -> Vec<(PathBuf, u64, std::time::SystemTime)> {
+    let mut found = Vec::new();
+    for entry in fs::read_dir(directory).expect("a directory") {
+        let path = entry.expect("an entry").path();
+        let metadata = fs::metadata(&path).expect("a file");
+        if metadata.is_dir() {
+            found.extend(listing(&path));
+        }
+        found.push((path, metadata.len(), metadata.modified().expect("a time")));
+    }
+    found.sort();
+    found
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_directory_of_a_stopped_node_becomes_a_backup() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (data, file) = (root.path().join("data"), root.path().join("all.rdb"));
+    let mut node = serve(&data, &[]);
+    fill(node.resp);
+    let mut client = Resp::connect(node.resp).expect("it accepts");
+    for command in [
+        "HPEXPIREAT large 4102444800000 FIELDS 1 f17",
+        "SET deleted value",
+        "DEL deleted",
+        "SET expired value PX 1",
+        "SELECT 5",
+        "SET swapped database",
+        "SWAPDB 5 6",
+    ] {
+        assert!(client.words(command).expect("a reply").error().is_none(), "{command}");
+    }
+    let visits = async |node: &Process| {
+        let client = Client::connect(ClientConfig::new([node.quic.to_string()])).await.expect("it is up");
+        client.map::<str, u64>("visits").await.expect("a map")
+    };
+    visits(&node).await.set("page", &17).await.expect("it is set");
+    let expected = replies(node.resp);
+
+    let (saved, said) = back_up_directory(&data, &file, &[]);
+    assert!(!saved && said.contains(&format!("in use by a running node (process {})", node.pid())), "{said}");
+    assert!(!file.exists());
+    node.kill();
+    let before = listing(&data);
+    let (saved, said) = back_up_directory(&data, &file, &[]);
+    assert!(
+        saved && said.contains("11 keys") && said.contains("256 of the cluster's 256 partitions"),
+        "{said}"
+    );
+    assert_eq!(listing(&data), before, "the directory is only read");
+
+    let target = restored(&file);
+    assert_eq!(replies(target.resp), expected);
+    assert_eq!(visits(&target).await.get("page").await, Ok(Some(17)));
+    let mut client = Resp::connect(target.resp).expect("it accepts");
+    let expiries = client.words("HPEXPIRETIME large FIELDS 2 f17 f18").expect("a reply");
+    assert_eq!(expiries, Reply::Array([4_102_444_800_000, -1].map(Reply::Integer).into()));
+    client.words("SELECT 6").expect("a reply");
+    assert_eq!(client.words("GET swapped").expect("a reply"), Reply::Bulk(b"database".to_vec()));
+}
+
+#[test]
+fn the_backup_of_one_directory_says_which_part_of_the_cluster_it_has() {
+    let _turn = turn();
+    let root = tempfile::tempdir().expect("a directory");
+    let directories = ["0", "1"].map(|name| root.path().join(name));
+    let mut first = serve(&directories[0], &["--replicas", "1"]);
+    let mut second = serve(&directories[1], &["--replicas", "1", "--seed", &first.quic.to_string()]);
+    eventually("the partitions are balanced", Duration::from_secs(60), || {
+        let shares: Vec<_> = second.status()?.members.iter().map(|member| member.primaries).collect();
+        if shares == [128, 128] { Ok(()) } else { Err(format!("{shares:?}")) }
+    });
+    crate::set_aside::settled(&[&first, &second]);
+    let mut client = Resp::connect(first.resp).expect("it accepts");
+    for key in 0..1_000 {
+        assert!(client.words(&format!("SET key{key} {key}")).expect("a reply").error().is_none());
+    }
+    first.kill();
+    second.kill();
+    let files = ["0.rdb", "1.rdb"].map(|name| root.path().join(name));
+    for (directory, file) in directories.iter().zip(&files) {
+        let (saved, said) = back_up_directory(directory, file, &[]);
+        assert!(saved && said.contains("128 of the cluster's 256 partitions"), "{said}");
+    }
+    let target = restored(&files[0]);
+    assert!(run("restore", &files[1], &target, &["--over"]).0);
+    assert_eq!(Resp::connect(target.resp).unwrap().words("DBSIZE").unwrap(), Reply::Integer(1_000));
+}
+
+#[test]
+fn directories_of_earlier_builds_become_backups() {
+    let root = tempfile::tempdir().expect("a directory");
+    let directories = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/folders"));
+    for directory in directories.expect("directories").map(|entry| entry.expect("an entry").path()) {
+        let (saved, said) = back_up_directory(&directory, &root.path().join("file.rdb"), &[]);
+        assert!(saved && said.contains(" 9 keys"), "{directory:?}: {said}");
+    }
+}
+
+#[test]
+fn a_directory_that_cannot_be_backed_up_is_named_with_the_remedy() {
+    let root = tempfile::tempdir().expect("a directory");
+    let (data, file) = (root.path().join("data"), root.path().join("all.rdb"));
+    let refuses = |directory: &Path, reason: &str| {
+        let (saved, said) = back_up_directory(directory, &file, &[]);
+        assert!(!saved && said.contains(reason) && !file.exists(), "{said}");
+    };
+    refuses(&data, "cannot read this directory");
+    refuses(root.path(), "neither the data directory of a node nor data that was set aside");
+    let mut node = serve(&data, &[]);
+    let mut client = Resp::connect(node.resp).expect("it accepts");
+    for key in 0..200 {
+        assert!(client.words(&format!("SET key{key} {}", "x".repeat(1_000))).unwrap().error().is_none());
+    }
+    node.stop(Duration::from_secs(20));
+    let segment = fs::File::options().write(true).open(data.join("journal/000000000001.log"));
+    segment.expect("a segment").write_all_at(b"!", 100_000).expect("it is written");
+    refuses(&data, "--skip-damaged");
+    let (saved, said) = back_up_directory(&data, &file, &["--skip-damaged"]);
+    assert!(saved && said.contains("of damaged data") && said.contains("199 keys"), "{said}");
 }

@@ -21,7 +21,8 @@ use std::time::Duration;
 
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 
-fn serve(folder: &Path, flags: &[&str]) -> Process {
+/// Starts a node with this data directory, and waits until it serves.
+pub fn serve(folder: &Path, flags: &[&str]) -> Process {
     let folder = folder.to_str().expect("UTF-8");
     let node = start(&[&["--data", folder], flags].concat());
     node.serve();
@@ -89,6 +90,11 @@ fn a_node_returns_with_all_kinds_of_data() {
 
 /// Runs the program with an empty disk of its own at `at`, which ends with it; `None` if this system allows that not.
 fn with_disk(at: &Path, options: &str) -> Option<Command> {
+    mounted(at, options, ringdove().get_program())
+}
+
+/// The same for any program.
+pub fn mounted(at: &Path, options: &str, program: &OsStr) -> Option<Command> {
     let unshare = tools::find(&["unshare"])?;
     let run = |program: &OsStr| {
         let mut command = Command::new(&unshare);
@@ -100,7 +106,7 @@ fn with_disk(at: &Path, options: &str) -> Option<Command> {
         tools::missing("this system allows no mounts in a namespace");
         return None;
     }
-    Some(run(ringdove().get_program()))
+    Some(run(program))
 }
 
 #[test]

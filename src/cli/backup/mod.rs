@@ -1,5 +1,6 @@
 //! `ringdove backup` and `ringdove restore`: all keys of a cluster to a file, and back.
 
+mod directory;
 mod load;
 mod save;
 mod source;

@@ -1,12 +1,13 @@
 //! `ringdove backup`.
 
-use super::patiently;
+use super::{directory, patiently};
 use crate::cli::client::Connection;
 use crate::cli::progress::Progress;
 use crate::cli::signals::Signals;
 use crate::cli::{Failure, Outcome, block_on};
 use clap::Args;
 use ringdove::config::{ByteSize, path, visible};
+use ringdove::engine::journal::export::Export;
 use ringdove::engine::rdb::file::{FileWriter, LARGE, is_map, map_of};
 use ringdove::engine::resp::Reply;
 use ringdove::{Caller, Client, Error};
@@ -28,11 +29,36 @@ pub struct SaveArgs {
     /// The file; one with this name is replaced once the backup is complete. `-` is standard output
     #[arg(value_parser = path())]
     file: PathBuf,
+    /// Back up this directory instead of a running cluster: the --data of a stopped node, or data that a node has set aside
+    ///
+    /// The directory is only read. Its entries are loaded into memory, so this needs as much memory as the node did. One
+    /// node has only a part of a larger cluster's data: the command says how many partitions the directory held.
+    ///
+    /// `ringdove status` lists the data that a node has set aside. It can be backed up while that node runs.
+    #[arg(long, value_name = "DIR", value_parser = path())]
+    from: Option<PathBuf>,
+    /// With --from: skip damaged parts of the directory. Keys may then be missing, have older values, or be back
+    #[arg(long, requires = "from")]
+    skip_damaged: bool,
+}
+
+/// Where the keys come from.
+enum Origin<'a> {
+    Cluster(&'a Connection),
+    Directory(Box<Export>),
+}
+
+impl Origin<'_> {
+    async fn copy<W: Write>(&mut self, out: W) -> Result<(Saved, W), Failure> {
+        match self {
+            Origin::Cluster(connection) => copy(connection, out).await,
+            Origin::Directory(export) => directory::write(export, out).await,
+        }
+    }
 }
 
 /// The numbers of copied keys and bytes.
-#[derive(Default)]
-struct Saved {
+pub(super) struct Saved {
     keys: u64,
     bytes: u64,
 }
@@ -40,12 +66,16 @@ struct Saved {
 pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
     let shown = visible(&args.file.to_string_lossy());
     let failed = |error: io::Error| Failure(format!("{shown}: {error}"));
+    let mut origin = match &args.from {
+        Some(path) => Origin::Directory(Box::new(directory::read(path, args.skip_damaged)?)),
+        None => Origin::Cluster(connection),
+    };
     let saved = if args.file == Path::new("-") {
-        block_on(copy(connection, io::stdout().lock()))?.0
+        block_on(origin.copy(io::stdout().lock()))?.0
     } else if fs::metadata(&args.file).is_ok_and(|found| !found.is_file()) {
         // A pipe or a device.
         let file = OpenOptions::new().write(true).open(&args.file).map_err(failed)?;
-        block_on(copy(connection, file))?.0
+        block_on(origin.copy(file))?.0
     } else {
         let wanted = behind_links(&args.file).map_err(failed)?;
         block_on(async {
@@ -53,7 +83,7 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
             let mut signals = Signals::catch()?;
             let unfinished = Unfinished::create(&wanted).map_err(failed)?;
             let (saved, file) = tokio::select! {
-                copied = copy(connection, &unfinished.file) => copied?,
+                copied = origin.copy(&unfinished.file) => copied?,
                 () = signals.next() => return Err(Failure(format!("interrupted: {shown} was not written"))),
             };
             file.sync_all().map_err(failed)?;
@@ -62,6 +92,9 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
         })?
     };
     eprintln!("ringdove: {} keys, {} in {shown}", saved.keys, ByteSize(saved.bytes));
+    if let Origin::Directory(export) = &origin {
+        eprintln!("ringdove: {}", directory::describe(export.coverage()));
+    }
     Ok(ExitCode::SUCCESS)
 }
 
@@ -107,13 +140,25 @@ impl Drop for Unfinished {
     }
 }
 
-async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), Failure> {
-    let client = Client::connect(connection.config()?).await?;
+/// Begins a backup file.
+pub(super) fn begin_file<W: Write>(out: W) -> io::Result<FileWriter<BufWriter<W>>> {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     let fields = [("ringdove-ver", env!("CARGO_PKG_VERSION")), ("ctime", &since_1970.as_secs().to_string())];
-    let mut writer = FileWriter::new(BufWriter::with_capacity(1 << 20, out), &fields)?;
+    FileWriter::new(BufWriter::with_capacity(1 << 20, out), &fields)
+}
+
+/// Completes a backup file with this many keys.
+pub(super) fn end_file<W: Write>(writer: FileWriter<BufWriter<W>>, keys: u64) -> Result<(Saved, W), Failure> {
+    let saved = Saved { keys, bytes: writer.bytes };
+    let out = writer.end()?.into_inner().map_err(io::IntoInnerError::into_error)?;
+    Ok((saved, out))
+}
+
+async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), Failure> {
+    let client = Client::connect(connection.config()?).await?;
+    let mut writer = begin_file(out)?;
     let partitions = u64::from(client.view().await?.partition_count());
-    let (mut saved, mut progress, mut maps) = (Saved::default(), Progress::new(), HashSet::new());
+    let (mut keys, mut progress, mut maps) = (0, Progress::new(), HashSet::new());
     let mut cursor = b"0".to_vec();
     loop {
         let (next, mut records) = page(&client, &cursor).await?;
@@ -123,7 +168,7 @@ async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), F
                 Some(&LARGE) => {
                     if let Some(entry) = large(&client, *database, &record[1..]).await? {
                         writer.entry(*database, &entry)?;
-                        saved.keys += 1;
+                        keys += 1;
                     }
                 }
                 // Each page defines the maps of its entries.
@@ -134,14 +179,14 @@ async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), F
                 }
                 _ => {
                     writer.entry(*database, record)?;
-                    saved.keys += 1;
+                    keys += 1;
                 }
             }
         }
         progress.state(|| {
             let at: u64 = std::str::from_utf8(&next).ok().and_then(|at| at.parse().ok()).unwrap_or(0);
             let percent = u128::from(at) * 100 / (u128::from(partitions.max(1)) << CURSOR_BITS);
-            format!("{} keys, {}, {percent} %", saved.keys, ByteSize(writer.bytes))
+            format!("{keys} keys, {}, {percent} %", ByteSize(writer.bytes))
         });
         if next == b"0" {
             break;
@@ -149,9 +194,7 @@ async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), F
         cursor = next;
     }
     progress.clear();
-    saved.bytes = writer.bytes;
-    let out = writer.end()?.into_inner().map_err(io::IntoInnerError::into_error)?;
-    Ok((saved, out))
+    end_file(writer, keys)
 }
 
 /// The next cursor, and records with the numbers of their databases.

@@ -266,6 +266,12 @@ fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
         "Whether compaction is in progress: live data is written again, so that old parts of the journal can be removed.",
         f64::from(u8::from(folder.is_rewriting)),
     );
+    single(
+        "ringdove_set_aside",
+        "Sets of data that the node has kept on its disk when it gave way to another incarnation of its cluster.",
+        folder.set_aside.len() as f64,
+    );
+    single("ringdove_set_aside_bytes", "Bytes of the data that is set aside.", folder.set_aside_bytes as f64);
     if let (Some(bytes), Some(free_bytes)) = (folder.disk_bytes, folder.disk_free_bytes) {
         single("ringdove_disk_bytes", "Bytes of the disk with the data folder.", bytes as f64);
         single("ringdove_disk_free_bytes", "Bytes of that disk that are free.", free_bytes as f64);
@@ -370,6 +376,8 @@ mod tests {
                 "ringdove_journal_replay_left_bytes 0",
                 "ringdove_journal_replay_seconds 0",
                 "ringdove_journal_rewriting 0",
+                "ringdove_set_aside 0",
+                "ringdove_set_aside_bytes 0",
                 "ringdove_journal_rewritten_bytes_total 0",
                 "ringdove_journal_info{sync=\"everysec\"} 1",
             ]

@@ -12,8 +12,8 @@ mod fake;
 
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
-    ClusterStatus, CopyingStatus, DataFolderView, DatabaseView, Health, MemberView, MigrationStatus,
-    PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing,
+    AsideView, ClusterStatus, CopyingStatus, DataFolderView, DatabaseView, Health, MemberView,
+    MigrationStatus, PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing,
 };
 
 use axum::Router;

@@ -287,6 +287,26 @@ pub struct DataFolderView {
     pub replay: ReplayView,
     /// What is wrong, in words.
     pub fault: Option<String>,
+    /// The data that the node has set aside, the oldest first.
+    pub set_aside: Vec<AsideView>,
+    /// Bytes of all that data. Files that several sets share count once.
+    pub set_aside_bytes: u64,
+}
+
+/// Data that a node has kept on its disk when it gave way to another incarnation of its cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct AsideView {
+    /// Its directory on the node's machine, for `ringdove backup --from`.
+    pub path: String,
+    /// Why the node gave way.
+    pub reason: String,
+    /// How many keys the node held.
+    pub keys: u64,
+    /// Its bytes on the disk.
+    pub bytes: u64,
+    /// How long ago it was set aside, in seconds.
+    pub age_s: u64,
 }
 
 /// The reading of a journal at a node's start.

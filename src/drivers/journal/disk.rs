@@ -1,5 +1,6 @@
 //! Room on the disk with the data folder.
 
+use std::io;
 use std::path::Path;
 
 /// The room on a disk, as far as this process may use it.
@@ -21,4 +22,9 @@ pub fn room(folder: &Path) -> Option<DiskRoom> {
         DiskRoom { bytes: bytes(disk.f_blocks.saturating_sub(reserved)), free_bytes: bytes(disk.f_bavail) };
     // File systems without blocks have no room to tell of.
     (room.bytes > 0).then_some(room)
+}
+
+/// Whether an error means that the disk or the user's quota has no more room.
+pub fn is_full(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

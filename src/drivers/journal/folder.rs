@@ -11,9 +11,9 @@ use std::path::{Path, PathBuf};
 
 /// The format of the folder that this build writes, and the newest that it reads.
 const FORMAT: u32 = 1;
-const STORE: &str = "store";
-const LOCK: &str = "lock";
-const JOURNAL: &str = "journal";
+pub(super) const STORE: &str = "store";
+pub(super) const LOCK: &str = "lock";
+pub(super) const JOURNAL: &str = "journal";
 /// Files that may be in a new folder: a file system of its own begins with one.
 const HARMLESS: [&str; 3] = ["lost+found", LOCK, NEW_STORE];
 /// The file of [`STORE`] until it is complete.
@@ -205,18 +205,21 @@ fn lock(path: &Path) -> Result<File, FolderError> {
         .map_err(failed(&file_path, "write"))?;
     match file.try_lock() {
         Ok(()) => {}
-        Err(TryLockError::WouldBlock) => {
-            let mut owner = String::new();
-            let _unknown = file.read_to_string(&mut owner);
-            let owner = owner.trim();
-            let owner = if owner.is_empty() { String::new() } else { format!(" ({owner})") };
-            return Err(FolderError::InUse { path: path.to_owned(), owner });
-        }
+        Err(TryLockError::WouldBlock) => return Err(in_use(path, &mut file)),
         Err(TryLockError::Error(error)) => return Err(failed(&file_path, "lock")(error)),
     }
     // For the message to the next process. The lock alone counts.
     let _only_a_hint = file.set_len(0).and_then(|()| write!(file, "process {}", std::process::id()));
     Ok(file)
+}
+
+/// The error for a directory whose lock another process holds.
+pub(super) fn in_use(path: &Path, lock: &mut File) -> FolderError {
+    let mut owner = String::new();
+    let _unknown = lock.read_to_string(&mut owner);
+    let owner = owner.trim();
+    let owner = if owner.is_empty() { String::new() } else { format!(" ({owner})") };
+    FolderError::InUse { path: path.to_owned(), owner }
 }
 
 fn create(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
@@ -231,16 +234,18 @@ fn create(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&new_path, store_path)?;
-        File::open(path)?.sync_all()?;
-        // The folder itself may be new.
-        let parent = path.canonicalize()?;
-        parent.parent().map_or(Ok(()), |parent| File::open(parent)?.sync_all())
+        File::open(path)?.sync_all()
     };
     write().map_err(failed(store_path, "write"))?;
+    // The directory itself may be new. Its parent belongs to someone else, and this user may not be allowed to open it.
+    if let Err(error) = File::open(path.join("..")).and_then(|parent| parent.sync_all()) {
+        tracing::debug!(%error, "cannot sync the parent of the data directory");
+    }
     Ok(store)
 }
 
-fn read(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
+/// Reads the id of a data directory.
+pub(super) fn read(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
     let text = fs::read_to_string(store_path).map_err(failed(store_path, "read"))?;
     let damaged =
         |reason: &str| FolderError::Damaged { path: store_path.to_owned(), reason: reason.to_owned() };

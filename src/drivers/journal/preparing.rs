@@ -4,18 +4,15 @@
 use crate::engine::store::PreparedBlock;
 use std::sync::mpsc::{Receiver, sync_channel};
 
-/// Shorter journals are replayed in a moment, and their nodes may have no memory to spare.
-const JOURNAL_BYTES_MIN: u64 = 256 << 20;
+/// Fewer entries are replayed in a moment, and their nodes may have no memory to spare for the blocks.
+pub const LOADED_BYTES_MIN: u64 = 512 << 20;
 /// Blocks that are prepared ahead.
 const AHEAD_MAX: usize = 8;
 
-/// Prepares blocks for a journal of this length, until the receiver is dropped.
-pub fn blocks_for(journal_bytes: u64) -> Receiver<PreparedBlock> {
+/// Prepares blocks until the receiver is dropped.
+pub fn blocks() -> Receiver<PreparedBlock> {
     let (blocks, prepared) = sync_channel(AHEAD_MAX);
-    if journal_bytes >= JOURNAL_BYTES_MIN {
-        let prepare = move || while blocks.send(PreparedBlock::map()).is_ok() {};
-        let _only_slower_without =
-            std::thread::Builder::new().name("journal memory".to_owned()).spawn(prepare);
-    }
+    let prepare = move || while blocks.send(PreparedBlock::map()).is_ok() {};
+    let _only_slower_without = std::thread::Builder::new().name("journal memory".to_owned()).spawn(prepare);
     prepared
 }

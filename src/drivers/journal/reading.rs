@@ -1,11 +1,12 @@
-//! Reads the journal at the start of a node.
+//! Reads a journal: at the start of a node, or for a backup.
 
-use super::folder::{Folder, FolderError, failed};
+use super::folder::{Folder, FolderError, JOURNAL, failed};
 use super::place::Past;
+use super::segment_reader::{SegmentReader, WINDOW_BYTES};
 use super::segments::{self, Segment};
 use super::synced_mark::SyncedMark;
 use crate::engine::journal::frame::{SEGMENT_HEAD_BYTES, SegmentFault};
-use crate::engine::journal::{Frame, Position, SegmentHead};
+use crate::engine::journal::{Position, SegmentHead, StoreId};
 use bytes::Bytes;
 use std::fs::{self, File};
 use std::io;
@@ -13,13 +14,14 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
 /// Frames are passed on when they have this many bytes together.
-const BATCH_BYTES: usize = 1 << 20;
+const BATCH_BYTES: usize = 256 << 10;
+const HEAD_BYTES: u64 = SEGMENT_HEAD_BYTES as u64;
 
 /// The items of a frame, and the position of the frame.
 pub type PlacedItems = (Position, Bytes);
 
 /// The segments on disk, and the end of the journal.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Found {
     /// The segments in use.
     pub segments: Vec<Segment>,
@@ -31,29 +33,194 @@ pub struct Found {
     pub torn_bytes: u64,
     /// Bytes that were skipped, as they are damaged.
     pub damaged_bytes: u64,
+    /// Everything before this position was on the disk when the last frames were written.
+    synced: Position,
+    /// Files that are not part of the journal: they were never used, or follow its end.
+    unused: Vec<PathBuf>,
 }
 
-/// A segment while it is being read.
-struct Reading {
-    path: PathBuf,
-    base: Position,
-    bytes: Bytes,
-    /// The offset of the next frame.
-    at: usize,
+/// The files of a journal, and what is known about them.
+#[derive(Clone, Debug)]
+pub struct Source {
+    /// The directories in which a segment may be, in the order in which they are tried.
+    pub(super) directories: Vec<PathBuf>,
+    /// The numbers of the segments, in order.
+    pub(super) numbers: Vec<u64>,
+    pub(super) store: StoreId,
+    /// Whether unsynced bytes may have gaps, as after a power cut. Otherwise any frame after a gap shows damage.
+    pub(super) may_have_gaps: bool,
+    /// The journal is known to have reached this position.
+    pub(super) reached: Position,
+    /// Reading stops at this position.
+    pub(super) until: Option<Position>,
 }
 
-impl Reading {
-    fn position(&self) -> Position {
-        self.base.after(self.at)
+impl Source {
+    /// Describes the journal of a data directory.
+    pub(super) fn of(path: &Path, store: StoreId, past: &Past) -> Result<Source, FolderError> {
+        let journal = path.join(JOURNAL);
+        let numbers = segments::numbers(&journal)?;
+        if numbers.is_empty() && past.was_used {
+            return Err(FolderError::NoJournal(journal));
+        }
+        // The files of a running node are copied at different times.
+        let reached = SyncedMark::read(path, store).filter(|_| !past.is_copy).unwrap_or_default();
+        let may_have_gaps = !past.is_same_boot || past.is_copy;
+        Ok(Source { directories: vec![journal], numbers, store, may_have_gaps, reached, until: None })
     }
 
-    /// Passes damaged bytes, up to a frame that was written when all before `synced` was on the disk. Returns their number,
-    /// or `None` if no valid frame follows.
-    fn skip_damage(&mut self, folder: &Folder, synced: Position) -> Option<usize> {
-        let (rest, at) = (&self.bytes[self.at..], self.position());
-        let skipped = Frame::after_damage(rest, written(rest) as usize, folder.store(), at, synced)?;
-        self.at += skipped;
-        Some(skipped)
+    /// The length of all files, including reserved space that was never written.
+    pub fn bytes(&self) -> u64 {
+        self.numbers.iter().filter_map(|&number| self.open(number).ok()).map(|file| file.file_bytes).sum()
+    }
+
+    fn open(&self, number: u64) -> Result<SegmentReader, FolderError> {
+        let mut result = Err(FolderError::NoJournal(PathBuf::new()));
+        for directory in &self.directories {
+            result = SegmentReader::open(segments::path_of(directory, number), self.store);
+            if !matches!(&result, Err(FolderError::Io { error, .. }) if error.kind() == io::ErrorKind::NotFound)
+            {
+                break;
+            }
+        }
+        result
+    }
+
+    /// Reads all segments without changing any file, and passes their frames on in batches: only complete operations, in
+    /// order. If it `skips_damage`, it continues after damaged bytes.
+    ///
+    /// # Errors
+    /// The journal is damaged before its end, or can't be read.
+    pub fn scan(
+        &self,
+        skips_damage: bool,
+        mut pass_on: impl FnMut(Vec<PlacedItems>),
+    ) -> Result<Found, FolderError> {
+        let mut found = Found { next: self.numbers.last().map_or(1, |last| last + 1), ..Found::default() };
+        let mut batch = Batch::default();
+        // Where the last segment ends, and its file with its base, if bytes may follow there.
+        let mut last: Option<(End, Option<(SegmentReader, Position)>)> = None;
+        let mut has_ended = false;
+        for (index, &number) in self.numbers.iter().enumerate() {
+            let mut file = self.open(number)?;
+            let mut base = self.head_of(&mut file, number)?.map(|head| head.base);
+            if base.is_none() && skips_damage && file.written_from(0)? > HEAD_BYTES {
+                found.damaged_bytes += HEAD_BYTES;
+                base = Some(self.base_before(index + 1, file.file_bytes).unwrap_or(found.end));
+            }
+            let Some(base) = base else {
+                // Made ahead and never used, or the machine lost power before its head was on the disk.
+                let used = file.written_from(0)?;
+                let end = End { path: file.path.clone(), at: 0, position: found.end };
+                if used > 0 && found.segments.is_empty() && number > 1 {
+                    return Err(end.damage("it has no valid head"));
+                }
+                if used > 0 {
+                    self.check(&end, &mut file, found.end, HEAD_BYTES)?;
+                }
+                found.torn_bytes += used;
+                last.get_or_insert((end, None));
+                found.unused.push(file.path);
+                continue;
+            };
+            if let Some((end, _)) = &last
+                && !skips_damage
+                && (has_ended || base != found.end)
+            {
+                // This segment reached the disk, and what comes before it did not.
+                self.check(end, &mut file, base, HEAD_BYTES)?;
+                has_ended = true;
+                found.torn_bytes += file.written_from(0)?;
+                found.unused.push(file.path);
+                continue;
+            }
+            if last.is_some() {
+                found.damaged_bytes += base.0.saturating_sub(found.end.0);
+            }
+            found.end = base.after(SEGMENT_HEAD_BYTES);
+            found.segments.push(Segment { path: file.path.clone(), number, base });
+            let mut at = HEAD_BYTES;
+            while self.includes(Position(base.0 + at)) {
+                let Some(frame) = file.frame(base, at)? else {
+                    let next = if skips_damage { file.after_damage(base, at, found.synced)? } else { None };
+                    let Some(next) = next else { break };
+                    found.damaged_bytes += next - at;
+                    at = next;
+                    continue;
+                };
+                found.synced = found.synced.max(frame.synced);
+                batch.take((Position(base.0 + at), frame.items), frame.goes_on, &mut pass_on);
+                at += frame.bytes;
+                if !frame.goes_on {
+                    found.end = Position(base.0 + at);
+                }
+            }
+            let end = End { path: file.path.clone(), at, position: Position(base.0 + at) };
+            let rest = self.includes(end.position).then_some((file, base));
+            last = Some((end, rest));
+        }
+        if let Some((end, rest)) = last {
+            if let Some((mut file, base)) = rest {
+                if !skips_damage {
+                    self.check(&end, &mut file, base, end.at)?;
+                }
+                found.torn_bytes += file.written_from(end.at)?;
+            }
+            let missing_bytes = self.reached.0.saturating_sub(end.position.0);
+            if missing_bytes > 0 && !skips_damage {
+                return Err(end.damage(&format!("{missing_bytes} bytes that were on the disk are missing")));
+            }
+            found.damaged_bytes += missing_bytes;
+        }
+        batch.finish(&mut pass_on);
+        Ok(found)
+    }
+
+    fn includes(&self, position: Position) -> bool {
+        self.until.is_none_or(|until| position < until)
+    }
+
+    /// Checks that nothing is missing at the journal's `end` that was once on the disk: a later frame would say so. The
+    /// frames of `later` from the offset `at` on follow that end.
+    fn check(
+        &self,
+        end: &End,
+        later: &mut SegmentReader,
+        base: Position,
+        mut at: u64,
+    ) -> Result<(), FolderError> {
+        let synced_min = if self.may_have_gaps { end.position.after(1) } else { Position(0) };
+        while let Some(frame) = later.frame(base, at)? {
+            if frame.synced >= synced_min {
+                return Err(end.damage("what follows was written after it"));
+            }
+            at += frame.bytes;
+        }
+        match later.after_damage(base, at, synced_min)? {
+            Some(_) => Err(end.damage("a checksum is wrong")),
+            None => Ok(()),
+        }
+    }
+
+    /// Where a segment of this length begins, according to the head of the segment after it, which has this index.
+    fn base_before(&self, index: usize, len: u64) -> Option<Position> {
+        let mut next = self.open(*self.numbers.get(index)?).ok()?;
+        let next = SegmentHead::decode(next.bytes(0, HEAD_BYTES).ok()?).ok()?;
+        Some(Position(next.base.0.checked_sub(len)?))
+    }
+
+    /// The head of a segment; `None` if it has none.
+    fn head_of(&self, file: &mut SegmentReader, number: u64) -> Result<Option<SegmentHead>, FolderError> {
+        let head = match SegmentHead::decode(file.bytes(0, HEAD_BYTES)?) {
+            Ok(head) => head,
+            Err(SegmentFault::Damaged) => return Ok(None),
+            Err(fault) => return Err(FolderError::NewerJournal { path: file.path.clone(), fault }),
+        };
+        if head.store != self.store || head.number != number {
+            let reason = "it is of another data folder, or was renamed".to_owned();
+            return Err(FolderError::Journal { path: file.path.clone(), at: 0, reason });
+        }
+        Ok(Some(head))
     }
 }
 
@@ -61,210 +228,61 @@ impl Reading {
 struct End {
     path: PathBuf,
     /// The offset in that file.
-    at: usize,
+    at: u64,
     position: Position,
 }
 
 impl End {
     fn damage(&self, reason: &str) -> FolderError {
-        FolderError::Journal { path: self.path.clone(), at: self.at as u64, reason: reason.to_owned() }
-    }
-
-    /// Checks that nothing is missing here that was once on the disk: a later frame would say so. `later` are bytes that
-    /// follow, and begin at this position.
-    fn check(&self, folder: &Folder, later: &[u8], mut at: Position) -> Result<(), FolderError> {
-        // Only a power cut leaves gaps in unsynced bytes. Without one, any later frame shows damage.
-        let Past { is_same_boot, is_copy, .. } = *folder.past();
-        let synced_min = if is_same_boot && !is_copy { Position(0) } else { self.position.after(1) };
-        let mut rest = later;
-        while let Ok(frame) = Frame::read(rest, folder.store(), at) {
-            if frame.synced >= synced_min {
-                return Err(self.damage("what follows was written after it"));
-            }
-            (rest, at) = (&rest[frame.len()..], at.after(frame.len()));
-        }
-        match Frame::after_damage(rest, written(rest) as usize, folder.store(), at, synced_min) {
-            Some(_) => Err(self.damage("a checksum is wrong")),
-            None => Ok(()),
-        }
-    }
-
-    /// Checks that the journal, which ends here, was not longer at its last sync, and prepares its cut at `cut`. Returns the
-    /// number of missing bytes if it `skips_damage`.
-    fn check_mark(&self, folder: &Folder, skips_damage: bool, cut: Position) -> Result<u64, FolderError> {
-        let Some(mark) = SyncedMark::open(folder) else { return Ok(0) };
-        // The files of a running node are copied at different times.
-        let synced = mark.get().filter(|_| !folder.past().is_copy).unwrap_or_default();
-        let missing_bytes = synced.0.saturating_sub(self.position.0);
-        if missing_bytes > 0 && !skips_damage {
-            return Err(self.damage(&format!("{missing_bytes} bytes that were on the disk are missing")));
-        }
-        mark.cut(cut).map_err(failed(folder.path(), "write"))?;
-        Ok(missing_bytes)
+        FolderError::Journal { path: self.path.clone(), at: self.at, reason: reason.to_owned() }
     }
 }
 
-/// Reads all segments, and passes their frames on in batches: only complete operations, in order. Bytes behind the last
-/// complete operation are cut off. If it `skips_damage`, it passes damaged bytes before that, too.
+/// Reads the journal of a node's own directory as [`Source::scan`] does, and cuts off the bytes after the last complete
+/// operation.
 ///
 /// # Errors
-/// The journal is damaged before its end, or can't be read.
+/// The journal is damaged before its end, or can't be read or cut.
 pub fn read(
     folder: &Folder,
     skips_damage: bool,
-    mut pass_on: impl FnMut(Vec<PlacedItems>),
+    pass_on: impl FnMut(Vec<PlacedItems>),
 ) -> Result<Found, FolderError> {
-    let numbers = segments::numbers(folder)?;
-    if numbers.is_empty() && folder.past().was_used {
-        return Err(FolderError::NoJournal(folder.journal()));
+    let found = Source::of(folder.path(), folder.store(), folder.past())?.scan(skips_damage, pass_on)?;
+    if let Some(mark) = SyncedMark::open(folder) {
+        mark.cut(found.end).map_err(failed(folder.path(), "write"))?;
     }
-    let next = numbers.last().map_or(1, |last| last + 1);
-    let end = Position::default();
-    let mut found = Found { segments: Vec::new(), end, next, torn_bytes: 0, damaged_bytes: 0 };
-    let mut batch = Batch::default();
-    // Everything before this was on the disk when the last frames were written.
-    let mut synced = Position::default();
-    // Where the last segment ends, with the bytes that follow there.
-    let mut last: Option<(End, Bytes)> = None;
-    let mut has_ended = false;
-    let mut unused = Vec::new();
-    for (index, &number) in numbers.iter().enumerate() {
-        let path = segments::path_of(&folder.journal(), number);
-        let bytes = Bytes::from(fs::read(&path).map_err(failed(&path, "read"))?);
-        let head = head_of(folder, &path, &bytes, number)?;
-        let mut base = head.map(|head| head.base);
-        if base.is_none() && skips_damage && written(&bytes) > SEGMENT_HEAD_BYTES as u64 {
-            found.damaged_bytes += SEGMENT_HEAD_BYTES as u64;
-            base = Some(base_without_head(folder, numbers.get(index + 1), bytes.len()).unwrap_or(found.end));
-        }
-        let Some(base) = base else {
-            // Made ahead and never used, or the machine lost power before its head was on the disk.
-            let used = written(&bytes);
-            let end = End { path: path.clone(), at: 0, position: found.end };
-            if used > 0 && found.segments.is_empty() && number > 1 {
-                return Err(end.damage("it has no valid head"));
-            }
-            let frames = bytes.get(SEGMENT_HEAD_BYTES..).unwrap_or_default();
-            end.check(folder, frames, found.end.after(SEGMENT_HEAD_BYTES))?;
-            found.torn_bytes += used;
-            last.get_or_insert((end, Bytes::new()));
-            unused.push(path);
-            continue;
-        };
-        let mut reading = Reading { path, base, bytes, at: SEGMENT_HEAD_BYTES };
-        if let Some((end, _)) = &last
-            && !skips_damage
-            && (has_ended || base != found.end)
-        {
-            // This segment reached the disk, and what comes before it did not.
-            end.check(folder, &reading.bytes[reading.at..], reading.position())?;
-            has_ended = true;
-            found.torn_bytes += written(&reading.bytes);
-            unused.push(reading.path);
-            continue;
-        }
-        if last.is_some() {
-            found.damaged_bytes += base.0.saturating_sub(found.end.0);
-        }
-        found.end = base.after(SEGMENT_HEAD_BYTES);
-        found.segments.push(Segment { path: reading.path.clone(), number, base });
-        loop {
-            let Ok(frame) = Frame::read(&reading.bytes[reading.at..], folder.store(), reading.position())
-            else {
-                let Some(skipped) = skips_damage.then(|| reading.skip_damage(folder, synced)).flatten()
-                else {
-                    break;
-                };
-                found.damaged_bytes += skipped as u64;
-                continue;
-            };
-            synced = synced.max(frame.synced);
-            batch.take(
-                (reading.position(), reading.bytes.slice_ref(frame.items)),
-                frame.goes_on,
-                &mut pass_on,
-            );
-            reading.at += frame.len();
-            if !frame.goes_on {
-                found.end = reading.position();
-            }
-        }
-        let end = End { path: reading.path.clone(), at: reading.at, position: reading.position() };
-        last = Some((end, reading.bytes.slice(reading.at..)));
+    for path in &found.unused {
+        fs::remove_file(path).map_err(failed(path, "remove"))?;
     }
-    if let Some((end, rest)) = &last {
-        if !skips_damage {
-            end.check(folder, rest, end.position)?;
-        }
-        found.torn_bytes += written(rest);
-        found.damaged_bytes += end.check_mark(folder, skips_damage, found.end)?;
-    }
-    for path in unused {
-        fs::remove_file(&path).map_err(failed(&path, "remove"))?;
-    }
-    settle(&found, synced)?;
-    batch.finish(&mut pass_on);
+    settle(&found)?;
     Ok(found)
-}
-
-/// Where a segment of this length begins, by the head of the next one.
-fn base_without_head(folder: &Folder, next: Option<&u64>, len: usize) -> Option<Position> {
-    let file = File::open(segments::path_of(&folder.journal(), *next?)).ok()?;
-    let mut head = [0; SEGMENT_HEAD_BYTES];
-    file.read_exact_at(&mut head, 0).ok()?;
-    let next = SegmentHead::decode(&head).ok()?;
-    Some(Position(next.base.0.checked_sub(len as u64)?))
-}
-
-/// The head of a segment; `None` if it has none.
-fn head_of(
-    folder: &Folder,
-    path: &Path,
-    bytes: &[u8],
-    number: u64,
-) -> Result<Option<SegmentHead>, FolderError> {
-    let head = match SegmentHead::decode(bytes) {
-        Ok(head) => head,
-        Err(SegmentFault::Damaged) => return Ok(None),
-        Err(fault) => return Err(FolderError::NewerJournal { path: path.to_owned(), fault }),
-    };
-    if head.store != folder.store() || head.number != number {
-        let reason = "it is of another data folder, or was renamed".to_owned();
-        return Err(FolderError::Journal { path: path.to_owned(), at: 0, reason });
-    }
-    Ok(Some(head))
 }
 
 /// Cuts off what follows the last complete operation: its room is free, and the next segment continues there. From now on,
 /// everything that was read counts as being on the disk. So what may be in the system's memory only is written again, as
 /// after a failed sync the system would not write it by itself.
-fn settle(found: &Found, synced: Position) -> Result<(), FolderError> {
+fn settle(found: &Found) -> Result<(), FolderError> {
     let ends = found.segments.iter().skip(1).map(|next| next.base).chain([found.end]);
     for (Segment { path, base, .. }, end) in found.segments.iter().zip(ends) {
-        if end <= synced && end != found.end {
+        if end <= found.synced && end != found.end {
             continue;
         }
         let write = || -> io::Result<()> {
             let file = File::options().read(true).write(true).open(path)?;
-            let from = synced.0.clamp(base.0, end.0) - base.0;
-            let mut bytes = vec![0; (end.0 - base.0 - from) as usize];
-            file.read_exact_at(&mut bytes, from)?;
-            file.write_all_at(&bytes, from)?;
-            file.set_len(end.0 - base.0)?;
+            let (from, len) = (found.synced.0.clamp(base.0, end.0) - base.0, end.0 - base.0);
+            let mut buffer = vec![0; WINDOW_BYTES as usize];
+            for at in (from..len).step_by(buffer.len()) {
+                let bytes = &mut buffer[..(len - at).min(WINDOW_BYTES) as usize];
+                file.read_exact_at(bytes, at)?;
+                file.write_all_at(bytes, at)?;
+            }
+            file.set_len(len)?;
             file.sync_all()
         };
         write().map_err(failed(path, "write"))?;
     }
     Ok(())
-}
-
-/// The length of these bytes without the zeros at the end, where nothing was written.
-fn written(bytes: &[u8]) -> u64 {
-    const ZEROS: [u8; 4_096] = [0; 4_096];
-    // Segments are made in their full size, and most of the last one may be unused.
-    let unused = bytes.rchunks(ZEROS.len()).take_while(|&chunk| *chunk == ZEROS[..chunk.len()]);
-    let used = &bytes[..bytes.len() - unused.map(<[u8]>::len).sum::<usize>()];
-    used.iter().rposition(|&byte| byte != 0).map_or(0, |last| last as u64 + 1)
 }
 
 /// Frames to pass on.

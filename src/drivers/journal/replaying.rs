@@ -27,7 +27,7 @@ impl Replaying {
     /// If the system refuses to list its segments.
     pub fn begin(folder: &Folder) -> Result<Replaying, FolderError> {
         let mut bytes = 0;
-        for number in segments::numbers(folder)? {
+        for number in segments::numbers(&folder.journal())? {
             let path = segments::path_of(&folder.journal(), number);
             bytes += fs::metadata(&path).map_err(failed(&path, "read"))?.len();
         }

@@ -6,6 +6,7 @@
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
+use std::sync::atomic::{AtomicU64, Ordering};
 #[cfg(feature = "sim")]
 use std::sync::{Mutex, PoisonError};
 
@@ -21,26 +22,64 @@ type Write = (u64, Vec<u8>);
 #[derive(Debug)]
 pub struct SegmentFile {
     file: File,
+    /// Space is reserved up to this offset. Only one thread at a time changes it.
+    reserved_bytes: AtomicU64,
     /// Writes that the file has only after the next sync, each with its offset.
     #[cfg(feature = "sim")]
     held: Option<Mutex<Vec<Write>>>,
 }
 
 impl SegmentFile {
-    /// Takes an open file.
+    /// Takes an open, empty file.
     pub fn new(file: File) -> SegmentFile {
         SegmentFile {
             file,
+            reserved_bytes: AtomicU64::new(0),
             #[cfg(feature = "sim")]
             held: std::env::var_os(UNSYNCED_IN_PROCESS).map(|_| Mutex::default()),
         }
     }
 
-    /// Writes at an offset. The system has the bytes when this returns.
+    /// The offset up to which space is reserved.
+    pub fn reserved_bytes(&self) -> u64 {
+        self.reserved_bytes.load(Ordering::Relaxed)
+    }
+
+    /// The space that the file takes on the disk. That is less than it has reserved where the file system can't reserve any.
+    pub fn allocated_bytes(&self) -> u64 {
+        self.file.metadata().map_or(0, |metadata| metadata.blocks().saturating_mul(512))
+    }
+
+    /// Reserves space up to an offset.
+    ///
+    /// # Errors
+    /// The system's. The reserved space is the same as before then.
+    pub fn reserve(&self, bytes: u64) -> io::Result<()> {
+        let before = self.reserved_bytes();
+        if bytes > before {
+            // Some file systems keep the part that they could allocate.
+            allocate(&self.file, before, bytes - before).inspect_err(|_| drop(self.file.set_len(before)))?;
+            self.reserved_bytes.store(bytes, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// Frees the space from an offset on, where nothing was written.
+    ///
+    /// # Errors
+    /// The system's.
+    pub fn trim(&self, bytes: u64) -> io::Result<()> {
+        self.file.set_len(bytes)?;
+        self.reserved_bytes.store(bytes, Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Writes within the reserved space. The system has the bytes when this returns.
     ///
     /// # Errors
     /// The system's.
     pub fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        debug_assert!(offset + bytes.len() as u64 <= self.reserved_bytes(), "the space is reserved");
         #[cfg(feature = "sim")]
         if let Some(held) = &self.held {
             held.lock().unwrap_or_else(PoisonError::into_inner).push((offset, bytes.to_vec()));
@@ -66,4 +105,20 @@ impl SegmentFile {
         }
         self.file.sync_data()
     }
+}
+
+#[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
+fn allocate(file: &File, offset: u64, bytes: u64) -> io::Result<()> {
+    use rustix::fs::{FallocateFlags, fallocate};
+    use rustix::io::{Errno, retry_on_intr};
+    match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), offset, bytes)) {
+        // Some file systems can't reserve space. There, the write itself reports a full disk.
+        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
+        allocated => Ok(allocated?),
+    }
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android", target_os = "freebsd")))]
+fn allocate(_: &File, _: u64, _: u64) -> io::Result<()> {
+    Ok(())
 }

@@ -1,17 +1,22 @@
 //! The files of the journal.
 
-use super::folder::{Folder, FolderError, failed};
+use super::disk;
+use super::folder::{FolderError, failed};
 use super::segment_file::SegmentFile;
-use crate::engine::journal::{Position, SegmentHead};
-#[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
-use rustix::io::Errno;
+use crate::engine::journal::Position;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// A segment ends after the write with which it exceeds this.
+/// The space that is reserved for a segment in advance. Only a long write or a slow disk makes a segment longer.
 pub const SEGMENT_BYTES: u64 = 32 << 20;
+/// Reservations in advance leave this much of the disk to the other files of the directory, such as the Raft log.
+const FREE_BYTES_MIN: u64 = 20 << 20;
+/// This much is reserved for a segment even if it leaves less.
+const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
+/// Less than this is not reserved in advance, and this much always stays free for small files.
+const RESERVED_BYTES_MIN: u64 = 64 << 10;
 
 /// A segment in use.
 #[derive(Clone, Debug)]
@@ -33,11 +38,10 @@ pub fn path_of(folder: &Path, number: u64) -> PathBuf {
 ///
 /// # Errors
 /// If the folder can't be read.
-pub fn numbers(folder: &Folder) -> Result<Vec<u64>, FolderError> {
-    let journal = folder.journal();
+pub fn numbers(journal: &Path) -> Result<Vec<u64>, FolderError> {
     let read = || -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
-        for entry in fs::read_dir(&journal)? {
+        for entry in fs::read_dir(journal)? {
             let name = entry?.file_name();
             let number = name.to_str().and_then(|name| name.strip_suffix(".log")?.parse::<u64>().ok());
             numbers.extend(number);
@@ -45,54 +49,37 @@ pub fn numbers(folder: &Folder) -> Result<Vec<u64>, FolderError> {
         numbers.sort_unstable();
         Ok(numbers)
     };
-    read().map_err(failed(&journal, "read this folder"))
+    read().map_err(failed(journal, "read this folder"))
 }
 
-/// Makes an empty file that only this user can read. It must not exist.
+/// Makes the empty file of a segment, which only this user can read. Its head is written when it is used.
 ///
 /// # Errors
-/// The system's.
-pub fn create(path: &Path) -> io::Result<File> {
-    File::options().write(true).create_new(true).mode(0o600).open(path)
-}
-
-/// Makes the file of a segment, with room for all of it, so that writing to it needs no more room later. Its head is
-/// written when it is used.
-///
-/// # Errors
-/// If there is no room, or no right to write.
-pub fn prepare(path: &Path) -> io::Result<SegmentFile> {
-    let file = create(path)?;
-    if let Err(error) = allocate(&file) {
-        drop(file);
-        let _best_effort = fs::remove_file(path);
-        return Err(error);
-    }
+/// The system's. No file is left then, so the call can be repeated.
+pub fn create(path: &Path) -> io::Result<SegmentFile> {
+    let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     // Without this, the file may be missing after a power cut.
-    if let Some(folder) = path.parent() {
-        File::open(folder)?.sync_all()?;
-    }
+    let synced = path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all());
+    synced.inspect_err(|_| drop(fs::remove_file(path)))?;
     Ok(SegmentFile::new(file))
 }
 
-#[cfg(any(target_os = "linux", target_os = "android", target_os = "freebsd"))]
-fn allocate(file: &File) -> io::Result<()> {
-    match rustix::fs::fallocate(file, rustix::fs::FallocateFlags::empty(), 0, SEGMENT_BYTES) {
-        // Some file systems can't reserve room: there the disk may be full later.
-        Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
-        allocated => Ok(allocated?),
+/// Reserves the space for a whole segment in the file at `path`, or as much of it as there is. Returns whether the system
+/// refused space that it reports as free, as it does under a quota.
+pub fn reserve(file: &SegmentFile, path: &Path) -> bool {
+    let disk = path.parent().and_then(disk::room);
+    let (free_bytes, reserved) = (disk.map_or(u64::MAX, |disk| disk.free_bytes), file.reserved_bytes());
+    let allowed = free_bytes.saturating_sub(FREE_BYTES_MIN).max(SHORT_SEGMENT_BYTES.saturating_sub(reserved));
+    let mut more = SEGMENT_BYTES
+        .saturating_sub(reserved)
+        .min(allowed)
+        .min(free_bytes.saturating_sub(RESERVED_BYTES_MIN));
+    let mut is_refused = false;
+    while more >= RESERVED_BYTES_MIN
+        && let Err(error) = file.reserve(file.reserved_bytes() + more)
+    {
+        is_refused |= disk::is_full(&error);
+        more /= 2;
     }
-}
-
-#[cfg(not(any(target_os = "linux", target_os = "android", target_os = "freebsd")))]
-fn allocate(_: &File) -> io::Result<()> {
-    Ok(())
-}
-
-/// Writes the head of a segment.
-///
-/// # Errors
-/// The system's.
-pub fn write_head(file: &SegmentFile, head: &SegmentHead) -> io::Result<()> {
-    file.write(&head.encode(), 0)
+    is_refused
 }

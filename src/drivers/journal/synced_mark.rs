@@ -9,6 +9,7 @@ use crate::engine::journal::{Position, StoreId};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::path::Path;
 
 const NAME: &str = "synced";
 /// A position and a checksum.
@@ -27,6 +28,11 @@ impl SyncedMark {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         Some(SyncedMark { file: options.open(folder.path().join(NAME)).ok()?, store: folder.store() })
+    }
+
+    /// The position in the mark of a data directory, which is not changed; `None` if it has no valid mark.
+    pub fn read(path: &Path, store: StoreId) -> Option<Position> {
+        SyncedMark { file: File::open(path.join(NAME)).ok()?, store }.get()
     }
 
     fn encode(&self, position: Position) -> [u8; BYTES] {

@@ -1,13 +1,13 @@
 //! A thread for everything that waits for the disk: syncing, making segments, removing old ones.
 
 use super::segment_file::SegmentFile;
-use super::segments;
 use super::synced_mark::SyncedMark;
+use super::{aside, disk, segments};
 use crate::engine::journal::Position;
 use std::collections::VecDeque;
 use std::fs;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
@@ -20,10 +20,24 @@ const END_TIMEOUT: Duration = Duration::from_secs(2);
 enum Task {
     /// Sync the file, which has everything up to this position that earlier ones don't have.
     Sync { file: Arc<SegmentFile>, end: Position, asked: Instant },
-    /// Make the file of the segment with this number.
+    /// Take or free space.
+    Chore(Chore),
+}
+
+/// A segment that the journal no longer needs, and the path to which it is moved if it is not to be deleted.
+pub type OldSegment = (PathBuf, Option<PathBuf>);
+
+/// A task that takes or frees space on the disk.
+#[derive(Debug)]
+pub enum Chore {
+    /// Make the file of the segment with this number unless it is there, and reserve space for it.
     Prepare(u64, PathBuf),
-    /// Remove files that are no longer needed.
-    Remove(Vec<PathBuf>),
+    /// Free the reserved space of a segment that has ended with this length.
+    Trim(Arc<SegmentFile>, u64),
+    /// Remove segments from the journal.
+    Remove(Vec<OldSegment>),
+    /// Delete data that was set aside.
+    Discard(PathBuf),
 }
 
 /// The progress of the thread.
@@ -38,11 +52,11 @@ pub struct Progress {
     /// Why nothing is synced any more.
     pub failure: Option<Arc<str>>,
     /// The last file of a segment that was made, with its number.
-    pub prepared: Option<(u64, Arc<SegmentFile>)>,
-    /// How many files were made, or could not be made.
-    pub files_answered: u64,
-    /// Why it could not be made: most likely the disk is full.
-    pub no_room: Option<Arc<str>>,
+    pub spare: Option<(u64, Arc<SegmentFile>)>,
+    /// Whether the system refused space for that file although it reports free space.
+    pub is_out_of_space: bool,
+    /// How many chores are done, with or without success.
+    pub chores_done: u64,
 }
 
 /// The thread, as its user sees it.
@@ -66,9 +80,9 @@ impl Syncer {
             as_of,
             took_us: 0,
             failure: None,
-            prepared: None,
-            files_answered: 0,
-            no_room: None,
+            spare: None,
+            is_out_of_space: false,
+            chores_done: 0,
         });
         let thread = thread::Builder::new()
             .name("journal".to_owned())
@@ -88,14 +102,9 @@ impl Syncer {
         self.ask(Task::Sync { file: file.clone(), end, asked: Instant::now() });
     }
 
-    /// Makes the file of a segment.
-    pub fn prepare(&self, number: u64, path: PathBuf) {
-        self.ask(Task::Prepare(number, path));
-    }
-
-    /// Removes files after everything that was asked for before.
-    pub fn remove(&self, paths: Vec<PathBuf>) {
-        self.ask(Task::Remove(paths));
+    /// Does a chore after everything that was asked for before.
+    pub fn ask_for(&self, chore: Chore) {
+        self.ask(Task::Chore(chore));
     }
 
     /// The progress of the thread.
@@ -118,8 +127,7 @@ impl Drop for Syncer {
 }
 
 fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: Option<&SyncedMark>) {
-    // Segments to be removed, the oldest first.
-    let mut old = VecDeque::new();
+    let mut chores = Chores::default();
     let mut next = tasks.recv().ok();
     while let Some(task) = next.take() {
         match task {
@@ -140,23 +148,9 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: O
                 }
                 sync(&file, end, asked, progress, mark);
             }
-            Task::Prepare(number, path) => {
-                let made = segments::prepare(&path);
-                progress.send_modify(|progress| {
-                    progress.files_answered += 1;
-                    match made {
-                        Ok(file) => {
-                            (progress.prepared, progress.no_room) = (Some((number, Arc::new(file))), None)
-                        }
-                        Err(error) => progress.no_room = Some(error.to_string().into()),
-                    }
-                });
-            }
-            // What replaces them may not be on the disk.
-            Task::Remove(_) if progress.borrow().failure.is_some() => {}
-            Task::Remove(paths) => {
-                old.extend(paths);
-                remove(&mut old);
+            Task::Chore(chore) => {
+                chores.run(chore, progress);
+                progress.send_modify(|progress| progress.chores_done += 1);
             }
         }
         if next.is_none() {
@@ -165,16 +159,80 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: O
     }
 }
 
-/// Removes old segments. If one can't be removed, later ones stay, too: the journal must not have a gap.
-fn remove(old: &mut VecDeque<PathBuf>) {
-    while let Some(path) = old.front() {
-        match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                let path = path.display();
-                tracing::warn!(%path, %error, "cannot remove an old segment of the journal; trying again with the next one");
-                return;
+/// What the thread remembers between chores.
+#[derive(Default)]
+struct Chores {
+    /// Segments to be removed, the oldest first.
+    old: VecDeque<OldSegment>,
+    /// The file whose failure was logged last. Further attempts with it are not logged.
+    reported: Option<PathBuf>,
+}
+
+impl Chores {
+    fn run(&mut self, chore: Chore, progress: &watch::Sender<Progress>) {
+        match chore {
+            Chore::Prepare(number, path) => {
+                self.remove_old();
+                self.prepare(number, &path, progress);
             }
-            _ => drop(old.pop_front()),
+            // If this fails, the space is freed when the segment is removed.
+            Chore::Trim(file, bytes) => drop(file.trim(bytes)),
+            // What replaces them may not be on the disk.
+            Chore::Remove(_) if progress.borrow().failure.is_some() => {}
+            Chore::Remove(segments) => {
+                self.old.extend(segments);
+                self.remove_old();
+            }
+            Chore::Discard(path) => {
+                if let Err(error) = aside::discard(&path) {
+                    self.report(&path, &error, "cannot delete data that was set aside: delete it by hand");
+                }
+            }
+        }
+    }
+
+    fn prepare(&mut self, number: u64, path: &Path, progress: &watch::Sender<Progress>) {
+        let known = progress.borrow().spare.clone().filter(|(known, _)| *known == number);
+        let made = known.map_or_else(|| segments::create(path).map(Arc::new), |(_, file)| Ok(file));
+        let is_out_of_space = match &made {
+            Ok(file) => segments::reserve(file, path),
+            Err(error) => {
+                self.report(
+                    path,
+                    error,
+                    "cannot make the next segment of the journal; the present one grows",
+                );
+                disk::is_full(error)
+            }
+        };
+        progress.send_modify(|progress| {
+            (progress.spare, progress.is_out_of_space) =
+                (made.ok().map(|file| (number, file)), is_out_of_space);
+        });
+    }
+
+    /// Removes old segments. If one can't be removed, later ones stay, too: the journal must not have a gap.
+    fn remove_old(&mut self) {
+        while let Some((path, destination)) = self.old.front().cloned() {
+            // The destination may have been deleted meanwhile.
+            let is_moved = destination.is_some_and(|destination| fs::rename(&path, destination).is_ok());
+            if !is_moved
+                && let Err(error) = fs::remove_file(&path)
+                && error.kind() != io::ErrorKind::NotFound
+            {
+                return self.report(
+                    &path,
+                    &error,
+                    "cannot remove an old segment of the journal; trying again later",
+                );
+            }
+            self.old.pop_front();
+        }
+    }
+
+    fn report(&mut self, path: &Path, error: &io::Error, message: &str) {
+        if self.reported.replace(path.to_owned()).as_deref() != Some(path) {
+            tracing::warn!(path = %path.display(), %error, "{message}");
         }
     }
 }

@@ -1,14 +1,17 @@
 //! Folders as power cuts, full disks and broken ones leave them.
 
+use super::aside::{self, Aside, SETS_MAX, Set};
 use super::folder::{Folder, FolderError};
 use super::reading::{Found, read};
 use super::segments::path_of;
 use super::synced_mark::SyncedMark;
 use super::{Journal, SyncPolicy};
-use crate::engine::ids::Level;
+use crate::engine::ids::{Incarnation, Level};
 use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
 use crate::engine::journal::{Buffer, Item, Position, SegmentHead};
+use crate::engine::node::GivingWay;
 use std::fs;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -94,6 +97,23 @@ impl Written {
 
     fn numbers(&self) -> Vec<i64> {
         self.read().expect("a sound journal").0
+    }
+
+    /// The data that a start finds set aside.
+    fn aside(&self) -> Aside {
+        Aside::open(&self.path, self.folder.as_ref().expect("open").store(), self.end)
+    }
+
+    fn set_aside(&self, aside: &mut Aside, has_links: bool) -> Set {
+        let why =
+            GivingWay { former: Incarnation(1), next: Incarnation(2), keys: 7, reason: "a test says so" };
+        let segments = self.read().expect("a sound journal").1.segments.into();
+        let link = |from: &Path, to: &Path| match has_links {
+            true => fs::hard_link(from, to),
+            false => Err(io::ErrorKind::Unsupported.into()),
+        };
+        let store = self.folder.as_ref().expect("open").store();
+        aside.add(&why, (store, &segments, self.end), link).expect("it is set aside")
     }
 
     fn is_damaged(&self) -> bool {
@@ -309,4 +329,95 @@ async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
     let mut progress = journal.progress();
     assert!(progress.wait_for(|done| done.synced >= end || done.failure.is_some()).await.is_ok());
     assert_eq!(journal.owes(true), None);
+}
+
+#[test]
+fn frames_of_any_length_are_read_through_the_small_buffer() {
+    let mut written = Written::new();
+    let store = written.folder.as_ref().expect("open").store();
+    // The frames end with zeros, like the unused part of a segment.
+    let lengths = [100_000, 200_000, 1, 700_000, 262_144, 3];
+    for len in lengths {
+        let mut buffer = Buffer::default();
+        buffer.push(&Item::Replies { partition: crate::engine::ids::PartitionId(0), state: &vec![0; len] });
+        let bytes = buffer.seal(store, written.end, written.end);
+        written.segment.extend_from_slice(bytes);
+        written.end = written.end.after(bytes.len());
+    }
+    written.save();
+    let lengths_read = |skips_damage| {
+        let mut found = Vec::new();
+        let note = |frames: Vec<(Position, bytes::Bytes)>| {
+            found.extend(frames.iter().map(|frame| frame.1.len() - 7))
+        };
+        read(written.folder.as_ref().expect("open"), skips_damage, note).map(|_| found)
+    };
+    assert_eq!(lengths_read(false).expect("a sound journal"), lengths);
+    written.edit(1, |bytes| bytes[400_000] = 1);
+    assert!(matches!(lengths_read(false), Err(FolderError::Journal { .. })));
+    assert_eq!(lengths_read(true).expect("what is left"), [100_000, 200_000, 1, 262_144, 3]);
+}
+
+/// The numbers of the frames in data that was set aside.
+fn numbers_in(set: &Set) -> Result<Vec<i64>, FolderError> {
+    let mut numbers = Vec::new();
+    set.source().scan(false, |frames| {
+        numbers.extend(frames.iter().map(|(_, items)| match Item::decode(&mut &items[..]) {
+            Ok(Item::Time { ahead_ms }) => ahead_ms,
+            other => panic!("{other:?}"),
+        }));
+    })?;
+    Ok(numbers)
+}
+
+#[test]
+fn data_that_is_set_aside_outlasts_its_segments_with_and_without_hard_links() {
+    for has_links in [true, false] {
+        let mut written = Written::new();
+        let mut aside = written.aside();
+        written.frame(1, Position(0));
+        let older = written.set_aside(&mut aside, has_links);
+        written.frame(2, written.end);
+        written.begin_segment();
+        written.frame(3, written.end);
+        let newer = written.set_aside(&mut aside, has_links);
+        written.frame(4, written.end);
+        written.begin_segment();
+        let both = || [&older, &newer].map(|set| numbers_in(set).expect("a sound journal"));
+        assert_eq!(both(), [vec![1], vec![1, 2, 3]]);
+        assert_eq!(aside.bytes(), newer.bytes(), "shared segments count once");
+
+        // After a restart, compaction removes both segments.
+        let aside = written.aside();
+        let (folder, level) = (written.folder.as_ref().expect("open"), Level::FIRST);
+        let found = written.read().expect("a sound journal").1;
+        let mut appender = super::appending::Appender::start(folder, found, level).expect("a segment");
+        appender.remove_before(appender.last_base(), |number| aside.lacking(number));
+        let mut progress = appender.progress().clone();
+        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        assert!(runtime.block_on(progress.wait_for(|progress| progress.chores_done > 0)).is_ok());
+        assert!(!written.file(1).exists() && !written.file(2).exists());
+        assert_eq!(both(), [vec![1], vec![1, 2, 3]]);
+        aside::discard(older.path()).expect("it was there");
+        assert_eq!(numbers_in(&newer).expect("a sound journal"), [1, 2, 3]);
+        fs::remove_file(path_of(newer.path(), 2)).expect("it was there");
+        assert!(numbers_in(&newer).is_err(), "a missing segment is noticed");
+    }
+}
+
+#[test]
+fn data_that_is_set_aside_is_bounded_and_a_crash_leaves_no_part_of_it() {
+    let mut written = Written::new();
+    let (mut aside, mut sets) = (written.aside(), Vec::new());
+    for number in 0..=SETS_MAX {
+        assert!(!aside.exceeds_bounds(Some(u64::MAX)));
+        assert_eq!(aside.exceeds_bounds(Some(1)), number > 1, "the newest set may have any size");
+        written.frame(number as i64, written.end);
+        sets.push(written.set_aside(&mut aside, true));
+    }
+    assert!(aside.exceeds_bounds(None));
+    assert_eq!(written.aside().take_oldest().as_ref(), sets.first());
+    fs::remove_file(sets[0].path().join("aside.json")).expect("a description");
+    assert_eq!(Vec::from(written.aside().sets().clone()), sets[1..]);
+    assert!(!sets[0].path().exists());
 }

@@ -1,36 +1,23 @@
 //! Appends the changes of the engine to the journal, before any reply to it leaves.
 
 use super::SyncPolicy;
+use super::appending::Appender;
+use super::aside::{Aside, Set};
+use super::compacting::Pacing;
 use super::compaction::{Compaction, CompactionStatus};
 use super::disk::{self, DiskRoom};
-use super::folder::{Folder, FolderError, failed};
+use super::folder::{Folder, FolderError};
 use super::reading::Found;
-use super::segment_file::SegmentFile;
-use super::segments::{self, SEGMENT_BYTES, Segment};
-use super::synced_mark::SyncedMark;
-use super::syncing::{Progress, Syncer};
+use super::syncing::Progress;
 use crate::engine::ids::{Incarnation, Level};
-use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
-use crate::engine::journal::{Position, SegmentHead};
+use crate::engine::journal::Position;
 use crate::engine::node::Engine;
 use crate::engine::time::Now;
-use std::collections::VecDeque;
-use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// Partitions are written again in steps of this size: other requests wait meanwhile.
-const STEP_BYTES: u64 = 64 << 10;
-/// Smaller steps aren't worth it.
-const STEP_BYTES_MIN: u64 = 16 << 10;
-/// The journal may be this much longer than the live data before partitions are written again.
-const SLACK_BYTES: u64 = 128 << 20;
-/// What writing all partitions again takes beside their entries.
-const HEADS_BYTES: u64 = 4 << 20;
-/// Room for records that learners have received, beside twice the live data.
-const RECEIVED_BYTES_MAX: u64 = 1 << 30;
 /// With [`SyncPolicy::EverySecond`], no write is acknowledged while an earlier one has waited longer than this for the
 /// disk.
 const UNSYNCED_MAX: Duration = Duration::from_secs(2);
@@ -38,26 +25,21 @@ const UNSYNCED_MAX: Duration = Duration::from_secs(2);
 const LATE_FROM: Duration = Duration::from_millis(1_500);
 /// How often that is looked at.
 const LOOK_EVERY_US: u64 = 100_000;
+/// How often a write that has found no space is tried again.
+const RETRY_EVERY_US: u64 = 2_000;
 
 /// The journal, while the node runs.
 #[derive(Debug)]
 pub struct Journal {
-    folder: Folder,
+    pub(super) folder: Folder,
     policy: SyncPolicy,
-    syncer: Syncer,
-    /// The segments in use. The last one is written to.
-    segments: VecDeque<Segment>,
-    file: Arc<SegmentFile>,
-    /// The level in its head.
-    level: Level,
-    /// Whether there was no room for all of it when it was made: the next one takes its place as soon as there is.
-    is_small: bool,
-    /// The number of the next segment. Its file is made as soon as the present one is in use: so a full disk is noticed
-    /// while there is room for commands that free some.
-    next: u64,
-    /// How many files were asked for.
-    files_asked: u64,
-    end: Position,
+    pub(super) appender: Appender,
+    pub(super) pacing: Pacing,
+    pub(super) aside: Aside,
+    /// Whether the engine has items for which no space could be reserved. They stay in its buffers, and replies wait.
+    pub(super) is_stalled: bool,
+    /// When writing them was last tried.
+    retried_us: u64,
     /// The position up to which a sync was asked for.
     asked: Position,
     /// The end when a frame was last written after everything before it was synced. Only such a frame proves that.
@@ -70,11 +52,9 @@ pub struct Journal {
     others_keep_up: bool,
     /// When that was last looked at.
     looked_us: u64,
-    /// Bytes of partitions to write again.
-    owed_bytes: u64,
-    compaction: Compaction,
+    pub(super) compaction: Compaction,
     /// Segments before this position are damaged: everything in them is written again, and then they are removed.
-    damaged_before: Option<Position>,
+    pub(super) damaged_before: Option<Position>,
     /// Why nothing can be written any more.
     failure: Option<Arc<str>>,
 }
@@ -104,8 +84,12 @@ pub struct JournalStatus {
     pub is_removed: bool,
     /// Why nothing can be written any more.
     pub failure: Option<Arc<str>>,
-    /// Why there is no room for the next segment.
-    pub no_room: Option<Arc<str>>,
+    /// Why writes that need space are refused.
+    pub no_room: Option<String>,
+    /// The data that is set aside, the oldest first.
+    pub aside: Vec<Set>,
+    /// Bytes of all that data.
+    pub aside_bytes: u64,
 }
 
 impl Journal {
@@ -119,50 +103,27 @@ impl Journal {
         policy: SyncPolicy,
         level: Level,
     ) -> Result<Journal, FolderError> {
-        let Found { segments, end, next, damaged_bytes, .. } = found;
-        let path = segments::path_of(&folder.journal(), next);
-        let head = SegmentHead { level, store: folder.store(), number: next, base: end };
-        let mut is_small = false;
-        let mut make = || -> io::Result<SegmentFile> {
-            let file = match segments::prepare(&path) {
-                // A node must start on a full disk: its users may want to delete something.
-                Err(error) if error.kind() == io::ErrorKind::StorageFull => {
-                    is_small = true;
-                    SegmentFile::new(segments::create(&path)?)
-                }
-                made => made?,
-            };
-            segments::write_head(&file, &head)?;
-            Ok(file)
-        };
-        let file = Arc::new(make().map_err(failed(&path, "write"))?);
-        let syncer =
-            Syncer::start(end, SyncedMark::open(&folder)).map_err(failed(&path, "start a thread to sync"))?;
-        let mut segments = VecDeque::from(segments);
-        segments.push_back(Segment { path, number: next, base: end });
+        let (end, is_damaged) = (found.end, found.damaged_bytes > 0);
         let mut journal = Journal {
+            aside: Aside::open(folder.path(), folder.store(), end),
+            appender: Appender::start(&folder, found, level)?,
             folder,
             policy,
-            syncer,
-            segments,
-            file,
-            level,
-            is_small,
-            next: next + 1,
-            files_asked: 0,
-            end: end.after(SEGMENT_HEAD_BYTES),
+            pacing: Pacing::default(),
+            is_stalled: false,
+            retried_us: 0,
             asked: end,
             noted: end,
             unsynced_since: Instant::now(),
             is_late: false,
             others_keep_up: false,
             looked_us: 0,
-            owed_bytes: 0,
             compaction: Compaction::default(),
-            damaged_before: (damaged_bytes > 0).then_some(end),
+            damaged_before: is_damaged.then_some(end),
             failure: None,
         };
-        journal.prepare_next();
+        journal.measure();
+        journal.appender.prepare_spare();
         Ok(journal)
     }
 
@@ -184,41 +145,38 @@ impl Journal {
 
     /// The position that replies have to wait for: to writes, or to anything.
     pub fn owes(&self, is_write: bool) -> Option<Position> {
-        let progress = self.syncer.progress().borrow();
-        let is_behind = || progress.synced < self.end;
-        let has_failed = self.failure.is_some() || progress.failure.is_some();
+        let progress = self.appender.progress().borrow();
+        let is_behind = || progress.synced < self.end();
+        let is_halted = self.is_stalled || self.failure.is_some() || progress.failure.is_some();
         let waits = match self.policy {
-            SyncPolicy::Always => has_failed || is_behind(),
-            _ if has_failed => is_write,
+            SyncPolicy::Always => is_halted || is_behind(),
+            _ if is_halted => is_write,
             SyncPolicy::EverySecond => {
                 is_write && !self.others_keep_up && is_behind() && self.unsynced_for(&progress) > UNSYNCED_MAX
             }
             SyncPolicy::Never => false,
         };
-        waits.then_some(self.end)
+        waits.then_some(self.end())
     }
 
     #[inline(never)]
     fn append(&mut self, engine: &mut Engine, now: Now) {
-        let before = self.end;
-        self.write_buffers(engine);
-        if self.failure.is_some() {
-            return;
+        if self.is_stalled {
+            if now.mono_us < self.retried_us + RETRY_EVERY_US {
+                return;
+            }
+            self.retried_us = now.mono_us;
+        }
+        let before = self.appender.end();
+        if !self.write_buffers(engine) {
+            return self.survey(engine);
         }
         if now.mono_us >= self.looked_us + LOOK_EVERY_US {
             self.look_at_disk(engine, now);
         }
-        let is_full = self.is_full();
-        engine.set_disk_full(is_full);
-        if !is_full {
-            self.owed_bytes += (self.end.0 - before.0) * self.pace(engine);
-            if self.owed_bytes >= STEP_BYTES_MIN {
-                let step = self.owed_bytes.min(STEP_BYTES);
-                self.owed_bytes -= step;
-                self.step(engine, step);
-            }
-        }
+        let bytes = self.appender.end().0 - before.0;
         self.change_segment(engine, now);
+        self.pay_for(engine, now, bytes);
         if self.policy == SyncPolicy::Always {
             self.sync();
         }
@@ -228,7 +186,7 @@ impl Journal {
     fn look_at_disk(&mut self, engine: &mut Engine, now: Now) {
         self.looked_us = now.mono_us;
         let is_late = {
-            let progress = self.syncer.progress().borrow();
+            let progress = self.appender.progress().borrow();
             self.unsynced_for(&progress) > LATE_FROM
         };
         if std::mem::replace(&mut self.is_late, is_late) != is_late && self.syncs() {
@@ -245,59 +203,50 @@ impl Journal {
 
     /// How long the oldest data has waited that is not on the disk.
     fn unsynced_for(&self, progress: &Progress) -> Duration {
-        match progress.synced < self.end {
+        match progress.synced < self.end() {
             true => self.unsynced_since.max(progress.as_of).elapsed(),
             false => Duration::ZERO,
         }
     }
 
-    fn write_buffers(&mut self, engine: &mut Engine) {
+    /// Writes the items in the engine's buffers. Returns whether all of them are written.
+    pub(super) fn write_buffers(&mut self, engine: &mut Engine) -> bool {
+        if let Some(why) = engine.take_giving_way() {
+            self.set_aside(&why);
+        }
         let (synced, has_failed) = {
-            let progress = self.syncer.progress().borrow();
+            let progress = self.appender.progress().borrow();
             (progress.synced, progress.failure.is_some())
         };
         if has_failed {
             self.failure = self.failure();
         }
-        if synced >= self.end {
+        if synced >= self.appender.end() {
             self.unsynced_since = Instant::now();
         }
-        let base = self.segments.back().map_or(0, |segment| segment.base.0);
         while let Some(buffer) = engine.unwritten() {
             if self.failure.is_none() {
-                let bytes = buffer.seal(self.folder.store(), self.end, synced);
-                match self.file.write(bytes, self.end.0 - base) {
-                    Ok(()) => self.end = self.end.after(bytes.len()),
+                match self.appender.write(buffer, synced) {
+                    Ok(()) => {}
+                    Err(error) if disk::is_full(&error) => {
+                        self.is_stalled = true;
+                        return false;
+                    }
                     Err(error) => self.failure = Some(error.to_string().into()),
                 }
             }
             buffer.clear();
         }
-    }
-
-    /// Bytes that all segments have beside the live data.
-    fn surplus(&self, engine: &Engine) -> u64 {
-        self.bytes().saturating_sub(engine.bytes_used())
-    }
-
-    /// Bytes of partitions to write again for each byte that clients write.
-    fn pace(&self, engine: &Engine) -> u64 {
-        let enough = engine.bytes_used() + SLACK_BYTES;
-        match self.surplus(engine) {
-            ..SLACK_BYTES => 0,
-            surplus if surplus <= enough => 1,
-            surplus if surplus <= 2 * enough => 2,
-            _ => 4,
+        if std::mem::take(&mut self.is_stalled) {
+            // Replies have been waiting for these items.
+            self.sync();
         }
+        self.failure.is_none()
     }
 
     /// Bytes of all segments.
-    fn bytes(&self) -> u64 {
-        self.end.0 - self.segments.front().map_or(0, |segment| segment.base.0)
-    }
-
-    fn in_segment(&self) -> u64 {
-        self.end.0 - self.segments.back().map_or(0, |segment| segment.base.0)
+    pub(super) fn bytes(&self) -> u64 {
+        self.appender.end().0 - self.appender.first_base().0
     }
 
     /// Whether data is synced, except by the system.
@@ -305,166 +254,96 @@ impl Journal {
         self.policy != SyncPolicy::Never
     }
 
-    /// Whether there is no room for the next segment.
-    pub fn is_full(&self) -> bool {
-        self.syncer.progress().borrow().no_room.is_some()
+    /// Whether the engine has items for which there is no space on the disk at present.
+    pub fn is_stalled(&self) -> bool {
+        self.is_stalled
     }
 
-    /// Has the file of the next segment made, unless that is being done.
-    fn prepare_next(&mut self) {
-        if self.syncer.progress().borrow().files_answered == self.files_asked {
-            self.files_asked += 1;
-            self.syncer.prepare(self.next, segments::path_of(&self.folder.journal(), self.next));
-        }
-    }
-
-    /// Goes over to the next segment, if it is time for that and its file is there.
-    fn change_segment(&mut self, engine: &mut Engine, now: Now) {
-        let table = engine.table();
-        let level = if table.incarnation == Incarnation(0) { self.level } else { table.level };
-        if self.in_segment() < SEGMENT_BYTES && !self.is_small && level == self.level {
+    /// Goes over to the next segment, if it is time for that and its file is there. A segment has to begin with the partition
+    /// table, so none begins while other items are unwritten.
+    pub(super) fn change_segment(&mut self, engine: &mut Engine, now: Now) {
+        let (table, present) = (engine.table(), self.appender.level());
+        let level = if table.incarnation == Incarnation(0) { present } else { table.level };
+        let is_due = self.appender.is_segment_complete()
+            || level != present
+            || self.appender.last_base() < self.pacing.closes_before().max(self.aside.end());
+        if !is_due || !self.write_buffers(engine) {
             return;
         }
-        let prepared = self.syncer.progress().borrow().prepared.clone();
-        let Some((number, file)) = prepared.filter(|(number, _)| *number == self.next) else { return };
-        let head = SegmentHead { level, store: self.folder.store(), number, base: self.end };
-        if let Err(error) = segments::write_head(&file, &head) {
-            self.failure = Some(error.to_string().into());
-            return;
+        match self.appender.begin_segment(level) {
+            Ok(true) => {
+                engine.begin_segment(now);
+                self.note_beginning(engine);
+            }
+            Ok(false) => {}
+            Err(error) => self.failure = Some(error.to_string().into()),
         }
-        self.syncer.sync(&self.file, self.end);
-        (self.file, self.level, self.is_small) = (file, level, false);
-        let path = segments::path_of(&self.folder.journal(), number);
-        self.segments.push_back(Segment { path, number, base: self.end });
-        self.end = self.end.after(SEGMENT_HEAD_BYTES);
-        self.next += 1;
-        self.prepare_next();
-        engine.begin_segment(now);
-        self.note_beginning(engine);
     }
 
     /// Notes which segments there are, so that a missing one is noticed at the next start.
     pub fn note_beginning(&mut self, engine: &mut Engine) {
-        if let Some(first) = self.segments.front() {
-            engine.journal_removed(first.base);
-        }
+        engine.journal_removed(self.appender.first_base());
         self.write_buffers(engine);
     }
 
-    /// Removes the segments that are no longer needed, once everything written so far is on the disk.
-    fn drop_segments(&mut self, engine: &mut Engine) {
-        let needed_from = engine.needed_from();
-        let mut paths = Vec::new();
-        while let [_, second, ..] = self.segments.make_contiguous()
-            && second.base <= needed_from
-        {
-            paths.extend(self.segments.pop_front().map(|segment| segment.path));
-        }
-        let is_after = |end: &mut Position| self.segments.front().is_some_and(|first| first.base >= *end);
-        if self.damaged_before.take_if(is_after).is_some() {
-            tracing::info!("everything in the data folder is written again: its damaged parts are gone");
-        }
-        if !paths.is_empty() {
-            self.note_beginning(engine);
-            self.syncer.sync(&self.file, self.end);
-            self.syncer.remove(paths);
-        }
-    }
-
-    /// Housekeeping, once a second. Returns whether the disk is full.
-    pub fn tick(&mut self, engine: &mut Engine, now: Now) -> bool {
+    /// Housekeeping, once a second.
+    pub fn tick(&mut self, engine: &mut Engine, now: Now) {
         if self.failure().is_some() {
-            return false;
+            return;
         }
         if self.policy != SyncPolicy::Never {
             self.sync();
         }
-        let synced = self.syncer.progress().borrow().synced;
-        if synced >= self.end && self.noted < self.end {
+        let synced = self.appender.progress().borrow().synced;
+        if synced >= self.end() && self.noted < self.end() {
             engine.journal_mark(now);
             self.write_buffers(engine);
-            self.noted = self.end;
+            self.noted = self.end();
         }
         self.look_at_disk(engine, now);
+        self.bound_aside();
+        self.pacing.age();
+        self.survey(engine);
         self.drop_segments(engine);
-        let is_full = self.is_full();
-        if is_full {
-            self.prepare_next();
+        if !self.is_stalled {
+            self.appender.prepare_spare();
         }
-        let is_long = self.surplus(engine) > 2 * engine.bytes_used() + RECEIVED_BYTES_MAX;
-        if (is_full || is_long) && engine.needs_segments() {
-            engine.let_segments_go();
-            self.write_buffers(engine);
-        }
-        engine.set_disk_full(is_full);
-        is_full
-    }
-
-    /// Whether to write partitions again though clients write little: there is far more than the live data, or the disk
-    /// is full and the live data still fits into this segment.
-    pub fn wants_rewriting(&self, engine: &Engine) -> bool {
-        let live_bytes = engine.bytes_used() + engine.bytes_used() / 4 + HEADS_BYTES;
-        self.failure.is_none()
-            && self.segments.len() > 1
-            && match self.is_full() {
-                true => self.in_segment() + live_bytes < SEGMENT_BYTES,
-                false => self.damaged_before.is_some() || self.surplus(engine) > live_bytes + SLACK_BYTES,
-            }
-            && !engine.needs_segments()
-    }
-
-    /// Writes a part of a partition again.
-    pub fn rewrite(&mut self, engine: &mut Engine, now: Now) {
-        self.step(engine, STEP_BYTES);
-        self.change_segment(engine, now);
-    }
-
-    /// Writes about this many bytes of a partition again.
-    fn step(&mut self, engine: &mut Engine, bytes: u64) {
-        // Copies that came from other nodes are written first, and for the first time.
-        let compacts = !engine.has_unsaved();
-        let before = engine.unwritten_bytes();
-        engine.rewrite(self.end, bytes as usize);
-        let rewritten = engine.unwritten_bytes().saturating_sub(before);
-        if compacts {
-            self.compaction.count(rewritten as u64, Instant::now());
-        }
-        self.write_buffers(engine);
     }
 
     /// Syncs all written frames, unless that was asked for already.
     pub fn sync(&mut self) {
-        if self.asked < self.end {
-            self.asked = self.end;
-            self.syncer.sync(&self.file, self.end);
+        if self.asked < self.appender.end() {
+            self.asked = self.appender.end();
+            self.appender.sync();
         }
     }
 
-    /// The position after everything written.
+    /// The position after everything written. While items wait for space, it lies within them: a sync reaches it only after
+    /// they are written.
     pub fn end(&self) -> Position {
-        self.end
+        self.appender.end().after(usize::from(self.is_stalled))
     }
 
     /// The progress of the thread that syncs.
     pub fn progress(&self) -> watch::Receiver<Progress> {
-        self.syncer.progress().clone()
+        self.appender.progress().clone()
     }
 
     /// Why nothing can be written any more.
     pub fn failure(&self) -> Option<Arc<str>> {
-        self.failure.clone().or_else(|| self.syncer.progress().borrow().failure.clone())
+        self.failure.clone().or_else(|| self.appender.progress().borrow().failure.clone())
     }
 
     /// Whether someone has deleted the segment that is being written.
     pub fn is_removed(&self) -> bool {
-        self.file.is_removed()
+        self.appender.is_removed()
     }
 
     /// Figures for people and monitoring.
     pub fn status(&self) -> JournalStatus {
         let failure = self.failure();
-        let progress = self.syncer.progress().borrow();
-        let unsynced_bytes = self.end.0 - progress.synced.0.min(self.end.0);
+        let progress = self.appender.progress().borrow();
+        let unsynced_bytes = self.end().0 - progress.synced.0.min(self.end().0);
         JournalStatus {
             path: self.folder.path().to_owned(),
             policy: self.policy,
@@ -477,7 +356,9 @@ impl Journal {
             disk: disk::room(self.folder.path()),
             is_removed: self.is_removed(),
             failure,
-            no_room: progress.no_room.clone(),
+            no_room: self.pacing.shortage(),
+            aside: self.aside.sets().iter().cloned().collect(),
+            aside_bytes: self.aside.bytes(),
         }
     }
 }

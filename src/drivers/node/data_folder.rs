@@ -2,11 +2,13 @@
 
 use super::NodeCore;
 use crate::config::ByteSize;
-use crate::drivers::admin_http::{DataFolderView, ReplayView};
+use crate::drivers::admin_http::{AsideView, DataFolderView, ReplayView};
+use crate::drivers::journal::aside::Set;
 use crate::drivers::journal::disk;
 use crate::drivers::journal::replaying::Replaying;
 use crate::drivers::journal::writing::JournalStatus;
 use crate::engine::session::JournalStats;
+use std::time::UNIX_EPOCH;
 
 /// The figures about the data folder; `None` without one.
 pub(super) fn view(core: &NodeCore) -> Option<DataFolderView> {
@@ -85,5 +87,17 @@ fn in_use(journal: JournalStatus, replay: ReplayView) -> DataFolderView {
         disk_free_bytes: journal.disk.map(|disk| disk.free_bytes),
         replay,
         fault,
+        set_aside: journal.aside.iter().map(aside).collect(),
+        set_aside_bytes: journal.aside_bytes,
+    }
+}
+
+fn aside(set: &Set) -> AsideView {
+    AsideView {
+        path: set.path().display().to_string(),
+        reason: set.reason().to_owned(),
+        keys: set.keys(),
+        bytes: set.bytes(),
+        age_s: UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().saturating_sub(set.unix_s()),
     }
 }

@@ -15,8 +15,8 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// Batches that are read ahead of the engine: those of a segment, so that it has work while the next one is read.
-const AHEAD_MAX: usize = 32;
+/// Batches that are read ahead of the engine. They are few, because a start has to fit the memory of the running node.
+const AHEAD_MAX: usize = 4;
 /// How often the progress of a long start is logged.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
@@ -24,6 +24,10 @@ const SYNC_PERIOD: Duration = Duration::from_secs(1);
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// Steps of 64 KiB in which partitions are written again in a period, beside those that writes cause.
 const STEPS_PER_PERIOD: usize = 256;
+/// How often the journal is looked at while it waits for the syncer, or for space.
+const CATCH_UP_PERIOD: Duration = Duration::from_millis(5);
+/// The longest time for which a node that stops goes on compacting, or waits for space.
+const CLOSING_MAX: Duration = Duration::from_secs(10);
 
 /// The data on disk can't be relied on: replies to writes must not leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,9 +90,12 @@ impl NodeCore {
             .spawn(read_all)
             .map_err(|error| format!("cannot start a thread to read the data folder: {error}"))?;
         let mut reported = Instant::now();
-        let blocks = preparing::blocks_for(replaying.bytes());
+        let mut blocks = None;
         while let Some(batch) = read_ahead.recv().await {
-            self.with(|engine, _| engine.stock(|| blocks.try_recv().ok()));
+            if self.look(|engine, _| engine.bytes_used()) >= preparing::LOADED_BYTES_MIN {
+                let blocks = blocks.get_or_insert_with(preparing::blocks);
+                self.with(|engine, _| engine.stock(|| blocks.try_recv().ok()));
+            }
             for (at, frame) in batch {
                 self.with(|engine, now| engine.replay(now, at, &frame)).map_err(|error| match error {
                     ReplayError::Item(ItemError::Unknown(_)) => {
@@ -98,6 +105,8 @@ impl NodeCore {
                 })?;
                 replaying.has_replayed(at, frame.len());
             }
+            // The replay deletes far faster than clients did, and the next entries need that memory.
+            self.with(|engine, _| while engine.free_some() {});
             show(&replaying);
             if reported.elapsed() >= REPORT_PERIOD {
                 reported = Instant::now();
@@ -169,13 +178,20 @@ impl NodeCore {
         let mut period = tokio::time::interval(SYNC_PERIOD);
         period.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            tokio::select! {
-                _ = period.tick() => {}
-                () = self.0.saving.notified() => self.save_copies().await,
-            }
+            let is_behind = self.0.journal.get().is_some_and(|journal| journal.borrow().is_behind());
+            let is_tick = tokio::select! {
+                _ = period.tick() => true,
+                () = self.0.saving.notified() => false,
+                () = tokio::time::sleep(CATCH_UP_PERIOD), if is_behind => false,
+            };
             let Some(journal) = self.0.journal.get() else { continue };
             if self.check_journal().is_err() {
                 return;
+            }
+            self.save_copies().await;
+            self.step_while(Journal::catch_up).await;
+            if !is_tick {
+                continue;
             }
             let is_removed = journal.borrow().is_removed();
             if is_removed && !std::mem::replace(&mut was_removed, true) {
@@ -185,13 +201,14 @@ impl NodeCore {
                      folder, or make a backup, before you stop this one"
                 );
             }
-            let is_full = self.with_both(|journal, engine, now| journal.tick(engine, now));
+            self.with_both(Journal::tick);
+            let is_full = journal.borrow().is_full();
             if is_full != was_full {
                 was_full = is_full;
-                let path = journal.borrow().status().path;
+                let JournalStatus { path, no_room, .. } = journal.borrow().status();
                 match is_full {
                     true => tracing::error!(
-                        path = %path.display(),
+                        path = %path.display(), reason = no_room,
                         "the disk with the data folder is full: writes that need room are refused until some is freed"
                     ),
                     false => {
@@ -199,31 +216,26 @@ impl NodeCore {
                     }
                 }
             }
-            for _ in 0..STEPS_PER_PERIOD {
-                let has_stepped = self.with_both(|journal, engine, now| {
-                    let wants_step = journal.wants_rewriting(engine);
-                    if wants_step {
-                        journal.rewrite(engine, now);
-                    }
-                    wants_step
-                });
-                if !has_stepped {
-                    break;
-                }
-                // Requests have their turn between the steps.
-                tokio::task::yield_now().await;
-            }
+            self.step_while(Journal::shorten).await;
         }
+    }
+
+    /// Takes up to [`STEPS_PER_PERIOD`] steps of compaction. Returns whether `step` may have more to do.
+    async fn step_while(&self, step: fn(&mut Journal, &mut Engine, Now) -> bool) -> bool {
+        for _ in 0..STEPS_PER_PERIOD {
+            if !self.with_both(step) {
+                return false;
+            }
+            // Requests have their turn between the steps.
+            tokio::task::yield_now().await;
+        }
+        true
     }
 
     /// Writes the copies that came from other nodes: those wait until all of it is on the disk.
     async fn save_copies(&self) {
         while self.with_both(|journal, engine, now| {
-            let wants_step = engine.has_unsaved() && !journal.is_full();
-            if wants_step {
-                journal.rewrite(engine, now);
-            }
-            wants_step
+            engine.has_unsaved() && !journal.is_full() && journal.rewrite(engine, now)
         }) {
             // Requests have their turn between the steps.
             tokio::task::yield_now().await;
@@ -231,7 +243,9 @@ impl NodeCore {
         if !self.look(|engine, _| engine.has_unsynced()) {
             return;
         }
-        let Some(journal) = self.0.journal.get() else { return };
+        let Some(journal) = self.0.journal.get().filter(|journal| !journal.borrow().is_stalled()) else {
+            return;
+        };
         let (end, waits) = {
             let journal = journal.borrow();
             (journal.end(), journal.syncs())
@@ -365,11 +379,26 @@ impl NodeCore {
         if self.0.journal.get().is_none() {
             return Ok(());
         }
+        let deadline = Instant::now() + CLOSING_MAX;
+        while Instant::now() < deadline && self.step_while(Journal::finish_partition).await {}
+        self.written_by(deadline).await?;
         self.all_settled().await?;
         // Its frame records that everything before it is on the disk.
         self.with(|engine, _| engine.end_journal());
+        self.written_by(deadline).await?;
         self.all_settled().await?;
         let is_removed = self.0.journal.get().is_some_and(|journal| journal.borrow().is_removed());
         if is_removed { Err(JournalFailed) } else { Ok(()) }
+    }
+
+    /// Waits until no item waits for space on the disk. Nothing that such items tell of was acknowledged.
+    async fn written_by(&self, deadline: Instant) -> Result<(), JournalFailed> {
+        while self.with_both(|journal, _, _| journal.is_stalled()) {
+            if Instant::now() >= deadline {
+                return Err(JournalFailed);
+            }
+            tokio::time::sleep(CATCH_UP_PERIOD).await;
+        }
+        Ok(())
     }
 }

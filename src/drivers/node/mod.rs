@@ -72,6 +72,9 @@ pub trait ReplySink {
 /// How long the address of a removed member is still dialled, for a new node that may start there.
 const LOOKED_FOR: Duration = Duration::from_secs(3_600);
 
+/// This much is written to the journal at once, so that compaction can keep up with the long writes of many clients.
+const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
+
 /// The state that all tasks of a node share. Cheap to clone.
 #[derive(Clone)]
 pub struct NodeCore(Rc<Shared>);
@@ -100,7 +103,7 @@ struct Shared {
     replaying: RefCell<Option<Replaying>>,
     /// The data folder, once it has been read.
     journal: OnceCell<RefCell<Journal>>,
-    /// Whether copies from other nodes are to be written to the journal.
+    /// Whether the journal has work between requests, such as writing the copies from other nodes.
     saving: Wake,
     /// The position in the journal that replies to the last input have to wait for.
     owed: Cell<Option<Position>>,
@@ -174,7 +177,7 @@ impl NodeCore {
         let mut engine = self.0.engine.borrow_mut();
         let now = engine.clocks(self.0.clock.now());
         let result = input(&mut engine, now);
-        if journaling == Journaling::Now {
+        if journaling == Journaling::Now || engine.unwritten_bytes() >= UNWRITTEN_BYTES_MAX {
             self.write_journal(&mut engine, now);
         }
         // Reads, and writes that no other replica needs, leave nothing to flush.
@@ -192,7 +195,7 @@ impl NodeCore {
     fn write_journal(&self, engine: &mut Engine, now: Now) {
         if let Some(journal) = self.0.journal.get() {
             self.0.owed.set(journal.borrow_mut().write(engine, now));
-            if engine.has_unsaved() {
+            if engine.has_unsaved() || journal.borrow().is_behind() {
                 self.0.saving.notify();
             }
         }

@@ -292,14 +292,6 @@ impl Engine {
         is_late && self.node.others_keep_up()
     }
 
-    /// Sets whether there is no room on the disk. Then only commands that need no room are executed.
-    pub fn set_disk_full(&mut self, is_full: bool) {
-        if self.node.facts.is_disk_full != is_full {
-            self.node.facts.is_disk_full = is_full;
-            self.node.has_news = true;
-        }
-    }
-
     /// The node stops on purpose: nothing is executed any more.
     pub fn end_journal(&mut self) {
         if let Some(journal) = self.journal() {

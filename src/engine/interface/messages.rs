@@ -100,6 +100,7 @@ impl Engine {
             Message::Unite { asked_us, incarnation, agreed: true } => {
                 self.node.agreed_to_unite(from, asked_us, incarnation);
             }
+            Message::DiskFull(is_full) => self.told_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.told_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
                 self.node.peers.builds.told(from, version, holds_level);

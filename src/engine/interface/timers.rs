@@ -86,6 +86,7 @@ impl Engine {
         let me = self.node.facts.me;
         if node == me {
             self.node.look_for_full();
+            self.tick_full_disks();
         }
         let goal = self.node.facts.bytes_writable(bytes_max) - bytes_max / 32;
         if bytes_max == 0 || bytes <= goal || self.node.facts.config.eviction == Eviction::NoEviction {

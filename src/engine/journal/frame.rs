@@ -219,20 +219,14 @@ impl<'a> Frame<'a> {
         Ok(Frame { items: &frame[FRAME_HEAD_BYTES..], goes_on: head[8] & GOES_ON != 0, synced })
     }
 
-    /// Where there is a valid frame after damaged bytes that begin at position `at`, if it was written when everything before
-    /// `synced` was on the disk. Only the first `used` bytes aren't zero.
-    pub fn after_damage(
-        bytes: &'a [u8],
-        used: usize,
-        store: StoreId,
-        at: Position,
-        synced: Position,
-    ) -> Option<usize> {
-        (1..used.min(bytes.len().saturating_sub(FRAME_HEAD_BYTES))).find(|&skipped| {
-            let (rest, at) = (&bytes[skipped..], at.after(skipped));
-            // Computing a checksum for each byte would take hours: these fields are hardly ever possible by chance.
-            let is_possible = rest[8] <= GOES_ON && (synced.0..=at.0).contains(&number_at(rest, 9));
-            is_possible && Frame::read(rest, store, at).is_ok()
-        })
+    /// The length of the frame with this head, including the head, if the frame turns out to be valid.
+    pub fn claimed_bytes(head: &[u8; FRAME_HEAD_BYTES]) -> u64 {
+        FRAME_HEAD_BYTES as u64 + u64::from(u32::from_le_bytes([head[0], head[1], head[2], head[3]]))
+    }
+
+    /// Whether these bytes at position `at` can be the head of a frame that was written when everything before `synced` was on
+    /// the disk. That is hardly ever so by chance, so a search after damaged bytes needs to compute few checksums.
+    pub fn may_begin(head: &[u8; FRAME_HEAD_BYTES], at: Position, synced: Position) -> bool {
+        head[8] <= GOES_ON && head[..4] != [0; 4] && (synced.0..=at.0).contains(&number_at(head, 9))
     }
 }

@@ -17,8 +17,10 @@
 //! - [`buffer`]: items that are to be written.
 //! - [`rewriting`]: writes partitions again.
 //! - [`replay`]: rebuilds the partitions at the start of a node, and `learning` the records of learners.
+//! - [`export`]: turns a journal into a backup file.
 
 pub mod buffer;
+pub mod export;
 pub mod frame;
 pub mod item;
 mod learning;

@@ -10,6 +10,17 @@ use crate::engine::store::{Arena, EntryView, KeyRef};
 /// Bytes of a kept entry: two numbers.
 pub const KEPT_BYTES: usize = 16;
 
+/// One partition in a round of compaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Turn {
+    /// Bytes of the partition, estimated.
+    pub bytes: u64,
+    /// Those of them that are still to be written in this round.
+    pub left_bytes: u64,
+    /// The journal is needed from this position on until the partition is written.
+    pub needed_from: Position,
+}
+
 /// The partition that is being written again, and where the others were last.
 #[derive(Debug, Default)]
 pub struct Rewriting {
@@ -17,6 +28,8 @@ pub struct Rewriting {
     turn: usize,
     /// How far it has been read, and the position at which that began.
     reading: Option<(Reader, Position)>,
+    /// Bytes of entries that were written since then.
+    done_bytes: u64,
     /// For each partition, a position before which nothing of it is needed.
     needed_from: Vec<Position>,
 }
@@ -25,7 +38,7 @@ impl Rewriting {
     /// For each partition, nothing before a position is needed. The one that was written the longest time ago comes first.
     pub fn new(needed_from: Vec<Position>) -> Rewriting {
         let turn = (0..needed_from.len()).min_by_key(|&index| needed_from[index]).unwrap_or_default();
-        Rewriting { turn, reading: None, needed_from }
+        Rewriting { turn, reading: None, done_bytes: 0, needed_from }
     }
 
     /// The position before which nothing is needed any more.
@@ -46,6 +59,44 @@ impl Rewriting {
     /// Whether the partition whose turn it is has been written in part.
     pub fn reads(&self) -> bool {
         self.reading.is_some()
+    }
+
+    /// How many partitions there are.
+    pub fn partitions(&self) -> usize {
+        self.needed_from.len()
+    }
+
+    /// Bytes that have been written of the partition whose turn it is.
+    pub fn done_bytes(&self) -> u64 {
+        if self.reads() { self.done_bytes } else { 0 }
+    }
+
+    /// Writes the partition next that needs the earliest segments, unless another one has been written in part.
+    pub fn turn_to_oldest(&mut self) {
+        if !self.reads() {
+            let in_turn = (self.turn..self.needed_from.len()).chain(0..self.turn);
+            self.turn = in_turn.min_by_key(|&index| self.needed_from[index]).unwrap_or_default();
+        }
+    }
+
+    /// The next round: first the copies that are not in the journal yet, then the partition that has been written in part,
+    /// then the others, the oldest first. `partitions` gives the bytes of each one, and whether it is in the journal.
+    pub fn turns(&self, partitions: impl Iterator<Item = (u64, bool)>) -> Vec<Turn> {
+        let turns = partitions.enumerate().map(|(index, (bytes, is_saved))| {
+            let is_begun = self.reads() && index == self.turn;
+            let left_bytes = bytes.saturating_sub(if is_begun { self.done_bytes } else { 0 });
+            let needed_from = self.needed_from.get(index).copied().unwrap_or_default();
+            ((is_saved, !is_begun, needed_from), Turn { bytes, left_bytes, needed_from })
+        });
+        let mut turns: Vec<_> = turns.collect();
+        turns.sort_unstable_by_key(|(order, _)| *order);
+        // Segments stay as long as any later turn needs them.
+        let mut earliest = Position(u64::MAX);
+        for (_, turn) in turns.iter_mut().rev() {
+            earliest = earliest.min(turn.needed_from);
+            turn.needed_from = earliest;
+        }
+        turns.into_iter().map(|(_, turn)| turn).collect()
     }
 
     /// Writes this partition next.
@@ -91,6 +142,7 @@ impl Rewriting {
         }
         let (reader, begun_at) = self.reading.get_or_insert_with(|| {
             buffer.push(&Item::Begins { partition: id });
+            self.done_bytes = 0;
             (Reader::default(), at)
         });
         let (mut records, mut kept) = (Vec::new(), Vec::new());
@@ -106,6 +158,7 @@ impl Rewriting {
         };
         let kept_max = bytes_max / KEPT_BYTES;
         reader.read_some(&copy.shard, arena, bytes_max, kept_max, is_to_write, &mut records);
+        self.done_bytes += records.len() as u64;
         if !kept.is_empty() {
             buffer.push(&Item::Kept { partition: id, entries: &kept });
         }

@@ -36,7 +36,11 @@ pub struct Facts {
     pub processes: Arc<[NodeId]>,
     /// Whether the disk with the data folder is full.
     pub is_disk_full: bool,
-    /// Whether any of these three may keep a write from finding room.
+    /// The longest write for which that disk has room; `None` if it has room for any.
+    pub disk_room_bytes: Option<u64>,
+    /// The other nodes whose disks are full, each with the time until which that counts unless it says so again.
+    pub full_disks: SmallVec<[(NodeId, u64); 2]>,
+    /// Whether any of these may keep a write from finding room.
     pub is_tight: bool,
     copies_min: usize,
     /// One part in this many of the memory is kept free for the copies of a lost node.
@@ -59,6 +63,8 @@ impl Facts {
             outgrown: SmallVec::new(),
             processes: Arc::new([]),
             is_disk_full: false,
+            disk_room_bytes: None,
+            full_disks: SmallVec::new(),
             is_tight: false,
             copies_min: 1,
             reserved_part: u64::MAX,
@@ -84,7 +90,11 @@ impl Facts {
         self.outgrown.clone_from(&others.outgrown);
         self.processes.clone_from(&others.processes);
         self.is_disk_full = others.is_disk_full;
-        self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || self.is_disk_full;
+        self.disk_room_bytes = others.disk_room_bytes;
+        self.full_disks.clone_from(&others.full_disks);
+        let is_disk_tight =
+            self.is_disk_full || self.disk_room_bytes.is_some() || !self.full_disks.is_empty();
+        self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || is_disk_tight;
     }
 
     /// Copies that a write needs, by the table in force.
@@ -178,13 +188,27 @@ impl Facts {
         bytes_max - bytes_max / self.reserved_part
     }
 
-    /// The error for a write to this map that finds no room, without the leading `-`.
-    pub fn out_of_memory(&self, map: MapId) -> String {
-        if self.is_disk_full {
-            return "MISCONF The disk with the data folder is full: only commands that need no room are executed. Free some \
-                    room there; writes then continue by themselves"
-                .to_owned();
+    /// The error for a write of this many bytes if this node's disk or that of one of the `followers` has no room for it,
+    /// without the leading `-`.
+    pub fn out_of_disk(
+        &self,
+        bytes: usize,
+        mut followers: impl Iterator<Item = NodeId>,
+    ) -> Option<&'static str> {
+        if self.is_disk_full || self.disk_room_bytes.is_some_and(|room| bytes as u64 > room) {
+            return Some(
+                "MISCONF The disk with the data folder is full: only commands that need no room are executed. Free some \
+                 room there; writes then continue by themselves",
+            );
         }
+        followers.any(|follower| self.full_disks.iter().any(|(node, _)| *node == follower)).then_some(
+            "MISCONF The disk with the data folder is full on a node with a replica of this key: only commands that need \
+             no room are executed. Free some room there; writes then continue by themselves",
+        )
+    }
+
+    /// The error for a write to this map that finds no memory, without the leading `-`.
+    pub fn out_of_memory(&self, map: MapId) -> String {
         if self.outgrown.contains(&map) {
             return format!(
                 "OOM database {} has outgrown its node: no other one has room for it if this one is lost. Delete keys, \

@@ -45,7 +45,7 @@ impl Message<'_> {
                     && [keys, bytes, room.unwrap_or(0)].into_iter().all(|figure| figure <= LOAD_MAX)
             }),
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
-            Message::Build { .. } | Message::DiskLate(_) => true,
+            Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) => true,
             Message::TimePull { asked_us } | Message::Unite { asked_us, .. } => can_be(&[*asked_us]),
             Message::Time { asked_us, wall_ms, .. } => {
                 can_be(&[*asked_us]) && *wall_ms <= Version::MAX.wall_ms()

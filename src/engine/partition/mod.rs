@@ -232,6 +232,9 @@ impl Copy {
             apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &effect);
             // Otherwise all elements that were ever cut would be in memory at the end.
             while matches!(effect, Effect::Cut { .. }) && self.shard.free_cut(arena) {}
+            while matches!(effect, Effect::Clear { .. }) && self.shard.has_trash() {
+                self.shard.free_some(arena, 1_024);
+            }
         }
         Ok(())
     }

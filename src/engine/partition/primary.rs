@@ -381,13 +381,20 @@ impl Primary {
         let bytes = op.bytes();
         lane.room_for(bytes)
             && (lane.has_made_room || lane.room_now(bytes))
-            && (!lane.facts.is_tight || self.has_room_elsewhere(lane, op.map))
+            && (!lane.facts.is_tight || self.has_room_elsewhere(lane, op))
     }
 
     #[cold]
-    fn has_room_elsewhere(&self, lane: &LaneState, map: MapId) -> bool {
+    fn has_room_elsewhere(&self, lane: &LaneState, op: &Op<'_>) -> bool {
         let is_full = |follower: &Follower| lane.facts.full.contains(&follower.node);
-        !lane.facts.is_disk_full && !self.followers.iter().any(is_full) && !lane.facts.outgrown.contains(&map)
+        self.out_of_disk(lane, op).is_none()
+            && !self.followers.iter().any(is_full)
+            && !lane.facts.outgrown.contains(&op.map)
+    }
+
+    /// The error for a write if a disk with a replica of this partition has no room for it.
+    fn out_of_disk(&self, lane: &LaneState, op: &Op<'_>) -> Option<&'static str> {
+        lane.facts.out_of_disk(op.bytes(), self.followers.iter().map(|follower| follower.node))
     }
 
     /// Runs an operation, and logs its effects. A pop takes only from its `sources`.
@@ -427,7 +434,9 @@ impl Primary {
                 if !cx.lane.has_made_room {
                     return Ok(Executed::Full);
                 }
-                ReplyWriter::new(out, op.proto).error(&cx.lane.facts.out_of_memory(op.map));
+                let error = self.out_of_disk(cx.lane, op).map(str::to_owned);
+                ReplyWriter::new(out, op.proto)
+                    .error(&error.unwrap_or_else(|| cx.lane.facts.out_of_memory(op.map)));
                 return Ok(Executed::Done);
             }
         }

@@ -1,0 +1,122 @@
+//! `ringdove backup --from`: a backup of the data directory of a stopped node, or of data that was set aside.
+
+use super::save::{Saved, begin_file, end_file};
+use crate::cli::Failure;
+use crate::cli::progress::Progress;
+use ringdove::config::{ByteSize, visible};
+use ringdove::drivers::journal::FolderError;
+use ringdove::drivers::journal::inspecting::Inspected;
+use ringdove::engine::journal::export::{Coverage, Export, Rebuilding};
+use ringdove::engine::journal::{ItemError, ReplayError};
+use std::io::Write;
+use std::path::Path;
+use std::time::UNIX_EPOCH;
+
+const SKIP: &str = "To back up the parts that can be read, add --skip-damaged";
+
+fn shown(path: &Path) -> String {
+    visible(&path.to_string_lossy())
+}
+
+/// Reads all data in a directory into memory.
+pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
+    let directory = shown(path);
+    let Some(inspected) = Inspected::open(path).map_err(explain)? else {
+        return Err(Failure(format!(
+            "{directory} is neither the data directory of a node nor data that was set aside. Name the directory that was \
+             given to --data, or one in its `aside`"
+        )));
+    };
+    if let Some(set) = &inspected.set {
+        eprintln!("ringdove: this data was set aside because {}", visible(set.reason()));
+    }
+    let source = &inspected.source;
+    // With gaps accepted, incomplete replicas count as complete. So they are accepted only if there is damage.
+    let is_damaged = skips_damage && matches!(source.scan(false, drop), Err(FolderError::Journal { .. }));
+    let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
+    let (mut rebuilding, mut applied) = (Rebuilding::new(now_ms, is_damaged), Ok(()));
+    let (mut progress, bytes, mut read_bytes) = (Progress::new(), source.bytes(), 0);
+    let found = source.scan(is_damaged, |frames| {
+        for (at, items) in frames {
+            if applied.is_ok() {
+                applied = rebuilding.apply(at, &items);
+            }
+            read_bytes += items.len() as u64;
+        }
+        progress
+            .state(|| format!("reading {directory}: {} of up to {}", ByteSize(read_bytes), ByteSize(bytes)));
+    });
+    progress.clear();
+    let found = found.map_err(explain)?;
+    applied.map_err(|error| match error {
+        ReplayError::Item(ItemError::Unknown(_)) => {
+            Failure(format!("{directory}: {error}: use the version that wrote it"))
+        }
+        _ => Failure(format!("{directory}: the journal contradicts itself ({error})")),
+    })?;
+    if let Some(first) =
+        found.segments.first().filter(|first| !is_damaged && rebuilding.lacks_segments(first.base))
+    {
+        return Err(Failure(format!(
+            "{}: files of the journal before this one are missing",
+            shown(&first.path)
+        )));
+    }
+    if found.damaged_bytes > 0 {
+        eprintln!(
+            "ringdove: skipped {} of damaged data: keys may be missing, have older values, or be back after they were deleted",
+            ByteSize(found.damaged_bytes)
+        );
+    }
+    let no_data = || Failure(format!("{directory} has no data: its node was in no cluster when it stopped"));
+    rebuilding.finish().ok_or_else(no_data)
+}
+
+/// Words an error for someone who makes a backup. The remedies of [`FolderError`] are for starting a node.
+fn explain(error: FolderError) -> Failure {
+    Failure(match error {
+        FolderError::InUse { path, owner } => format!(
+            "{} is in use by a running node{owner}: stop that node first, or back up its cluster without --from",
+            shown(&path)
+        ),
+        FolderError::Io { path, what, error } => format!("{}: cannot {what}: {error}", shown(&path)),
+        FolderError::Journal { path, at, reason } => {
+            format!("{}: damaged at byte {at} ({reason}). {SKIP}", shown(&path))
+        }
+        FolderError::NoJournal(path) => format!("{}: the files of the journal are missing", shown(&path)),
+        other => other.to_string(),
+    })
+}
+
+/// Writes the data as a backup file.
+pub async fn write<W: Write>(export: &mut Export, out: W) -> Result<(Saved, W), Failure> {
+    let (mut writer, mut progress, held) = (begin_file(out)?, Progress::new(), export.coverage().held);
+    while export.partitions_left() > 0 {
+        export.step(&mut writer)?;
+        progress.state(|| {
+            let percent = (held - export.partitions_left()) * 100 / held;
+            format!("{} keys, {}, {percent} %", export.keys(), ByteSize(writer.bytes))
+        });
+        // A signal is noticed only between steps.
+        tokio::task::yield_now().await;
+    }
+    progress.clear();
+    end_file(writer, export.keys())
+}
+
+/// Says how much of its cluster's data the directory had.
+pub fn describe(coverage: Coverage) -> String {
+    let Coverage { partitions, held, stale, incomplete } = coverage;
+    let mut text = format!("the directory held {held} of the cluster's {partitions} partitions");
+    if held < partitions {
+        text += ": the keys of the others are not in this backup. Back up the directories of other nodes too, and load \
+                 the files with `ringdove restore --over`";
+    }
+    if stale > 0 {
+        text += &format!(". {stale} of its replicas were not in sync, and may lack later writes");
+    }
+    if incomplete > 0 {
+        text += &format!(". {incomplete} more were still being copied from other nodes, and are left out");
+    }
+    text
+}

@@ -1,0 +1,235 @@
+//! Appends to the segments, and only within space that is reserved for them.
+//!
+//! The space for the present segment and for the next one is reserved in advance, so that the node can go on for a while
+//! when another program fills the disk. A write that goes beyond it reserves more first. If that fails, nothing is written.
+
+use super::disk;
+use super::folder::{Folder, FolderError, failed};
+use super::reading::Found;
+use super::segment_file::SegmentFile;
+use super::segments::{self, SEGMENT_BYTES, Segment};
+use super::synced_mark::SyncedMark;
+use super::syncing::{Chore, Progress, Syncer};
+use crate::engine::ids::Level;
+use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
+use crate::engine::journal::{Buffer, Position, SegmentHead, StoreId};
+use std::collections::VecDeque;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use tokio::sync::watch;
+
+/// A segment ends when less than this is left of its reserved space, so that only long writes need more.
+const LEFT_BYTES_MIN: u64 = 1 << 20;
+/// A segment that outgrows its reserved space gets this much more at once.
+const GROWTH_BYTES: u64 = 4 << 20;
+/// The end of the reserved space stays unused, so that the next start can begin a segment on a disk that is full.
+const RESTART_BYTES: u64 = 256 << 10;
+
+/// The segments of a running node.
+#[derive(Debug)]
+pub(super) struct Appender {
+    directory: PathBuf,
+    store: StoreId,
+    syncer: Syncer,
+    /// The segments in use. The last one is written to.
+    segments: VecDeque<Segment>,
+    file: Arc<SegmentFile>,
+    /// The level in its head.
+    level: Level,
+    /// The number of the next segment. Its file, the spare, is made as soon as the present one is in use.
+    next: u64,
+    /// How many chores the syncer was given.
+    chores: u64,
+    /// The spare belongs to the syncer until that has done this many chores.
+    spare_from: u64,
+    end: Position,
+}
+
+impl Appender {
+    /// Begins a segment after those that were found. That also works on a full disk, where users may want to delete keys.
+    pub fn start(folder: &Folder, found: Found, level: Level) -> Result<Appender, FolderError> {
+        let Found { segments, end, next, .. } = found;
+        let (directory, store) = (folder.journal(), folder.store());
+        let path = segments::path_of(&directory, next);
+        let make = || -> io::Result<SegmentFile> {
+            let file = segments::create(&path)?;
+            segments::reserve(&file, &path);
+            file.reserve(SEGMENT_HEAD_BYTES as u64)?;
+            file.write(&SegmentHead { level, store, number: next, base: end }.encode(), 0)?;
+            Ok(file)
+        };
+        let file = Arc::new(make().map_err(failed(&path, "write"))?);
+        let syncer =
+            Syncer::start(end, SyncedMark::open(folder)).map_err(failed(&path, "start a thread to sync"))?;
+        let mut segments = VecDeque::from(segments);
+        segments.push_back(Segment { path, number: next, base: end });
+        let (next, end) = (next + 1, end.after(SEGMENT_HEAD_BYTES));
+        Ok(Appender { directory, store, syncer, segments, file, level, next, chores: 0, spare_from: 0, end })
+    }
+
+    /// The position after everything written.
+    pub fn end(&self) -> Position {
+        self.end
+    }
+
+    /// The level in the head of the present segment.
+    pub fn level(&self) -> Level {
+        self.level
+    }
+
+    /// The segments in use, the oldest first.
+    pub fn segments(&self) -> &VecDeque<Segment> {
+        &self.segments
+    }
+
+    /// The position at which the first segment begins.
+    pub fn first_base(&self) -> Position {
+        self.segments.front().map_or(self.end, |segment| segment.base)
+    }
+
+    /// The position at which the present segment begins.
+    pub fn last_base(&self) -> Position {
+        self.segments.back().map_or(self.end, |segment| segment.base)
+    }
+
+    /// The position at which the journal begins once nothing before `needed_from` is needed.
+    pub fn base_for(&self, needed_from: Position) -> Position {
+        let count = self.segments.partition_point(|segment| segment.base <= needed_from);
+        self.segments.get(count.saturating_sub(1)).map_or(self.end, |segment| segment.base)
+    }
+
+    fn in_segment(&self) -> u64 {
+        self.end.0 - self.last_base().0
+    }
+
+    /// The progress of the syncer.
+    pub fn progress(&self) -> &watch::Receiver<Progress> {
+        self.syncer.progress()
+    }
+
+    /// Asks for a sync of everything written.
+    pub fn sync(&self) {
+        self.syncer.sync(&self.file, self.end);
+    }
+
+    /// Whether someone has deleted the present segment.
+    pub fn is_removed(&self) -> bool {
+        self.file.is_removed()
+    }
+
+    /// Gives the syncer a chore, which it does after the syncs that were asked for.
+    pub fn ask(&mut self, chore: Chore) {
+        self.chores += 1;
+        self.syncer.ask_for(chore);
+    }
+
+    /// Whether the syncer has done all chores: none is about to take or to free space.
+    pub fn is_idle(&self) -> bool {
+        self.progress().borrow().chores_done == self.chores
+    }
+
+    /// The file of the next segment, unless the syncer is working on it.
+    fn spare(&self) -> Option<Arc<SegmentFile>> {
+        let progress = self.progress().borrow();
+        let (number, file) = progress.spare.as_ref()?;
+        (*number == self.next && progress.chores_done >= self.spare_from).then(|| file.clone())
+    }
+
+    /// Has the syncer make the file of the next segment, or reserve the space that this file still lacks.
+    pub fn prepare_spare(&mut self) {
+        let is_asked = self.progress().borrow().chores_done < self.spare_from;
+        if !is_asked && self.spare().is_none_or(|spare| spare.reserved_bytes() < SEGMENT_BYTES) {
+            self.ask(Chore::Prepare(self.next, segments::path_of(&self.directory, self.next)));
+            self.spare_from = self.chores;
+        }
+    }
+
+    /// Gives the reserved space of the next segment back to the file system. Returns whether it had any.
+    pub fn release_spare(&self) -> bool {
+        self.spare().is_some_and(|spare| spare.reserved_bytes() > 0 && spare.trim(0).is_ok())
+    }
+
+    /// How many more bytes can be written; `None` if the system doesn't say. This is exact only while the syncer is idle.
+    pub fn room_bytes(&self) -> Option<u64> {
+        let spare = self.spare();
+        let reserved = self.file.allocated_bytes().saturating_sub(self.in_segment())
+            + spare.map_or(0, |spare| spare.allocated_bytes());
+        // A quota shows only in a reservation that fails.
+        let is_exhausted = self.progress().borrow().is_out_of_space;
+        Some(reserved + if is_exhausted { 0 } else { disk::room(&self.directory)?.free_bytes })
+    }
+
+    /// Writes the frames of a buffer, either all or none of them. Everything before `synced` is on the disk.
+    ///
+    /// # Errors
+    /// The system's. After one for which [`disk::is_full`] holds, the buffer can be written later.
+    pub fn write(&mut self, buffer: &mut Buffer, synced: Position) -> io::Result<()> {
+        let offset = self.in_segment();
+        let needed = offset + buffer.len() as u64 + if offset < RESTART_BYTES { 0 } else { RESTART_BYTES };
+        if needed > self.file.reserved_bytes() {
+            self.grow(needed)?;
+        }
+        let bytes = buffer.seal(self.store, self.end, synced);
+        self.file.write(bytes, offset)?;
+        self.end = self.end.after(bytes.len());
+        Ok(())
+    }
+
+    #[cold]
+    fn grow(&self, needed: u64) -> io::Result<()> {
+        match self.file.reserve(needed + GROWTH_BYTES).or_else(|_| self.file.reserve(needed)) {
+            Err(error) if disk::is_full(&error) && self.release_spare() => self.file.reserve(needed),
+            result => result,
+        }
+    }
+
+    /// Whether the present segment has its full length, or has used up its space while the next one has more.
+    pub fn is_segment_complete(&self) -> bool {
+        let wanted = self.in_segment() + LEFT_BYTES_MIN + RESTART_BYTES;
+        wanted > SEGMENT_BYTES
+            || (wanted > self.file.reserved_bytes()
+                && self.spare().is_some_and(|spare| spare.reserved_bytes() >= 2 * LEFT_BYTES_MIN))
+    }
+
+    /// Begins the next segment. Returns false if its file or the space for its beginning isn't there yet.
+    ///
+    /// # Errors
+    /// The system's. Nothing can be written any more.
+    pub fn begin_segment(&mut self, level: Level) -> io::Result<bool> {
+        let Some(file) = self.spare() else { return Ok(false) };
+        let used = self.in_segment();
+        if file.reserve(LEFT_BYTES_MIN).is_err() {
+            // The only space that is left may be that of the present segment.
+            let has_enough = self.file.reserved_bytes() >= used + 2 * LEFT_BYTES_MIN;
+            if !has_enough || self.file.trim(used).and_then(|()| file.reserve(LEFT_BYTES_MIN)).is_err() {
+                return Ok(false);
+            }
+        }
+        let (number, base) = (self.next, self.end);
+        match file.write(&SegmentHead { level, store: self.store, number, base }.encode(), 0) {
+            Err(error) if disk::is_full(&error) => return Ok(false),
+            written => written?,
+        }
+        self.sync();
+        let closed = std::mem::replace(&mut self.file, file);
+        self.ask(Chore::Trim(closed, used));
+        self.segments.push_back(Segment { path: segments::path_of(&self.directory, number), number, base });
+        (self.level, self.next, self.end) = (level, number + 1, base.after(SEGMENT_HEAD_BYTES));
+        self.prepare_spare();
+        Ok(true)
+    }
+
+    /// Removes the segments before a position, once everything written so far is on the disk. A segment for whose number
+    /// `keeper` names a directory is moved there.
+    pub fn remove_before<'a>(&mut self, base: Position, keeper: impl Fn(u64) -> Option<&'a Path>) {
+        let count = self.segments.partition_point(|segment| segment.base < base);
+        let old = self.segments.drain(..count).map(|Segment { path, number, .. }| {
+            (path, keeper(number).map(|directory| segments::path_of(directory, number)))
+        });
+        let chore = Chore::Remove(old.collect());
+        self.sync();
+        self.ask(chore);
+        self.prepare_spare();
+    }
+}

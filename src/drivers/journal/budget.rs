@@ -1,0 +1,168 @@
+//! Divides the disk between new writes and compaction.
+//!
+//! Compaction needs free space before it frees any: it writes partitions again, the oldest first, and can remove a segment
+//! only when no partition needs it any more. The *headroom* is the space that would be left at the tightest moment if
+//! compaction ran from now on without any other writes.
+//!
+//! The invariant is that the headroom stays positive, so compaction can always finish. Compaction itself never reduces the
+//! headroom. Writes do, so each of them pays for enough compaction to get past the tightest moment in time, and writes
+//! that need space are refused before the headroom is used up.
+
+use super::segments::SEGMENT_BYTES;
+
+/// With less headroom, writes that need space are refused. The rest is for deletes, and for writes that are under way.
+pub const HEADROOM_BYTES_MIN: i64 = 16 << 20;
+/// Compaction is paced to keep this much headroom, and twice the largest recent write.
+const HEADROOM_BYTES_WANTED: i64 = 32 << 20;
+/// The highest pace on a disk that is smaller than the manual prescribes. Refusing writes is better than a higher one.
+const PACE_MAX: i64 = 16;
+/// From this pace on, the space is scarce.
+const PACE_HIGH: i64 = 8;
+
+/// The moment at which compaction has written a partition, and has not yet removed the segments that it needed.
+#[derive(Clone, Copy, Debug)]
+pub struct Stage {
+    /// Bytes of the present journal that can't be removed before then.
+    pub kept_bytes: u64,
+    /// Bytes that compaction writes from now until then.
+    pub written_bytes: u64,
+}
+
+/// The sizes from which a budget is computed.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sizes {
+    /// Bytes that the journal may take, including those that it has.
+    pub capacity_bytes: u64,
+    /// Bytes of all entries.
+    pub live_bytes: u64,
+    /// Bytes of the largest partition.
+    pub partition_bytes: u64,
+    /// Bytes of the largest recent write.
+    pub write_bytes: u64,
+}
+
+/// What the space on the disk allows and requires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Budget {
+    /// The headroom. It is negative if compaction can't finish, for example because another program has taken the space.
+    pub headroom_bytes: i64,
+    /// Bytes that compaction has to write for each byte of other writes; 0 while there is plenty of space.
+    pub pace: u64,
+    /// Whether the headroom is smaller than wanted, so that compaction should run without waiting for writes.
+    pub is_tight: bool,
+    /// Whether compaction can't be put off any longer.
+    pub is_pressing: bool,
+}
+
+impl Budget {
+    /// The budget of a disk whose size is unknown.
+    pub const UNLIMITED: Budget =
+        Budget { headroom_bytes: i64::MAX, pace: 0, is_tight: false, is_pressing: false };
+
+    /// Computes the budget for one round of compaction through all partitions.
+    pub fn new(sizes: Sizes, stages: impl Iterator<Item = Stage>) -> Budget {
+        // The bound keeps the arithmetic from overflowing, whatever a file system reports.
+        let signed = |bytes: u64| bytes.min(1 << 58).cast_signed();
+        let (capacity, live, partition) =
+            (signed(sizes.capacity_bytes), signed(sizes.live_bytes), signed(sizes.partition_bytes));
+        let wanted = HEADROOM_BYTES_WANTED + 2 * signed(sizes.write_bytes);
+        // At a constant pace p, the journal reaches (live + partition) * (1 + 1/p) bytes and a part of a segment.
+        let round = live + partition;
+        let steady_room = capacity - wanted - signed(SEGMENT_BYTES) - round;
+        // A partition whose compaction is interrupted by a crash is written from its beginning again.
+        let for_restart = if (steady_room - partition) * PACE_HIGH >= round { partition } else { 0 };
+        let steady_pace = pace(round, steady_room - for_restart);
+        let (mut headroom_bytes, mut present_pace) = (capacity, 0);
+        for Stage { kept_bytes, written_bytes } in stages {
+            let left = capacity - signed(kept_bytes) - signed(written_bytes);
+            headroom_bytes = headroom_bytes.min(left);
+            present_pace = present_pace.max(pace(signed(written_bytes), left - wanted - for_restart));
+        }
+        // If one partition has most of the data, even a disk of the prescribed size needs more than the usual maximum.
+        let pace_max = PACE_MAX.max(2 * round / ((live - partition).max(0) + 2 * signed(SEGMENT_BYTES)));
+        Budget {
+            headroom_bytes,
+            pace: steady_pace.max(present_pace).min(pace_max).cast_unsigned(),
+            is_tight: headroom_bytes < wanted,
+            is_pressing: present_pace >= PACE_HIGH,
+        }
+    }
+}
+
+/// The pace at which compaction writes `work` bytes while other writes take at most `room`; 0 if it can still wait.
+fn pace(work: i64, room: i64) -> i64 {
+    match room {
+        ..=0 => i64::MAX,
+        _ if work < room => 0,
+        _ => (work + room - 1) / room,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::VecDeque;
+
+    const MIB: u64 = 1 << 20;
+
+    /// Overwrites constant data in partitions of equal size, with only the compaction that the budget requires. Returns the
+    /// smallest headroom, and how many bytes compaction wrote for each byte of the writes.
+    fn overwrite(capacity_bytes: u64, live_bytes: u64, partitions: u64) -> (i64, u64) {
+        let partition_bytes = live_bytes / partitions;
+        let sizes = Sizes { capacity_bytes, live_bytes, partition_bytes, write_bytes: MIB };
+        let mut needed_from = VecDeque::from(vec![0; partitions as usize]);
+        let (mut end, mut begun, mut done) = (live_bytes, 0, 0);
+        let (mut smallest, mut compacted, writes) = (i64::MAX, 0, 4 * capacity_bytes / MIB);
+        for _ in 0..writes {
+            end += MIB;
+            let stages = (1..).zip(&needed_from).map(|(count, from)| Stage {
+                kept_bytes: end - from / SEGMENT_BYTES * SEGMENT_BYTES,
+                written_bytes: count * partition_bytes - done,
+            });
+            let budget = Budget::new(sizes, stages);
+            smallest = smallest.min(budget.headroom_bytes);
+            let mut owed = budget.pace * MIB;
+            while owed > 0 {
+                begun = if done == 0 { end } else { begun };
+                let step = owed.min(partition_bytes - done);
+                (owed, done, end, compacted) = (owed - step, done + step, end + step, compacted + step);
+                if done == partition_bytes {
+                    needed_from.pop_front();
+                    needed_from.push_back(begun);
+                    done = 0;
+                }
+            }
+        }
+        (smallest, compacted / (writes * MIB))
+    }
+
+    #[test]
+    fn a_disk_of_the_prescribed_size_always_has_room_for_writes() {
+        for live in [MIB, 100 * MIB, 1_000 * MIB, 8_000 * MIB] {
+            for partitions in [1, 2, 32] {
+                // The Raft log takes 16 of the 256 MiB.
+                let (smallest, _) = overwrite(2 * live + 240 * MIB, live, partitions);
+                assert!(smallest > HEADROOM_BYTES_MIN, "{live} in {partitions}: {smallest}");
+            }
+        }
+    }
+
+    #[test]
+    fn with_room_for_its_largest_partition_a_node_compacts_little_and_can_begin_it_again() {
+        let live = 2_000 * MIB;
+        for partitions in [1, 2, 32] {
+            let largest = live / partitions;
+            let (smallest, pace) = overwrite(2 * (live + largest) + 240 * MIB, live, partitions);
+            assert!(smallest.cast_unsigned() > largest && pace <= 2, "{partitions}: {smallest}, {pace}");
+        }
+    }
+
+    #[test]
+    fn a_large_disk_requires_no_compaction() {
+        let sizes =
+            Sizes { capacity_bytes: u64::MAX, live_bytes: 100 * MIB, partition_bytes: MIB, write_bytes: 0 };
+        let stage = Stage { kept_bytes: 500 * MIB, written_bytes: 100 * MIB };
+        let budget = Budget::new(sizes, [stage].into_iter());
+        assert!(budget.pace == 0 && !budget.is_tight && !budget.is_pressing, "{budget:?}");
+    }
+}

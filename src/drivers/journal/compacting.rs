@@ -1,0 +1,339 @@
+//! Decides when the journal is compacted, and when writes are refused for lack of space.
+//!
+//! Compaction runs for three reasons. Writes pay for it when the journal is much longer than the live data, or when the
+//! [budget](super::budget) of the disk requires that. It runs between requests, as fast as it can, when the disk is nearly
+//! full. And it runs slowly in the background when a long journal gets few writes.
+
+use super::Journal;
+use super::budget::{Budget, HEADROOM_BYTES_MIN, Sizes, Stage};
+use crate::engine::journal::Position;
+use crate::engine::node::Engine;
+use crate::engine::time::Now;
+use std::time::{Duration, Instant};
+
+/// Partitions are written again in steps of this size: other requests wait meanwhile.
+const STEP_BYTES: u64 = 64 << 10;
+/// Smaller steps aren't worth it.
+const STEP_BYTES_MIN: u64 = 16 << 10;
+/// The journal may be this much longer than the live data before partitions are written again.
+const SLACK_BYTES: u64 = 128 << 20;
+/// What writing all partitions again takes beside their entries.
+const HEADS_BYTES: u64 = 4 << 20;
+/// Room for records that learners have received, beside twice the live data.
+const RECEIVED_BYTES_MAX: u64 = 1 << 30;
+/// The longest time for which one write compacts. Other nodes must not take this one for dead.
+const PAYING_MAX: Duration = Duration::from_millis(400);
+/// Compaction leaves this much headroom alone, for deletes.
+const DELETES_BYTES: i64 = 2 << 20;
+/// Once writes are refused, they are accepted again when the headroom is this much above its minimum.
+const RECOVERY_BYTES: i64 = 4 << 20;
+/// Another round on a nearly full disk is worthwhile when this much was written or deleted since the last one began.
+const CHANGED_BYTES_MIN: u64 = 1 << 20;
+/// The budget is computed again after an eighth of the headroom was written, within these bounds.
+const SURVEY_BYTES: (i64, i64) = (256 << 10, 8 << 20);
+/// With more headroom than this, the length of single writes is not checked.
+const WRITE_BYTES_CHECKED: i64 = 1 << 30;
+
+/// The state of these decisions.
+#[derive(Debug)]
+pub(super) struct Pacing {
+    /// Bytes that the journal may take, as last measured; `None` if the system doesn't say.
+    capacity_bytes: Option<u64>,
+    /// Whether data that was set aside has been given up since then.
+    awaits_space: bool,
+    budget: Budget,
+    /// The budget is computed again when the journal reaches this position.
+    survey_at: Position,
+    /// Whether writes that need space are refused.
+    is_full: bool,
+    /// Bytes of compaction that writes have not paid for yet.
+    owed_bytes: u64,
+    /// Bytes of all writes except those of compaction.
+    written_bytes: u64,
+    /// The largest recent write.
+    write_bytes: u64,
+    /// The round that runs because the disk is nearly full.
+    round: Option<Round>,
+    /// The last such round, if it went through all partitions.
+    last_round: Option<Round>,
+}
+
+/// The moment at which a round of compaction began. It is complete when all earlier segments are removed.
+#[derive(Clone, Copy, Debug)]
+struct Round {
+    end: Position,
+    written_bytes: u64,
+    live_bytes: u64,
+}
+
+impl Default for Pacing {
+    fn default() -> Pacing {
+        Pacing {
+            capacity_bytes: None,
+            awaits_space: false,
+            budget: Budget::UNLIMITED,
+            survey_at: Position(0),
+            is_full: false,
+            owed_bytes: 0,
+            written_bytes: 0,
+            write_bytes: 0,
+            round: None,
+            last_round: None,
+        }
+    }
+}
+
+impl Pacing {
+    /// The segment that has this position has to end, so that it can be removed.
+    pub fn closes_before(&self) -> Position {
+        self.round.map_or(Position(0), |round| round.end)
+    }
+
+    /// Lets large writes count less as time passes. It is called once a second.
+    pub fn age(&mut self) {
+        self.write_bytes -= self.write_bytes / 64;
+    }
+
+    /// Makes the next survey wait for a new measurement, because the syncer is about to free space.
+    pub fn await_space(&mut self) {
+        (self.awaits_space, self.survey_at) = (true, Position(0));
+    }
+
+    /// Why writes are refused, if they are.
+    pub fn shortage(&self) -> Option<String> {
+        let lacking = (HEADROOM_BYTES_MIN + RECOVERY_BYTES).saturating_sub(self.budget.headroom_bytes).max(1);
+        self.is_full.then(|| format!("the disk needs {} MiB more free space", (lacking >> 20) + 1))
+    }
+}
+
+impl Journal {
+    /// Whether writes that need space are refused.
+    pub fn is_full(&self) -> bool {
+        self.pacing.is_full
+    }
+
+    /// Whether [`Journal::catch_up`] has work that should not wait for the next tick.
+    pub fn is_behind(&self) -> bool {
+        self.is_stalled || self.pacing.round.is_some()
+    }
+
+    /// Measures the space that the journal may take, unless the syncer is changing it.
+    pub(super) fn measure(&mut self) {
+        if self.appender.is_idle() {
+            let own_bytes = self.kept_bytes(Position(0));
+            self.pacing.capacity_bytes =
+                self.appender.room_bytes().map(|room| room.saturating_add(own_bytes));
+            self.pacing.awaits_space = false;
+        }
+    }
+
+    /// Bytes of the journal that stay when nothing before a position is needed. Those that are also set aside don't count:
+    /// removing their segments frees no space.
+    fn kept_bytes(&self, needed_from: Position) -> u64 {
+        let base = self.appender.base_for(needed_from).max(self.aside.end());
+        self.appender.end().0.saturating_sub(base.0)
+    }
+
+    /// Computes the budget, and tells the engine which writes to refuse.
+    pub(super) fn survey(&mut self, engine: &mut Engine) {
+        self.measure();
+        if self.pacing.awaits_space {
+            return;
+        }
+        let budget = self.budget(engine);
+        let headroom = budget.headroom_bytes;
+        let headroom_min = HEADROOM_BYTES_MIN + if self.pacing.is_full { RECOVERY_BYTES } else { 0 };
+        let is_stuck = self.is_stalled && self.appender.is_idle();
+        let is_full = is_stuck || headroom < headroom_min;
+        if is_full && self.give_up_oldest("the disk needs the space") {
+            return;
+        }
+        let pacing = &mut self.pacing;
+        (pacing.budget, pacing.is_full) = (budget, is_full);
+        pacing.survey_at =
+            self.appender.end().after((headroom / 8).clamp(SURVEY_BYTES.0, SURVEY_BYTES.1) as usize);
+        engine.set_disk_full(is_full);
+        let room = headroom.saturating_add_unsigned(self.aside.bytes()).saturating_sub(DELETES_BYTES);
+        engine.set_disk_room((room < WRITE_BYTES_CHECKED).then_some(room.max(0).cast_unsigned()));
+        self.plan_round(engine.bytes_used());
+    }
+
+    fn budget(&self, engine: &Engine) -> Budget {
+        let Some(capacity_bytes) = self.pacing.capacity_bytes else { return Budget::UNLIMITED };
+        let turns = engine.compaction_turns();
+        let sizes = Sizes {
+            capacity_bytes,
+            live_bytes: turns.iter().map(|turn| turn.bytes).sum(),
+            partition_bytes: turns.iter().map(|turn| turn.bytes).max().unwrap_or_default(),
+            write_bytes: self.pacing.write_bytes,
+        };
+        let unwritten_bytes = engine.unwritten_bytes() as u64;
+        let stage = |needed_from, written_bytes| Stage {
+            kept_bytes: self.kept_bytes(needed_from) + unwritten_bytes,
+            written_bytes,
+        };
+        let stages = turns.iter().scan(0, |written_bytes, turn| {
+            *written_bytes += turn.left_bytes;
+            Some(stage(turn.needed_from, *written_bytes))
+        });
+        Budget::new(sizes, stages.chain([stage(Position(0), 0)]))
+    }
+
+    /// Begins or ends the round for a nearly full disk. A disk that is full of live data is not compacted again and again.
+    fn plan_round(&mut self, live_bytes: u64) {
+        let pacing = &mut self.pacing;
+        if let Some(round) = pacing.round.take_if(|round| self.appender.first_base() >= round.end) {
+            pacing.last_round = Some(round);
+        }
+        let is_worthwhile = pacing.last_round.is_none_or(|last| {
+            pacing.written_bytes - last.written_bytes + last.live_bytes.saturating_sub(live_bytes)
+                >= CHANGED_BYTES_MIN
+        });
+        if !pacing.budget.is_tight || pacing.budget.headroom_bytes < DELETES_BYTES {
+            pacing.round = None;
+        } else if pacing.round.is_none() && is_worthwhile {
+            let round = Round { end: self.appender.end(), written_bytes: pacing.written_bytes, live_bytes };
+            pacing.round = Some(round);
+        }
+    }
+
+    /// Does the compaction that a write of this many bytes has to pay for.
+    pub(super) fn pay_for(&mut self, engine: &mut Engine, now: Now, bytes: u64) {
+        self.pacing.written_bytes += bytes;
+        self.pacing.write_bytes = self.pacing.write_bytes.max(bytes);
+        self.survey_if_due(engine);
+        let required = self.pacing.budget.pace;
+        let pace = required.max(self.pace_for_length(engine));
+        self.pacing.owed_bytes = match pace {
+            0 => 0,
+            _ => (self.pacing.owed_bytes + bytes * pace).min(engine.bytes_used() + HEADS_BYTES),
+        };
+        if self.pacing.owed_bytes < STEP_BYTES_MIN {
+            return;
+        }
+        // What the budget requires is done at once. The rest is spread over later writes, one step for each.
+        let later_bytes = self.pacing.owed_bytes.saturating_sub((bytes * required).max(STEP_BYTES));
+        let (began, from) = (Instant::now(), self.appender.end());
+        while let Some(written) = self.step(engine, now, self.pacing.owed_bytes.min(STEP_BYTES)) {
+            // A step that finds nothing to write takes time, too.
+            self.pacing.owed_bytes = self.pacing.owed_bytes.saturating_sub(written.max(64));
+            if engine.needed_from() >= from {
+                self.pacing.owed_bytes = 0;
+            }
+            if self.pacing.owed_bytes <= later_bytes + STEP_BYTES_MIN / 4 || began.elapsed() > PAYING_MAX {
+                break;
+            }
+        }
+    }
+
+    fn survey_if_due(&mut self, engine: &mut Engine) {
+        if self.is_stalled || self.appender.end() >= self.pacing.survey_at {
+            self.survey(engine);
+        }
+    }
+
+    /// Bytes that all segments have beside the live data.
+    fn surplus(&self, engine: &Engine) -> u64 {
+        self.bytes().saturating_sub(engine.bytes_used())
+    }
+
+    /// The pace that keeps the journal, and with it the next start, short on a disk of any size.
+    fn pace_for_length(&self, engine: &Engine) -> u64 {
+        let enough = engine.bytes_used() + SLACK_BYTES;
+        match self.surplus(engine) {
+            ..SLACK_BYTES => 0,
+            surplus if surplus <= enough => 1,
+            surplus if surplus <= 2 * enough => 2,
+            _ => 4,
+        }
+    }
+
+    /// Writes the items that waited for space, and takes a step of compaction if the disk is nearly full. Returns whether
+    /// it took one.
+    pub fn catch_up(&mut self, engine: &mut Engine, now: Now) -> bool {
+        if !self.is_behind() {
+            return false;
+        }
+        self.write(engine, now);
+        self.change_segment(engine, now);
+        let may_step = self.pacing.round.is_some_and(|round| self.appender.last_base() >= round.end);
+        may_step && self.rewrite(engine, now)
+    }
+
+    /// Takes a step of compaction although clients write little, if the journal is damaged or far longer than the live data.
+    /// Returns whether it took one.
+    pub fn shorten(&mut self, engine: &mut Engine, now: Now) -> bool {
+        let live_bytes = engine.bytes_used() + engine.bytes_used() / 4 + HEADS_BYTES;
+        self.appender.segments().len() > 1
+            && (self.damaged_before.is_some() || self.surplus(engine) > live_bytes + SLACK_BYTES)
+            && self.rewrite(engine, now)
+    }
+
+    /// Before the node stops, takes a step towards the end of the partition that is being compacted, if the next start would
+    /// lack the space to begin that partition again. Returns whether it took one.
+    pub fn finish_partition(&mut self, engine: &mut Engine, now: Now) -> bool {
+        let done_bytes = engine.compacted_of_partition();
+        done_bytes > 0
+            && self.pacing.budget.headroom_bytes.saturating_sub_unsigned(done_bytes)
+                < HEADROOM_BYTES_MIN + RECOVERY_BYTES
+            && self.rewrite(engine, now)
+    }
+
+    /// Writes a part of a partition again. Returns false if that is impossible or useless at present.
+    pub fn rewrite(&mut self, engine: &mut Engine, now: Now) -> bool {
+        self.step(engine, now, STEP_BYTES).is_some()
+    }
+
+    /// Writes about this many bytes of a partition again, and removes the segments that are no longer needed. Returns how
+    /// many bytes it wrote, or `None` if it can't take a step.
+    fn step(&mut self, engine: &mut Engine, now: Now, bytes: u64) -> Option<u64> {
+        if !self.write_buffers(engine) || self.pacing.budget.headroom_bytes < DELETES_BYTES {
+            return None;
+        }
+        // Copies that came from other nodes are written first, and for the first time.
+        let compacts = !engine.has_unsaved();
+        if !engine.turn_to_oldest() || (compacts && !self.frees_oldest(engine)) {
+            return None;
+        }
+        engine.rewrite(self.appender.end(), bytes as usize);
+        let written = engine.unwritten_bytes() as u64;
+        if compacts {
+            self.compaction.count(written, Instant::now());
+        }
+        self.write_buffers(engine);
+        self.change_segment(engine, now);
+        self.drop_segments(engine);
+        self.survey_if_due(engine);
+        Some(written)
+    }
+
+    /// Whether compaction can free the oldest segments. Records that a learner has received are written only once, so they
+    /// keep their segments until the journal is far too long or the space is scarce.
+    fn frees_oldest(&mut self, engine: &mut Engine) -> bool {
+        if !engine.needs_segments() {
+            return true;
+        }
+        let is_long = self.surplus(engine) > 2 * engine.bytes_used() + RECEIVED_BYTES_MAX;
+        if is_long || self.pacing.budget.is_pressing {
+            engine.let_segments_go();
+        }
+        self.write_buffers(engine) && !engine.needs_segments()
+    }
+
+    /// Removes the segments that are no longer needed, once everything written so far is on the disk.
+    pub(super) fn drop_segments(&mut self, engine: &mut Engine) {
+        let base = self.appender.base_for(engine.needed_from());
+        if base == self.appender.first_base() || self.is_stalled {
+            return;
+        }
+        engine.journal_removed(base);
+        if !self.write_buffers(engine) {
+            return;
+        }
+        self.appender.remove_before(base, |number| self.aside.lacking(number));
+        self.pacing.survey_at = Position(0);
+        if self.damaged_before.take_if(|end| base >= *end).is_some() {
+            tracing::info!("everything in the data folder is written again: its damaged parts are gone");
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Sets the journal [aside](super::aside) when the node gives way, and gives such data up when it exceeds its bounds.
+
+use super::syncing::Chore;
+use super::{Journal, disk};
+use crate::config::text::visible_path;
+use crate::engine::node::GivingWay;
+use std::fs;
+
+impl Journal {
+    /// Sets aside the journal as it is written so far.
+    ///
+    /// This waits for the disk on the node's thread, because the set has to be there before the items that drop the data
+    /// are. It writes one small file, at a moment at which the node has no partitions to serve.
+    #[cold]
+    pub(super) fn set_aside(&mut self, why: &GivingWay) {
+        let (keys, reason) = (why.keys, why.reason);
+        self.appender.sync();
+        let journal = (self.folder.store(), self.appender.segments(), self.appender.end());
+        let mut add = || self.aside.add(why, journal, |from, to| fs::hard_link(from, to));
+        let added = match add() {
+            Err(error) if disk::is_full(&error) && self.appender.release_spare() => add(),
+            added => added,
+        };
+        match added {
+            Ok(set) => {
+                let path = visible_path(set.path());
+                tracing::warn!(
+                    keys, bytes = set.bytes(), %path,
+                    "this node's data was set aside, because {reason}. It may include acknowledged writes that the cluster \
+                     does not have. To inspect it, run `ringdove backup --from {path} FILE`; delete that directory when you \
+                     no longer need it"
+                );
+            }
+            Err(error) => tracing::error!(
+                keys, %error,
+                "this node drops its data, because {reason}, and cannot keep it on the disk: writes that only this node \
+                 had are lost"
+            ),
+        }
+        self.bound_aside();
+    }
+
+    /// Gives up the oldest sets while there are too many, or while they are too large.
+    pub(super) fn bound_aside(&mut self) {
+        self.aside.forget_deleted();
+        if self.aside.sets().len() > 1 {
+            let disk_bytes = disk::room(self.folder.path()).map(|disk| disk.bytes);
+            while self.aside.exceeds_bounds(disk_bytes) {
+                self.give_up_oldest("newer data was set aside, and the bound is reached");
+            }
+        }
+    }
+
+    /// Gives up the oldest set. Returns whether there was one.
+    pub(super) fn give_up_oldest(&mut self, reason: &str) -> bool {
+        let Some(set) = self.aside.take_oldest() else { return false };
+        tracing::warn!(
+            keys = set.keys(), bytes = set.bytes(), path = %visible_path(set.path()),
+            "deleting data that was set aside, because {reason}"
+        );
+        self.appender.ask(Chore::Discard(set.path().to_owned()));
+        self.appender.prepare_spare();
+        self.pacing.await_space();
+        true
+    }
+}

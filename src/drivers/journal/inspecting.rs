@@ -1,0 +1,55 @@
+//! Opens the data directory of a stopped node, or data that was set aside, without changing anything in it.
+
+use super::aside::Set;
+use super::folder::{self, FolderError, LOCK, STORE, failed};
+use super::place::Past;
+use super::reading::Source;
+use std::fs::{self, File, TryLockError};
+use std::io;
+use std::path::Path;
+
+/// A journal that is only read.
+#[derive(Debug)]
+pub struct Inspected {
+    /// Its files.
+    pub source: Source,
+    /// The description, if it is data that was set aside.
+    pub set: Option<Set>,
+    /// Keeps nodes from starting on the directory meanwhile.
+    _lock: Option<File>,
+}
+
+impl Inspected {
+    /// Opens a directory. Returns `None` if it is neither a data directory nor data that was set aside.
+    ///
+    /// # Errors
+    /// See [`FolderError`]. It is [`FolderError::InUse`] for the directory of a running node. Data that such a node has set
+    /// aside can be read.
+    pub fn open(path: &Path) -> Result<Option<Inspected>, FolderError> {
+        fs::read_dir(path).map_err(failed(path, "read this directory"))?;
+        if let Some(set) = Set::open(path)? {
+            return Ok(Some(Inspected { source: set.source(), set: Some(set), _lock: None }));
+        }
+        let store_path = path.join(STORE);
+        if !store_path.try_exists().map_err(failed(&store_path, "read"))? {
+            return Ok(None);
+        }
+        let lock = lock_shared(path)?;
+        let source = Source::of(path, folder::read(path, &store_path)?, &Past::read(path))?;
+        Ok(Some(Inspected { source, set: None, _lock: lock }))
+    }
+}
+
+/// Takes the lock of a data directory for reading. A copy of a directory may lack that file.
+fn lock_shared(path: &Path) -> Result<Option<File>, FolderError> {
+    let lock_path = path.join(LOCK);
+    let mut file = match File::open(&lock_path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        file => file.map_err(failed(&lock_path, "read"))?,
+    };
+    match file.try_lock_shared() {
+        Ok(()) => Ok(Some(file)),
+        Err(TryLockError::WouldBlock) => Err(folder::in_use(path, &mut file)),
+        Err(TryLockError::Error(error)) => Err(failed(&lock_path, "lock")(error)),
+    }
+}

@@ -1,0 +1,87 @@
+//! The work that compaction has ahead of it, from which a driver budgets its disk, and the limits that result.
+
+use super::Engine;
+use crate::engine::ids::NodeId;
+use crate::engine::journal::rewriting::Turn;
+use crate::engine::journal::{Position, Rewriting};
+use crate::engine::message::Message;
+
+/// Bytes that writing a partition takes beside its entries, roughly.
+const PARTITION_BYTES: u64 = 128;
+/// Another node's disk counts as full for this long after it said so. The message that ends this may be lost with a link.
+const FULL_FOR_US: u64 = 2_000_000;
+
+impl Engine {
+    /// The partitions in the order in which they are written again if the driver calls [`Engine::turn_to_oldest`].
+    pub fn compaction_turns(&self) -> Vec<Turn> {
+        self.rewriting.turns(self.lanes.iter().map(|partition| match &partition.copy {
+            Some(copy) => (copy.shard.bytes() + PARTITION_BYTES, copy.is_saved),
+            None => (0, true),
+        }))
+    }
+
+    /// Makes [`Engine::rewrite`] continue with the partition that needs the oldest segments, unless it is in the middle of
+    /// another one. Returns false if there are no partitions.
+    pub fn turn_to_oldest(&mut self) -> bool {
+        if self.lanes.is_empty() {
+            return false;
+        }
+        if self.rewriting.partitions() != self.lanes.len() {
+            // The node has joined its first cluster, or one with another number of partitions.
+            self.rewriting = Rewriting::new(vec![Position::default(); self.lanes.len()]);
+        }
+        self.rewriting.turn_to_oldest();
+        true
+    }
+
+    /// Bytes that compaction has written of the partition that it is in the middle of. A restart would write them again.
+    pub fn compacted_of_partition(&self) -> u64 {
+        self.rewriting.done_bytes()
+    }
+
+    /// Sets whether there is no room on the disk. Then only commands that need no room are executed, both here and by the
+    /// primaries of this node's replicas.
+    pub fn set_disk_full(&mut self, is_full: bool) {
+        if self.node.facts.is_disk_full != is_full {
+            self.node.facts.is_disk_full = is_full;
+            self.node.has_news = true;
+            self.tell_disk_full();
+        }
+    }
+
+    fn tell_disk_full(&mut self) {
+        let (facts, peers) = (&self.node.facts, &mut self.node.peers);
+        for &member in facts.table.members.keys() {
+            peers.send_control(member, &Message::DiskFull(facts.is_disk_full));
+        }
+    }
+
+    /// Another node tells whether its disk is full.
+    pub(super) fn told_disk_full(&mut self, from: NodeId, is_full: bool) {
+        let facts = &mut self.node.facts;
+        facts.full_disks.retain(|(node, _)| *node != from);
+        if is_full {
+            facts.full_disks.push((from, facts.now.mono_us + FULL_FOR_US));
+        }
+        self.node.has_news = true;
+    }
+
+    /// Repeats that this node's disk is full, and forgets the full disks of nodes that have stopped saying so.
+    pub(super) fn tick_full_disks(&mut self) {
+        if self.node.facts.is_disk_full {
+            self.tell_disk_full();
+        }
+        let facts = &mut self.node.facts;
+        let (before, now_us) = (facts.full_disks.len(), facts.now.mono_us);
+        facts.full_disks.retain(|(_, until_us)| *until_us > now_us);
+        self.node.has_news |= facts.full_disks.len() != before;
+    }
+
+    /// Sets the length of the longest write for which the disk has room; `None` if it has room for any.
+    pub fn set_disk_room(&mut self, bytes: Option<u64>) {
+        if self.node.facts.disk_room_bytes != bytes {
+            self.node.facts.disk_room_bytes = bytes;
+            self.node.has_news = true;
+        }
+    }
+}

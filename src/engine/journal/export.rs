@@ -1,0 +1,156 @@
+//! Turns a journal into a backup file, without a node or a cluster.
+
+use super::{Position, Replay, ReplayError};
+use crate::engine::config::EngineConfig;
+use crate::engine::ids::{MapId, NodeId, PartitionId};
+use crate::engine::lane::Lanes;
+use crate::engine::rdb::file::{FileWriter, NamedMap, push_entry};
+use crate::engine::store::{EntryView, ScanLimit, Shard};
+use crate::engine::table::Table;
+use crate::engine::time::Now;
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+
+/// How much is written in one step.
+const STEP: ScanLimit = ScanLimit { count: 1_000, bytes: 1 << 20 };
+
+/// Rebuilds the partitions of a journal in memory.
+pub struct Rebuilding {
+    lanes: Lanes,
+    replay: Replay,
+    /// The machine's wall clock, in milliseconds.
+    wall_ms: u64,
+}
+
+/// How much of its cluster's data a journal has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Coverage {
+    /// The partitions of the cluster.
+    pub partitions: usize,
+    /// Those of which the journal has a complete replica.
+    pub held: usize,
+    /// Those of the complete replicas that were not in sync, so they may lack later writes.
+    pub stale: usize,
+    /// Replicas that were still being copied from another node. They are left out.
+    pub incomplete: usize,
+}
+
+/// Writes the complete replicas of a journal, step by step.
+pub struct Export {
+    lanes: Lanes,
+    table: Table,
+    /// The partitions that are still to be written. The last one is next, from `cursor` on.
+    shards: Vec<(PartitionId, Shard)>,
+    cursor: u64,
+    /// The cluster's time, in milliseconds.
+    now_ms: u64,
+    /// The databases in the file of the maps that were seen so far.
+    databases: BTreeMap<MapId, u16>,
+    coverage: Coverage,
+    keys: u64,
+}
+
+impl Rebuilding {
+    /// Begins without any data. If it `accepts_gaps`, parts of the journal may be missing.
+    pub fn new(wall_ms: u64, accepts_gaps: bool) -> Rebuilding {
+        let mut replay = Replay::default();
+        replay.accepts_gaps = accepts_gaps;
+        Rebuilding { lanes: Lanes::new(NodeId(0), EngineConfig::default(), 0), replay, wall_ms }
+    }
+
+    /// Applies the items of the journal's next frame, which is at this position.
+    ///
+    /// # Errors
+    /// See [`ReplayError`].
+    pub fn apply(&mut self, at: Position, items: &[u8]) -> Result<(), ReplayError> {
+        self.replay.apply(&mut self.lanes, Now { mono_us: 0, wall_ms: self.wall_ms }, at, items)?;
+        for lane in self.lanes.lanes_mut() {
+            while lane.state.memory.free_some() {}
+        }
+        Ok(())
+    }
+
+    /// Whether segments are missing in a journal whose first one begins at this position.
+    pub fn lacks_segments(&self, first: Position) -> bool {
+        self.replay.removed_before.is_some_and(|before| first > before)
+    }
+
+    /// The whole journal has been applied. Returns `None` if it has no partition table of a cluster.
+    pub fn finish(self) -> Option<Export> {
+        let Rebuilding { lanes, mut replay, wall_ms } = self;
+        let table = replay.table.take().filter(|table| !table.partitions.is_empty())?;
+        let now_ms = wall_ms.saturating_add_signed(replay.ahead_ms).max(replay.latest_ms());
+        let processes = [&replay.originals[..], &replay.processes].concat();
+        let mut coverage = Coverage { partitions: table.partitions.len(), ..Coverage::default() };
+        let mut shards = Vec::new();
+        for (id, copy, is_whole, ..) in replay.into_copies() {
+            if is_whole {
+                let in_sync = table.assignment(id).map(|assignment| &assignment.isr[..]).unwrap_or_default();
+                coverage.held += 1;
+                coverage.stale += usize::from(!in_sync.iter().any(|node| processes.contains(node)));
+                shards.push((id, copy.shard));
+            } else {
+                coverage.incomplete += usize::from(!copy.shard.is_empty());
+            }
+        }
+        Some(Export {
+            lanes,
+            table,
+            shards,
+            cursor: 0,
+            now_ms,
+            databases: BTreeMap::new(),
+            coverage,
+            keys: 0,
+        })
+    }
+}
+
+impl Export {
+    /// How much of its cluster's data the journal has.
+    pub fn coverage(&self) -> Coverage {
+        self.coverage
+    }
+
+    /// The keys written so far.
+    pub fn keys(&self) -> u64 {
+        self.keys
+    }
+
+    /// The partitions that are not completely written yet.
+    pub fn partitions_left(&self) -> usize {
+        self.shards.len()
+    }
+
+    /// Writes some more entries. Locks and entries that have expired are left out, as in the backup of a running cluster.
+    ///
+    /// # Errors
+    /// Those of the file.
+    pub fn step<W: Write>(&mut self, file: &mut FileWriter<W>) -> io::Result<()> {
+        let Some((id, shard)) = self.shards.last() else { return Ok(()) };
+        let mut records: Vec<(u16, Vec<u8>)> = Vec::new();
+        let visit = |entry: &EntryView<'_>| {
+            let mut record = Vec::new();
+            if entry.has_expired(self.now_ms) || !push_entry(entry, self.now_ms, &mut record) {
+                return;
+            }
+            let database = *self.databases.entry(entry.map).or_insert_with(|| {
+                self.table.places.number_of(entry.map).unwrap_or_else(|| {
+                    let map = NamedMap::new(entry.map, &self.table.maps);
+                    records.push((map.database, map.record().split_off(size_of::<u16>())));
+                    map.database
+                })
+            });
+            records.push((database, record));
+            self.keys += 1;
+        };
+        self.cursor = shard.scan_range(self.lanes.arena_of(*id), self.cursor..Shard::CURSOR_END, STEP, visit);
+        if self.cursor == Shard::CURSOR_END {
+            self.shards.pop();
+            self.cursor = 0;
+        }
+        // The sort is stable, so the definition of a map stays before its entries.
+        records.sort_by_key(|(database, _)| *database);
+        records.iter().try_for_each(|(database, record)| file.entry(*database, record))
+    }
+}

@@ -1,0 +1,300 @@
+//! Nodes on small disks: of the size that the manual prescribes, full of their own data, or filled by another program.
+
+use crate::data_folder::{mounted, serve};
+use crate::harness::cluster::turn;
+use crate::harness::process::{Process, start};
+use crate::harness::resp::Resp;
+use crate::harness::wait::eventually;
+use crate::outages::number;
+use ringdove::engine::resp::Reply;
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io::{BufRead, BufReader, Write};
+use std::path::PathBuf;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+const DEADLINE: Duration = Duration::from_secs(60);
+const MIB: usize = 1 << 20;
+
+/// A small disk that outlives the nodes on it. It is mounted in the namespace of a process that does nothing else.
+pub struct Disk {
+    holder: Child,
+    path: PathBuf,
+    _mount_point: tempfile::TempDir,
+}
+
+impl Disk {
+    /// Makes an empty disk; `None` if this system doesn't allow that.
+    pub fn new(mib: usize) -> Option<Disk> {
+        let mount_point = tempfile::tempdir().expect("a directory");
+        let mut command = mounted(mount_point.path(), &format!("size={mib}m"), OsStr::new("sh"))?;
+        command.args(["-c", "echo mounted && exec cat"]).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut holder = command.spawn().expect("it starts");
+        BufReader::new(holder.stdout.as_mut().expect("piped")).read_line(&mut String::new()).expect("a line");
+        let path = format!("/proc/{}/root{}", holder.id(), mount_point.path().display()).into();
+        Some(Disk { holder, path, _mount_point: mount_point })
+    }
+
+    /// The data directory on it.
+    pub fn data(&self) -> PathBuf {
+        self.path.join("data")
+    }
+
+    /// Takes all free space, as another program would.
+    pub fn fill(&self) {
+        let mut file =
+            File::options().append(true).create(true).open(self.path.join("other")).expect("a file");
+        while file.write_all(&[1; 4_096]).is_ok() {}
+    }
+
+    /// Gives that space back.
+    fn free(&self) {
+        fs::remove_file(self.path.join("other")).expect("it was filled");
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        // This closes its input first, which ends it.
+        let _status = self.holder.wait();
+    }
+}
+
+/// Runs a command, and returns its error if it has one.
+pub fn run(client: &mut Resp, command: &[&str]) -> Result<(), String> {
+    match client.call(command).expect("a reply").error() {
+        None => Ok(()),
+        Some(error) => Err(error.to_string()),
+    }
+}
+
+pub fn connect(node: &Process) -> Resp {
+    let mut client = Resp::connect(node.resp).expect("it accepts");
+    client.set_timeout(DEADLINE).expect("a socket");
+    client
+}
+
+/// Writes new keys with this value until one is refused. Returns how many were written.
+fn write_until_refused(client: &mut Resp, value: &str) -> usize {
+    let mut results =
+        (0..400 * MIB / value.len()).map(|key| (key, run(client, &["SET", &format!("new{key}"), value])));
+    let (written, refusal) = results.find_map(|(key, result)| Some((key, result.err()?))).expect("a refusal");
+    assert!(refusal.starts_with("MISCONF"), "after {written}: {refusal}");
+    written
+}
+
+fn accepts_writes(client: &mut Resp) {
+    eventually("writes are accepted", DEADLINE, || {
+        (0..50).try_for_each(|key| run(client, &["SET", &format!("dove{key}"), "grey"]))
+    });
+}
+
+/// Runs a steady load with about 100 MiB of entries on a disk of the prescribed size, less the space for the Raft log.
+/// `write` gets the number of the write, and returns its bytes. The node is killed in the middle.
+fn sustains(flags: &[&str], mut write: impl FnMut(&mut Resp, usize) -> Result<usize, String>) {
+    let _turn = turn();
+    let Some(disk) = Disk::new(2 * 100 + 256 - 16) else { return };
+    let (mut count, mut bytes) = (0, 0);
+    for until_mib in [500, 800] {
+        let mut node = serve(&disk.data(), flags);
+        let mut client = connect(&node);
+        while bytes < until_mib * MIB {
+            bytes += write(&mut client, count)
+                .unwrap_or_else(|error| panic!("after {} MiB: {error}", bytes / MIB));
+            count += 1;
+        }
+        node.kill();
+    }
+}
+
+#[test]
+fn overwrites_never_fill_a_disk_of_the_prescribed_size() {
+    let value = "x".repeat(100_000);
+    sustains(&[], |client, count| {
+        run(client, &["SET", &format!("key{}", count % 900), &value]).map(|()| value.len())
+    });
+}
+
+#[test]
+fn a_cache_never_fills_a_disk_of_the_prescribed_size() {
+    let value = "x".repeat(100_000);
+    sustains(&["--max-memory", "100mb", "--eviction", "allkeys-lru"], |client, count| {
+        run(client, &["SET", &format!("key{count}"), &value]).map(|()| value.len())
+    });
+}
+
+#[test]
+fn a_queue_never_fills_a_disk_of_the_prescribed_size() {
+    let item = "x".repeat(4_000);
+    let push = [&["RPUSH", "queue"][..], &[item.as_str(); 50]].concat();
+    sustains(&[], |client, _| {
+        run(client, &push)?;
+        run(client, &["LTRIM", "queue", "-24000", "-1"]).map(|()| 50 * item.len())
+    });
+}
+
+#[test]
+fn large_values_never_fill_a_disk_of_the_prescribed_size() {
+    let value = "x".repeat(48 * MIB);
+    sustains(&[], |client, count| {
+        run(client, &["SET", &format!("key{}", count % 2), &value]).map(|()| value.len())
+    });
+}
+
+/// Starts two nodes, of which the second has its data on this disk, and waits until both have all partitions.
+fn pair(disk: &Disk) -> [Process; 2] {
+    let first = start(&[]);
+    first.serve();
+    let second = serve(&disk.data(), &["--seed", &first.quic.to_string()]);
+    crate::set_aside::settled(&[&first, &second]);
+    [first, second]
+}
+
+#[test]
+fn a_replica_never_fills_a_disk_of_the_prescribed_size() {
+    let _turn = turn();
+    let Some(disk) = Disk::new(2 * 50 + 256 - 16) else { return };
+    let nodes = pair(&disk);
+    let (mut client, value) = (connect(&nodes[0]), "x".repeat(100_000));
+    for count in 0..5_000 {
+        assert_eq!(
+            run(&mut client, &["SET", &format!("key{}", count % 450), &value]),
+            Ok(()),
+            "write {count}"
+        );
+    }
+}
+
+#[test]
+fn primaries_refuse_writes_for_which_a_replica_has_no_room() {
+    let _turn = turn();
+    let Some(disk) = Disk::new(150) else { return };
+    let mut nodes = pair(&disk);
+    let (mut client, value) = (connect(&nodes[0]), "x".repeat(100_000));
+    disk.fill();
+    write_until_refused(&mut client, &value);
+    // A node that took all of these would have no room left for deletes.
+    let refusals =
+        (0..1_000).filter_map(|key| run(&mut client, &["SET", &format!("more{key}"), &value]).err());
+    let refusals: Vec<String> = refusals.collect();
+    assert!(refusals.iter().all(|refusal| refusal.starts_with("MISCONF")), "{refusals:?}");
+    assert!(refusals.iter().any(|refusal| refusal.contains("a node with a replica")));
+    assert_eq!(client.words("DEL new0").unwrap(), Reply::Integer(1));
+    disk.free();
+    accepts_writes(&mut client);
+    assert!(nodes[1].is_running());
+}
+
+#[test]
+fn a_node_survives_another_program_that_fills_its_disk() {
+    let _turn = turn();
+    let Some(disk) = Disk::new(200) else { return };
+    let mut node = serve(&disk.data(), &[]);
+    let (mut client, value) = (connect(&node), "x".repeat(300_000));
+    accepts_writes(&mut client);
+    disk.fill();
+    let written = write_until_refused(&mut client, &value);
+    for _ in 0..2 {
+        disk.fill();
+        assert_eq!(client.words("GET dove0").unwrap(), Reply::Bulk(b"grey".to_vec()));
+        node.kill();
+        node = serve(&disk.data(), &[]);
+        client = connect(&node);
+        assert_eq!(number(client.words("DBSIZE").unwrap()), 50 + written as u64);
+    }
+    disk.free();
+    accepts_writes(&mut client);
+}
+
+#[test]
+fn a_write_that_finds_no_space_is_acknowledged_only_when_it_is_written() {
+    let _turn = turn();
+    let Some(disk) = Disk::new(200) else { return };
+    let mut node = serve(&disk.data(), &[]);
+    let mut client = connect(&node);
+    let value = "x".repeat(40 * MIB);
+    assert_eq!(run(&mut client, &["SET", "long", &value]), Ok(()));
+    // RENAME needs no memory, so it is never refused in advance. But it writes the whole string to the journal.
+    disk.fill();
+    let mut watcher = connect(&node);
+    std::thread::scope(|scope| {
+        let renames = scope.spawn(|| {
+            let (mut from, mut to) = ("{long}a", "{long}b");
+            run(&mut client, &["RENAME", "long", from])?;
+            for _ in 0..5 {
+                run(&mut client, &["RENAME", from, to])?;
+                (from, to) = (to, from);
+            }
+            Ok::<(), String>(())
+        });
+        eventually("the node says that its disk is full", DEADLINE, || {
+            node.status()?.data_folder.and_then(|folder| folder.fault).ok_or(String::new())
+        });
+        assert!(!renames.is_finished(), "the disk has no room for these writes");
+        assert_eq!(watcher.words("GET other").unwrap(), Reply::Null, "reads go on");
+        disk.free();
+        assert_eq!(renames.join().expect("no panic"), Ok(()));
+    });
+    node.kill();
+    let node = serve(&disk.data(), &[]);
+    assert_eq!(number(connect(&node).words("STRLEN {long}b").unwrap()), value.len() as u64);
+}
+
+#[test]
+fn deleting_a_part_of_the_keys_frees_a_full_disk_also_after_a_restart() {
+    let _turn = turn();
+    let Some(disk) = Disk::new(200) else { return };
+    let mut node = serve(&disk.data(), &[]);
+    let value = "x".repeat(100_000);
+    let written = write_until_refused(&mut connect(&node), &value);
+    assert!(written * value.len() > 100 * MIB, "only {written} keys fit");
+    node.kill();
+    let node = serve(&disk.data(), &[]);
+    let mut client = connect(&node);
+    for key in 0..written / 2 {
+        assert_eq!(client.words(&format!("DEL new{key}")).unwrap(), Reply::Integer(1));
+    }
+    for key in 0..written / 4 {
+        eventually("there is room", DEADLINE, || run(&mut client, &["SET", &format!("later{key}"), &value]));
+    }
+}
+
+#[test]
+fn a_value_that_is_longer_than_the_free_space_is_refused() {
+    let _turn = turn();
+    let Some(disk) = Disk::new(100) else { return };
+    let node = serve(&disk.data(), &[]);
+    let mut client = connect(&node);
+    assert_eq!(write_until_refused(&mut client, &"x".repeat(60 * MIB)), 1);
+    assert_eq!(client.words("DEL new0").unwrap(), Reply::Integer(1));
+    accepts_writes(&mut client);
+}
+
+/// The most memory that a process has had, in KiB.
+fn peak_kib(node: &Process) -> Option<u64> {
+    let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).ok()?;
+    status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok())
+}
+
+#[test]
+fn a_start_needs_little_more_memory_than_the_running_node() {
+    let _turn = turn();
+    let root = tempfile::tempdir().expect("a directory");
+    let flags = ["--max-memory", "64mb", "--eviction", "allkeys-lru"];
+    let mut node = serve(root.path(), &flags);
+    let (mut client, value) = (connect(&node), "x".repeat(10_000));
+    for count in 0..30_000 {
+        assert_eq!(run(&mut client, &["SET", &format!("key{count}"), &value]), Ok(()));
+        if count % 8_000 == 7_999 {
+            assert_eq!(run(&mut client, &["FLUSHALL"]), Ok(()));
+        }
+    }
+    let Some(running_kib) = peak_kib(&node) else { return };
+    node.kill();
+    let starting_kib = peak_kib(&serve(root.path(), &flags)).expect("as before");
+    assert!(
+        starting_kib < running_kib + (16 << 10),
+        "{starting_kib} KiB, and {running_kib} KiB while it ran"
+    );
+}
