@@ -317,6 +317,9 @@ pub enum Message<'a> {
     },
     /// News about the sender's data directory, or about the receiver's. From level 4 on.
     Store(StoreNews),
+    /// Whether the sender's disk is full, so that primaries refuse the writes that it would have to keep. A node repeats
+    /// this while its disk stays full.
+    DiskFull(bool),
     /// Consecutive records of one partition, from its primary. Not in postcard's layout, hence the last variant:
     /// serde would number variants after it differently for writing and for reading.
     #[serde(skip)]
@@ -343,7 +346,7 @@ impl Message<'_> {
             | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
             Message::Records(Records { goes_on: true, .. }) => Level(3),
-            Message::Store(_) => Level::DURABLE,
+            Message::Store(_) | Message::DiskFull(_) => Level(4),
             Message::Report { report, .. } => report.since(),
             Message::Table(table) => table.level,
             _ => Level::FIRST,

@@ -400,7 +400,10 @@ impl Leading {
             .since_us
             .iter()
             .filter(|&(&node, (status, _))| *status == MemberStatus::Down && observed.may_return(now, node));
-        down.map(|(_, &(_, since_us))| since_us + config.rebuild_after_ms * 1_000).max()
+        let since_us = down.map(|(node, &(_, since_us))| {
+            observed.down_us.get(node).map_or(since_us, |&us| us.min(since_us))
+        });
+        since_us.max().map(|since_us| since_us + config.rebuild_after_ms * 1_000)
     }
 
     fn retire(&self, now: Now, config: &ControllerConfig, observed: &Observed, draft: &mut Draft) {

@@ -237,6 +237,14 @@ impl Controller {
         self.turn(now);
     }
 
+    /// This node has installed a table, leading or not. The time for which a member is down then survives elections.
+    pub fn table_installed(&mut self, now: Now, table: &Table) {
+        let before = std::mem::take(&mut self.observed.down_us);
+        let down = table.members.keys().filter(|&&node| !table.is_live(node));
+        self.observed.down_us =
+            down.map(|node| (*node, before.get(node).copied().unwrap_or(now.mono_us))).collect();
+    }
+
     /// Gossip's opinion of a member changed.
     pub fn member_heard(&mut self, now: Now, node: NodeId, alive: bool) {
         self.observed.member_heard(node, alive);

@@ -27,6 +27,8 @@ pub(super) struct Observed {
     strays: BTreeSet<NodeId>,
     /// Members at whose address another process answers, and since when.
     replaced_us: BTreeMap<NodeId, u64>,
+    /// Since when each member has been down in the tables that this node has installed.
+    pub(super) down_us: BTreeMap<NodeId, u64>,
     /// Nodes that have data folders.
     keepers: BTreeSet<NodeId>,
     /// Members at whose address another machine's data folder is now: theirs must be elsewhere.

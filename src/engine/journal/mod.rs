@@ -18,8 +18,10 @@
 //! - [`marks`]: how far a directory has come, by which other nodes recognise an old one.
 //! - [`rewriting`]: writes partitions again.
 //! - [`replay`]: rebuilds the partitions at the start of a node, and `learning` the records of learners.
+//! - [`export`]: turns a journal into a backup file.
 
 pub mod buffer;
+pub mod export;
 pub mod frame;
 pub mod item;
 mod learning;

@@ -276,6 +276,7 @@ impl Node {
         // Nodes that return learn from this that the voters keep their Raft logs.
         self.change_directory(|_, store| store.level = table.level);
         let now = self.facts.now;
+        self.controller.table_installed(now, &table);
         if before.incarnation != table.incarnation {
             self.look_for_replaced(now);
             self.follow_leader(now);
