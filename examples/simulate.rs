@@ -8,7 +8,8 @@
 //! `--members N` forms a fleet of so many nodes without data instead, kills one and tells how fast it
 //! converged. Options: `--seeds N` how many, `--start S` the first; `--seed S` just one; `--seconds T` of faults in
 //! each (60); `--operations` only restarts nodes and the like, without clients; `--outages` skips the seeds
-//! without outages of nodes with data folders; `--threads N` (all cores); `--trace` prints what happens (with `--seed`). Exits with 1 if
+//! without outages of nodes with data folders; `--mutant NAME` puts a bug in, with the feature `mutants`;
+//! `--threads N` (all cores); `--trace` prints what happens (with `--seed`). Exits with 1 if
 //! a promise was broken, after printing the line that replays the run and writing its trace to a file.
 
 use ringdove::sim::campaign::{self, Campaign};
@@ -41,6 +42,15 @@ fn main() -> ExitCode {
             "--outages" => {
                 campaign.only_outages = true;
                 Some(())
+            }
+            #[cfg(feature = "mutants")]
+            "--mutant" => {
+                use ringdove::engine::mutants::{Mutant, Mutation};
+                let name = args.next().unwrap_or_default();
+                let mut known = Mutant::ALL.into_iter().chain(Mutant::OF_OUTAGES);
+                known.find(|mutant| format!("{mutant:?}") == name).map(|mutant| {
+                    (campaign.mutation, campaign.first_only) = (Mutation::of(mutant), true);
+                })
             }
             "--members" => number().map(|value| members = value as usize),
             "--seeds" => number().map(|value| campaign.seeds = value),
@@ -76,7 +86,8 @@ fn one(campaign: &Campaign, trace: bool) -> ExitCode {
             .unwrap_or_else(|_| tracing_subscriber::EnvFilter::new(campaign::TRACE_FILTER));
         tracing_subscriber::fmt().with_env_filter(filter).without_time().with_writer(std::io::stdout).init();
     }
-    let scenario = Scenario { fault_s: campaign.fault_s, ..Scenario::new(campaign.start) };
+    let scenario =
+        Scenario { fault_s: campaign.fault_s, mutation: campaign.mutation, ..Scenario::new(campaign.start) };
     match scenario.run().and_then(|summary| Ok((summary, operations::run(scenario.seed, scenario.mutation)?)))
     {
         Ok((summary, operations)) => {

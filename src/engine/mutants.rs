@@ -125,6 +125,15 @@ impl Mutant {
         Mutant::AnnounceTableEarly,
         Mutant::ReplyUnsynced,
     ];
+
+    /// The mutants that the random outages of nodes with data directories have to catch.
+    pub const OF_OUTAGES: [Mutant; 5] = [
+        Mutant::ContinueWithoutOne,
+        Mutant::CountAddresses,
+        Mutant::TrustCopies,
+        Mutant::ForgetAbsent,
+        Mutant::StandInForgets,
+    ];
 }
 
 /// The bug of an engine, if any.

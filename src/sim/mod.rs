@@ -99,4 +99,6 @@ pub mod testing;
 mod time_tests;
 #[cfg(test)]
 mod transaction_tests;
+#[cfg(test)]
+mod voter_tests;
 pub mod workload;

@@ -50,3 +50,4 @@ mod service_manager;
 mod set_aside;
 mod slow_disk;
 mod tidy;
+mod voters;

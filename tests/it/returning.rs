@@ -55,7 +55,7 @@ impl Group {
         group
     }
 
-    fn folder(&self, index: usize) -> PathBuf {
+    pub fn folder(&self, index: usize) -> PathBuf {
         // It is made by the node.
         self.root.path().join(format!("new/{index}"))
     }
@@ -113,7 +113,7 @@ impl Group {
     }
 
     /// Waits until each running node knows that every partition has all its copies.
-    fn has_all_copies(&self) {
+    pub fn has_all_copies(&self) {
         for node in &self.nodes {
             eventually("all copies are there", RETURN_DEADLINE, || {
                 match http::get(node.admin, "/readyz?cluster=1") {
@@ -158,7 +158,7 @@ fn one_of_two_nodes_continues_alone_once_an_operator_says_so() {
 
 impl Group {
     /// Writes a number to each of 300 keys, and waits until all have their copies.
-    fn write_numbers(&self) {
+    pub fn write_numbers(&self) {
         for key in 0..300 {
             let reply = self.client(key % self.nodes.len()).words(&format!("SET key{key} {key}"));
             assert!(reply.unwrap().error().is_none());
@@ -166,7 +166,7 @@ impl Group {
         self.has_all_copies();
     }
 
-    fn has_numbers(&self) {
+    pub fn has_numbers(&self) {
         for key in 0..300 {
             let reply = self.client(key % self.nodes.len()).words(&format!("GET key{key}")).unwrap();
             assert_eq!(number(reply), key as u64);

@@ -1,0 +1,343 @@
+//! Voters with data directories: restarts keep them, majorities continue, and directories that were set back don't count.
+
+use super::cluster::{Cluster, Seat};
+use super::disk_tests::{audit, cluster, empty_cluster, missing, seat, write};
+use super::testing::{SECOND_US, call, whole};
+use crate::engine::controller::pending_voters;
+use crate::engine::ids::{Level, NodeId, VoterId};
+use crate::engine::mutants::Mutation;
+use std::collections::BTreeSet;
+
+fn voters(cluster: &Cluster) -> BTreeSet<VoterId> {
+    cluster.agreed().expect("a table").stores.voters.iter().copied().collect()
+}
+
+fn is_complete(cluster: &Cluster) -> bool {
+    whole(cluster) && cluster.agreed().is_some_and(|table| pending_voters(table).is_none())
+}
+
+fn recovers(cluster: &mut Cluster, seed: u64) {
+    assert!(cluster.run_until(45 * SECOND_US, is_complete), "seed {seed}: {:?}", cluster.agreed());
+}
+
+/// A cluster with data directories, some keys and all its voters.
+fn settled(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
+    let (mut cluster, nodes) = cluster(seed, count);
+    recovers(&mut cluster, seed);
+    (cluster, nodes)
+}
+
+fn start(cluster: &mut Cluster, machines: &[u16]) -> Vec<NodeId> {
+    machines.iter().map(|&machine| cluster.start_on(seat(machine))).collect()
+}
+
+fn kill_all(cluster: &mut Cluster) {
+    cluster.live().into_iter().for_each(|node| cluster.crash(node));
+}
+
+#[test]
+fn restarts_change_neither_the_voters_nor_the_incarnation() {
+    for (seed, count) in [(1, 1), (2, 3), (3, 4), (4, 5), (5, 6)] {
+        let (mut cluster, mut nodes) = settled(seed, count);
+        let before = (voters(&cluster), cluster.agreed().expect("a table").incarnation);
+        for machine in 0..count {
+            cluster.crash(nodes[usize::from(machine)]);
+            cluster.run(5 * SECOND_US);
+            nodes[usize::from(machine)] = cluster.start_on(seat(machine));
+            recovers(&mut cluster, seed);
+        }
+        kill_all(&mut cluster);
+        let nodes = start(&mut cluster, &(0..count).collect::<Vec<_>>());
+        recovers(&mut cluster, seed);
+        assert_eq!(
+            (voters(&cluster), cluster.agreed().expect("a table").incarnation),
+            before,
+            "{count} nodes"
+        );
+        audit(&mut cluster, nodes[0], 0);
+    }
+}
+
+#[test]
+fn a_dead_voter_is_replaced_where_a_member_is_spare_and_kept_where_none_is() {
+    for (seed, count, is_replaced) in [(1, 3, false), (2, 4, true), (3, 5, false), (4, 6, true)] {
+        let (mut cluster, nodes) = settled(seed, count);
+        let before = voters(&cluster);
+        let dead =
+            nodes.into_iter().find(|&node| before.contains(&cluster.engine(node).voter())).expect("a voter");
+        cluster.crash(dead);
+        cluster.run(30 * SECOND_US);
+        let after = voters(&cluster);
+        assert_eq!(
+            (after.len(), after.contains(&dead.as_voter())),
+            (before.len(), !is_replaced),
+            "{count} nodes"
+        );
+    }
+}
+
+#[test]
+fn three_of_five_voters_elect_a_leader_and_two_do_not() {
+    for seed in 0..4 {
+        let (mut cluster, _) = settled(seed, 5);
+        kill_all(&mut cluster);
+        let mut nodes = start(&mut cluster, &[3, 4]);
+        cluster.run(60 * SECOND_US);
+        assert!(nodes.iter().all(|&node| cluster.engine(node).is_loading()), "seed {seed}");
+        nodes.extend(start(&mut cluster, &[seed as u16 % 3]));
+        let are_in = |cluster: &Cluster| nodes.iter().all(|&node| cluster.engine(node).table().is_live(node));
+        assert!(cluster.run_until(10 * SECOND_US, are_in), "seed {seed}");
+    }
+}
+
+/// Regression: a restart left one voter, which continued with a new node, and the two stale nodes later overrode both.
+#[test]
+fn stale_directories_that_return_first_override_nothing() {
+    for seed in 0..6 {
+        let (mut cluster, nodes) = settled(seed, 3);
+        cluster.crash(nodes[2]);
+        cluster.run(5 * SECOND_US);
+        cluster.crash(nodes[1]);
+        let [second, fourth] = start(&mut cluster, &[1, 3])[..] else { unreachable!() };
+        cluster.run(30 * SECOND_US);
+        cluster.crash(second);
+        cluster.run(20 * SECOND_US);
+        write(&mut cluster, fourth, 1);
+        kill_all(&mut cluster);
+        let stale = start(&mut cluster, &[1, 2]);
+        cluster.run(20 * SECOND_US);
+        start(&mut cluster, &[0, 3]);
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, stale[0], 1);
+    }
+}
+
+/// The files of the backup don't show that they are copies. Returns how many later writes are missing.
+fn a_backup_of_the_last_moment_returns(seed: u64, is_moved: bool) -> usize {
+    let (mut cluster, nodes) = settled(seed, 3);
+    let mut backup = cluster.disks[&0].clone();
+    backup.is_moved = is_moved;
+    write(&mut cluster, nodes[0], 1);
+    kill_all(&mut cluster);
+    cluster.disks.insert(0, backup);
+    let early = start(&mut cluster, &[0, 1]);
+    cluster.run(60 * SECOND_US);
+    start(&mut cluster, &[2]);
+    recovers(&mut cluster, seed);
+    assert_ne!(cluster.engine(early[0]).voter(), nodes[0].as_voter(), "it votes under a new id");
+    missing(&mut cluster, early[0], 1)
+}
+
+#[test]
+fn peers_recognise_a_backup_of_the_last_moment() {
+    for seed in 0..8 {
+        assert_eq!(a_backup_of_the_last_moment_returns(seed, seed % 2 == 1), 0, "seed {seed}");
+    }
+}
+
+#[test]
+fn a_cluster_is_restored_from_backups_of_different_moments() {
+    for seed in 0..4 {
+        let (mut cluster, nodes) = settled(seed, 3);
+        let before = voters(&cluster);
+        let mut backups = Vec::new();
+        for machine in 0..3 {
+            call(&mut cluster, nodes[0], 9_000 + u64::from(machine), &[b"INCR", b"later"]);
+            cluster.run(SECOND_US);
+            backups.push((machine, cluster.disks[&machine].clone()));
+        }
+        kill_all(&mut cluster);
+        for (machine, mut backup) in backups {
+            (backup.is_copy, backup.is_moved) = (true, true);
+            cluster.disks.insert(machine, backup);
+        }
+        let nodes = start(&mut cluster, &[0, 1, 2]);
+        recovers(&mut cluster, seed);
+        assert_eq!(voters(&cluster), before, "seed {seed}");
+        audit(&mut cluster, nodes[0], 0);
+    }
+}
+
+#[test]
+fn a_pair_recovers_when_either_directory_is_emptied_or_restored() {
+    for seed in 0..16 {
+        let (machine, is_restored, kills_both, has_shrunk) =
+            (seed as u16 % 2, seed & 2 > 0, seed & 4 > 0, seed & 8 > 0);
+        let (mut cluster, nodes) = settled(seed, 2 + u16::from(has_shrunk));
+        if has_shrunk {
+            cluster.leave(nodes[2]);
+            assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.lives(nodes[2])), "seed {seed}");
+            recovers(&mut cluster, seed);
+        }
+        let backup = cluster.disks[&machine].clone();
+        write(&mut cluster, nodes[0], 1);
+        let dead: &[u16] = if kills_both { &[0, 1] } else { &[machine] };
+        dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
+        cluster.disks.remove(&machine);
+        cluster.disks.extend(is_restored.then_some((machine, backup)));
+        let returned = start(&mut cluster, dead);
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, returned[0], 1);
+    }
+}
+
+#[test]
+fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
+    for seed in 0..4 {
+        let (first, second) = (seed as u16 % 2, 1 - seed as u16 % 2);
+        let (mut cluster, _) = settled(seed, 2);
+        kill_all(&mut cluster);
+        let waiting = cluster.start_on(seat(first));
+        cluster.run(60 * SECOND_US);
+        assert!(cluster.engine(waiting).is_loading(), "seed {seed}");
+        let other = cluster.start_on(seat(second));
+        recovers(&mut cluster, seed);
+        cluster.crash(other);
+        cluster.run(15 * SECOND_US);
+        write(&mut cluster, waiting, 1);
+        cluster.crash(waiting);
+        let alone = cluster.start_on(seat(first));
+        cluster.run(10 * SECOND_US);
+        audit(&mut cluster, alone, 1);
+    }
+}
+
+/// Regression: the voter dropped its writes without a warning, unless it had begun its incarnation itself.
+#[test]
+fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
+    for seed in 0..6 {
+        let writes_alone = seed % 2 == 0;
+        let (mut cluster, nodes) = settled(seed, 2);
+        let voter = nodes.iter().position(|&node| cluster.engine(node).is_leading()).expect("a leader");
+        if writes_alone {
+            cluster.pause(nodes[1 - voter], 12 * SECOND_US);
+            cluster.run(8 * SECOND_US);
+            write(&mut cluster, nodes[voter], 1);
+        }
+        cluster.crash(nodes[voter]);
+        cluster.run(20 * SECOND_US);
+        let returned = cluster.start_on(seat(voter as u16));
+        recovers(&mut cluster, seed);
+        assert_eq!(cluster.nodes[&returned].gave_way, u64::from(writes_alone), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_backup_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
+    for seed in 0..4 {
+        let (mut cluster, nodes) = settled(seed, 1);
+        let backup = cluster.disks[&0].clone();
+        start(&mut cluster, &[1, 2]);
+        cluster.run(10 * SECOND_US);
+        recovers(&mut cluster, seed);
+        write(&mut cluster, nodes[0], 1);
+        kill_all(&mut cluster);
+        cluster.disks.insert(0, backup);
+        let alone = cluster.start_on(seat(0));
+        cluster.run(10 * SECOND_US);
+        write(&mut cluster, alone, 2);
+        let others = start(&mut cluster, &[1, 2]);
+        assert!(cluster.run_until(10 * SECOND_US, |cluster| !cluster.lives(alone)), "seed {seed}");
+        assert_eq!(cluster.nodes[&alone].gave_way, 1, "seed {seed}");
+        start(&mut cluster, &[0]);
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, others[0], 1);
+    }
+}
+
+#[test]
+fn a_crash_loop_costs_a_node_nothing() {
+    let (mut cluster, _) = settled(1, 2);
+    for _ in 0..300 {
+        kill_all(&mut cluster);
+        cluster.start_on(seat(0));
+        cluster.run(10_000);
+    }
+    let other = cluster.start_on(seat(1));
+    recovers(&mut cluster, 1);
+    audit(&mut cluster, other, 0);
+}
+
+#[test]
+fn a_witness_restarts_while_a_data_node_is_down() {
+    let mut cluster = empty_cluster(1, 2, Mutation::default());
+    let witness = Seat { weight: 0, ..seat(2) };
+    let nodes = [seat(0), seat(1), witness].map(|seat| cluster.start_on(seat));
+    recovers(&mut cluster, 1);
+    write(&mut cluster, nodes[0], 0);
+    cluster.crash(nodes[1]);
+    cluster.run(8 * SECOND_US);
+    cluster.crash(nodes[2]);
+    cluster.start_on(witness);
+    cluster.run(10 * SECOND_US);
+    audit(&mut cluster, nodes[0], 0);
+}
+
+#[test]
+fn members_with_directories_replace_voters_without() {
+    for seed in 0..4 {
+        let mut cluster = empty_cluster(seed, 2, Mutation::default());
+        cluster.sync_us = None;
+        start(&mut cluster, &[0, 1]);
+        cluster.sync_us = Some(SECOND_US);
+        let mut durable = start(&mut cluster, &[2]);
+        recovers(&mut cluster, seed);
+        durable.extend(start(&mut cluster, &[3]));
+        cluster.run(15 * SECOND_US);
+        let voters = voters(&cluster);
+        assert!(durable.iter().all(|node| voters.contains(&node.as_voter())), "seed {seed}: {voters:?}");
+    }
+}
+
+/// Three nodes with directories and some keys, which hold the oldest level.
+fn held(seed: u64) -> (Cluster, Vec<NodeId>) {
+    let mut cluster = empty_cluster(seed, 2, Mutation::default());
+    cluster.holds_level = true;
+    let nodes = start(&mut cluster, &[0, 1, 2]);
+    recovers(&mut cluster, seed);
+    cluster.run(5 * SECOND_US);
+    write(&mut cluster, nodes[0], 0);
+    (cluster, nodes)
+}
+
+#[test]
+fn below_level_4_a_cluster_waits_for_every_member_and_then_continues() {
+    for seed in 0..6 {
+        let (mut cluster, nodes) = held(seed);
+        let dead: &[u16] = if seed % 2 == 0 { &[0, 1, 2] } else { &[0, 1] };
+        dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
+        let early = start(&mut cluster, &dead[1..]);
+        cluster.run(40 * SECOND_US);
+        assert!(early.iter().all(|&node| cluster.engine(node).is_loading()), "seed {seed}");
+        start(&mut cluster, &[0]);
+        recovers(&mut cluster, seed);
+        assert_eq!(cluster.level(), Level::FIRST);
+        audit(&mut cluster, early[0], 0);
+    }
+}
+
+#[test]
+fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
+    for seed in 0..40 {
+        let (mut cluster, nodes) = held(seed);
+        cluster.holds_level = false;
+        cluster.log_config.slow_us_max = 200_000;
+        for &node in &nodes {
+            cluster.input(node, |engine, _| {
+                engine.configure(|config| config.level_after_us = SECOND_US);
+                engine.hold_level(false);
+            });
+        }
+        assert!(cluster.run_until(20 * SECOND_US, |cluster| cluster.level() == Level(3)), "seed {seed}");
+        cluster.run(SECOND_US + seed * 12_000);
+        let dead: Vec<u16> = (0..3).filter(|&machine| seed % 4 != u64::from(machine)).collect();
+        dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
+        let mut returned = Vec::new();
+        for &machine in &dead {
+            returned.push(cluster.start_on(seat(machine)));
+            cluster.run(seed % 3 * 4 * SECOND_US);
+        }
+        recovers(&mut cluster, seed);
+        audit(&mut cluster, returned[0], 0);
+    }
+}
