@@ -35,6 +35,7 @@ mod large_collections;
 mod leaving;
 mod levels;
 mod manual;
+mod model;
 mod monitoring;
 mod notifications;
 mod offline;

@@ -9,7 +9,7 @@ mtype = {
 };
 
 /* The possible steps. The list is empty in every state that the verifier stores. */
-#define OFFERS_MAX 24
+#define OFFERS_MAX 16
 mtype offer_step[OFFERS_MAX];
 byte offer_node[OFFERS_MAX], offer_argument[OFFERS_MAX];
 byte offered, chosen;
@@ -19,6 +19,17 @@ byte offered, chosen;
 		offer_step[offered] = what; offer_node[offered] = node; offer_argument[offered] = argument; \
 		offered++ \
 	END
+
+/* Withdraws all offers but the first `count`. */
+inline keep_offers(count) {
+	do
+	:: offered > count ->
+		offered--;
+		offer_step[offered] = 0; offer_node[offered] = 0; offer_argument[offered] = 0
+	:: else -> break
+	od;
+	skip
+}
 
 /* The running nodes that a node is linked to, itself included. */
 #define LINKED(node) (running & ~(HAS(cut, node) -> cut & ~BIT(node) : 0))
@@ -83,9 +94,9 @@ inline count_votes(candidate) {
 /* A restarted node resumes Raft. The only voter first waits for all members that may have taken over. */
 inline list_resume() {
 	set = (BROKEN == WAIT_BY_JOURNAL -> TABLE(i).live : NEWEST(i).live);
+	other = LOG(i).voters == BIT(i) && !LOG(i).joint && BROKEN != NO_WAIT || BROKEN == ALL_WAIT;
 	OFFER(incarnation[i] && !HAS(in_raft | halted, i) && !later[i] && (at_level4 & peers[i])
-		&& (LOG(i).voters != BIT(i) || LOG(i).joint || WITHIN(set, LINKED(i)) || BROKEN == NO_WAIT),
-		Resume, i, 0)
+		&& (!other || WITHIN(set, LINKED(i))), Resume, i, 0)
 }
 
 inline list_election() {

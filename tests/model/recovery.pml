@@ -21,7 +21,10 @@ init {
 			check_safety();
 			list_protocol_steps();
 			WHEN(offered == 0 && !cut) check_progress() END;
-			WHEN(offered == 0 || !AT_REST) list_events() END
+			if
+			:: AT_REST && offered > 0 -> keep_offers(1)
+			:: else -> list_events()
+			fi
 		};
 		if
 		:: offered == 0 -> break

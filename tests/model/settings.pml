@@ -35,7 +35,10 @@
 #ifndef LATE
 #define LATE 0
 #endif
-/* Whether nodes are killed and started only while the protocol has no step left. */
+/*
+ * Whether nodes are killed and started only while the protocol has no step left, and the protocol
+ * takes its steps in one fixed order. This allows long sequences of failures.
+ */
 #ifndef AT_REST
 #define AT_REST 0
 #endif
@@ -64,6 +67,8 @@
 #define NO_PROMISE 10
 /* A process that has resumed Raft drops its voter id when a table of level 3 admits it. */
 #define RESUMED_DROPS_ID 11
+/* Every restarted node waits for all live members, and not just the only voter. */
+#define ALL_WAIT 12
 
 #ifndef BROKEN
 #define BROKEN 0

@@ -151,12 +151,7 @@ inline propose() {
 inline take_step() {
 	step = offer_step[chosen]; i = offer_node[chosen]; j = offer_argument[chosen];
 	printf("node %d: %e %d\n", i, offer_step[chosen], j);
-	do
-	:: offered > 0 ->
-		offered--;
-		offer_step[offered] = 0; offer_node[offered] = 0; offer_argument[offered] = 0
-	:: else -> break
-	od;
+	keep_offers(0);
 	chosen = 0;
 	if
 	:: step == Resume -> in_raft = in_raft | BIT(i)
