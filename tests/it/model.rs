@@ -176,6 +176,14 @@ fn the_switch_of_levels_survives_kills_in_a_pair() {
 }
 
 #[test]
+fn the_switch_of_levels_survives_power_cuts_in_a_pair() {
+    check(
+        "NODES=2 FORMED=1 LEVEL=3 KILLS=3 POWER_CUTS=1 LATE=3",
+        &[("TABLE_NOT_SYNCED", SERVES_EVERY_WRITE)],
+    );
+}
+
+#[test]
 fn stale_directories_do_not_override_the_cluster_at_level_3() {
     check("NODES=4 FORMED=3 LEVEL=3 LEVEL_MAX=3 KILLS=5 AT_REST=1", &[("OLD_AGREEMENT", SERVES_EVERY_WRITE)]);
 }

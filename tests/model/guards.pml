@@ -196,13 +196,17 @@ inline list_takeover() {
 		TakeOver, i, 0)
 }
 
-/* Below level 4, the holder of the newest table begins a later incarnation if Raft has no leader. */
+/*
+ * Below level 4, the holder of the newest table begins a later incarnation if Raft has no working leader.
+ * While a restarted process waits for admission, this may also happen in place of an election.
+ */
 inline list_reunion() {
 	WHEN(incarnation[i] && !(at_level4 & peers[i]))
+		set = (WITHIN(peers[i], admitted | halted) -> in_raft : leaders);
 		other = 0;
 		EACH(j) {
 			other = (other || HAS(LINKED(i), j) && NEWER_TABLE(j, i)
-				|| HAS(leaders & peers[i], j) && QUORUM(in_raft & peers[j], LOG(j)))
+				|| HAS(set & peers[i], j) && QUORUM(in_raft & peers[j], LOG(j)))
 		};
 		set = TABLE(i).live & ~LINKED(i);
 		OFFER(!other && (set == 0 || BROKEN == OLD_AGREEMENT && TABLE(i).ever_three && size[set] == 1

@@ -69,6 +69,8 @@
 #define RESUMED_DROPS_ID 11
 /* Every restarted node waits for all live members, and not just the only voter. */
 #define ALL_WAIT 12
+/* Below level 4, a node acts on a table before it has synced it. */
+#define TABLE_NOT_SYNCED 13
 
 #ifndef BROKEN
 #define BROKEN 0

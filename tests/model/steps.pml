@@ -22,6 +22,8 @@ inline admit(node) {
 inline install(from) {
 	copy(TABLE(i), from);
 	TABLE(i).term = 0;
+	/* Below level 4, recovery depends on the journaled tables alone. */
+	WHEN(!TABLE(i).level4 && BROKEN != TABLE_NOT_SYNCED) sync(i) END;
 	copying = copying & ~BIT(i)
 }
 
@@ -49,6 +51,7 @@ inline drop_voter_id() {
 
 /* Node i continues from its table as the only voter and the only live member. */
 inline begin_incarnation() {
+	assert(incarnation[i] < 252);
 	incarnation[i] = (incarnation[i] / 4 + 1) * 4 + i;
 	vote[i] = 0;
 	copy(LOG(i), TABLE(i));
