@@ -36,6 +36,7 @@ mod large_collections;
 mod leaving;
 mod levels;
 mod manual;
+mod model;
 mod monitoring;
 mod notifications;
 mod offline;
