@@ -377,8 +377,8 @@ pub enum TableChange {
         /// The nodes, the next primary first. Their copies are equal.
         isr: Vec<NodeId>,
     },
-    /// Adds or updates a member whose data directory has this voter id. Earlier processes of that directory are down from
-    /// then on. From level 4 on.
+    /// Adds or updates a member whose data directory has this voter id. It is skipped while another process of that
+    /// directory is live. From level 4 on.
     Enter(Member, VoterId),
     /// Records the Raft voters after a change of them, for the members that have no Raft log. From level 4 on.
     NoteVoters(Vec<VoterId>),

@@ -104,6 +104,8 @@ const LANES_MAX: u64 = 4;
 const LANE_LAG_US: u64 = 400_000;
 /// The maximum time after the last fault until all partitions are complete again.
 const WHOLE_US: u64 = 30 * SECOND_US;
+/// How long a partition whose replica may have lost its last writes waits for the other one.
+const ABSENT_US: u64 = 30 * SECOND_US;
 /// The maximum delay of a healed network.
 const HEALED_DELAY_US_MAX: u64 = 5_000;
 /// The time before the first fault.
@@ -356,7 +358,10 @@ impl Run {
             else {
                 return Ok(());
             };
-            if self.cluster.now().mono_us >= healed_us + WHOLE_US {
+            // After a power cut, partitions wait for a directory that will never return.
+            let FaultCounts { power_cuts, emptied, restored, .. } = self.faults.counts;
+            let waiting_us = if power_cuts > 0 && emptied + restored > 0 { ABSENT_US } else { 0 };
+            if self.cluster.now().mono_us >= healed_us + WHOLE_US + waiting_us {
                 return Err(self.broken("liveness: all copies complete within 30 s", reason));
             }
         }

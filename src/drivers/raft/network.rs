@@ -262,7 +262,7 @@ mod tests {
     use openraft::impls::leader_id_adv::LeaderId;
     use std::sync::Mutex;
 
-    const ME: NodeId = VoterId(1);
+    const ME: VoterId = VoterId(1);
 
     /// Accepts every request and records how many entries it carried.
     #[derive(Default)]

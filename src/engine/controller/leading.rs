@@ -282,6 +282,9 @@ impl Leading {
         let mut draft = Draft::new(&self.table);
         self.pauses.expire(now);
         self.judge_members(now, config, observed, &mut draft);
+        self.requests
+            .joins
+            .retain(|node, _| !observed.returns().contains_key(node) || observed.has_link(*node));
         self.requests.change_members(&observed.stores, &mut draft);
         self.goal.update(&draft.table, observed.returns());
         self.status.take();

@@ -166,6 +166,7 @@ impl Engine {
                 }
                 self.node.tick_recovery(self.node.facts.now);
             }
+            StoreNews::IsSeed => self.node.is_seed_of(from),
             StoreNews::Reached(progress) => {
                 // A note is written with the records that it came with. Alone, it waits for the next tick: a write of its own
                 // would delay replies.

@@ -92,6 +92,9 @@ pub enum StoreNews {
     },
     /// How far the sender's journal has come.
     Reached(Progress),
+    /// The sender has returned with its directory, and its seeds name the receiver. The receiver's own seeds may name an
+    /// address that the sender no longer has.
+    IsSeed,
 }
 
 /// The data directories of this node and of its peers.

@@ -4,6 +4,7 @@
 //! doesn't survive among nodes that were never part of it. A request to join is a promise: until it is answered or
 //! has timed out, the node asks no other cluster. So a cluster that lists a node really has it.
 
+use super::directories::StoreNews;
 use super::recovery::Recovery;
 use super::{JOIN_REPEAT_US, Node, Output, PROVISIONAL_US};
 use crate::engine::ids::{Incarnation, NodeId, TableVersion};
@@ -118,6 +119,11 @@ impl Node {
         if let Some(recovery) = &mut self.recovery {
             let is_linked = |&(_, dialled): &(SocketAddr, Dialled)| matches!(dialled, Dialled::Linked(_));
             recovery.seeds_answered(seeds.unresolved == 0 && seeds.found.iter().all(is_linked));
+            for &(_, dialled) in &seeds.found {
+                if let Dialled::Linked(node) = dialled {
+                    self.peers.send_control(node, &Message::Store(StoreNews::IsSeed));
+                }
+            }
             return Outlook::Wait(self.joining.waits_for.unwrap_or(Reason::Silence));
         }
         let own = self.member.quic;
@@ -177,6 +183,14 @@ impl Node {
             self.form(now, Incarnation::first(entropy), settings, needed);
         }
         outlook
+    }
+
+    /// A node that has returned with its data directory names this one as a seed. An operator means both for one cluster, so
+    /// it counts as a seed of this node, too.
+    pub(in crate::engine) fn is_seed_of(&mut self, node: NodeId) {
+        if self.facts.table.incarnation.0 == 0 && self.has_home(node) {
+            self.joining.seed_nodes.insert(node);
+        }
     }
 
     fn answer_of(&self, node: NodeId) -> Answer {

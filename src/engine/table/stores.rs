@@ -54,18 +54,12 @@ impl Table {
         if self.level < Level::DURABLE || self.is_retired(node) {
             return false;
         }
-        let mut is_changed = false;
-        if member.status != MemberStatus::Down {
-            // First, so that two processes of one directory never count as two members.
-            let earlier = self.processes_of(voter).map(|earlier| earlier.node).filter(|&other| other != node);
-            for earlier in earlier.collect::<Vec<NodeId>>() {
-                if let Some(earlier) = self.members.get_mut(&earlier) {
-                    is_changed |=
-                        std::mem::replace(&mut earlier.status, MemberStatus::Down) != MemberStatus::Down;
-                }
-            }
+        // A request of a process that has ended may come late. It must not displace the process that runs.
+        let is_live = |other: &Member| other.node != node && other.status != MemberStatus::Down;
+        if member.status != MemberStatus::Down && self.processes_of(voter).any(is_live) {
+            return false;
         }
-        is_changed |= self.put_member(member);
+        let mut is_changed = self.put_member(member);
         if self.members.contains_key(&node) {
             is_changed |= self.stores.of.insert(node, voter) != Some(voter);
         }

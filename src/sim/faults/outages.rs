@@ -103,7 +103,9 @@ impl Faults {
             && cluster.agreed().is_some_and(|table| table.ever_three)
             && live.iter().all(|&node| cluster.engine(node).table().ever_three);
         let is_calm = self.is_calm(cluster);
+        // The copy of a node that was alone continues as a cluster of its own.
         if is_calm
+            && live.len() > 1
             && let Some(machine) = cluster.random.pick(&live).and_then(|node| cluster.nodes[&node].disk)
         {
             self.operator.backups.entry(machine).or_insert_with(|| (cluster.disks[&machine].clone(), now_us));

@@ -31,7 +31,8 @@ impl Node {
         let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
         // All at once: while a dead primary counted as live, its in-sync replicas would be removed one by one.
         let gone = table.live_members().map(|member| member.node).filter(|&node| !self.has_checked(node));
-        let gone = gone.filter(|&node| node != self.facts.me);
+        let earlier = self.processes().iter().copied().filter(|node| !table.members.contains_key(node));
+        let gone = gone.chain(earlier).filter(|&node| node != self.facts.me);
         entry.extend(gone.map(|node| TableChange::SetStatus(node, MemberStatus::Down)));
         entry.push(TableChange::Enter(self.member.clone(), self.voter()));
         let is_own = |node: &NodeId| self.processes().contains(node);
