@@ -292,8 +292,8 @@ async fn the_directory_of_a_stopped_node_becomes_a_backup() {
         "HPEXPIREAT large 4102444800000 FIELDS 1 f17",
         "SET deleted value",
         "DEL deleted",
-        "SET expired value PX 1",
         "SELECT 5",
+        "SET expired value PX 1",
         "SET swapped database",
         "SWAPDB 5 6",
     ] {

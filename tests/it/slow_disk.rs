@@ -1,4 +1,4 @@
-//! One of three nodes has a disk that is slow, and then fails.
+//! Nodes whose disks are slow, or fail.
 
 use crate::harness::cluster::turn;
 use crate::harness::process::{Process, start_with};
@@ -8,7 +8,7 @@ use crate::harness::wait::eventually;
 use ringdove::drivers::journal::Folder;
 use ringdove::engine::resp::Reply;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
@@ -21,21 +21,49 @@ fn write(client: &mut Resp, key: u32) -> Result<(), String> {
     }
 }
 
-#[test]
-fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
-    let Some(cc) = tools::find(&["cc"]) else { return };
+/// Builds the library that slows a node's disk down. Returns it with the file that controls it; `None` if this system can't.
+fn slow_disk(root: &Path) -> Option<(PathBuf, PathBuf)> {
+    let cc = tools::find(&["cc"])?;
     if !cfg!(target_os = "linux") {
-        return tools::missing("disks are only simulated on Linux");
+        tools::missing("disks are only simulated on Linux");
+        return None;
     }
-    let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
-    let (library, disk) = (root.path().join("slow_disk.so"), root.path().join("disk"));
+    let (library, disk) = (root.join("slow_disk.so"), root.join("disk"));
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/support/slow_disk.c");
     let made =
         Command::new(cc).args(["-shared", "-fPIC", "-o"]).arg(&library).arg(source).arg("-ldl").status();
     assert!(made.expect("a compiler").success());
     fs::write(&disk, "0").expect("it is written");
+    Some((library, disk))
+}
 
+#[test]
+fn a_failed_sync_of_the_directory_is_not_taken_for_a_full_disk() {
+    let _turn = turn();
+    let root = tempfile::tempdir().expect("a folder");
+    let Some((library, disk)) = slow_disk(root.path()) else { return };
+    let data = root.path().join("data");
+    let node = start_with(&["--data", data.to_str().expect("UTF-8")], |command| {
+        command.env("LD_PRELOAD", &library).env("SLOW_DISK", &disk);
+    });
+    node.serve();
+    let mut client = Resp::connect(node.resp).expect("it accepts");
+    let value = "x".repeat(1_000_000);
+    let mut write_value = || assert!(client.call(&["SET", "key", &value]).unwrap().error().is_none());
+    fs::write(&disk, "-2").expect("it is written");
+    (0..80).for_each(|_| write_value());
+    fs::write(&disk, "0").expect("it is written");
+    eventually("the next segments are made", DEADLINE, || {
+        write_value();
+        fs::metadata(data.join("journal/000000000004.log")).map_err(|error| error.to_string())
+    });
+}
+
+#[test]
+fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
+    let _turn = turn();
+    let root = tempfile::tempdir().expect("a folder");
+    let Some((library, disk)) = slow_disk(root.path()) else { return };
     let mut nodes: Vec<Process> = Vec::new();
     let start = |nodes: &[Process], index: usize| {
         let folder = root.path().join(format!("{index}"));

@@ -1,9 +1,11 @@
-/* Preloaded into a node: its disk takes as many milliseconds longer to sync as the file SLOW_DISK says, and fails below 0. */
+/* Preloaded into a node: its disk takes as many milliseconds longer to sync as the file SLOW_DISK says, and fails below 0.
+ * With -2, only the syncs of directories fail. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 static int sync_late(const char *name, int fd) {
@@ -14,6 +16,8 @@ static int sync_late(const char *name, int fd) {
         if (fscanf(file, "%d", &ms) != 1) ms = 0;
         fclose(file);
     }
+    struct stat status;
+    if (ms == -2 && fstat(fd, &status) == 0 && !S_ISDIR(status.st_mode)) ms = 0;
     if (ms < 0) {
         errno = EIO;
         return -1;

@@ -79,7 +79,11 @@ impl Budget {
             present_pace = present_pace.max(pace(signed(written_bytes), left - wanted - for_restart));
         }
         // If one partition has most of the data, even a disk of the prescribed size needs more than the usual maximum.
-        let pace_max = PACE_MAX.max(2 * round / ((live - partition).max(0) + 2 * signed(SEGMENT_BYTES)));
+        let mut pace_max = PACE_MAX.max(2 * round / ((live - partition).max(0) + 2 * signed(SEGMENT_BYTES)));
+        if headroom_bytes < HEADROOM_BYTES_MIN {
+            // Writes that are never refused, such as EXPIRE, must not use up the rest before a round has freed their space.
+            pace_max = pace_max.max(4 * live / headroom_bytes.max(1 << 20));
+        }
         Budget {
             headroom_bytes,
             pace: steady_pace.max(present_pace).min(pace_max).cast_unsigned(),
@@ -155,6 +159,12 @@ mod tests {
             let (smallest, pace) = overwrite(2 * (live + largest) + 240 * MIB, live, partitions);
             assert!(smallest.cast_unsigned() > largest && pace <= 2, "{partitions}: {smallest}, {pace}");
         }
+    }
+
+    #[test]
+    fn writes_that_are_never_refused_leave_compaction_room_on_a_disk_that_is_too_small() {
+        let (smallest, _) = overwrite(2_150 * MIB, 2_000 * MIB, 32);
+        assert!((0..HEADROOM_BYTES_MIN).contains(&smallest), "{smallest}");
     }
 
     #[test]

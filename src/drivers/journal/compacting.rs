@@ -21,7 +21,8 @@ const SLACK_BYTES: u64 = 128 << 20;
 const HEADS_BYTES: u64 = 4 << 20;
 /// Room for records that learners have received, beside twice the live data.
 const RECEIVED_BYTES_MAX: u64 = 1 << 30;
-/// The longest time for which one write compacts. Other nodes must not take this one for dead.
+/// The longest time for which one write compacts, so that other nodes don't take this one for dead. It doesn't apply when
+/// a few more such writes would leave compaction no room.
 const PAYING_MAX: Duration = Duration::from_millis(400);
 /// Compaction leaves this much headroom alone, for deletes.
 const DELETES_BYTES: i64 = 2 << 20;
@@ -117,14 +118,13 @@ impl Journal {
         self.is_stalled || self.pacing.round.is_some()
     }
 
-    /// Measures the space that the journal may take, unless the syncer is changing it.
+    /// Measures the space that the journal may take. While the syncer takes or frees space, the result is only a lower bound.
     pub(super) fn measure(&mut self) {
-        if self.appender.is_idle() {
-            let own_bytes = self.kept_bytes(Position(0));
-            self.pacing.capacity_bytes =
-                self.appender.room_bytes().map(|room| room.saturating_add(own_bytes));
-            self.pacing.awaits_space = false;
-        }
+        let (is_exact, own_bytes) = (self.appender.is_idle(), self.kept_bytes(Position(0)));
+        let measured = self.appender.room_bytes().map(|room| room.saturating_add(own_bytes));
+        let known = self.pacing.capacity_bytes.filter(|_| !is_exact).unwrap_or_default();
+        self.pacing.capacity_bytes = measured.map(|measured| measured.max(known));
+        self.pacing.awaits_space &= !is_exact;
     }
 
     /// Bytes of the journal that stay when nothing before a position is needed. Those that are also set aside don't count:
@@ -197,11 +197,12 @@ impl Journal {
         }
     }
 
-    /// Does the compaction that a write of this many bytes has to pay for.
+    /// Does the compaction that a write of this many bytes has to pay for, after ending the segment if that is due.
     pub(super) fn pay_for(&mut self, engine: &mut Engine, now: Now, bytes: u64) {
         self.pacing.written_bytes += bytes;
         self.pacing.write_bytes = self.pacing.write_bytes.max(bytes);
         self.survey_if_due(engine);
+        self.change_segment(engine, now);
         let required = self.pacing.budget.pace;
         let pace = required.max(self.pace_for_length(engine));
         self.pacing.owed_bytes = match pace {
@@ -213,6 +214,7 @@ impl Journal {
         }
         // What the budget requires is done at once. The rest is spread over later writes, one step for each.
         let later_bytes = self.pacing.owed_bytes.saturating_sub((bytes * required).max(STEP_BYTES));
+        let may_pause = self.pacing.budget.headroom_bytes.saturating_sub_unsigned(2 * bytes) > 0;
         let (began, from) = (Instant::now(), self.appender.end());
         while let Some(written) = self.step(engine, now, self.pacing.owed_bytes.min(STEP_BYTES)) {
             // A step that finds nothing to write takes time, too.
@@ -220,7 +222,9 @@ impl Journal {
             if engine.needed_from() >= from {
                 self.pacing.owed_bytes = 0;
             }
-            if self.pacing.owed_bytes <= later_bytes + STEP_BYTES_MIN / 4 || began.elapsed() > PAYING_MAX {
+            if self.pacing.owed_bytes <= later_bytes + STEP_BYTES_MIN / 4
+                || (may_pause && began.elapsed() > PAYING_MAX)
+            {
                 break;
             }
         }

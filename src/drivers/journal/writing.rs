@@ -174,9 +174,7 @@ impl Journal {
         if now.mono_us >= self.looked_us + LOOK_EVERY_US {
             self.look_at_disk(engine, now);
         }
-        let bytes = self.appender.end().0 - before.0;
-        self.change_segment(engine, now);
-        self.pay_for(engine, now, bytes);
+        self.pay_for(engine, now, self.appender.end().0 - before.0);
         if self.policy == SyncPolicy::Always {
             self.sync();
         }
