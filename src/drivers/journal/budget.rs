@@ -14,8 +14,12 @@ use super::segments::SEGMENT_BYTES;
 pub const HEADROOM_BYTES_MIN: i64 = 16 << 20;
 /// Compaction is paced to keep this much headroom, and twice the largest recent write.
 const HEADROOM_BYTES_WANTED: i64 = 32 << 20;
-/// The highest pace on a disk that is smaller than the manual prescribes. Refusing writes is better than a higher one.
+/// Compaction keeps the wanted headroom with at most this pace. A higher one is used only to keep the minimum.
 const PACE_MAX: i64 = 16;
+/// A disk that has room for twice the entries and this much is as large as the manual prescribes, roughly.
+const PRESCRIBED_BYTES: i64 = 128 << 20;
+/// Paces are computed for at least this much room, which bounds them.
+const ROOM_BYTES_MIN: i64 = 1 << 20;
 /// From this pace on, the space is scarce.
 const PACE_HIGH: i64 = 8;
 
@@ -71,22 +75,28 @@ impl Budget {
         let steady_room = capacity - wanted - signed(SEGMENT_BYTES) - round;
         // A partition whose compaction is interrupted by a crash is written from its beginning again.
         let for_restart = if (steady_room - partition) * PACE_HIGH >= round { partition } else { 0 };
-        let steady_pace = pace(round, steady_room - for_restart);
         let (mut headroom_bytes, mut present_pace) = (capacity, 0);
+        let mut necessary_pace = pace(round, steady_room.max(HEADROOM_BYTES_MIN));
         for Stage { kept_bytes, written_bytes } in stages {
-            let left = capacity - signed(kept_bytes) - signed(written_bytes);
+            let work = signed(written_bytes);
+            let left = capacity - signed(kept_bytes) - work;
             headroom_bytes = headroom_bytes.min(left);
-            present_pace = present_pace.max(pace(signed(written_bytes), left - wanted - for_restart));
+            present_pace = present_pace.max(pace(work, left - wanted - for_restart));
+            let room = (left - wanted).max((left - HEADROOM_BYTES_MIN) / 4).max(ROOM_BYTES_MIN);
+            necessary_pace = necessary_pace.max(pace(work, room));
         }
-        // If one partition has most of the data, even a disk of the prescribed size needs more than the usual maximum.
-        let mut pace_max = PACE_MAX.max(2 * round / ((live - partition).max(0) + 2 * signed(SEGMENT_BYTES)));
+        let mut chosen_pace = present_pace.max(pace(round, steady_room - for_restart)).min(PACE_MAX);
+        // On a smaller disk, refusing writes is better than slowing them down without a limit.
+        if capacity >= 2 * live + PRESCRIBED_BYTES {
+            chosen_pace = chosen_pace.max(necessary_pace);
+        }
+        // Writes that are never refused, such as EXPIRE, must not use up the rest before a round has freed their space.
         if headroom_bytes < HEADROOM_BYTES_MIN {
-            // Writes that are never refused, such as EXPIRE, must not use up the rest before a round has freed their space.
-            pace_max = pace_max.max(4 * live / headroom_bytes.max(1 << 20));
+            chosen_pace = chosen_pace.max(4 * live / headroom_bytes.max(ROOM_BYTES_MIN));
         }
         Budget {
             headroom_bytes,
-            pace: steady_pace.max(present_pace).min(pace_max).cast_unsigned(),
+            pace: chosen_pace.cast_unsigned(),
             is_tight: headroom_bytes < wanted,
             is_pressing: present_pace >= PACE_HIGH,
         }
@@ -114,7 +124,9 @@ mod tests {
     fn overwrite(capacity_bytes: u64, live_bytes: u64, partitions: u64) -> (i64, u64) {
         let partition_bytes = live_bytes / partitions;
         let sizes = Sizes { capacity_bytes, live_bytes, partition_bytes, write_bytes: MIB };
-        let mut needed_from = VecDeque::from(vec![0; partitions as usize]);
+        // The worst case is a journal that was never compacted. A small disk has been compacted while the data grew.
+        let apart = if capacity_bytes < 2 * live_bytes { partition_bytes } else { 0 };
+        let mut needed_from: VecDeque<u64> = (0..partitions).map(|index| index * apart).collect();
         let (mut end, mut begun, mut done) = (live_bytes, 0, 0);
         let (mut smallest, mut compacted, writes) = (i64::MAX, 0, 4 * capacity_bytes / MIB);
         for _ in 0..writes {
