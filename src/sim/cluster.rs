@@ -210,6 +210,8 @@ impl Cluster {
         config: EngineConfig,
         settings: ClusterSettings,
     ) -> Cluster {
+        #[cfg(test)]
+        super::testing::log_if_asked();
         let mut cluster = Cluster {
             random: Random::new(seed),
             network: Network::new(network),

@@ -50,15 +50,15 @@ fn a_node_that_is_not_heard_does_not_continue() {
     }
 }
 
-/// A node continues the cluster with two that return, but all are killed before these know. Then they continue without it.
+/// A node continues the cluster with two that return, but all are killed at once. Then these two continue without it.
 #[test]
-fn an_incarnation_that_nobody_else_entered_does_not_count() {
+fn a_return_that_is_interrupted_loses_nothing() {
     for seed in 0..8 {
         let (mut cluster, nodes) = cluster(seed, 3);
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
         let mut returned = start(&mut cluster, 0..2);
-        let former = cluster.engine(nodes[2]).table().incarnation;
-        let has_continued = |cluster: &Cluster| cluster.engine(nodes[2]).table().incarnation != former;
+        let former = cluster.engine(nodes[2]).table().version;
+        let has_continued = |cluster: &Cluster| cluster.engine(nodes[2]).table().version != former;
         assert!(cluster.run_until(30 * SECOND_US, has_continued), "seed {seed}");
         returned.iter().chain(&nodes[2..]).for_each(|&node| cluster.crash(node));
         returned = start(&mut cluster, 0..2);

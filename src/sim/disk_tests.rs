@@ -356,7 +356,7 @@ fn three_disks() -> BTreeMap<u16, Disk> {
 #[test]
 fn the_disks_of_an_earlier_build_are_read() {
     let earlier: BTreeMap<u16, Disk> = postcard::from_bytes(DISKS).expect("disks");
-    for disks in [earlier, three_disks()] {
+    for (disks, is_durable) in [(earlier, false), (three_disks(), true)] {
         for missing in 0..3 {
             let mut cluster = empty_cluster(2, 2, Mutation::default());
             cluster.disks = disks.clone();
@@ -365,6 +365,13 @@ fn the_disks_of_an_earlier_build_are_read() {
             // As by a seed.
             cluster.connect(nodes[0], nodes[1]);
             cluster.run(45 * SECOND_US);
+            if !is_durable {
+                // Without Raft logs, nothing shows that the third node has no newer table.
+                assert!(cluster.engine(nodes[0]).is_loading());
+                let last = cluster.start_on(seat(missing));
+                cluster.connect(nodes[0], last);
+                cluster.run(45 * SECOND_US);
+            }
             audit(&mut cluster, nodes[0], 2);
         }
     }

@@ -101,6 +101,8 @@ pub enum StoreNews {
 #[derive(Debug, Default)]
 pub struct Directories {
     own: Option<(Returned, Store)>,
+    /// The earlier processes of this node's directory, after it has turned out to be stale.
+    pub(super) disowned: Vec<NodeId>,
     others: BTreeMap<NodeId, Other>,
     /// When this node last told all peers about its directory.
     told_us: u64,
@@ -379,6 +381,7 @@ impl Node {
         let comes_second = (own.was_moved, self.facts.me) > (returned.was_moved, other);
         let is_out = self.facts.table.incarnation.0 == 0;
         own.processes.contains(&other)
+            || (is_out && self.directories.disowned.contains(&other))
             || (both_returned && if is_member == is_out { is_out } else { comes_second })
     }
 

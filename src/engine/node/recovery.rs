@@ -290,13 +290,16 @@ impl Node {
     fn give_up_identity(&mut self) {
         let (former, voter) = (self.voter(), self.facts.me.as_voter());
         self.voting.me = voter;
+        self.directories.disowned = self.processes().to_vec();
         self.change_directory(|own, store| {
             own.processes.clear();
             (store.voter, store.former, store.is_sole_voter) = (voter, store.former.or(Some(former)), false);
         });
         let Some(recovery) = &mut self.recovery else { return };
         (recovery.home.is_copy, recovery.home.log) = (true, None);
-        if std::mem::replace(&mut recovery.phase, Phase::Waiting) != Phase::Checking {
+        // The check goes on: the directory may be a clone of one that is in use.
+        if recovery.phase != Phase::Checking {
+            recovery.phase = Phase::Waiting;
             self.join_log(Incarnation(0), Level::DURABLE);
         }
     }

@@ -57,7 +57,13 @@ async fn any_majority_of_the_voters_has_every_committed_entry_after_a_restart_of
             assert_eq!((stored.voter, stored.incarnation), (VoterId(node), Incarnation(1)));
         }
         let leader = cluster.wait_for_leader(&back).await;
-        cluster.log(leader).propose(entry("later")).await.unwrap();
+        // A new leader accepts proposals once a majority has answered it.
+        let proposed = async {
+            while cluster.log(leader).propose(entry("later")).await.is_err() {
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            }
+        };
+        tokio::time::timeout(std::time::Duration::from_secs(30), proposed).await.unwrap();
         let table = cluster.table_of(leader);
         assert!(names.iter().all(|name| table.map_id(name).is_some()));
         assert_eq!(cluster.log(leader).status().voters, [1, 2, 3].map(VoterId));

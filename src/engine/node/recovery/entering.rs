@@ -10,7 +10,7 @@ use crate::engine::time::Now;
 use std::sync::Arc;
 
 /// The entry that admits a leader is proposed again after this time.
-const PROPOSAL_US: u64 = 2_000_000;
+const PROPOSAL_US: u64 = 500_000;
 
 impl Node {
     /// This node was elected before any partition table lists its process. It proposes the entry that admits it. Once that is
