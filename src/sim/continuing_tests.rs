@@ -164,8 +164,8 @@ fn a_node_that_kept_running_continues_with_those_that_return() {
     }
 }
 
-/// Two nodes don't reach each other, and a third one that returns reaches both. Returns how many writes
-/// are missing at one of them, meanwhile or in the end.
+/// Two nodes don't reach each other, and a third one that returns reaches both. Returns how many acknowledged writes are
+/// missing at one of them, meanwhile or in the end.
 fn one_side_goes_on(seed: u64) -> usize {
     let (mut cluster, nodes) = cluster(seed, 3);
     cluster.crash(nodes[0]);
@@ -174,20 +174,30 @@ fn one_side_goes_on(seed: u64) -> usize {
     cluster.run(away_us);
     cluster.start_on(seat(0));
     cluster.run(40 * SECOND_US);
-    let mut stale = 0;
-    for i in 0..KEYS {
-        let key = format!("k{i}");
-        for (number, &node) in (0..).zip(&nodes[1..]) {
-            call(&mut cluster, node, 1_000_000 + i * 4 + number, &[b"SET", key.as_bytes(), b"v1"]);
-        }
-        for (number, &node) in (2..).zip(&nodes[1..]) {
-            let reply = call(&mut cluster, node, 1_000_000 + i * 4 + number, &[b"GET", key.as_bytes()]);
-            stale += usize::from(reply == b"$2\r\nv0\r\n");
+    let mut number = 1_000_000;
+    let mut ask_both = |cluster: &mut Cluster, args: &[&[u8]]| {
+        [nodes[1], nodes[2]].map(|node| {
+            number += 1;
+            call(cluster, node, number, args)
+        })
+    };
+    let (mut written, mut stale) = (Vec::new(), 0);
+    for key in (0..KEYS).map(|i| format!("k{i}")) {
+        if ask_both(&mut cluster, &[b"SET", key.as_bytes(), b"v1"]).iter().any(|reply| reply == b"+OK\r\n") {
+            let replies = ask_both(&mut cluster, &[b"GET", key.as_bytes()]);
+            stale += replies.iter().filter(|reply| *reply == b"$2\r\nv0\r\n").count();
+            written.push(key);
         }
     }
+    // A partition waits for the network to heal if its only live replica is cut off from the leader.
+    assert!(written.len() as u64 >= KEYS / 2, "seed {seed}: {}", written.len());
     cluster.network.heal();
     cluster.run(30 * SECOND_US);
-    stale + missing(&mut cluster, nodes[1], 1).max(missing(&mut cluster, nodes[2], 1))
+    for key in written {
+        let replies = ask_both(&mut cluster, &[b"GET", key.as_bytes()]);
+        stale += replies.iter().filter(|reply| *reply != b"$2\r\nv1\r\n").count();
+    }
+    stale
 }
 
 #[test]

@@ -380,15 +380,25 @@ fn the_disks_of_an_earlier_build_are_read() {
 /// Two of four nodes die, and the others soon after the cluster has begun to replace the lost copies.
 #[test]
 fn a_learner_that_never_knew_has_lost_nothing() {
+    let mut without_primary = 0;
     for seed in 0..30 {
         let (mut cluster, nodes) = cluster(seed, 4);
         [0, 2].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
         cluster.run(SECOND_US + seed * 150_000);
         [1, 3].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
+        // Once a learner has been removed, nothing shows what it had acknowledged, and the partition waits for its primary.
+        let table = cluster.agreed().expect("a table");
+        let needs_primary =
+            table.partitions.iter().any(|held| held.isr == [nodes[1]] && held.former.is_empty());
         let nodes = [0, 2, 3].map(|machine| cluster.start_on(seat(machine)));
+        if needs_primary {
+            cluster.start_on(seat(1));
+        }
+        without_primary += usize::from(!needs_primary);
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, nodes[0], 0);
     }
+    assert!(without_primary >= 15, "{without_primary}");
 }
 
 /// With one copy of everything, all nodes are killed as soon as a third one has received its share. Returns how many keys are

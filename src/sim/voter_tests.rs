@@ -2,6 +2,7 @@
 
 use super::cluster::{Cluster, Seat};
 use super::disk_tests::{audit, cluster, empty_cluster, missing, seat, write};
+use super::faults::sever;
 use super::testing::{SECOND_US, call, whole};
 use crate::engine::controller::pending_voters;
 use crate::engine::ids::{Level, NodeId, VoterId};
@@ -210,11 +211,12 @@ fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
         let (mut cluster, nodes) = settled(seed, 2);
         let voter = nodes.iter().position(|&node| cluster.engine(node).is_leading()).expect("a leader");
         if writes_alone {
-            cluster.pause(nodes[1 - voter], 12 * SECOND_US);
-            cluster.run(8 * SECOND_US);
+            sever(&mut cluster, &nodes[..1], &nodes[1..]);
+            cluster.run(20 * SECOND_US);
             write(&mut cluster, nodes[voter], 1);
         }
         cluster.crash(nodes[voter]);
+        cluster.network.heal();
         cluster.run(20 * SECOND_US);
         let returned = cluster.start_on(seat(voter as u16));
         recovers(&mut cluster, seed);
@@ -233,9 +235,15 @@ fn a_backup_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
         write(&mut cluster, nodes[0], 1);
         kill_all(&mut cluster);
         cluster.disks.insert(0, backup);
-        let alone = cluster.start_on(seat(0));
+        let mut alone = cluster.start_on(seat(0));
         cluster.run(10 * SECOND_US);
         write(&mut cluster, alone, 2);
+        // Restarts without a peer don't make the directory look newer.
+        for _ in 0..seed {
+            cluster.crash(alone);
+            alone = cluster.start_on(seat(0));
+            cluster.run(10 * SECOND_US);
+        }
         let others = start(&mut cluster, &[1, 2]);
         assert!(cluster.run_until(10 * SECOND_US, |cluster| !cluster.lives(alone)), "seed {seed}");
         assert_eq!(cluster.nodes[&alone].gave_way, 1, "seed {seed}");

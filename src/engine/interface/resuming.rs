@@ -49,7 +49,12 @@ impl Engine {
         let processes = [&originals[..], &replay.processes].concat();
         let is_whole = condition == Condition::Whole || replay.is_stopped;
         let mark = replay.own.map_or(Mark::default(), |own| Mark::at(own.run, end));
-        let standing = replay.own.and_then(|own| own.waits_with).unwrap_or(Standing { mark, is_whole });
+        let standing = match replay.own.and_then(|own| own.waits_with) {
+            Some(kept) => Standing { is_whole: is_whole && kept.is_whole, ..kept },
+            None => Standing { mark, is_whole },
+        };
+        let is_stale = replay.own.is_some_and(|own| own.is_stale) && !is_moved;
+        let condition = if is_stale { Condition::Copied } else { condition };
         let voter = replay.own.map(|own| own.voter).or(log.as_ref().map(|log| log.voter));
         let own = OwnNote {
             voter: voter.unwrap_or(node.as_voter()),
@@ -59,6 +64,7 @@ impl Engine {
                 _ => u64::MAX,
             }),
             waits_with: Some(standing),
+            is_stale,
         };
         self.node.marks.resume(own, std::mem::take(&mut replay.peers), is_moved, replay.own.is_some());
         // A node that has left its cluster looks for a new one.
@@ -92,8 +98,9 @@ impl Engine {
         }
         // A node that runs alone has no other data than the copy. But other nodes may have joined the original later.
         // The copy continues as another cluster, so that they don't take it for a later incarnation of theirs.
-        let is_alone =
-            !self.node.is_given_seeds() && table.members.keys().all(|member| processes.contains(member));
+        let is_alone = !is_stale
+            && !self.node.is_given_seeds()
+            && table.members.keys().all(|member| processes.contains(member));
         if condition == Condition::Copied && is_alone {
             table.incarnation = table.incarnation.offshoot(node);
         }
@@ -161,9 +168,10 @@ impl Engine {
                         incarnation,
                         "the data directory had been set back to an older state",
                     );
-                    self.journal().into_iter().for_each(|journal| journal.push(&Item::Copied));
-                    self.journal_processes([self.me()]);
+                    self.node.marks.found_stale();
+                    self.with_marks(|marks, journal| marks.write_own(journal));
                 }
+                self.journal_entry();
                 self.node.tick_recovery(self.node.facts.now);
             }
             StoreNews::IsSeed => self.node.is_seed_of(from),

@@ -59,9 +59,11 @@ pub struct OwnNote {
     pub run: u32,
     /// How many changes the Raft log of this voter id has synced. A log file with fewer is older than the journal.
     pub log_writes: u64,
-    /// While the process waits for its cluster: the standing that it started with. The directory keeps that standing,
-    /// however often the node is started before it gets in.
+    /// The standing that the process started with, until it is in its cluster and a peer has checked the directory. So the
+    /// directory keeps its standing, however often the node is started without a peer.
     pub waits_with: Option<Standing>,
+    /// Whether a peer has found the directory stale.
+    pub is_stale: bool,
 }
 
 /// What a node writes to its journal about another node's directory.

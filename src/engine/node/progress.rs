@@ -36,7 +36,7 @@ enum Journaling {
     /// Nothing: the cluster's level has no notes.
     #[default]
     Off,
-    /// That it waits for its cluster.
+    /// That it waits for its cluster, or for a peer to check the directory.
     Waiting,
     /// That it is in the cluster; the note is about to be written.
     Entering,
@@ -62,14 +62,22 @@ impl Marks {
     /// The node is in a cluster whose level has notes, under this voter id. Returns whether that is news for the journal.
     pub fn enter(&mut self, voter: VoterId) -> bool {
         let Some(own) = &mut self.own else { return false };
-        if own.voter == voter && matches!(self.journaling, Journaling::Entering | Journaling::Entered(_)) {
-            return false;
-        }
+        let before = (*own, self.journaling);
         if own.voter != voter {
-            own.log_writes = 0;
+            (own.voter, own.log_writes, own.is_stale) = (voter, 0, false);
         }
-        (own.voter, own.waits_with, self.journaling) = (voter, None, Journaling::Entering);
-        true
+        if matches!(self.journaling, Journaling::Off | Journaling::Waiting) {
+            self.journaling = Journaling::Waiting;
+            if !self.reported.is_empty() && !own.is_stale {
+                (own.waits_with, self.journaling) = (None, Journaling::Entering);
+            }
+        }
+        before != (*own, self.journaling)
+    }
+
+    /// A peer has found this node's directory stale. That holds until the directory has a new voter id.
+    pub fn found_stale(&mut self) {
+        self.own.iter_mut().for_each(|own| own.is_stale = true);
     }
 
     /// The Raft log of `voter` has synced this many changes. Returns whether that is news for the journal.
