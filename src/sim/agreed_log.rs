@@ -428,6 +428,9 @@ impl Cluster {
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         if logged.index < log.index {
             tracing::error!(%leader, lost = log.index - logged.index, "a leader lacks committed entries");
+        }
+        // A longer log is one that such a leader had cut short.
+        if logged.index != log.index {
             (log.index, log.table, log.is_joint) =
                 (logged.index, logged.table, logged.voters.settled().is_none());
             (log.incoming, log.config) = (logged.voters.all(), logged.voters);

@@ -57,9 +57,14 @@ fn a_return_that_is_interrupted_loses_nothing() {
         let (mut cluster, nodes) = cluster(seed, 3);
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
         let mut returned = start(&mut cluster, 0..2);
-        let former = cluster.engine(nodes[2]).table().version;
-        let has_continued = |cluster: &Cluster| cluster.engine(nodes[2]).table().version != former;
-        assert!(cluster.run_until(30 * SECOND_US, has_continued), "seed {seed}");
+        let version = |cluster: &Cluster| cluster.agreed().expect("a table").version;
+        let former = version(&cluster);
+        // In small steps, so that the two haven't begun to replace their replicas.
+        let has_continued = (0..300_000).any(|_| {
+            cluster.run(100);
+            version(&cluster) != former
+        });
+        assert!(has_continued, "seed {seed}");
         returned.iter().chain(&nodes[2..]).for_each(|&node| cluster.crash(node));
         returned = start(&mut cluster, 0..2);
         cluster.run(45 * SECOND_US);

@@ -365,8 +365,8 @@ fn the_disks_of_an_earlier_build_are_read() {
             // As by a seed.
             cluster.connect(nodes[0], nodes[1]);
             cluster.run(45 * SECOND_US);
-            if !is_durable {
-                // Without Raft logs, nothing shows that the third node has no newer table.
+            // Without Raft logs, only the node that the newest table lists as down is known to have no newer one.
+            if !is_durable && missing != 0 {
                 assert!(cluster.engine(nodes[0]).is_loading());
                 let last = cluster.start_on(seat(missing));
                 cluster.connect(nodes[0], last);
