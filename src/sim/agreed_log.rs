@@ -67,6 +67,10 @@ pub struct AgreedLog {
     incoming: Vec<VoterId>,
     /// The processes that have the ids of these voters, or had them last.
     pub voters: Vec<NodeId>,
+    /// The voters that a joint configuration starts from; empty without one.
+    outgoing: Vec<VoterId>,
+    /// The processes that have the ids of those voters, or had them last.
+    pub outgoing_voters: Vec<NodeId>,
     /// Whether a change of the voters is halfway.
     pub is_joint: bool,
     /// The leader.
@@ -95,6 +99,8 @@ impl AgreedLog {
             config: Voters::joint([vec![voter]]),
             incoming: vec![voter],
             voters: vec![node],
+            outgoing: Vec::new(),
+            outgoing_voters: Vec::new(),
             is_joint: false,
             leader: Some(node),
             term: 1,
@@ -115,6 +121,7 @@ impl AgreedLog {
     fn configure(&mut self, sets: Vec<Vec<VoterId>>) {
         tracing::debug!(?sets, "voters changed");
         self.is_joint = sets.len() > 1;
+        self.outgoing = sets.first().filter(|_| self.is_joint).cloned().unwrap_or_default();
         self.incoming = sets.last().cloned().unwrap_or_default();
         self.config = Voters::joint(sets);
         self.index += 1;
@@ -404,8 +411,9 @@ impl Cluster {
                 None => Some(log.table.member_of(voter).map_or(voter.first_process(), |member| member.node)),
             }
         };
-        let voters = log.incoming.iter().filter_map(process).collect();
-        self.logs.entry(incarnation).and_modify(|log| log.voters = voters);
+        let [voters, outgoing] =
+            [&log.incoming, &log.outgoing].map(|ids| ids.iter().filter_map(process).collect());
+        self.logs.entry(incarnation).and_modify(|log| (log.voters, log.outgoing_voters) = (voters, outgoing));
     }
 
     /// Whether a majority of the voters that the log of `node` names would vote for it.

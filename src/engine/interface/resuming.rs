@@ -9,6 +9,7 @@ use crate::engine::node::recovery::{Home, StoredLog};
 use crate::engine::node::{GivingWay, Marks};
 use crate::engine::table::Table;
 use crate::engine::time::Now;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What a driver has found in a data directory, apart from the items of its journal.
@@ -111,7 +112,9 @@ impl Engine {
         }
         self.journal_processes(originals.into_iter().filter(|_| !is_copy).chain([node]));
         let table = Arc::new(table);
-        let home = Home { table, log, voter, promised, ahead_ms, latest_ms, standing, is_copy, is_moved };
+        let met = BTreeSet::new();
+        let home =
+            Home { table, log, voter, promised, ahead_ms, latest_ms, standing, is_copy, is_moved, met };
         self.node.returns(home, processes);
         true
     }

@@ -94,8 +94,9 @@ impl Engine {
             let mut sealed = Vec::new();
             for (id, epoch) in partitions {
                 let Some((partition, lane)) = self.enter(id) else { continue };
-                if let Some(last) = partition.seal(lane, epoch) {
-                    sealed.push(SealedPartition { partition: id, epoch, last });
+                match partition.seal(lane, epoch) {
+                    Some(last) => sealed.push(SealedPartition { partition: id, epoch, last }),
+                    None => tracing::debug!(partition = %id, %epoch, "this replica can't become primary yet"),
                 }
             }
             let sealed = Sealed { deposed, partitions: sealed };

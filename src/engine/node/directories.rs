@@ -296,6 +296,10 @@ impl Node {
             );
         }
         self.controller.keeps_store(self.facts.now, from, store.voter);
+        // Raft may have named the leader before this node knew which process has that voter id.
+        if self.voting.told.leader == Some(store.voter) {
+            self.follow_leader(self.facts.now);
+        }
         // A node that is about to take over must not let its peer resume the old incarnation.
         if self.facts.now.mono_us >= self.begins_until_us {
             self.peers.send_control(from, &Message::Store(StoreNews::Checked { is_stale }));

@@ -132,6 +132,10 @@ impl Node {
         if std::mem::replace(&mut recovery.looked_us, now.mono_us) + PAUSE_US < now.mono_us {
             recovery.since_us = now.mono_us;
         }
+        for (node, _) in self.peers.iter().filter(|(_, peer)| peer.linked) {
+            let earlier = self.directories.of(node).into_iter().flat_map(|other| &other.returned.processes);
+            recovery.home.met.extend(earlier.chain([&node]));
+        }
         let latest = recovery.latest.clone();
         for &Member { node, quic, .. } in latest.members.values() {
             // Its own earlier processes, too: one that answers shows that this directory is a clone.

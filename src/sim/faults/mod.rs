@@ -402,7 +402,9 @@ fn may_lose(cluster: &Cluster, doomed: &[NodeId]) -> bool {
 fn has_majority_without(cluster: &Cluster, doomed: &[NodeId]) -> bool {
     cluster.latest_log().is_some_and(|log| {
         let stays = |node: NodeId| cluster.lives(node) && !doomed.contains(&node);
-        log.voters.iter().filter(|&&voter| stays(voter)).count() * 2 > log.voters.len()
+        let decides =
+            |voters: &[NodeId]| voters.iter().filter(|&&voter| stays(voter)).count() * 2 > voters.len();
+        decides(&log.voters) && (log.outgoing_voters.is_empty() || decides(&log.outgoing_voters))
     })
 }
 

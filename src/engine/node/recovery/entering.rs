@@ -87,9 +87,12 @@ impl Node {
             .then_some((home.table.incarnation, cause))
     }
 
-    /// Notes the members at whose address another process answers. Those that were found before this node was in the cluster
-    /// are not reported again.
+    /// A node that has returned notes the members at whose address another process answers. The driver has reported them
+    /// before this node was in the cluster, and doesn't report them again.
     pub(in crate::engine) fn look_for_replaced(&mut self, now: Now) {
+        if self.directories.own().is_none_or(|(own, _)| own.incarnation.0 == 0) {
+            return;
+        }
         let (me, table) = (self.facts.me, self.facts.table.clone());
         for member in table.members.values().filter(|member| member.node != me) {
             let is_other = self

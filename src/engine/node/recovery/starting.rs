@@ -8,6 +8,7 @@ use crate::engine::node::directories::{Entry, PROCESSES_MAX, Returned, Store};
 use crate::engine::quorum::Voters;
 use crate::engine::table::Table;
 use std::cmp::Ordering;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// What the Raft log in a data directory has.
@@ -46,6 +47,8 @@ pub struct Home {
     pub is_copy: bool,
     /// Whether the node was started with `--data-moved`.
     pub is_moved: bool,
+    /// The processes that this node has heard of since its start. They may have joined after the table was written.
+    pub met: BTreeSet<NodeId>,
 }
 
 impl Home {
@@ -70,7 +73,7 @@ impl Home {
         }
         // Members whose loss an operator has accepted return to the cluster that the others continued.
         let continues = |&survivor: &NodeId| other.same_lineage(own.offshoot(survivor));
-        self.table.members.keys().any(continues).then_some(Ordering::Greater)
+        self.table.members.keys().chain(&self.met).any(continues).then_some(Ordering::Greater)
     }
 }
 
