@@ -19,6 +19,10 @@ const MACHINES_MAX: usize = 6;
 const STOP_STEP_US: u64 = 20_000;
 /// A node that stops waits no longer for its handovers.
 const STOP_US_MAX: u64 = 3 * SECOND_US;
+/// A turn of a [`Succession`]: long enough for the cluster to continue without the node that went down.
+const TURN_US: u64 = 8 * SECOND_US;
+/// How often the operator looks whether partitions are served again, to strike while their replicas are being copied.
+const LOOK_US: u64 = 2_000;
 /// A backup is restored only once it is this old: a power cut may take the notes that tell it from the original.
 const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
 
@@ -37,6 +41,17 @@ pub(super) struct Operator {
     backups: BTreeMap<u16, (Disk, u64)>,
     /// While a node is away, a second one is about to lose its directory. No other fault happens meanwhile.
     second_loss: Option<SecondLoss>,
+    /// Nodes go down one after the other. No other fault happens meanwhile.
+    succession: Option<Succession>,
+}
+
+/// Nodes go down one after the other while the cluster continues, so that their directories have tables of different ages. Then
+/// the rest goes down, too, and the directory with the oldest table returns first.
+#[derive(Clone, Copy, Debug)]
+struct Succession {
+    away: Seat,
+    /// How many more nodes go down in turn, each of which the one before replaces.
+    turns: u64,
 }
 
 /// One node is away, and another loses its directory before the first one's replicas are rebuilt.
@@ -53,9 +68,10 @@ impl Faults {
         self.tend(cluster, now_us);
         if now_us >= self.operator.due_us {
             self.operator.due_us = now_us
-                + match self.operator.second_loss {
-                    Some(second) => self.approach_second_loss(cluster, second),
-                    None => self.operate(cluster),
+                + match (self.operator.second_loss, self.operator.succession.take()) {
+                    (Some(second), _) => self.approach_second_loss(cluster, second),
+                    (None, Some(succession)) => self.continue_succession(cluster, succession),
+                    (None, None) => self.operate(cluster),
                 };
         }
         let wait_us = self.operator.due_us - now_us;
@@ -66,6 +82,7 @@ impl Faults {
     pub(super) fn end_operations(&mut self, cluster: &mut Cluster) {
         self.tend(cluster, u64::MAX);
         self.restarts.extend(self.operator.second_loss.take().map(|second| (0, second.away)));
+        self.restarts.extend(self.operator.succession.take().map(|succession| (0, succession.away)));
     }
 
     /// Continues the stops, and ends the faults that are over at `now_us`.
@@ -113,6 +130,12 @@ impl Faults {
         match cluster.random.below(100) {
             0..25 if is_calm && live.len() > 1 && cluster.settings().replicas > 1 => {
                 return self.lose_data(cluster, &live);
+            }
+            25..33 if is_calm && by_majority && left_us > 30 * SECOND_US => {
+                let away = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
+                let turns = cluster.random.below(2);
+                self.operator.succession = away.map(|away| Succession { away, turns });
+                return TURN_US;
             }
             0..42 => self.end_some(cluster, &live),
             42..52 => self.swap_addresses(cluster),
@@ -192,6 +215,27 @@ impl Faults {
         self.restarts.extend(seat.map(|seat| (back_us, seat)));
     }
 
+    /// Takes the next turn of a succession, or ends it. Returns the time until the next fault.
+    fn continue_succession(&mut self, cluster: &mut Cluster, succession: Succession) -> u64 {
+        let (now_us, live) = (cluster.now().mono_us, cluster.live());
+        if succession.turns > 0 {
+            let away = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
+            self.operator.succession = away.map(|away| Succession { away, turns: succession.turns - 1 });
+            self.restarts.push((now_us + SECOND_US, succession.away));
+            return TURN_US;
+        }
+        for node in live {
+            let back_us = now_us + cluster.random.between(10 * SECOND_US, 14 * SECOND_US);
+            let seat = self.kill_one(cluster, node);
+            self.restarts.extend(seat.map(|seat| (back_us, seat)));
+        }
+        self.restarts.push((now_us + SECOND_US, succession.away));
+        if cluster.random.per_million(500_000) {
+            self.swap_addresses(cluster);
+        }
+        14 * SECOND_US
+    }
+
     /// Two nodes that are down will return at each other's addresses.
     fn swap_addresses(&mut self, cluster: &mut Cluster) {
         let [.., (_, first), (_, second)] = &mut self.restarts[..] else { return };
@@ -242,7 +286,7 @@ impl Faults {
                 .all(|held| held.ack_set().chain([held.primary]).all(|node| live.contains(&node)))
         });
         if !is_served {
-            return SECOND_US / 4;
+            return LOOK_US;
         }
         if second.steps > 0 {
             self.operator.second_loss = Some(SecondLoss { steps: second.steps - 1, ..second });
