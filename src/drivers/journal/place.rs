@@ -1,6 +1,7 @@
 //! Where and in which boot of the machine a data directory was last used.
 
 use super::folder::Folder;
+use super::segment_file::simulates_power_cuts;
 use crate::config::text::cleaned;
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -73,7 +74,7 @@ impl Past {
         Past {
             was_used: place.exists(),
             is_copy: is_other(OWN_TIME, made(&place)) == Some(true),
-            is_same_boot: is_other("boot", boot_id()) == Some(false),
+            is_same_boot: is_other("boot", boot_id()) == Some(false) && !simulates_power_cuts(),
         }
     }
 }

@@ -14,6 +14,14 @@ use std::sync::{Mutex, PoisonError};
 #[cfg(feature = "sim")]
 pub const UNSYNCED_IN_PROCESS: &str = "UNSYNCED_IN_PROCESS";
 
+/// Whether the end of a process stands for a power cut, after which the machine has booted again.
+pub(super) fn simulates_power_cuts() -> bool {
+    #[cfg(feature = "sim")]
+    return std::env::var_os(UNSYNCED_IN_PROCESS).is_some();
+    #[cfg(not(feature = "sim"))]
+    false
+}
+
 /// An offset, and the bytes to be written there.
 #[cfg(feature = "sim")]
 type Write = (u64, Vec<u8>);
