@@ -45,13 +45,24 @@ pub(super) struct Operator {
     succession: Option<Succession>,
 }
 
-/// Nodes go down one after the other while the cluster continues, so that their directories have tables of different ages. Then
-/// the rest goes down, too, and the directory with the oldest table returns first.
-#[derive(Clone, Copy, Debug)]
+/// Nodes go down one after the other while the cluster may continue, so that their directories have tables of different ages.
+/// Then the rest goes down, too, and the directories with the older tables return first.
+#[derive(Clone, Debug)]
 struct Succession {
-    away: Seat,
-    /// How many more nodes go down in turn, each of which the one before replaces.
-    turns: u64,
+    away: Vec<Seat>,
+    /// The turns that are left, the next one last.
+    turns: Vec<Turn>,
+}
+
+/// What happens after one more node of a [`Succession`] has gone down.
+#[derive(Clone, Copy, Debug)]
+enum Turn {
+    /// It restarts.
+    Restart,
+    /// The node that went down before it returns.
+    Return,
+    /// A new node joins.
+    Join,
 }
 
 /// One node is away, and another loses its directory before the first one's replicas are rebuilt.
@@ -82,7 +93,8 @@ impl Faults {
     pub(super) fn end_operations(&mut self, cluster: &mut Cluster) {
         self.tend(cluster, u64::MAX);
         self.restarts.extend(self.operator.second_loss.take().map(|second| (0, second.away)));
-        self.restarts.extend(self.operator.succession.take().map(|succession| (0, succession.away)));
+        let away = self.operator.succession.take().into_iter().flat_map(|succession| succession.away);
+        self.restarts.extend(away.map(|seat| (0, seat)));
     }
 
     /// Continues the stops, and ends the faults that are over at `now_us`.
@@ -128,14 +140,18 @@ impl Faults {
             self.operator.backups.entry(machine).or_insert_with(|| (cluster.disks[&machine].clone(), now_us));
         }
         match cluster.random.below(100) {
+            15..35 if is_calm && by_majority && left_us > 40 * SECOND_US => {
+                let away = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
+                let turns = match cluster.random.below(4) {
+                    0 => Vec::new(),
+                    1 => vec![Turn::Return],
+                    _ => vec![Turn::Join, Turn::Restart],
+                };
+                self.operator.succession = Some(Succession { away: away.into_iter().collect(), turns });
+                return TURN_US;
+            }
             0..25 if is_calm && live.len() > 1 && cluster.settings().replicas > 1 => {
                 return self.lose_data(cluster, &live);
-            }
-            25..33 if is_calm && by_majority && left_us > 30 * SECOND_US => {
-                let away = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
-                let turns = cluster.random.below(2);
-                self.operator.succession = away.map(|away| Succession { away, turns });
-                return TURN_US;
             }
             0..42 => self.end_some(cluster, &live),
             42..52 => self.swap_addresses(cluster),
@@ -216,12 +232,23 @@ impl Faults {
     }
 
     /// Takes the next turn of a succession, or ends it. Returns the time until the next fault.
-    fn continue_succession(&mut self, cluster: &mut Cluster, succession: Succession) -> u64 {
+    fn continue_succession(&mut self, cluster: &mut Cluster, mut succession: Succession) -> u64 {
         let (now_us, live) = (cluster.now().mono_us, cluster.live());
-        if succession.turns > 0 {
-            let away = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
-            self.operator.succession = away.map(|away| Succession { away, turns: succession.turns - 1 });
-            self.restarts.push((now_us + SECOND_US, succession.away));
+        if let Some(turn) = succession.turns.pop() {
+            let seat = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
+            let returning = match turn {
+                Turn::Restart => seat,
+                Turn::Return => std::mem::replace(&mut succession.away, Vec::from_iter(seat)).pop(),
+                Turn::Join => {
+                    succession.away.extend(seat);
+                    let node = self.start(cluster);
+                    self.counts.joins += 1;
+                    tracing::info!(at_us = now_us, %node, "fault: join");
+                    None
+                }
+            };
+            self.restarts.extend(returning.map(|seat| (now_us + SECOND_US, seat)));
+            self.operator.succession = Some(succession);
             return TURN_US;
         }
         for node in live {
@@ -229,7 +256,7 @@ impl Faults {
             let seat = self.kill_one(cluster, node);
             self.restarts.extend(seat.map(|seat| (back_us, seat)));
         }
-        self.restarts.push((now_us + SECOND_US, succession.away));
+        self.restarts.extend(succession.away.into_iter().map(|seat| (now_us + SECOND_US, seat)));
         if cluster.random.per_million(500_000) {
             self.swap_addresses(cluster);
         }
@@ -255,7 +282,8 @@ impl Faults {
         let is_plain = live.iter().all(|&node| cluster.engine(node).member().weight > 0);
         let Some(seat) = self.kill_one(cluster, node) else { return SECOND_US };
         if live.len() > 2 && is_plain && cluster.random.per_million(500_000) {
-            self.operator.second_loss = Some(SecondLoss { away: seat, steps: cluster.random.below(3) });
+            let steps = cluster.random.below(if has_outage { 2 } else { 3 });
+            self.operator.second_loss = Some(SecondLoss { away: seat, steps });
             // The others return together, so that nothing is decided without one of them.
             for other in others.into_iter().filter(|_| has_outage) {
                 let seat = self.kill_one(cluster, other);
