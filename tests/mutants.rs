@@ -1,27 +1,32 @@
 //! The simulator notices each bug that is put into the engine on purpose.
 //!
-//! `cargo test --features mutants --test mutants -- --nocapture` prints which seed and which check
+//! `cargo test --features mutants --test mutants -- --nocapture --include-ignored` prints which seed and which check
 //! caught each.
 
 use ringdove::engine::mutants::{Mutant, Mutation};
 use ringdove::sim::campaign::Campaign;
 
-/// The number of seeds within which each mutant must be caught.
-const SEEDS_MAX: u64 = 2_000;
-
 #[test]
 fn every_mutant_is_caught() {
+    all_are_caught(&Mutant::ALL, &Campaign { seeds: 2_000, ..Campaign::default() });
+}
+
+#[test]
+#[ignore = "it takes several minutes; the long run of CI includes it"]
+fn random_outages_catch_their_mutants() {
+    all_are_caught(
+        &Mutant::OF_OUTAGES,
+        &Campaign { seeds: 10_000, only_outages: true, ..Campaign::default() },
+    );
+}
+
+/// Checks that each mutant breaks a promise within the seeds of the campaign.
+fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
     println!("{:<18} {:>5}  caught by", "mutant", "seed");
     let mut missed = Vec::new();
-    for mutant in Mutant::ALL {
-        let campaign = Campaign {
-            seeds: SEEDS_MAX,
-            mutation: Mutation::of(mutant),
-            first_only: true,
-            twice_every: 0,
-            ..Campaign::default()
-        };
-        let report = campaign.run();
+    for &mutant in mutants {
+        let mutation = Mutation::of(mutant);
+        let report = Campaign { mutation, first_only: true, twice_every: 0, ..*campaign }.run();
         match report.broken.first() {
             Some(broken) => {
                 let violation = broken.violation.to_string();
@@ -34,5 +39,5 @@ fn every_mutant_is_caught() {
             }
         }
     }
-    assert!(missed.is_empty(), "not caught within {SEEDS_MAX} seeds: {missed:?}");
+    assert!(missed.is_empty(), "not caught within {} seeds: {missed:?}", campaign.seeds);
 }

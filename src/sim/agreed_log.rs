@@ -44,6 +44,8 @@ counts! {
         pub completed: u64,
         /// Replicas removed from the in-sync set because they were too slow.
         pub lagging: u64,
+        /// Partitions continued from a copy that was not certain to be complete.
+        pub guessed: u64,
         /// Incarnations begun by a survivor.
         pub takeovers: u64,
         /// Leaders elected.
@@ -320,6 +322,7 @@ impl Cluster {
                 TableChange::Handover { .. } => self.committed.handovers += 1,
                 TableChange::CancelHandover { .. } => self.committed.withdrawn += 1,
                 TableChange::Complete { .. } => self.committed.completed += 1,
+                TableChange::Recover { accepted: true, .. } => self.committed.guessed += 1,
                 TableChange::RemoveLagging { .. } => self.committed.lagging += 1,
                 _ => {}
             }

@@ -248,6 +248,11 @@ impl Run {
         self.drive(CALM_US)?;
         self.workload.stop();
         self.settle(healed_us)?;
+        // Only one directory at a time is lost, so the others prove which copy is complete. A power cut may take that proof.
+        let guessed = self.cluster.committed.guessed;
+        if self.course == Course::Outages && guessed > 0 && self.faults.counts.power_cuts == 0 {
+            return Err(self.broken("no loss is accepted after outages", format!("{guessed} partitions")));
+        }
         if !self.mourned().is_empty() {
             self.drive(GIVEN_UP_US)?;
         }

@@ -349,3 +349,25 @@ fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
         audit(&mut cluster, returned[0], 0);
     }
 }
+
+/// Regression: a node that had moved counted as displaced by itself, so its emptied directory was expected back.
+#[test]
+fn an_emptied_directory_is_given_up_after_its_node_had_moved() {
+    for seed in 0..6 {
+        let (mut cluster, _) = settled(seed, 3);
+        kill_all(&mut cluster);
+        let [first, second] = [0, 1].map(|machine| cluster.disks.remove(&machine).expect("a disk"));
+        cluster.disks.extend([(1, first), (0, second)]);
+        let nodes = start(&mut cluster, &[0, 1, 2]);
+        recovers(&mut cluster, seed);
+        let machine = seed as u16 % 2;
+        let emptied = nodes[usize::from(machine)];
+        cluster.crash(emptied);
+        cluster.disks.remove(&machine);
+        start(&mut cluster, &[machine]);
+        let is_forgotten =
+            |cluster: &Cluster| !cluster.agreed().expect("a table").members.contains_key(&emptied);
+        assert!(cluster.run_until(50 * SECOND_US, is_forgotten), "seed {seed}");
+        audit(&mut cluster, nodes[2], 0);
+    }
+}

@@ -354,7 +354,9 @@ impl Node {
     fn judge_address(&mut self, from: NodeId, own: &Returned) {
         let Some(quic) = self.peers.get(from).and_then(|peer| peer.quic) else { return };
         if own.had_other_address {
-            return self.displace(quic, &own.processes, &self.facts.table.clone());
+            // A node repeats its announcement when it is a member itself.
+            let processes = [&own.processes[..], &[from]].concat();
+            return self.displace(quic, &processes, &self.facts.table.clone());
         }
         let was_there = |&(node, peer): &(NodeId, &Peer)| {
             node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
