@@ -287,7 +287,7 @@ impl Cluster {
         // the new leader's own.
         let inherited = log.term > term && log.committed_term <= term && self.random.per_million(500_000);
         let has_leader = log.leader.is_some_and(|leader| self.has_majority(incarnation, leader));
-        if !led && !(inherited && has_leader) {
+        if !(led || inherited && has_leader) {
             return;
         }
         if let Some(leader) = log.leader.filter(|_| led) {

@@ -158,6 +158,8 @@ mod tests {
         let settings =
             ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let (mut cluster, nodes) = formed(71, settings, 2);
+        // Until both are primaries.
+        cluster.run(2 * SECOND_US);
         let (mut branches, table) = (Branches::default(), cluster.agreed().expect("a table").clone());
         let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
         let away = *nodes.iter().find(|&&node| node != leader).expect("two nodes");

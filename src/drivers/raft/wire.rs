@@ -53,7 +53,7 @@ impl GroupId {
 /// The voters between which a request travels.
 ///
 /// Links connect processes. As long as both processes use their own ids as voter ids, which they always do below level 4, a
-/// request is sent as it is. Otherwise [`ROUTED`] and both voter ids precede it.
+/// request is sent as it is. Otherwise `ROUTED` and both voter ids precede it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The voter that sends the request.

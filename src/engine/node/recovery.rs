@@ -6,11 +6,11 @@
 //!
 //! | phase | the node | it ends when |
 //! |---|---|---|
-//! | [`Phase::Checking`] | lets its peers compare the directory with their notes | they have answered, or after two seconds |
-//! | [`Phase::Waiting`] | asks running members to admit it | its Raft log may resume, or it may begin an incarnation |
-//! | [`Phase::Voting`] | takes part in Raft under the directory's voter id | it is admitted or elected |
-//! | [`Phase::Entering`] | was elected, and has proposed the entry that admits it | that entry is committed |
-//! | [`Phase::Founding`] | begins a new incarnation (`reunion`) | the first table of that incarnation is committed |
+//! | `Checking` | lets its peers compare the directory with their notes | they have answered, or after two seconds |
+//! | `Waiting` | asks running members to admit it | its Raft log may resume, or it may begin an incarnation |
+//! | `Voting` | takes part in Raft under the directory's voter id | it is admitted or elected |
+//! | `Entering` | was elected, and has proposed the entry that admits it | that entry is committed |
+//! | `Founding` | begins a new incarnation (`reunion`) | the first table of that incarnation is committed |
 //!
 //! The state ends with the first partition table that lists this process. Partitions then continue from the copies that nodes
 //! have brought back (`controller/salvage.rs`).

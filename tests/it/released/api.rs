@@ -368,6 +368,7 @@ fn single_settings_are_values() {
 
 /// Each new setting adds a field, so programs start from the default.
 #[test]
+#[allow(clippy::needless_update, reason = "later releases may add fields")]
 fn configurations_are_written_and_checked() {
     let loopback = SocketAddr::from(([127, 0, 0, 1], 0));
     let seed = HostPort { host: "a".to_owned(), port: 1 };
@@ -541,6 +542,7 @@ fn nodes_that_cannot_start_say_why() {
 }
 
 #[test]
+#[allow(clippy::needless_update, reason = "later releases may add fields")]
 fn layers_of_settings_are_written_out() {
     let path = || Some(PathBuf::from("/file"));
     let address = || Some(ListenAddress(([127, 0, 0, 1], 0).into()));
