@@ -329,12 +329,12 @@ fn a_node_that_fetches_what_it_missed_still_has_its_old_copies() {
     }
 }
 
-/// What [`three_disks`] gave in the first build that wrote items of kind 19. It stays as it is: later builds read what earlier
+/// The disks of [`three_disks`] in the first build that wrote items of kind 19. It stays as it is: later builds read what earlier
 /// ones wrote.
 const DISKS: &[u8] = include_bytes!("tests/three-nodes.disks");
 
-/// The disks of three nodes, after restarts. Two of them have everything only together.
-fn three_disks() -> BTreeMap<u16, Disk> {
+/// Three nodes that were killed after restarts. Two of their disks have everything only together.
+fn three_disks() -> Cluster {
     let (mut cluster, mut nodes) = cluster(1, 3);
     // A node that returns takes these from its old copies.
     for i in 0..20 {
@@ -350,16 +350,19 @@ fn three_disks() -> BTreeMap<u16, Disk> {
         }
     }
     nodes[1..].iter().for_each(|&node| cluster.crash(node));
-    std::mem::take(&mut cluster.disks)
+    cluster
 }
 
 #[test]
 fn the_disks_of_an_earlier_build_are_read() {
     let earlier: BTreeMap<u16, Disk> = postcard::from_bytes(DISKS).expect("disks");
-    for (disks, is_durable) in [(earlier, false), (three_disks(), true)] {
+    for is_durable in [false, true] {
         for missing in 0..3 {
-            let mut cluster = empty_cluster(2, 2, Mutation::default());
-            cluster.disks = disks.clone();
+            let mut cluster =
+                if is_durable { three_disks() } else { empty_cluster(2, 2, Mutation::default()) };
+            if !is_durable {
+                cluster.disks = earlier.clone();
+            }
             let returns = (0..3).filter(|&machine| machine != missing);
             let nodes: Vec<NodeId> = returns.map(|machine| cluster.start_on(seat(machine))).collect();
             // As by a seed.
