@@ -27,9 +27,10 @@ fn every_seed_keeps_every_promise() {
 /// last replies of a node that started over counted for its next incarnation.
 #[test]
 fn seeds_that_found_faults_pass() {
-    for seed in
-        [1_087, 2_016, 5_717, 6_313, 8_477, 10_045, 10_773, 14_036, 20_869, 23_519, 24_438, 26_860, 40_380]
-    {
+    for seed in [
+        1_087, 1_251, 2_016, 5_717, 6_313, 8_477, 10_045, 10_773, 14_036, 20_869, 23_519, 24_438, 26_860,
+        40_380,
+    ] {
         assert_eq!(Scenario::new(seed).run().err(), None, "seed {seed}");
     }
     assert_eq!(operations::run(8_345, Mutation::default()).err(), None);

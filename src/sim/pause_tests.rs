@@ -68,6 +68,8 @@ fn joins_and_leaves_pause_no_write_for_long() {
 fn a_partition_under_constant_writes_moves() {
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(23, settings, 3);
+    // Until all three know the leader.
+    cluster.run(SECOND_US);
     let at = nodes[0];
     let newcomer = cluster.start();
     // Several writes per round trip, to each partition.

@@ -18,6 +18,8 @@ fn words(command: &str) -> Vec<&[u8]> {
 /// A cluster with a large list, hash and set, its primary, and its backup.
 fn filled(seed: u64) -> (Cluster, NodeId, NodeId) {
     let (mut cluster, _) = formed(seed, SETTINGS, 3);
+    // Until all three vote.
+    cluster.run(SECOND_US);
     let assignment = cluster.agreed().expect("a table").partitions[0].clone();
     let backup = *assignment.isr.iter().find(|&&node| node != assignment.primary).expect("a backup");
     let elements: String = (0..400).map(|number| format!(" e{number}")).collect();

@@ -197,12 +197,20 @@ impl Requests {
         for (&partition, &epoch) in &self.cancelled {
             draft.push(TableChange::CancelHandover { partition, epoch });
         }
+        // A primary and a replica that has lagged behind it may not reach each other.
+        let link = |a: NodeId, b: NodeId| (a.min(b), a.max(b));
+        let lagged = self.lagging.keys().chain(pauses.until_us.keys().filter(|_| !self.lagging.is_empty()));
+        let doubtful: BTreeSet<(NodeId, NodeId)> =
+            lagged.filter_map(|&(id, node)| Some(link(draft.table.assignment(id)?.primary, node))).collect();
         for (&(partition, node), &(epoch, sound)) in &self.lagging {
             let removed = draft.push(TableChange::RemoveLagging { partition, epoch, node, sound })
                 || draft.push(TableChange::RemoveLearner { partition, epoch, node });
             if removed {
-                let replaced =
-                    goal.replace(draft, partition, node, |other| pauses.is_paused(partition, other));
+                let primary = draft.table.assignment(partition).map_or(node, |held| held.primary);
+                let is_paused = |other| pauses.is_paused(partition, other);
+                let is_doubtful = |other| is_paused(other) || doubtful.contains(&link(primary, other));
+                let replaced = goal.replace(draft, partition, node, is_doubtful)
+                    || goal.replace(draft, partition, node, is_paused);
                 // No other candidate: try the same node again soon.
                 let pause_us = if replaced { pause_us } else { pause_us / 5 };
                 pauses.pause(partition, node, now.mono_us.saturating_add(pause_us));

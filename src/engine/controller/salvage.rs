@@ -170,7 +170,12 @@ impl Asked {
         let counts = |node| !observed.is_shortened(node) || has_lasted(config.shortened_return_ms);
         // Every listed learner has to promise, or to have ended: without one of them, the old primary might continue.
         let taken_by = |&learner: &NodeId| match holder(table, observed, learner) {
-            Some(node) => self.answers.get(&node).filter(|_| counts(node)).map(|held| (node, held.taken)),
+            // A learner that still runs has its records in memory, whatever its directory had lacked.
+            Some(node) => self
+                .answers
+                .get(&node)
+                .filter(|_| node == learner || counts(node))
+                .map(|held| (node, held.taken)),
             None => observed.is_lost(now, learner).then_some((learner, Taken::Lost)),
         };
         let Some(taken) = assignment.learners.iter().map(taken_by).collect::<Option<Vec<_>>>() else {
