@@ -68,8 +68,6 @@ fn joins_and_leaves_pause_no_write_for_long() {
 fn a_partition_under_constant_writes_moves() {
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(23, settings, 3);
-    // Until all three know the leader.
-    cluster.run(SECOND_US);
     let at = nodes[0];
     let newcomer = cluster.start();
     // Several writes per round trip, to each partition.
@@ -118,6 +116,8 @@ fn a_backup_that_hears_late_of_a_reign_delays_no_write_for_long() {
 fn a_busy_partition_gets_a_copy_on_a_distant_node() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(23, settings, 3);
+    // Until all three know the leader.
+    cluster.run(SECOND_US);
     let held = cluster.agreed().expect("a table").partitions[0].clone();
     let distant = nodes.into_iter().find(|&node| !held.holds(node)).expect("a node without a copy");
     cluster.network.slow_down(distant, 550_000);
