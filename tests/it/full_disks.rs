@@ -12,7 +12,8 @@ use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
 
 const DEADLINE: Duration = Duration::from_secs(60);
 const MIB: usize = 1 << 20;
@@ -218,20 +219,29 @@ fn a_write_that_finds_no_space_is_acknowledged_only_when_it_is_written() {
     // RENAME needs no memory, so it is never refused in advance. But it writes the whole string to the journal.
     disk.fill();
     let mut watcher = connect(&node);
+    let (acknowledged, has_waited) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
+        // The node's reserved space and its compaction may be enough for several of them.
         let renames = scope.spawn(|| {
-            let (mut from, mut to) = ("{long}a", "{long}b");
-            run(&mut client, &["RENAME", "long", from])?;
-            for _ in 0..5 {
+            let (mut from, mut to) = ("long", "{long}a");
+            let began = Instant::now();
+            while (from != "{long}b" || !has_waited.load(Ordering::SeqCst)) && began.elapsed() < 2 * DEADLINE
+            {
                 run(&mut client, &["RENAME", from, to])?;
-                (from, to) = (to, from);
+                acknowledged.fetch_add(1, Ordering::SeqCst);
+                (from, to) = (to, if to == "{long}a" { "{long}b" } else { "{long}a" });
             }
             Ok::<(), String>(())
         });
-        eventually("the node says that its disk is full", DEADLINE, || {
-            node.status()?.data_folder.and_then(|folder| folder.fault).ok_or(String::new())
+        eventually("the node says that its disk is full, and a write waits", DEADLINE, || {
+            // Compaction may have freed space since the last look.
+            disk.fill();
+            node.status()?.data_folder.and_then(|folder| folder.fault).ok_or(String::new())?;
+            let before = acknowledged.load(Ordering::SeqCst);
+            std::thread::sleep(Duration::from_secs(1));
+            (acknowledged.load(Ordering::SeqCst) == before).then_some(()).ok_or("writes go on".to_owned())
         });
-        assert!(!renames.is_finished(), "the disk has no room for these writes");
+        has_waited.store(true, Ordering::SeqCst);
         assert_eq!(watcher.words("GET other").unwrap(), Reply::Null, "reads go on");
         disk.free();
         assert_eq!(renames.join().expect("no panic"), Ok(()));
