@@ -28,8 +28,8 @@ fn every_seed_keeps_every_promise() {
 #[test]
 fn seeds_that_found_faults_pass() {
     for seed in [
-        1_087, 1_251, 2_016, 5_717, 6_313, 8_477, 10_045, 10_773, 14_036, 20_869, 23_519, 24_438, 26_860,
-        40_380,
+        1_087, 1_251, 2_016, 2_539, 5_717, 6_313, 8_477, 10_045, 10_773, 14_036, 20_869, 23_519, 24_438,
+        26_860, 40_380,
     ] {
         assert_eq!(Scenario::new(seed).run().err(), None, "seed {seed}");
     }

@@ -195,19 +195,23 @@ impl Asked {
         // A learner that was already complete needs no other copy.
         let became_complete = taken.iter().filter_map(|&(node, _)| {
             let held = self.answers.get(&node).filter(|held| held.current)?;
-            held.copy.map(|(_, last)| (last, node))
+            held.copy.map(|(_, last)| (last, node, None))
         });
         let former = assignment.former.iter().filter_map(|former| {
             let node = holder(table, observed, former.node).filter(|&node| counts(node))?;
             let (epoch, last) = self.answers.get(&node)?.copy?;
-            (epoch >= assignment.origin).then_some((last.min(former.shared_until), node))
+            // A primary that has returned with its data directory commits its whole log at once, also the last records, which
+            // the absent replicas may never have received.
+            let has_store = node != former.node || table.has_store(node);
+            let needed = Some(former.shared_until).filter(|&until| has_store && until != Sequence::MAX);
+            (epoch >= assignment.origin).then_some((last.min(former.shared_until), node, needed))
         });
-        let mut copies: Vec<(Sequence, NodeId)> = former.chain(became_complete).collect();
+        let mut copies: Vec<(Sequence, NodeId, Option<Sequence>)> = former.chain(became_complete).collect();
         copies.sort_unstable();
-        for &(clean, node) in copies.iter().rev() {
+        for &(clean, node, needed) in copies.iter().rev() {
             let mut reached = clean;
             loop {
-                if reach.is_none_or(|reach| reach <= reached) {
+                if reach.max(needed).is_none_or(|reach| reach <= reached) {
                     return Verdict::Recover(node);
                 }
                 let further =
