@@ -1,8 +1,8 @@
 //! Reads the Raft log of a data directory at the start of a node.
 
 use super::disk::{Disk, FILE_NAME, Saved};
-use super::reserved_file::is_full;
 use super::state_machine::TableMachine;
+use crate::drivers::journal::disk::is_full;
 use crate::engine::node::recovery::StoredLog;
 use std::io;
 use std::path::Path;

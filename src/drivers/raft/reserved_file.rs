@@ -1,5 +1,6 @@
 //! The file under the Raft log. It keeps room in reserve, so that a full disk doesn't stop elections and failovers.
 
+use crate::drivers::journal::disk::is_full;
 use redb::{BackendError, StorageBackend};
 use rustix::fs::FallocateFlags;
 use std::fs::File;
@@ -45,11 +46,6 @@ impl ReservedFile {
         }
         Ok(ReservedFile { file, len: AtomicU64::new(len) })
     }
-}
-
-/// Whether an error means that the disk or the quota is full.
-pub(super) fn is_full(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
 impl StorageBackend for ReservedFile {
