@@ -6,8 +6,8 @@
 //! late, or several at once. Commits may be slow, happen twice, or stop for a while.
 //!
 //! Each voter has a [seat](super::seat) with the entries that have reached it. A candidate needs the votes of a majority by
-//! the configuration in its own log, from voters whose logs are no longer than its own. So a voter whose seat was set back can
-//! make the group lose committed entries, as it could in Raft. Voters change through a joint configuration.
+//! the configuration in the candidate's log, from voters whose logs are not longer than that log. So a voter whose seat was set
+//! back can make the group lose committed entries, as it could in Raft. Voters change through a joint configuration.
 
 use super::cluster::{Cluster, Event};
 use super::counts::counts;

@@ -251,8 +251,8 @@ impl AgreedLog {
     /// Takes part in Raft as `voter`, and only in the group of `incarnation`. A seat or a saved log that fits both stays as
     /// it is.
     ///
-    /// Otherwise the node leaves its group for good, and waits to be added to another one. It forgets its votes and entries
-    /// of the group that it leaves. That is safe, as it never answers that group again under the same id.
+    /// Otherwise the node leaves its group for good, and waits to be added to another one. The node forgets the votes and
+    /// entries of the former group. That is safe, because the node never answers that group again under the same id.
     ///
     /// # Errors
     ///

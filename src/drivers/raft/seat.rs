@@ -33,7 +33,7 @@ pub(super) struct Seat {
     pub raft: Raft,
     pub machine: TableMachine,
     group: Arc<OnceLock<GroupId>>,
-    /// Groups that this voter has left. It has forgotten its votes there, so it must never take part in them again.
+    /// Groups that this voter has left. The voter has forgotten its votes there, and must never rejoin these groups.
     pub left: Vec<GroupId>,
     disk: Option<Disk>,
     leadership_task: JoinHandle<()>,

@@ -382,7 +382,7 @@ impl Node {
         let is_member =
             self.peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
         let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
-        // If both have returned with it, one of them stays: the one that is in the cluster, or has the original.
+        // If both nodes have returned with the directory, the node that is in the cluster, or has the original, stays.
         let both_returned = is_same && !returned.processes.contains(&self.facts.me);
         let comes_second = (own.was_moved, self.facts.me) > (returned.was_moved, other);
         let is_out = self.facts.table.incarnation.0 == 0;

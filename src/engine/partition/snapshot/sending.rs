@@ -219,7 +219,7 @@ impl Follower {
         matches!(&self.stage, Stage::Attaching(sending) if sending.is_repeated)
     }
 
-    /// The learner asks for its snapshot at once. If it asks while it attaches, it is sent outlines.
+    /// The learner asks for its snapshot at once. A learner that asks while attaching is sent outlines.
     pub(super) fn hurry(&mut self) {
         match &mut self.stage {
             Stage::Attaching(sending) => {
