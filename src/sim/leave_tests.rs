@@ -104,3 +104,26 @@ fn nodes_that_are_all_replaced_at_once_hand_their_keys_over() {
         }
     }
 }
+
+/// Regression: a node without keys ended before the table showed that it was leaving. The other node considered it dead, and
+/// waited for its return.
+#[test]
+fn a_node_without_keys_tells_the_others_before_it_leaves() {
+    let settings = ClusterSettings { partitions: 256, replicas: 2, min_copies: 2, survival: Survival::Auto };
+    for seed in 0..12 {
+        let (mut cluster, nodes) = formed(300 + seed, settings, 1);
+        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"k", b"v"]), b"+OK\r\n");
+        let second = cluster.start();
+        let has_table = |cluster: &Cluster| !cluster.engine(second).table().members.is_empty();
+        assert!(cluster.run_until(10 * SECOND_US, has_table));
+        cluster.leave(nodes[0]);
+        let knows_it = |cluster: &Cluster| cluster.engine(second).table().successors().count() == 1;
+        assert!(cluster.run_until(10 * SECOND_US, knows_it));
+        // The first report of the second node is lost, as it is when a process ends before sending it.
+        cluster.break_link(nodes[0], second);
+        cluster.run(1);
+        cluster.leave(second);
+        let gone = |cluster: &Cluster| cluster.live().is_empty();
+        assert!(cluster.run_until(15 * SECOND_US, gone), "seed {seed}: a node never left");
+    }
+}

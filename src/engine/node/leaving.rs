@@ -23,6 +23,9 @@ const HOPE_US: u64 = 10_000_000;
 /// A cluster with only one member for this time counts as a single node: no replacement is expected.
 const LONE_US: u64 = 60_000_000;
 
+/// A node that has nothing to hand over waits at most this long for the table to record that it leaves. There may be no leader.
+const ANNOUNCE_US: u64 = 3_000_000;
+
 /// Members' reports of their keys may be this old. Until then, a cluster that all members leave counts as one
 /// with keys.
 const KEYS_SAID_US: u64 = 1_000_000;
@@ -30,6 +33,8 @@ const KEYS_SAID_US: u64 = 1_000_000;
 /// State of a node that leaves.
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Departure {
+    /// When this node was asked to leave.
+    began_us: u64,
     /// When the warning about data that would be lost was last logged.
     warned_us: u64,
     /// When this node last had another member beside it.
@@ -75,14 +80,19 @@ impl Node {
         if !self.leaving || self.left {
             return;
         }
+        let reached = || {
+            let is_reached = |node: NodeId| self.membership.is_alive(node) || self.peers.linked(node);
+            table.members.values().filter(move |member| member.node != me && is_reached(member.node))
+        };
+        // If this node ended before the table records that it leaves, the other members would wait for its return.
+        let is_expected = table.members.get(&me).is_some_and(|member| member.status == MemberStatus::Up);
+        let has_time = now.mono_us < self.departure.began_us + ANNOUNCE_US;
+        if is_expected && has_time && reached().next().is_some() {
+            return;
+        }
         // Members that could take partitions over. One that is gone as well never will, and may
         // have ended before it could report that it was leaving.
-        let alone = !table.members.values().any(|member| {
-            member.node != me
-                && member.status == MemberStatus::Up
-                && member.weight > 0
-                && (self.membership.is_alive(member.node) || self.peers.linked(member.node))
-        });
+        let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
         let stranger = !table.members.contains_key(&me);
         if (stranger || alone) && !self.waits_for_successors(now, only_here(self)) {
@@ -143,7 +153,9 @@ impl Node {
 
     /// Begins to leave.
     pub(in crate::engine) fn begin_leaving(&mut self) {
-        self.leaving = true;
+        if !std::mem::replace(&mut self.leaving, true) {
+            self.departure.began_us = self.facts.now.mono_us;
+        }
         self.last_report_us = 0;
     }
 }
