@@ -6,7 +6,8 @@
 
 use super::Faults;
 use crate::engine::controller::pending_voters;
-use crate::engine::ids::NodeId;
+use crate::engine::ids::{NodeId, Sequence};
+use crate::engine::table::Former;
 use crate::sim::checks::settled::uncopied;
 use crate::sim::cluster::{Cluster, Seat};
 use crate::sim::disk::Disk;
@@ -313,7 +314,7 @@ impl Faults {
                 .iter()
                 .all(|held| held.ack_set().chain([held.primary]).all(|node| live.contains(&node)))
         });
-        if !is_served {
+        if !is_served || (second.steps == 0 && has_unshared_write(cluster, one)) {
             return LOOK_US;
         }
         if second.steps > 0 {
@@ -358,6 +359,20 @@ impl Faults {
             }
         }
     }
+}
+
+/// Whether `node` has resumed a partition with a write that was in flight at the outage and that no other replica received.
+/// Clients may have read that write since. Losing its only copy therefore needs an operator: see "Partitions that stay offline"
+/// in `docs/recovery.md`.
+fn has_unshared_write(cluster: &Cluster, node: NodeId) -> bool {
+    let Some(table) = cluster.agreed() else { return false };
+    table.partitions.iter().enumerate().any(|(index, held)| {
+        let is_behind = |former: &Former| {
+            let copy = cluster.engine(former.node).partitions().get(index).and_then(|it| it.copy.as_ref());
+            former.shared_until != Sequence::MAX && copy.is_none_or(|copy| copy.last < former.shared_until)
+        };
+        held.isr == [node] && !held.former.is_empty() && held.former.iter().all(is_behind)
+    })
 }
 
 /// Exchanges what a map has for two machines.
