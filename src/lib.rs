@@ -41,3 +41,8 @@ pub use subscription::{Event, Message, Subscription};
 #[cfg(doctest)]
 #[doc = include_str!("../docs/rust.md")]
 mod manual {}
+
+/// The example of the README.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+mod readme {}

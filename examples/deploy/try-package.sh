@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Builds the Debian package, installs it, runs what its unit runs, as the unit's user, and removes it. Needs root and
-# `cargo install cargo-deb`. It leaves the machine as it was, so it refuses one on which ringdove is installed.
+# `cargo install --locked cargo-deb`. It leaves the machine as it was, so it refuses one on which ringdove is installed.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
