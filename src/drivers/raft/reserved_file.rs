@@ -2,7 +2,6 @@
 
 use crate::drivers::journal::disk::is_full;
 use redb::{BackendError, StorageBackend};
-use rustix::fs::FallocateFlags;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -30,9 +29,7 @@ impl ReservedFile {
         // An earlier node of this process may still be closing the file.
         file.lock()?;
         let len = file.metadata()?.len();
-        match rustix::fs::fallocate(&file, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES)
-            .map_err(io::Error::from)
-        {
+        match reserve(&file) {
             // A new log on a full disk would fail at its first write.
             Err(error) if len == 0 && is_full(&error) => return Err(error),
             // Not every file system can reserve room.
@@ -46,6 +43,18 @@ impl ReservedFile {
         }
         Ok(ReservedFile { file, len: AtomicU64::new(len) })
     }
+}
+
+/// Allocates the reserved room without changing the length of the file.
+#[cfg(any(target_os = "linux", target_os = "android"))]
+fn reserve(file: &File) -> io::Result<()> {
+    use rustix::fs::{FallocateFlags, fallocate};
+    Ok(rustix::io::retry_on_intr(|| fallocate(file, FallocateFlags::KEEP_SIZE, 0, RESERVED_BYTES))?)
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "android")))]
+fn reserve(_: &File) -> io::Result<()> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 impl StorageBackend for ReservedFile {
