@@ -1,4 +1,5 @@
-//! The file under the Raft log. It keeps room in reserve, so that a full disk doesn't stop elections and failovers.
+//! The file that holds the Raft log. It reserves disk space in advance, so that a full disk does not stop elections and
+//! failovers.
 
 use crate::drivers::journal::disk::is_full;
 use redb::{BackendError, StorageBackend};
