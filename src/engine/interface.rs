@@ -315,25 +315,6 @@ impl Engine {
         }
     }
 
-    /// Runs a [series](crate::engine::command::SeriesWrite) of commands, if this node is their primary and nothing is in the way.
-    /// `None` if it hasn't run: the commands have to be submitted one by one.
-    ///
-    /// `Done`: all replies were appended to `out`. `Pending`: each comes under the ticket of its command's index.
-    pub fn submit_series(
-        &mut self,
-        now: Now,
-        ticket_of: &dyn Fn(usize) -> Ticket,
-        series: &Op<'_>,
-        out: &mut Vec<u8>,
-    ) -> Option<Submitted> {
-        self.node.facts.now = now;
-        if self.node.router.has_parked(series.partition) {
-            return None;
-        }
-        let (partition, lane) = self.enter(series.partition)?;
-        partition.execute_series(lane, series, ticket_of, out)
-    }
-
     /// Parks an operation of a local client that can't run now.
     #[inline(never)]
     fn park(

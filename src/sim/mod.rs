@@ -84,8 +84,6 @@ pub mod rogue;
 pub mod scenario;
 pub mod seat;
 #[cfg(test)]
-mod series_tests;
-#[cfg(test)]
 mod sharing_tests;
 #[cfg(test)]
 mod split_tests;

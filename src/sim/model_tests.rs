@@ -4,11 +4,10 @@
 use super::cluster::Cluster;
 use super::disk_tests::{empty_cluster, seat};
 use super::random::Random;
-use super::testing::{SECOND_US, arrived, formed_with, op_of, submit, whole};
+use super::testing::{SECOND_US, arrived, formed_with, submit, whole};
 use crate::engine::config::EngineConfig;
-use crate::engine::ids::{NodeId, Slot};
+use crate::engine::ids::NodeId;
 use crate::engine::mutants::Mutation;
-use crate::engine::op::{Op, Ticket};
 use crate::engine::resp::{Reply, ReplyLimits};
 use crate::engine::store::EntryKind::{self, Hash, List, Set, SortedSet};
 use crate::engine::table::{ClusterSettings, Survival};
@@ -191,34 +190,6 @@ impl Model {
         }
     }
 
-    /// Runs random commands that may be a series. Returns each with its reply.
-    fn series(&mut self, random: &mut Random) -> Vec<(String, Reply)> {
-        let (key, is_left, adds) = (self.key.clone(), random.below(2) == 0, random.below(2) == 0);
-        let (side, count_max) = (if is_left { 'L' } else { 'R' }, self.elements.len().min(16) as u64);
-        let command = |_| {
-            let (len, name) = (self.elements.len(), name_of(random.below(self.size * 3 / 2)));
-            let at = self.elements.iter().position(|(_, other)| *other == name);
-            match (self.kind, adds) {
-                (Hash, true) => (format!("HSET,{key},{name},7"), self.put(at, 7, &name)),
-                (Hash, false) => {
-                    (format!("HGET,{key},{name}"), at.map_or(Reply::Null, |at| bulk(self.elements[at].0)))
-                }
-                (Set, true) => (format!("SADD,{key},{name}"), self.put(at, 0, &name)),
-                (Set, false) => (format!("SISMEMBER,{key},{name}"), count(at.iter().count())),
-                (List, true) => {
-                    self.elements.insert(if is_left { 0 } else { len }, (0, name.clone()));
-                    (format!("{side}PUSH,{key},{name}"), count(len + 1))
-                }
-                (List, false) => (
-                    format!("{side}POP,{key}"),
-                    bulk(self.elements.remove(if is_left { 0 } else { len - 1 }).1),
-                ),
-                _ => (format!("ZRANGE,{key},0,0"), Reply::Array(vec![bulk(&self.elements[0].1)])),
-            }
-        };
-        (0..count_max).map(command).collect()
-    }
-
     /// The command that reads all elements.
     fn read(&self) -> String {
         match self.kind {
@@ -252,7 +223,6 @@ struct Run {
     victim: NodeId,
     number: u64,
     in_doubt: u64,
-    series: u64,
     seed: u64,
 }
 
@@ -265,28 +235,6 @@ impl Run {
         let args: Vec<&[u8]> = command.split(',').map(str::as_bytes).collect();
         self.number += 1;
         (self.number, submit(&mut self.cluster, node, self.number, &args))
-    }
-
-    /// Submits commands as a series at their primary. `None` if they don't run so.
-    fn send_series(&mut self, commands: &[(String, Reply)]) -> Option<Vec<Sent>> {
-        let args: Vec<_> =
-            commands.iter().flat_map(|(command, _)| command.split(',').map(str::as_bytes)).collect();
-        let table = self.cluster.agreed()?;
-        let node = table.assignment(table.partition_of(Slot::of(args.get(1)?)))?.primary;
-        if node == self.victim {
-            return None;
-        }
-        let (first, mut out) = (self.number + 1, Vec::new());
-        self.cluster.input(node, |engine, now| {
-            let series = Op { args: &args, ..op_of(engine, &args[..args.len() / commands.len()], None) };
-            engine.submit_series(now, &|at| Ticket { sink: 1, number: first + at as u64 }, &series, &mut out)
-        })?;
-        (self.number, self.series) = (self.number + commands.len() as u64, self.series + 1);
-        let at_once = |number| {
-            let whole = Reply::parse(&out, &ReplyLimits::default()).expect("replies");
-            (number, whole.map(|(_, len)| out.drain(..len).collect()))
-        };
-        Some((first..=self.number).map(at_once).collect())
     }
 
     fn reply(&mut self, (number, at_once): Sent) -> Reply {
@@ -305,18 +253,10 @@ impl Run {
         panic!("seed {}: {} can't be read", self.seed, model.key)
     }
 
-    /// Sends a command or a series for a key. Returns the commands with their replies, and the model after them.
-    fn begin(&mut self, before: Model) -> (Vec<Sent>, Vec<(String, Reply)>, Model) {
-        if self.random.below(4) == 0 {
-            let mut after = before.clone();
-            let commands = after.series(&mut self.random);
-            if let Some(sent) = self.send_series(&commands) {
-                return (sent, commands, after);
-            }
-        }
-        let mut after = before;
-        let command = after.step(&mut self.random);
-        (vec![self.send(&command.0)], vec![command], after)
+    /// Sends a command for a key. Returns the command with its expected reply, and the model after the command.
+    fn begin(&mut self, mut model: Model) -> (Sent, (String, Reply), Model) {
+        let command = model.step(&mut self.random);
+        (self.send(&command.0), command, model)
     }
 
     /// Sends commands for each key. `fault` happens while they are in flight.
@@ -324,12 +264,9 @@ impl Run {
         let in_flight: Vec<_> = self.models.clone().into_iter().map(|model| self.begin(model)).collect();
         self.cluster.run(self.random.below(1_000));
         fault(&mut self.cluster);
-        for (at, (sent, commands, after)) in in_flight.into_iter().enumerate() {
-            let (replies, seed): (Vec<_>, _) =
-                (sent.into_iter().map(|sent| self.reply(sent)).collect(), self.seed);
-            let command = &commands[0].0;
-            // A series is one record: its commands have one fate.
-            match replies[0].error().and_then(|error| error.split(' ').next()) {
+        for (at, (sent, (command, expected), after)) in in_flight.into_iter().enumerate() {
+            let (reply, seed) = (self.reply(sent), self.seed);
+            match reply.error().and_then(|error| error.split(' ').next()) {
                 Some("TRYAGAIN" | "CLUSTERDOWN" | "NOREPLICAS") => continue,
                 Some("INDOUBT") => {
                     self.in_doubt += 1;
@@ -339,10 +276,7 @@ impl Run {
                     }
                     assert!(after.is(&found), "seed {seed}: {command:.80} was done in part");
                 }
-                _ => {
-                    let expected: Vec<_> = commands.iter().map(|(_, reply)| reply.clone()).collect();
-                    assert_eq!(replies, expected, "seed {seed}: {command:.80}");
-                }
+                _ => assert_eq!(reply, expected, "seed {seed}: {command:.80}"),
             }
             self.models[at] = after;
         }
@@ -383,7 +317,7 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
             |(kind, size)| Model { key: format!("{kind:?} {size} {seed}"), kind, size, elements: Vec::new() };
         let (models, random) = (shapes.map(model).collect(), Random::new(seed));
         let mut run =
-            Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, series: 0, seed };
+            Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, seed };
         for round in 0..4 {
             run.victim = run.random.pick(&run.cluster.live()).expect("a node");
             run.step(|cluster| _ = cluster.start());
@@ -399,7 +333,6 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
             }
         }
         in_doubt += run.in_doubt;
-        assert!(run.series > 20, "seed {seed}: {} series", run.series);
     }
     assert!(in_doubt > 0, "no write was in flight when its node died");
 }
@@ -413,7 +346,7 @@ fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
         let (models, random) = ([List, SortedSet].map(model).into(), Random::new(seed));
         let mut run =
-            Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, series: 0, seed };
+            Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, seed };
         for _ in 0..5 {
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}");
             run.settle(count.into());

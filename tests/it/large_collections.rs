@@ -187,7 +187,7 @@ fn pipeline(random: &mut StdRng) -> Vec<String> {
     commands
 }
 
-/// Such commands run as series, and long ranges are removed by cuts: at a single node, and at each node of a pair.
+/// Covers the prefetching of elements and the removal of long ranges, at a single node and at each node of a pair.
 #[test]
 fn pipelines_have_the_replies_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };

@@ -21,7 +21,7 @@ use std::ops::Range;
 const CUT_MEMBERS_MIN: usize = 512;
 /// Lists are cut at their ends, where only the items that go are hashed.
 const CUT_ITEMS_MIN: usize = 2;
-/// The first allocation for changes: room for those of a series of short elements.
+/// The size of the first allocation, once the changes of a command no longer fit on the stack.
 const LONG_BYTES: usize = 1 << 10;
 
 /// The collection at a key, if there is one. Refuses a value of another kind.

@@ -3,7 +3,6 @@
 use super::blocking::Sources;
 use super::events::run_observed;
 use super::refusal::Refusal;
-use super::series::SeriesWrite;
 use super::spec::CommandSpec;
 use crate::engine::ids::{MapId, Version};
 use crate::engine::op::{Long, Splice};
@@ -84,26 +83,6 @@ pub(super) fn run(
         out.truncate(start);
         ReplyWriter::new(out, proto).error(&refusal.to_string());
     }
-}
-
-/// Runs a series of writes, and appends a reply for each to `out`.
-///
-/// # Errors
-/// Nothing has changed, but replies may have been appended.
-pub fn execute_series(
-    spec: &'static CommandSpec,
-    write: &SeriesWrite,
-    request: Request<'_>,
-    keys: &mut Keyspace<'_>,
-    out: &mut Vec<u8>,
-) -> Result<(), Refusal> {
-    let Request { args, map, proto, key_hash, long, sources } = request;
-    let bytes_max = keys.context().limits.key_bytes_max as usize;
-    if args[1].len() > bytes_max {
-        return Err(Refusal::KeyTooLong { bytes_max });
-    }
-    let reply = ReplyWriter::new(out, proto);
-    (write.exec)(&mut Execution { spec, keys, args, map, reply, long, sources, key_hash })
 }
 
 impl<'a> Execution<'a, '_> {

@@ -9,7 +9,6 @@ use super::execution::Execution;
 use super::extended::Extended;
 use super::number::parse_integer;
 use super::refusal::Refusal;
-use super::series::{self, SeriesWrite};
 use super::size::arguments;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::engine::resp::ReplyWriter;
@@ -24,8 +23,7 @@ const H: Group = Group::HASH;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field")
-        .with_series(&SeriesWrite { kind: Hash, exec: series::hset }),
+    CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field"),
     CommandSpec::key(H, "hmset", -4, WRITE, hset, "2.0.0", "Set multiple hash fields to multiple values"),
     CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist"),
     CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")

@@ -6,7 +6,6 @@ use super::execution::Execution;
 use super::key_spec::{KeySpec, Movable};
 use super::number::parse_integer;
 use super::refusal::{REPLY_BYTES_MAX, Refusal};
-use super::series::SeriesWrite;
 use super::size::stored_and_arguments;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::engine::resp::ReplyWriter;
@@ -27,16 +26,12 @@ const L: Group = Group::LIST;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list")
-        .with_series(&SeriesWrite { kind: List, exec: |e| push_series(e, End::Left) }),
-    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list")
-        .with_series(&SeriesWrite { kind: List, exec: |e| push_series(e, End::Right) }),
+    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list"),
+    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list"),
     CommandSpec::key(L, "lpushx", -3, PUSH, |e| push(e, End::Left, false), "2.2.0", "Prepend an element to a list, only if the list exists"),
     CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "Append an element to a list, only if the list exists"),
-    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list")
-        .with_series(&SeriesWrite { kind: List, exec: |e| pop_series(e, End::Left) }),
-    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list")
-        .with_series(&SeriesWrite { kind: List, exec: |e| pop_series(e, End::Right) }),
+    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list"),
+    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list"),
     CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list"),
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
     CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
@@ -171,23 +166,6 @@ fn add<'i>(
         next = end.after(next);
     }
     Ok(changes.make(e, key, List)?.count)
-}
-
-/// A series of LPUSH or RPUSH, of one item each.
-fn push_series(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
-    let (key, commands) = (e.key(1), e.spec.commands_of(e.args));
-    let (next, count) = (end.next(collection_at(e.keys, key, List)?.as_ref()), commands.len());
-    let len = add(e, key, end, next, commands.map(|args| args[2]))?;
-    (len - count..len).for_each(|before| e.reply.count(before as u64 + 1));
-    Ok(())
-}
-
-/// A series of LPOP or RPOP, of one item each.
-fn pop_series(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
-    let (key, count) = (e.key(1), e.spec.commands_of(e.args).len());
-    let list = collection_at(e.keys, key, List)?.filter(|list| list.len() >= count);
-    let taken = end.write_items(&list.ok_or(Refusal::NoSuchKey)?, count, &mut e.reply);
-    remove_range(e, key, List, taken)
 }
 
 /// Takes items from an end, writes them, and returns whether there were any. Without a `count` the reply is one item.

@@ -54,7 +54,6 @@ mod pubsub;
 mod ranges;
 mod refusal;
 mod scan;
-mod series;
 mod sessions;
 mod set_options;
 #[cfg(test)]
@@ -82,7 +81,7 @@ pub use blocking::{Sources, awaited_keys, pops_from, wait_ms};
 pub use describe::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
 };
-pub use execution::{Execution, Request, execute, execute_series};
+pub use execution::{Execution, Request, execute};
 pub use gather::{AtOnce, Gather, Step, Sub};
 pub use glob::glob_matches;
 pub(crate) use glob::glob_matches_any_case;
@@ -92,7 +91,6 @@ pub use number::parse_integer;
 pub use olric::DMapOp;
 pub use plan::{Plan, has_many_slots, plan};
 pub use refusal::Refusal;
-pub use series::{SERIES_LEN_MAX, SeriesWrite, first_reply_len, read_series};
 pub(crate) use sessions::answer_anywhere;
 pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};

@@ -9,7 +9,6 @@ use super::execution::{Execution, check_unguarded};
 use super::key_spec::{Changes as Changed, KeySpec, Movable};
 use super::number::parse_integer;
 use super::refusal::Refusal;
-use super::series::{self, SeriesWrite};
 use super::size::{all_stored, arguments};
 use super::spec::{CollectionRead, CommandSpec, Flags, Group, Route};
 use crate::engine::store::EntryKind::Set;
@@ -26,8 +25,7 @@ const S: Group = Group::SET;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set")
-        .with_series(&SeriesWrite { kind: Set, exec: series::sadd }),
+    CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set"),
     CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Remove one or more members from a set"),
     CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Determine if a given value is a member of a set")
         .with_read(&CollectionRead { kind: Set, reply: contains }),

@@ -5,7 +5,6 @@ use super::key_spec::{Access, Changes, KeySpec};
 use super::number::parse_integer;
 use super::olric::DMapOp;
 use super::refusal::Refusal;
-use super::series::SeriesWrite;
 use super::size::{self, Size};
 use crate::engine::pubsub::Kind;
 use crate::engine::record::VALUE_BYTES_MAX;
@@ -49,8 +48,6 @@ pub struct CommandSpec {
     pub subcommands: &'static [CommandSpec],
     /// The short way to its reply, if it only reads one collection.
     pub collection_read: Option<&'static CollectionRead>,
-    /// How several such writes run together, if they can.
-    pub series_write: Option<&'static SeriesWrite>,
 }
 
 /// How a command replies if its key has a live collection: without the cost of setting up a
@@ -366,7 +363,6 @@ impl CommandSpec {
             since,
             subcommands,
             collection_read: None,
-            series_write: None,
         }
     }
 
@@ -395,7 +391,6 @@ impl CommandSpec {
             since,
             subcommands: &[],
             collection_read: None,
-            series_write: None,
         }
     }
 
@@ -416,11 +411,6 @@ impl CommandSpec {
 
     pub(super) const fn with_read(mut self, read: &'static CollectionRead) -> CommandSpec {
         self.collection_read = Some(read);
-        self
-    }
-
-    pub(super) const fn with_series(mut self, write: &'static SeriesWrite) -> CommandSpec {
-        self.series_write = Some(write);
         self
     }
 

@@ -3,7 +3,6 @@
 //! - `primary.rs`: executing operations.
 //! - `promotion.rs`: how a node's term as primary begins, changes and ends.
 //! - `follower.rs`, `sending.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
-//! - `series.rs`: pipelined commands that run together.
 //! - `sharing.rs`: records that say only where a collection is.
 //! - `blocked.rs`: operations that wait for a key.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
@@ -15,7 +14,6 @@ mod pending;
 mod promotion;
 mod replies;
 mod sending;
-mod series;
 mod sharing;
 
 pub use crate::engine::op::{IN_DOUBT, ReplyBytes};

@@ -21,15 +21,6 @@ pub trait Backend {
     /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
     /// or more) of that reply may be in `op.long` instead.
     fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
-    /// See [`Engine::submit_series`].
-    fn submit_series(
-        &mut self,
-        _ticket_of: &dyn Fn(usize) -> Ticket,
-        _series: Op<'_>,
-        _out: &mut Vec<u8>,
-    ) -> Option<Submitted> {
-        None
-    }
     /// Sends a message to all subscribers in the cluster. The reply is their number, and arrives as for
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
@@ -89,16 +80,6 @@ impl Backend for EngineSink<'_> {
     #[inline(always)]
     fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
         self.engine.submit(self.now, self.ticket(ticket), &op, out)
-    }
-
-    fn submit_series(
-        &mut self,
-        ticket_of: &dyn Fn(usize) -> Ticket,
-        series: Op<'_>,
-        out: &mut Vec<u8>,
-    ) -> Option<Submitted> {
-        let sink = self.sink;
-        self.engine.submit_series(self.now, &|at| op::Ticket { sink, number: ticket_of(at).0 }, &series, out)
     }
 
     fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {

@@ -1,7 +1,7 @@
 //! Commands decoded ahead of their execution, so that their cache misses overlap.
 
 use super::backend::Backend;
-use crate::engine::command::{CommandSpec, KeySpec, Route, SERIES_LEN_MAX, resolve};
+use crate::engine::command::{CommandSpec, KeySpec, Route, resolve};
 use crate::engine::database::Spread;
 use crate::engine::ids::{MapId, PartitionId};
 use crate::engine::op::Lookup;
@@ -16,10 +16,6 @@ const ARGS_MAX: usize = 192;
 const ARGS_ROOM: usize = ARGS_MAX + COMMON_ARGS_MAX;
 /// A longer first argument is hardly a key. Its hash is computed only if it is needed.
 const KEY_BYTES_MAX: usize = 256;
-/// Fewer commands don't repay the cost of a series that can't run, as on a small collection.
-const SERIES_LEN_MIN: usize = 4;
-/// The longest command of a series, as it was sent.
-const SERIES_COMMAND_BYTES_MAX: usize = 1 << 10;
 
 /// The partition of a key, and its [`KeyRef::hash`].
 pub(super) type Key = (PartitionId, u64);
@@ -33,8 +29,6 @@ pub(super) struct Ahead {
     args_end: u32,
     /// The index of its key in [`Batch::keys`], if it has exactly one key.
     key_at: Option<u32>,
-    /// The number of commands in the series that it begins; 0 if it begins none.
-    pub series_len: u8,
     /// The offset in the input at which it ends.
     pub end: usize,
 }
@@ -146,7 +140,7 @@ impl<'a> Batch<'a> {
             self.keys.len() as u32 - 1
         });
         let (args_at, args_end) = (args_at as u32, self.args.len() as u32);
-        self.commands.push(Ahead { spec, args_at, args_end, key_at, series_len: 0, end });
+        self.commands.push(Ahead { spec, args_at, args_end, key_at, end });
     }
 
     /// The command of the arguments from `args_at` on. It is usually the same as the one before, which the decoder
@@ -180,37 +174,10 @@ impl<'a> Batch<'a> {
         spec
     }
 
-    /// The commands of the series that begins at this index, and their arguments.
-    pub(super) fn series_at(&self, at: usize) -> (&[Ahead], &[&'a [u8]]) {
-        let commands = &self.commands[at..at + usize::from(self.commands[at].series_len)];
-        let ends = commands.first().zip(commands.last());
-        (
-            commands,
-            ends.map_or(&[], |(first, last)| &self.args[first.args_at as usize..last.args_end as usize]),
-        )
-    }
-
-    /// The number of commands from this index on that could be a series.
-    fn alike_from(&self, at: usize) -> usize {
-        let first = &self.commands[at];
-        let Some(spec) = first.spec.filter(|spec| first.key_at.is_some() && spec.series_kind().is_some())
-        else {
-            return 0;
-        };
-        let mut start = self.start_of(at);
-        let is_alike = |command: &&Ahead| {
-            command.key_at == first.key_at
-                && command.spec.is_some_and(|other| std::ptr::eq(other, spec))
-                && command.end - std::mem::replace(&mut start, command.end) <= SERIES_COMMAND_BYTES_MAX
-                && spec.joins_series(self.args_of(command))
-        };
-        self.commands[at..].iter().take(SERIES_LEN_MAX).take_while(is_alike).count()
-    }
-
-    /// Prefetches the entries of the keys, so that the cache misses of a batch overlap. Finds the series, which prefetch their own
-    /// elements, and begins with those of the other commands.
+    /// Prefetches the entries of the keys, so that the cache misses of a batch overlap. Also starts to prefetch the elements
+    /// that the commands look up in collections.
     #[inline(always)]
-    pub(super) fn prefetch(&mut self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
+    pub(super) fn prefetch(&self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
         if self.keys.len() > 1 {
             backend.prefetch(&self.keys, self.writes);
         }
@@ -220,46 +187,15 @@ impl<'a> Batch<'a> {
     }
 
     #[inline(never)]
-    fn begin_lookups(&mut self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
-        let (mut at, mut in_series) = (0, 0u64);
-        // Commands of a series have one of the keys together.
-        while self.keys.len() + SERIES_LEN_MIN <= self.commands.len() + 1 && at < self.commands.len() {
-            let len = self.alike_from(at);
-            if len >= SERIES_LEN_MIN {
-                self.commands[at].series_len = len as u8;
-                in_series |= ((1 << len) - 1) << at;
-            }
-            at += len.max(1);
-        }
-        if in_series.count_ones() as usize != self.commands.len() {
-            self.find_hints(!in_series, lookups, backend);
-        }
-    }
-
-    /// Begins to prefetch for the series at this index, whose commands run one by one after all.
-    pub(super) fn prefetch_series(&self, at: usize, lookups: &mut Lookups<'a>, backend: &impl Backend) {
-        self.find_hints(((1 << self.commands[at].series_len) - 1) << at, lookups, backend);
-    }
-
-    /// Adds the lookups of the commands that have a bit in `chosen`, by their index.
-    #[inline(never)]
-    fn find_hints(&self, chosen: u64, lookups: &mut Lookups<'a>, backend: &impl Backend) {
-        let had_hints = !lookups.0.is_empty();
-        let end = self.commands.len().min((u64::BITS - chosen.leading_zeros()) as usize);
-        let first = end.min(chosen.trailing_zeros() as usize);
-        lookups.0.extend((lookups.0.len()..end).map(|_| None));
-        let new = &mut lookups.0[first..end];
-        for ((at, command), lookup) in (first..).zip(&self.commands[first..]).zip(&mut *new) {
-            let name = command
-                .spec
-                .filter(|_| chosen >> at & 1 == 1)
-                .and_then(|it| it.element_in(self.args_of(command)));
-            *lookup = self.key_of(command).zip(name).map(|(key, name)| Lookup { key, name, hint: None });
-        }
-        backend.find_hints(new);
-        if new.iter().flatten().any(|lookup| lookup.hint.is_some()) {
-            backend.use_hints(None, new[0].as_ref());
-        } else if !had_hints {
+    fn begin_lookups(&self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
+        lookups.0.extend(self.commands.iter().map(|command| {
+            let (key, name) = (self.key_of(command)?, command.spec?.element_in(self.args_of(command))?);
+            Some(Lookup { key, name, hint: None })
+        }));
+        backend.find_hints(&mut lookups.0);
+        if lookups.0.iter().flatten().any(|lookup| lookup.hint.is_some()) {
+            backend.use_hints(None, lookups.0[0].as_ref());
+        } else {
             lookups.0.clear();
         }
     }

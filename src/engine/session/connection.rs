@@ -5,7 +5,6 @@ mod long;
 mod measuring;
 mod messages;
 mod olric;
-mod series;
 mod transactions;
 
 use crate::engine::database::Spread;
@@ -335,21 +334,9 @@ impl Connection {
             let mut lookups = Lookups::default();
             batch.prefetch(&mut lookups, host.backend());
             let (mut begun, mut start, mut lap) = (0, at, Lap::default());
-            while let Some(command) = batch.commands.get(begun)
-                && pipeline.may_begin()
-            {
-                if command.series_len > 0 {
-                    pipeline.end_lap(&mut lap, begun, true, &batch, host);
-                    if let Some(has_replies) =
-                        pipeline.begin_series(&batch, begun, &input[at..], spread.map, host)
-                    {
-                        let end = begun + usize::from(command.series_len);
-                        (begun..end).for_each(|at| lap.note(at, has_replies));
-                        (begun, start) = (end, at + batch.commands[end - 1].end);
-                        pipeline.end_lap(&mut lap, begun, start < input.len(), &batch, host);
-                        continue;
-                    }
-                    batch.prefetch_series(begun, &mut lookups, host.backend());
+            for command in &batch.commands {
+                if !pipeline.may_begin() {
+                    break;
                 }
                 lookups.prefetch(begun, host.backend());
                 // A SELECT before it may have changed the database.

@@ -9,7 +9,7 @@ pub mod packed;
 mod pieces;
 
 pub use packed::{Change, Element};
-pub use pieces::{BUILT_BYTES_MIN, Elements, HINTS_MAX, Hint, Iter};
+pub use pieces::{BUILT_BYTES_MIN, Elements, Hint, Iter};
 
 /// The largest collection that is kept in one piece, and the largest piece of a larger one with several elements.
 pub(super) const PIECE_BYTES_MAX: usize = 1_024;
@@ -34,8 +34,6 @@ pub type Place = SmallVec<[u8; 16]>;
 pub struct Changed {
     /// Elements that were not there before.
     pub added: usize,
-    /// For a large collection: one bit for each of the first 64 elements that were set, whether it was added.
-    pub adding: u64,
     /// Elements that are gone.
     pub removed: usize,
     /// Elements that the collection has now.

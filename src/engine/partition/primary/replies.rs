@@ -150,23 +150,17 @@ impl Primary {
         out: &mut Vec<u8>,
         start: usize,
     ) -> Executed {
-        if self.may_leave(cx, release) {
+        debug_assert!(release.sequence <= cx.copy.last);
+        let committed = release.sequence <= cx.copy.commit;
+        if committed && self.may_release(cx.lane, release.condition, || self.leased(cx.lane)) {
             return Executed::Done;
         }
         self.hold_back(cx, reply_to, release, op, out, start)
     }
 
-    /// Whether a reply may leave at once.
-    #[inline(always)]
-    pub(super) fn may_leave(&self, cx: &Context<'_>, release: Release) -> bool {
-        debug_assert!(release.sequence <= cx.copy.last);
-        let committed = release.sequence <= cx.copy.commit;
-        committed && self.may_release(cx.lane, release.condition, || self.leased(cx.lane))
-    }
-
     /// Holds a reply back until it may be released.
     #[inline(never)]
-    pub(super) fn hold_back(
+    fn hold_back(
         &mut self,
         cx: &mut Context<'_>,
         reply_to: ReplyTo,

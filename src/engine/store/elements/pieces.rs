@@ -38,7 +38,8 @@ mod tests;
 
 pub use building::BUILT_BYTES_MIN;
 pub use iter::Iter;
-pub use prefetching::{HINTS_MAX, Hint};
+use prefetching::HINTS_MAX;
+pub use prefetching::Hint;
 
 /// Pieces of lists are larger: the names of items add ten bytes to each, which leaves less for everything else.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
@@ -388,12 +389,7 @@ impl Elements {
 
     /// Makes changes, in their order.
     pub fn change<'a>(&mut self, changes: impl Iterator<Item = Change<'a>>) -> Changed {
-        let (mut changed, mut changes, mut bit) = (Changed::default(), changes.peekable(), 1);
-        let mut note_put = |changed: &mut Changed, is_added: bool| {
-            changed.added += usize::from(is_added);
-            changed.adding |= if is_added { bit } else { 0 };
-            bit <<= 1;
-        };
+        let (mut changed, mut changes) = (Changed::default(), changes.peekable());
         while let Some(change) = changes.next() {
             match (change, changes.peek()) {
                 (Change::Remove(first), Some(Change::Remove(_))) => {
@@ -415,9 +411,9 @@ impl Elements {
                     {
                         new.push(next);
                     }
-                    self.put_several(&new, |is_added| note_put(&mut changed, is_added));
+                    changed.added += self.put_several(&new);
                 }
-                (Change::Put(_), _) => note_put(&mut changed, self.change_one(&change) > 0),
+                (Change::Put(_), _) => changed.added += usize::from(self.change_one(&change) > 0),
                 (Change::Remove(_), _) => changed.removed += usize::from(self.change_one(&change) < 0),
             }
         }
@@ -426,24 +422,25 @@ impl Elements {
         changed
     }
 
-    /// Sets up to [`HINTS_MAX`] elements, and tells of each whether it is added.
-    fn put_several(&mut self, mut new: &[Element<'_>], mut tell: impl FnMut(bool)) {
+    /// Sets up to [`HINTS_MAX`] elements, and returns how many of them are new.
+    fn put_several(&mut self, mut new: &[Element<'_>]) -> usize {
+        let before = self.len();
         if self.order == Order::Name {
             while let [first, ..] = new {
                 let added = self.add_at_end(new);
-                match added {
-                    0 => tell(self.change_one(&Change::Put(*first)) > 0),
-                    _ => (0..added).for_each(|_| tell(true)),
+                if added == 0 {
+                    self.change_one(&Change::Put(*first));
                 }
                 new = &new[added.max(1)..];
             }
-            return;
+        } else {
+            let hints = self.hints(new.iter().map(|element| element.name));
+            for (at, &element) in new.iter().enumerate() {
+                self.follow(&hints, at);
+                self.change_one(&Change::Put(element));
+            }
         }
-        let hints = self.hints(new.iter().map(|element| element.name));
-        for (at, &element) in new.iter().enumerate() {
-            self.follow(&hints, at);
-            tell(self.change_one(&Change::Put(element)) > 0);
-        }
+        self.len() - before
     }
 
     /// Removes elements. Those that are next to each other are removed together. Returns how many were there.

@@ -47,13 +47,12 @@ fn what_is_cut_is_gone_at_once_and_may_be_added_again() {
                 let new: Vec<_> =
                     numbers.map(|it| (it.to_be_bytes(), (it % 7 + below(2)).to_be_bytes())).collect();
                 let mut expected = Changed::default();
-                for (at, (name, value)) in new.iter().enumerate() {
+                for (name, value) in &new {
                     assert_eq!(elements.get(name).is_some(), model.contains_key(&name[..]));
                     if !is_put {
                         expected.removed += usize::from(model.remove(&name[..]).is_some());
                     } else if model.insert(name.to_vec(), (value.to_vec(), 0)).is_none() {
                         expected.added += 1;
-                        expected.adding |= 1 << at;
                     }
                 }
                 let changed = elements.change(new.iter().map(|(name, value)| match is_put {
