@@ -9,12 +9,12 @@ use super::ids::Level;
 impl Level {
     /// The level of the first released build, and the oldest that this one supports.
     pub const FIRST: Level = Level(2);
-    /// The newest level that this build supports. It grows with the first change of the messages between nodes after
-    /// a release; a test notices such changes.
+    /// The newest level that this build supports. Raise it when the messages between nodes first change after a
+    /// release; a test detects such changes.
     pub const NEWEST: Level = Level(4);
     /// From this level on, nodes ask each other for the time.
     pub const TIME: Level = Level(3);
-    /// From this level on, there are other databases than 0.
+    /// From this level on, databases other than 0 exist.
     pub const DATABASES: Level = Level(3);
     /// From this level on, nodes answer Olric's clients.
     pub const OLRIC: Level = Level(3);
@@ -28,8 +28,8 @@ impl Level {
         Level(self.0 + 1)
     }
 
-    /// The error for a program that supports levels up to `level_max`, and so can't join a cluster at this one, with
-    /// the remedy.
+    /// The error message, with the remedy, for a build that only supports levels up to `level_max` and so can't join a
+    /// cluster at level `self`.
     pub fn outdates(self, level_max: Level) -> String {
         let version = |level: Level| match level.0 {
             ..=2 => "0.1.0",

@@ -3,7 +3,7 @@
 //! Its code is in `node/`, one job per file. Partitions are in [lanes](super::lane); the node exchanges values with
 //! them through the [`Engine`](super::interface::Engine).
 //!
-//! What an input leaves to be done waits in lists:
+//! Work that results from an input is queued in these lists:
 //!
 //! | list | filled by | emptied by |
 //! |---|---|---|
@@ -78,14 +78,14 @@ use voting::Voting;
 
 pub(super) const JOIN_REPEAT_US: u64 = 500_000;
 const PULL_REPEAT_US: u64 = 100_000;
-/// For this long, a newly formed single-node cluster is abandoned if the node meets another cluster.
+/// How long after forming a single-node cluster the node still abandons it for any other cluster that it meets.
 const PROVISIONAL_US: u64 = 60_000_000;
 
 /// The state of a node, except for its partitions.
 pub struct Node {
-    /// Facts that the lanes have copies of.
+    /// Node state that the lanes need. Each lane has its own copy.
     pub(super) facts: Facts,
-    /// Whether the facts have changed since the lanes got them.
+    /// True if `facts` has changed since it was last copied to the lanes.
     pub(super) has_news: bool,
     pub(super) peers: Peers,
     /// Counters that belong to no lane.
@@ -98,11 +98,11 @@ pub struct Node {
     pub(super) member: Member,
     pub(super) leading: bool,
     leader_lost_us: Option<u64>,
-    /// Until when to wait for an incarnation that this node begins. The table in force is its basis, and must not
-    /// change meanwhile.
+    /// Until this time, the node is waiting for a new incarnation that it has initiated. The current table is the basis
+    /// of that incarnation, and must not change meanwhile.
     pub(in crate::engine) begins_until_us: u64,
     pub(super) leaving: bool,
-    /// Whether this node is about to stop, and will return with its data.
+    /// `Some` while this node is stopping and expects to return with its data.
     stop: Option<stopping::Stop>,
     left: bool,
     departure: Departure,
@@ -122,14 +122,14 @@ pub struct Node {
     pub(super) outages: Outages,
     pub(super) maintained: BTreeMap<NodeId, SocketAddr>,
     map_wanted: Vec<MapDefinition>,
-    /// The numbers of copies that an operator has set, until the partition table shows them.
+    /// Replica counts that an operator has requested. Kept until the partition table shows them.
     copies_wanted: Option<CopyCounts>,
     databases: Databases,
-    /// The swap of databases that this node asks for.
+    /// This node's pending request to swap two databases.
     swap_wanted: Option<Swap>,
-    /// The number of its last one.
+    /// The number of this node's latest swap request.
     swaps: u64,
-    /// The events of keys that are to be published, until the partition table shows them.
+    /// The requested classes of keyspace notifications. Kept until the partition table shows them.
     notifications_wanted: Option<Classes>,
     pub(super) last_join_us: u64,
     last_pull_us: u64,
@@ -137,27 +137,27 @@ pub struct Node {
     joining: Joining,
     /// The data directories of this node and others, if they have any.
     pub(super) directories: Directories,
-    /// How far these directories have come.
+    /// The journal progress of these directories, which is used to detect stale ones.
     pub(super) marks: Marks,
-    /// `Some` from a start with a data directory until the node is in that directory's cluster again.
+    /// `Some` from a start with a data directory until the node has rejoined that directory's cluster.
     recovery: Option<Recovery>,
     /// How many nodes have to answer before the cluster that this node forms begins to serve.
     needed: usize,
-    /// Until when this node abandons a cluster that it formed for itself alone if it meets another; 0 once another
-    /// node is in it.
+    /// Until this time, the node abandons its new single-node cluster if it meets another cluster. Reset to 0 once a
+    /// second node has joined.
     alone_until_us: u64,
-    /// Whether the partition table in force has assigned any partition.
+    /// Whether the current partition table has assigned any partition.
     pub(super) has_begun: bool,
-    /// When the incarnation in force was entered.
+    /// When this node entered the current incarnation.
     pub(super) entered_us: u64,
     /// Whether most members answered at the last check; `None` while this node is not a member.
     has_majority: Option<bool>,
     /// When the last log message about another cluster was written.
     stranger_told_us: Option<u64>,
-    /// Members at whose address another process answers.
+    /// Members whose process has ended, as shown by a different process answering at their address.
     pub(super) replaced: BTreeSet<NodeId>,
     voting: Voting,
-    /// Since when no Raft leader can decide.
+    /// Since when there has been no Raft leader that can commit entries.
     undecided_us: Option<u64>,
     reunion: Reunion,
     /// Since when all members support the next level, if this node is the Raft leader.
@@ -267,7 +267,7 @@ impl Node {
         self.reports.push(report);
     }
 
-    /// Asks `node` for its partition table with the next requests.
+    /// Queues a request for the partition table of `node`. `send_pulls` sends it.
     pub(super) fn pull_table(&mut self, node: NodeId) {
         self.pulls.insert(node);
     }
@@ -296,13 +296,14 @@ impl Node {
         }
     }
 
-    /// The set of live members has changed.
+    /// Call this when the set of live members has changed.
     pub(super) fn live_members_changed(&mut self) {
         self.facts.live_since_us = self.facts.now.mono_us;
         self.look_for_majority();
     }
 
-    /// Updates until when this node has a majority, if it needs one to keep serving.
+    /// Recomputes `majority_until_us`, the time until which this node counts as being in contact with a majority of the
+    /// live members. There is no limit if the node needs no majority to keep serving.
     pub(super) fn look_for_majority(&mut self) {
         self.has_news = true;
         let Facts { me, ref table, ref config, .. } = self.facts;
@@ -315,7 +316,7 @@ impl Node {
             .filter(|member| member.node != me)
             .map(|member| self.peers.answered_us(member.node))
             .collect();
-        // With this node, this many others are a majority.
+        // The number of other members that form a majority together with this node.
         let needed = answered_us.len().div_ceil(2);
         self.facts.majority_until_us = match needed.checked_sub(1) {
             None => u64::MAX,
@@ -374,7 +375,7 @@ impl Node {
         }
     }
 
-    /// Whether nothing here waits for a timer, except for partitions.
+    /// Whether this is a single-node cluster in which only the partitions need timers.
     pub(super) fn is_alone_and_idle(&self) -> bool {
         self.facts.table.members.len() == 1
             && self.facts.table.maps.is_empty()
@@ -390,7 +391,7 @@ impl Node {
         self.controller.link(now, peer, false);
     }
 
-    /// Whether anything is to be done outside, or left for later.
+    /// Whether there is output for the driver, or queued work.
     pub(super) fn wants_flush(&self) -> bool {
         !self.completions.is_empty()
             || !self.outputs.is_empty()
@@ -401,7 +402,7 @@ impl Node {
             || self.peers.wants_flush()
     }
 
-    /// The next thing to do outside.
+    /// Returns the next output for the driver to carry out.
     pub(super) fn poll(&mut self) -> Option<Output> {
         if let Some((ticket, reply)) = self.completions.pop_front() {
             return Some(Output::Complete(ticket, reply));

@@ -26,12 +26,12 @@ pub struct Leadership {
 }
 
 impl<Id: Copy + PartialEq> Voters<Id> {
-    /// The voters in these sets.
+    /// Creates a configuration from these voter sets: one normally, two during a change.
     pub fn joint(sets: impl IntoIterator<Item = Vec<Id>>) -> Voters<Id> {
         Voters { sets: sets.into_iter().collect() }
     }
 
-    /// The same sets with other ids.
+    /// Converts every voter id with `other`, keeping the sets.
     pub fn map<Other>(&self, other: impl Fn(Id) -> Other) -> Voters<Other> {
         Voters { sets: self.sets.iter().map(|set| set.iter().copied().map(&other).collect()).collect() }
     }
@@ -44,7 +44,7 @@ impl<Id: Copy + PartialEq> Voters<Id> {
         }
     }
 
-    /// Each voter once.
+    /// The voters of all sets, without duplicates.
     pub fn all(&self) -> Vec<Id> {
         let mut all = Vec::new();
         for &voter in self.sets.iter().flatten() {
@@ -55,12 +55,13 @@ impl<Id: Copy + PartialEq> Voters<Id> {
         all
     }
 
-    /// Whether the voters that `count` can elect a leader and commit entries.
+    /// Whether the voters for which `counts` is true form a quorum, that is, a majority of every set.
     pub fn have_majority(&self, counts: impl Fn(Id) -> bool) -> bool {
         !self.sets.is_empty() && self.sets.iter().all(|set| is_majority(set, &counts))
     }
 
-    /// Whether they can if they know of an earlier or a later state of the change than this node does.
+    /// Whether the voters for which `counts` is true are a majority of any set. They may then form a quorum, if they
+    /// know an earlier or later stage of the configuration change than this node does.
     pub fn may_have_majority(&self, counts: impl Fn(Id) -> bool) -> bool {
         self.sets.iter().any(|set| is_majority(set, &counts))
     }

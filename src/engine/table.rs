@@ -31,11 +31,11 @@ pub const MEMBER_COUNT_MAX: usize = 4_096;
 pub const MAP_COUNT_MAX: usize = 1_024;
 /// The maximum number of bytes in the name of a map, a member or a zone.
 pub const NAME_BYTES_MAX: usize = 255;
-/// The maximum number of copies that a partition may be configured to have.
+/// The maximum configurable number of replicas per partition.
 pub const REPLICAS_MAX: u8 = 8;
-/// The maximum number of copies of one partition, complete or not.
+/// The maximum number of replicas of one partition, including learners.
 pub const COPIES_MAX: usize = 32;
-/// Removed members whose ids are remembered, so that a late message cannot bring one back.
+/// How many ids of removed members are remembered, so that a late message cannot add such a member again.
 pub const RETIRED_COUNT_MAX: usize = 256;
 
 /// The partition table, on which all members agree. See `codec` for its encoding.
@@ -47,62 +47,62 @@ pub struct Table {
     pub version: TableVersion,
     /// Settings of the whole cluster.
     pub settings: ClusterSettings,
-    /// Whether the cluster has had three members at a time, and has not been smaller for long since: then only a
-    /// majority continues after failures.
+    /// Set when the cluster has three live members, and cleared when members have left on purpose and it has stayed
+    /// smaller for a long time. While it is set, `Survival::Auto` requires a majority to continue after failures.
     pub ever_three: bool,
     /// All members, the `Down` ones included until they are forgotten.
     pub members: BTreeMap<NodeId, Member>,
-    /// One per partition, by [`PartitionId`]; a table that follows another shares the assignments that stay the same.
+    /// One assignment per partition, indexed by [`PartitionId`]. Successive tables share unchanged assignments.
     pub partitions: Vec<Arc<Assignment>>,
-    /// The survivor whose copies this incarnation began with; `None` in a cluster's first.
+    /// The node that started this incarnation; `None` in a cluster's first incarnation.
     pub carried_by: Option<NodeId>,
     /// The named maps; `maps[i]` is [`MapId`] `i + 1`. Map 0, the unnamed one, has no entry.
     pub maps: Vec<MapDefinition>,
     /// The last [`RETIRED_COUNT_MAX`] members that were removed, oldest first. An id is never used again: a node that
     /// finds its own here starts over as a new node.
     pub retired: Vec<NodeId>,
-    /// The level that all members support: the partition table, the Raft log and partitions contain nothing of later
-    /// levels.
+    /// The feature level that all members support. The partition table, the Raft log and the partitions use no features
+    /// of higher levels.
     pub level: Level,
-    /// The events of keys that are published. From level 3 on.
+    /// The classes of keyspace notifications that are published. From level 3 on.
     pub notifications: Classes,
-    /// The maps of the databases. From level 3 on.
+    /// Which map holds the keys of each database. From level 3 on.
     pub places: Places,
-    /// The number of the last swap of databases that each member has asked for. From level 3 on.
+    /// The number of each member's last applied request to swap databases. From level 3 on.
     pub swaps: BTreeMap<NodeId, u64>,
     /// The data directories of the members. From level 4 on.
     pub stores: Stores,
 }
 
-/// Settings that are decided when a cluster forms. Only the numbers of copies may change later.
+/// Settings that are fixed when a cluster forms. Only the replica counts may change later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
     /// Partitions: a power of two, 1 to 16,384.
     pub partitions: u16,
-    /// Copies in all, the primary included.
+    /// Replicas per partition, including the primary.
     pub replicas: u8,
-    /// Copies a write needs before it is acknowledged.
+    /// Replicas that must have a write before it is acknowledged.
     pub min_copies: u8,
     /// Which members may continue when others are lost.
     pub survival: Survival,
 }
 
-/// How many copies partitions should have.
+/// The replica counts of `ClusterSettings`, which an operator can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyCounts {
-    /// Copies in all, the primary included.
+    /// Replicas per partition, including the primary.
     pub replicas: u8,
-    /// Copies that a write needs before it is acknowledged.
+    /// Replicas that must have a write before it is acknowledged.
     pub min_copies: u8,
 }
 
 impl ClusterSettings {
-    /// How many copies partitions should have.
+    /// The configured replica counts.
     pub fn copies(&self) -> CopyCounts {
         CopyCounts { replicas: self.replicas, min_copies: self.min_copies }
     }
 
-    /// Whether only the numbers of copies differ: nothing else ever changes.
+    /// Whether `other` differs at most in the replica counts, the only settings that may change.
     pub fn may_become(&self, other: &ClusterSettings) -> bool {
         *self == ClusterSettings { replicas: self.replicas, min_copies: self.min_copies, ..*other }
     }
@@ -111,11 +111,11 @@ impl ClusterSettings {
 /// Which members may continue when others are lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Survival {
-    /// Any survivor until the cluster has had three members; only a majority from then on.
+    /// Any survivor may continue until the cluster has had three members. From then on, a majority is required.
     Auto,
-    /// Only ever a majority (safety first: a cluster of two nodes doesn't survive the loss of its voter).
+    /// A majority is always required. This favors safety: a two-node cluster doesn't survive the loss of its voter.
     Majority,
-    /// Any survivor, always (availability first: a network split may make two clusters).
+    /// Any survivor may always continue. This favors availability: a network split may produce two clusters.
     Takeover,
 }
 
@@ -132,16 +132,17 @@ pub struct Member {
     pub resp: SocketAddr,
     /// Where the admin HTTP server listens.
     pub admin: SocketAddr,
-    /// Failure domain. Copies of a partition share one only if there are fewer zones than copies.
+    /// Failure domain. Replicas of a partition only share a zone if there are fewer zones than replicas.
     pub zone: Option<String>,
-    /// Share of the partitions relative to other members; 100 is usual, 0 makes a witness.
+    /// Share of the partitions relative to other members. The usual value is 100; 0 makes a witness, which holds no
+    /// data.
     pub weight: u16,
     /// Its status.
     pub status: MemberStatus,
 }
 
 impl Member {
-    /// The address where Redis clients reach it; IPv4 in its own form, not mapped to IPv6.
+    /// The address for Redis clients. An IPv4-mapped IPv6 address is converted to plain IPv4.
     pub fn resp_address(&self) -> SocketAddr {
         SocketAddr::new(self.resp.ip().to_canonical(), self.resp.port())
     }
@@ -158,13 +159,13 @@ pub enum MemberStatus {
     Down,
 }
 
-/// The copies of one partition.
+/// The replicas of one partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     /// The epoch of `primary`. Zero until the first assignment.
     pub epoch: Epoch,
-    /// The epoch at which the partition last began empty, by its first assignment or an operator's accepted loss.
-    /// Copies from earlier epochs are void.
+    /// The epoch at which the partition last started empty: at its first assignment, or when an operator accepted its
+    /// loss. Replicas from earlier epochs are invalid.
     pub origin: Epoch,
     /// The last appointed primary; it may be `Down`. Meaningless at epoch zero.
     pub primary: NodeId,
@@ -173,8 +174,8 @@ pub struct Assignment {
     pub isr: Vec<NodeId>,
     /// Replicas being built: they already acknowledge writes, but are not yet complete.
     pub learners: Vec<NodeId>,
-    /// The version of the table that attached each learner. It identifies the attachment: reports about an earlier
-    /// one don't count for this one.
+    /// For each learner, the version of the table that added it. The version identifies the attachment, so that reports
+    /// about an earlier attachment of the same node are ignored.
     pub since: BTreeMap<NodeId, TableVersion>,
     /// Eligible replicas: out of the in-sync set, but together with the records that the learners have received
     /// since, they may still hold every acknowledged write. While there are any, the primary reads and commits only
@@ -188,7 +189,7 @@ pub struct Assignment {
 pub struct Former {
     /// The node that holds it.
     pub node: NodeId,
-    /// Up to this sequence, its log is the same as that of later epochs: a primary began there without it.
+    /// Its log matches the log of later epochs up to this sequence, at which a new primary took over without it.
     pub shared_until: Sequence,
 }
 
@@ -214,15 +215,15 @@ pub struct MapDefaults {
 
 /// One change of the partition table. A log entry is a list of them ([`TableEntry`]).
 ///
-/// Changes of a partition name the epoch they were decided at and are skipped at any other.
+/// A change to a partition names the epoch in which it was decided, and is skipped if the epoch has changed since.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TableChange {
     /// Updates the description of a member, status included. Below level 3, it also adds members.
     PutMember(Member),
     /// Sets a member's status. A `Leaving` member doesn't become `Up` again.
     SetStatus(NodeId, MemberStatus),
-    /// Removes a member that no assignment names any more, or that leaves while no other member can take over its
-    /// copies.
+    /// Removes a member that no assignment names any more, or a leaving member whose replicas no other member can take
+    /// over.
     RemoveMember(NodeId),
     /// First assignment of an unassigned partition (epoch 0 → 1), empty on all owners.
     Assign {
@@ -233,16 +234,16 @@ pub enum TableChange {
         /// The other owners.
         backups: Vec<NodeId>,
     },
-    /// A new copy starts to attach.
+    /// Adds a learner, which starts to build a new replica.
     AddLearner {
         /// The partition.
         partition: PartitionId,
         /// Its epoch.
         epoch: Epoch,
-        /// The node that gets the copy.
+        /// The node that gets the replica.
         node: NodeId,
     },
-    /// A learner is given up.
+    /// Removes a learner before it is complete.
     RemoveLearner {
         /// The partition.
         partition: PartitionId,
@@ -262,9 +263,9 @@ pub enum TableChange {
         /// Its attachment, as [`Assignment::since`] names it.
         since: TableVersion,
     },
-    /// A complete copy that is not the primary is no longer needed, or its holder is gone.
+    /// Removes an in-sync replica other than the primary, because it is no longer needed or its node is down.
     ///
-    /// A live holder's copy goes only while enough live complete copies remain (invariant f).
+    /// A replica on a live node is only removed if enough live in-sync replicas remain (invariant f).
     RemoveReplica {
         /// The partition.
         partition: PartitionId,
@@ -273,8 +274,8 @@ pub enum TableChange {
         /// The holder.
         node: NodeId,
     },
-    /// A complete copy whose live holder cannot keep up is taken out of the ack set, though fewer copies than wanted
-    /// remain: otherwise writes would wait for it forever. Never the primary's.
+    /// Removes a live in-sync replica that cannot keep up, even if fewer replicas than wanted remain. Otherwise writes
+    /// would wait for it forever. The primary is never removed.
     RemoveLagging {
         /// The partition.
         partition: PartitionId,
@@ -294,22 +295,21 @@ pub enum TableChange {
         epoch: Epoch,
         /// The next primary, one of `isr`.
         primary: NodeId,
-        /// The complete copies that remain, a subset of those before.
+        /// The in-sync replicas that remain, a subset of the previous ones.
         isr: Vec<NodeId>,
         /// The last record of the next primary; `u64::MAX` if the primary stays the same.
         last: Sequence,
     },
-    /// No in-sync replica is live: `primary`, which has an eligible replica or had just become complete, takes over
-    /// with its copy at `epoch + 1`.
+    /// Recovers a partition that has no live in-sync replica. `primary`, an eligible replica or a learner that had just
+    /// become complete, takes over at `epoch + 1`.
     ///
-    /// Unless an operator `accepted` the loss, the table must still list that copy as a learner or an eligible
-    /// replica.
+    /// Unless an operator `accepted` the loss, the table must still list that node as a learner or an eligible replica.
     Recover {
         /// The partition.
         partition: PartitionId,
         /// Its epoch so far.
         epoch: Epoch,
-        /// The next primary, the only copy.
+        /// The next primary, which becomes the only replica.
         primary: NodeId,
         /// Whether acknowledged writes may be missing, by an operator's decision.
         accepted: bool,
@@ -343,22 +343,22 @@ pub enum TableChange {
     },
     /// Defines a named map, or changes its defaults.
     DefineMap(MapDefinition),
-    /// Fewer than three members have been left for long, as the others left on purpose: any survivor may continue
-    /// alone again.
+    /// Clears `ever_three`, so that any survivor may continue alone again. Proposed when members have left on purpose
+    /// and the cluster has had fewer than three for a long time.
     Shrunk,
     /// The survivors of a takeover start a new incarnation. The version continues to grow.
     NewIncarnation(Incarnation),
-    /// All members support this level. Builds that don't can't read this entry.
+    /// Raises the cluster's level to one that all members support. Builds without that level can't decode this entry.
     RaiseLevel(Level),
-    /// Sets how many copies partitions should have. From level 3 on.
+    /// Sets the replica counts. From level 3 on.
     SetCopies(CopyCounts),
-    /// Adds a member whose build supports this level. From level 3 on. At any other level it is skipped: the level may
-    /// have risen since the decision.
+    /// Adds a member whose build supports the given level. From level 3 on. The change is skipped unless the cluster is
+    /// at exactly that level, because the level may have risen since the leader's decision.
     Admit(Member, Level),
-    /// Sets which events of keys are published. From level 3 on.
+    /// Sets which classes of keyspace notifications are published. From level 3 on.
     Notify(Classes),
-    /// Exchanges the keys of two databases: `epoch + 1` for both partitions, whose primaries have promised that. From
-    /// level 3 on.
+    /// Exchanges the keys of two databases. Both partitions advance to `epoch + 1`, which their primaries have already
+    /// promised. From level 3 on.
     Swap {
         /// The request.
         swap: Swap,
@@ -367,31 +367,31 @@ pub enum TableChange {
         /// The epochs of the databases' partitions so far.
         epochs: [Epoch; 2],
     },
-    /// Nodes have returned with the copies that their earlier processes had of an offline partition, which continues at
-    /// `epoch + 1`. From level 3 on.
+    /// Brings an offline partition back at `epoch + 1`, from replicas that restarted nodes have in their data
+    /// directories. From level 3 on.
     Return {
         /// The partition.
         partition: PartitionId,
         /// Its epoch so far.
         epoch: Epoch,
-        /// The nodes, the next primary first. Their copies are equal.
+        /// The nodes, with the next primary first. Their replicas are identical.
         isr: Vec<NodeId>,
     },
     /// Adds or updates a member whose data directory has this voter id. It is skipped while another process of that
     /// directory is live. From level 4 on.
     Enter(Member, VoterId),
-    /// Records the Raft voters after a change of them, for the members that have no Raft log. From level 4 on.
+    /// Records the Raft voters after they have changed, for the members that have no Raft log. From level 4 on.
     NoteVoters(Vec<VoterId>),
-    /// As [`TableChange::Return`], where the nodes have the copies of in-sync replicas. The in-sync replicas that are not
-    /// among them become eligible replicas. From level 4 on.
+    /// Like [`TableChange::Return`], for returned nodes whose replicas were in sync. The remaining in-sync replicas
+    /// become eligible replicas. From level 4 on.
     Resume {
         /// The partition.
         partition: PartitionId,
         /// Its epoch so far.
         epoch: Epoch,
-        /// The nodes, the next primary first. Their copies are equal.
+        /// The nodes, with the next primary first. Their replicas are identical.
         isr: Vec<NodeId>,
-        /// The last record of these copies.
+        /// The sequence of the last record in these replicas.
         last: Sequence,
         /// The in-sync replicas whose directories are away or have shorter logs.
         absent: Vec<NodeId>,
@@ -401,7 +401,7 @@ pub enum TableChange {
 /// A request to swap two databases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Swap {
-    /// Its number: a member counts its requests, so that none is granted twice.
+    /// The request's number. Each member numbers its requests, so that none is applied twice.
     pub number: u64,
     /// The two databases.
     pub databases: [u8; 2],
@@ -481,18 +481,19 @@ impl Table {
         self.members.values().filter(|member| member.is_owner())
     }
 
-    /// The members that could take over the copies of leaving ones, now or once they, or nodes in their place, are
-    /// back.
+    /// The members that could take over the replicas of leaving members. `Down` members count, because they or their
+    /// replacements may return.
     pub fn successors(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| member.weight > 0 && member.status != MemberStatus::Leaving)
     }
 
-    /// Copies each partition should have now: `replicas`, or one on each owner if they are fewer.
+    /// The number of replicas that each partition should have now: `replicas`, or the number of owners if that is
+    /// lower.
     pub fn replicas_wanted(&self) -> usize {
         usize::from(self.settings.replicas).min(self.owners().count())
     }
 
-    /// Whether only a majority of the members continues when the others are lost.
+    /// Whether the cluster needs a majority of its members to continue after failures.
     pub fn goes_by_majority(&self) -> bool {
         match self.settings.survival {
             Survival::Auto => self.ever_three,
@@ -501,8 +502,8 @@ impl Table {
         }
     }
 
-    /// Copies a write needs now: `min_copies`, or one on each member with data if they are fewer; at
-    /// least 1.
+    /// The number of replicas that a write needs now: `min_copies`, or the number of members with a weight if that is
+    /// lower. At least 1.
     ///
     /// `Down` members count in clusters that need a majority to continue; the survivor of a small cluster continues
     /// alone. `Leaving` members don't count.
@@ -522,7 +523,7 @@ impl Table {
         self.partitions.iter().any(|assignment| assignment.epoch > Epoch(0))
     }
 
-    /// Whether a partition is offline: it was assigned, and no live member has a complete copy of it.
+    /// Whether a partition is offline: it was assigned, and none of its in-sync replicas is live.
     pub fn is_dead(&self, partition: PartitionId) -> bool {
         self.assignment(partition).is_some_and(|assignment| {
             assignment.epoch > Epoch(0) && !assignment.isr.iter().any(|&node| self.is_live(node))
@@ -534,12 +535,12 @@ impl Table {
         self.members.get(&node).map_or("", |member| &member.name)
     }
 
-    /// Whether some partition has fewer complete copies than its members allow.
+    /// Whether some partition has fewer live in-sync replicas than `replicas_wanted`.
     pub fn is_short_of_copies(&self) -> bool {
         self.short_of_copies().next().is_some()
     }
 
-    /// The assignments of served partitions that lack a copy which learners are making.
+    /// The assignments of under-replicated partitions that have a live primary and are being rebuilt by learners.
     pub fn restoring(&self) -> impl Iterator<Item = &Arc<Assignment>> {
         self.short_of_copies().filter(|held| self.is_live(held.primary) && !held.learners.is_empty())
     }
@@ -570,12 +571,12 @@ impl Member {
 }
 
 impl Assignment {
-    /// Whether `node` holds a copy, complete or not.
+    /// Whether `node` is an in-sync replica or a learner.
     pub fn holds(&self, node: NodeId) -> bool {
         self.isr.contains(&node) || self.learners.contains(&node)
     }
 
-    /// Names the attachment of a learner; `None` if it isn't one.
+    /// The table version that identifies the attachment of learner `node`; `None` if `node` is not a learner.
     pub fn attachment(&self, node: NodeId) -> Option<TableVersion> {
         self.since.get(&node).copied()
     }

@@ -1,5 +1,5 @@
-//! The node's clocks: the cluster's time in place of the machine's wall clock, and what has to be done when
-//! one of them has stood still.
+//! Replaces the machine's wall clock with the cluster's time, keeps that time in step with other members, and distrusts
+//! read leases after a clock has stood still.
 
 use super::Node;
 use crate::engine::ids::{Incarnation, Level, NodeId};
@@ -14,11 +14,12 @@ const COMPARE_US: u64 = 1_000_000;
 const NOTED_MS: u64 = 250;
 
 impl Node {
-    /// Turns a reading of the machine's clocks into the `now` of an input: replaces the wall clock by the
-    /// cluster's time. Drivers pass every reading through here, before the input that it comes with.
+    /// Converts a reading of the machine's clocks into the `now` of an input, by replacing the wall clock with the
+    /// cluster's time. Drivers call this with every reading, before they pass the input to the engine.
     ///
-    /// A virtual machine that was frozen can't notice it by its boot-time clock, which stood still as well: it may
-    /// hold read leases that have run out everywhere else. When its wall clock is set right, that shows as a step.
+    /// The boot-time clock of a frozen virtual machine stands still, so the node may hold read leases that have expired
+    /// everywhere else. The freeze only shows when the wall clock is corrected, so a forward step invalidates the
+    /// leases.
     pub fn clocks(&mut self, reading: Now) -> Now {
         let Some(step_ms) = self.time.notice(reading) else { return self.time.read(reading) };
         let now = self.time.read(reading);
@@ -41,7 +42,7 @@ impl Node {
         self.time.read(reading)
     }
 
-    /// Whether the time is that of a cluster, and not the wall clock of this machine.
+    /// Whether this node has adopted a cluster's time, instead of using the machine's wall clock.
     pub fn has_cluster_time(&self) -> bool {
         self.time.is_settled()
     }
@@ -56,13 +57,14 @@ impl Node {
         }
     }
 
-    /// `peer` reports that it no longer knows the link: its process was restarted, or this node was silent for
-    /// longer than any lease from it lasts.
+    /// Ends the lease from `peer`, which reports that it no longer knows the link. Either its process has restarted, or
+    /// this node was silent for longer than a lease lasts.
     pub fn lease_ended(&mut self, peer: NodeId) {
         self.peers.end_lease(peer);
     }
 
-    /// Time has passed that the boot-time clock didn't count: leases are renewed before the next read.
+    /// Requires leases to be renewed before the next read, because time has passed that the boot-time clock didn't
+    /// count.
     fn distrust_leases(&mut self, now: Now) {
         self.facts.now = now;
         self.peers.distrust_leases(now.mono_us);
@@ -83,7 +85,7 @@ impl Node {
         self.peers.send_control(to, &Message::Time { asked_us, incarnation, wall_ms });
     }
 
-    /// Begins the time of a cluster that this node forms.
+    /// Initializes the time of a cluster that this node forms.
     pub(in crate::engine) fn begin_time(&mut self, incarnation: Incarnation) {
         self.time.begin(self.facts.now, incarnation);
         self.went_over(
@@ -91,15 +93,16 @@ impl Node {
         );
     }
 
-    /// Adopts the cluster's time with its first partition table, which was sent by `from` or else came from the Raft
-    /// log. False if the table has to wait for the time: both are requested again.
+    /// Adopts the cluster's time when `table` is the first from that cluster. `from` is the sender, or `None` if the
+    /// table came from the Raft log. Returns false if the table can't be installed because the time is not known yet; a
+    /// linked sender is then asked for both again.
     pub(in crate::engine) fn takes_time_with(&mut self, from: Option<NodeId>, table: &Table) -> bool {
         let mine = &self.facts.table;
         let enters = mine.incarnation.0 == 0 || self.is_foreign(table.incarnation);
         if self.is_survived_by(table) || self.facts.config.mutation.is(Mutant::KeepOwnTime) {
             return true;
         }
-        // Other members have continued the cluster, perhaps with the time from a data folder.
+        // Other members have started a new incarnation, perhaps with the time from a data directory.
         let is_renewed = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
             && mine.goes_by_majority()
@@ -109,7 +112,7 @@ impl Node {
         }
         let now = self.facts.now;
         if !self.time.join(now, table.incarnation) {
-            // Of a node whose link is gone, neither the build nor the time is known.
+            // Without a link to the sender, neither its level nor its time is known.
             let Some(from) = from.filter(|&from| self.peers.linked(from)) else { return false };
             if self.peers.level(from) >= Level::TIME {
                 self.ask_time(from);

@@ -1,7 +1,8 @@
-//! The sizes of the databases, as nodes tell each other, and the bounds of those that are kept together.
+//! Measures the databases, reports their sizes to other nodes, and limits the size of databases that are kept in one
+//! partition.
 //!
-//! A database in one partition can't grow beyond what single nodes have room for: the nodes that have it now, and
-//! another one that has to take it when one of them is lost.
+//! Such a database must fit on each node that has a replica, and on a spare node that would take over if one of them is
+//! lost.
 
 use super::Node;
 use crate::engine::ids::{MapId, NodeId, PartitionId};
@@ -13,16 +14,16 @@ use smallvec::SmallVec;
 pub(in crate::engine) struct Led {
     pub map: MapId,
     pub load: DatabaseLoad,
-    /// The partition that it is kept together in, and the bytes of that partition.
+    /// If the database is kept in one partition: that partition, and its size in bytes.
     pub together: Option<(PartitionId, u64)>,
 }
 
 /// The databases that this node leads.
 #[derive(Debug, Default)]
 pub(super) struct Databases {
-    /// As last told to the others.
+    /// The sizes last reported to the other nodes.
     told: Vec<DatabaseLoad>,
-    /// Those that an operator has been warned of.
+    /// The databases for which a size warning has been logged.
     warned: SmallVec<[MapId; 2]>,
     /// When they are measured next.
     due_us: u64,
@@ -40,8 +41,8 @@ impl Node {
         is_due
     }
 
-    /// Takes the sizes of the databases that this node leads: tells the others, and refuses writes to those that no
-    /// other node would have room for.
+    /// Records the sizes of the databases that this node leads, and reports them to its peers. Writes are refused for a
+    /// database that no spare node has room for.
     pub(in crate::engine) fn update_databases(&mut self, mut led: Vec<Led>) {
         let mut outgrown = SmallVec::new();
         for Led { map, load, together } in &mut led {
@@ -68,13 +69,13 @@ impl Node {
         self.databases.told = loads;
     }
 
-    /// The databases that this node leads, as last told to the others.
+    /// The sizes of the databases that this node leads, as last reported to its peers.
     pub(in crate::engine) fn databases(&self) -> &[DatabaseLoad] {
         &self.databases.told
     }
 
-    /// How large a partition of `bytes` bytes can become on the nodes that have it, and how much room another one has
-    /// that would take it. `None` if there is no bound.
+    /// Returns two limits for a partition that now has `bytes` bytes: the size that it can reach on its current
+    /// replicas, and the free memory of the spare node with the most room. `None` means unlimited.
     fn room_of(&self, partition: PartitionId, bytes: u64) -> (Option<u64>, Option<u64>) {
         let table = &self.facts.table;
         let Some(assignment) = table.assignment(partition) else { return (None, None) };
@@ -103,7 +104,7 @@ impl Node {
     fn warn_of(&mut self, map: MapId, load: &DatabaseLoad) {
         let warned = &mut self.databases.warned;
         if !load.is_tight() {
-            // Not again as soon as it grows by a key.
+            // Only warn again after the database has shrunk to half of its limit, so that the warning doesn't flap.
             if load.room.is_none_or(|room| load.bytes < room / 2) {
                 warned.retain(|known| *known != map);
             }

@@ -1,12 +1,12 @@
-//! Whether the Raft log can commit entries. That is not the same as whether most members are there: only few of them
-//! vote.
+//! Tracks whether Raft has a leader with a quorum. This differs from whether a majority of the members is reachable,
+//! because only a few members are voters.
 
 use super::Node;
 use crate::engine::ids::NodeId;
 use crate::engine::mutants::Mutant;
 use crate::engine::time::Now;
 
-/// Longer than two elections take.
+/// How long the cluster may be without a leader before `can_decide` returns false. Longer than two elections take.
 const UNDECIDED_US: u64 = 5_000_000;
 
 impl Node {
@@ -18,13 +18,13 @@ impl Node {
                 && self.facts.now.mono_us < peers.answered_us(node).saturating_add(lease_us))
     }
 
-    /// Whether there is a Raft leader that answers, and that most voters answer.
+    /// Whether there is a reachable Raft leader that is in contact with a quorum.
     pub(in crate::engine) fn is_led(&self) -> bool {
         match self.leading {
             true => self.peers.is_quorate,
             false => self.peers.leader.is_some_and(|leader| match self.peers.linked(leader) {
                 true => self.answers(leader) && self.peers.get(leader).is_some_and(|peer| peer.leads),
-                // Perhaps only the link to it is cut: gossip knows whether it is alive.
+                // Perhaps only this node's link to the leader is down, so ask gossip whether the leader is alive.
                 false => self.membership.is_alive(leader) && !self.replaced.contains(&leader),
             }),
         }
@@ -40,7 +40,7 @@ impl Node {
         };
     }
 
-    /// Whether a Raft leader can commit entries, or could a moment ago: elections take their time.
+    /// Whether a Raft leader can commit entries, or could within the last `UNDECIDED_US`, which allows for an election.
     pub fn can_decide(&self) -> bool {
         if self.facts.config.mutation.is(Mutant::CountMembersForVoters) {
             return self.facts.sees_majority();

@@ -1,8 +1,9 @@
 //! What nodes tell each other about their data directories.
 //!
-//! On each new link, a node names the earlier processes that have used its directory ([`Returned`]). From level 4 on, it also
-//! announces the directory's voter id and standing ([`Store`]). The peer compares the standing with its own notes, and answers
-//! whether the directory is stale (see [`marks`](crate::engine::journal::marks)).
+//! On each new link, a node lists the earlier processes that have used its directory ([`Returned`]). From level 4 on,
+//! it also announces the directory's voter id and how far its journal reached at startup ([`Store`]). The peer compares
+//! that with the progress that it has recorded for the directory, and answers whether the directory is stale (see
+//! [`marks`](crate::engine::journal::marks)).
 
 use super::{Node, Output};
 use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
@@ -17,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// How often the others are told about this node's directory while they may need it.
+/// How often the directory is announced again while this node is returning or a partition is offline.
 const TELL_AGAIN_US: u64 = 2_000_000;
 /// How often an announcement is repeated until it is answered.
 const ASK_AGAIN_US: u64 = 300_000;
@@ -35,7 +36,7 @@ pub struct Returned {
     pub is_whole: bool,
     /// The earlier processes that have used the directory; they have ended. Empty if the directory is a copy or stale.
     pub processes: Vec<NodeId>,
-    /// Whether the directory is a copy of which an operator says that it was moved.
+    /// True if a copied directory was opened with `--data-moved`.
     pub was_moved: bool,
     /// Whether the node had another address when it last wrote to the directory.
     pub had_other_address: bool,
@@ -44,7 +45,7 @@ pub struct Returned {
 }
 
 impl Returned {
-    /// Whether the directory has a cluster, but is a copy or stale, so that it speaks for no member.
+    /// True if the directory belongs to a cluster but is a copy or stale, so that it can't stand for any member.
     pub fn is_void(&self) -> bool {
         self.incarnation.0 != 0 && self.processes.is_empty()
     }
@@ -55,9 +56,9 @@ impl Returned {
 pub struct Store {
     /// The voter id that the node uses.
     pub voter: VoterId,
-    /// The voter id that the directory had, if the node can't use it.
+    /// The directory's previous voter id, if the node can't keep using it.
     pub former: Option<VoterId>,
-    /// What the directory had when the process started.
+    /// How far the directory's journal reached when the process started.
     pub standing: Standing,
     /// The level of the newest partition table that the node has, in its journal or Raft log.
     pub level: Level,
@@ -65,7 +66,7 @@ pub struct Store {
     pub is_sole_voter: bool,
     /// Whether the node was started with `--data-moved`.
     pub is_moved: bool,
-    /// Whether the node is in its cluster.
+    /// Whether and how the node has rejoined its cluster.
     pub entry: Entry,
 }
 
@@ -87,13 +88,13 @@ pub enum StoreNews {
     Opened(Box<Store>),
     /// The answer to [`StoreNews::Opened`].
     Checked {
-        /// Whether the receiver's directory lacks something that it had reported to the sender.
+        /// True if the receiver's directory lacks writes that it had earlier reported to the sender.
         is_stale: bool,
     },
-    /// How far the sender's journal has come.
+    /// The progress of the sender's journal.
     Reached(Progress),
-    /// The sender has returned with its directory, and its seeds name the receiver. The receiver's own seeds may name an
-    /// address that the sender no longer has.
+    /// Tells the receiver that it is a seed of the sender, which has restarted with its directory. The receiver may not
+    /// find the sender otherwise, because its own seeds may name the sender's old address.
     IsSeed,
 }
 
@@ -125,8 +126,8 @@ pub(super) struct Other {
 }
 
 impl Other {
-    /// Whether neither the vote nor the claims of this directory count here. A stale directory that other members have
-    /// accepted is part of the cluster's history, and can't be refused any more.
+    /// Whether this node ignores the directory's vote and its claims to earlier processes, because it is stale. A stale
+    /// directory that other members have already accepted is part of the cluster's history, and is not refused.
     pub fn is_refused(&self) -> bool {
         self.is_stale && self.store.is_some_and(|store| store.entry != Entry::Confirmed)
     }
@@ -138,7 +139,7 @@ impl Directories {
         self.own.as_ref().map_or(&[], |(own, _)| &own.processes)
     }
 
-    /// What this node tells about its directory; `None` without one.
+    /// This node's announcement of its directory; `None` if it has no directory.
     pub(super) fn own(&self) -> Option<&(Returned, Store)> {
         self.own.as_ref()
     }
@@ -154,7 +155,7 @@ impl Directories {
         self.others.get(&node).is_some_and(Other::is_refused)
     }
 
-    /// The latest of this incarnation and those that nodes have allowed others to begin.
+    /// The highest of `incarnation` and the incarnations of the same lineage that this node or its peers have promised.
     pub(super) fn latest_promised(&self, incarnation: Incarnation) -> Incarnation {
         let own = self.own.iter().map(|(own, _)| own);
         let all = own.chain(self.others.values().map(|other| &other.returned));
@@ -167,7 +168,8 @@ impl Directories {
         self.own.as_ref().map_or(Incarnation(0), |(own, _)| own.promised)
     }
 
-    /// Allows another node to begin this incarnation. Returns false if a later one was allowed already.
+    /// Promises to let another node begin `incarnation`. Returns false if this node has already promised a later one,
+    /// or has no directory.
     pub(super) fn promise(&mut self, incarnation: Incarnation) -> bool {
         let Some((own, _)) = &mut self.own else { return false };
         let is_later = incarnation >= own.promised || !incarnation.same_lineage(own.promised);
@@ -179,7 +181,7 @@ impl Directories {
 }
 
 impl Node {
-    /// Sets what this node tells about its directory, and tells all peers.
+    /// Sets the announcement of this node's directory, and sends it to all linked peers.
     pub(super) fn uses_directory(&mut self, returned: Returned, store: Store) {
         let (now, me) = (self.facts.now, self.facts.me);
         self.facts.processes = returned.processes.as_slice().into();
@@ -191,7 +193,7 @@ impl Node {
         self.linked().into_iter().for_each(|node| self.announce(node));
     }
 
-    /// Changes what this node tells about its directory, if it has one.
+    /// Applies `change` to the announcement of this node's directory, if it has one, and sends it again if it differs.
     pub(super) fn change_directory(&mut self, change: impl FnOnce(&mut Returned, &mut Store)) {
         let Some((mut returned, mut store)) = self.directories.own.clone() else { return };
         change(&mut returned, &mut store);
@@ -214,7 +216,7 @@ impl Node {
         }
     }
 
-    /// Tells a peer about this node's directory, and waits for its answer from now on.
+    /// Announces this node's directory to a peer, and records that the peer's answer is outstanding.
     pub(in crate::engine) fn announce(&mut self, node: NodeId) {
         self.marks.awaits_answer(node);
         self.tell_directory(node);
@@ -259,7 +261,7 @@ impl Node {
         }
     }
 
-    /// Another node names the earlier processes of its directory.
+    /// Handles a peer's list of the earlier processes that have used its directory.
     pub(in crate::engine) fn told_processes(&mut self, from: NodeId, returned: Returned) {
         let now = self.facts.now;
         tracing::debug!(%from, ?returned, "a node has a data directory");
@@ -280,7 +282,8 @@ impl Node {
         }
     }
 
-    /// Another node announces its directory: this node checks it against its notes, and answers.
+    /// Checks the directory that a peer announces against the progress recorded for it, and answers whether it is
+    /// stale.
     pub(in crate::engine) fn check_store(&mut self, from: NodeId, store: Store) {
         let Some(other) = self.directories.others.get_mut(&from) else { return };
         let was_stale = other.is_stale;
@@ -306,7 +309,7 @@ impl Node {
         }
     }
 
-    /// Another node reports how far its journal has come. Returns whether there is a new note to write.
+    /// Records the journal progress that a peer reports. Returns whether there is a new note to write to the journal.
     pub(in crate::engine) fn told_progress(&mut self, from: NodeId, progress: Progress) -> bool {
         let other = self.directories.of(from).filter(|other| !other.is_refused());
         let Some(store) = other.and_then(|other| other.store) else { return false };
@@ -323,14 +326,15 @@ impl Node {
         }
     }
 
-    /// Another node tells whether its disk falls behind.
+    /// Records whether a peer's disk falls behind with its journal.
     pub(in crate::engine) fn told_disk_late(&mut self, from: NodeId, is_late: bool) {
         if let Some(other) = self.directories.others.get_mut(&from) {
             other.is_late = is_late;
         }
     }
 
-    /// Whether each write here is soon on the disk of another node.
+    /// Whether every partition for which this node is in sync has another in-sync replica that is linked and whose disk
+    /// keeps up. Each write then soon reaches another node's disk.
     pub(in crate::engine) fn others_keep_up(&self) -> bool {
         let me = self.facts.me;
         let keeps_up = |&node: &NodeId| {
@@ -350,11 +354,12 @@ impl Node {
         others.filter(|&(node, _)| self.peers.linked(node))
     }
 
-    /// Judges the directories of members that had the address of a node before, which has the directory of `own`.
+    /// Decides what became of the directories of nodes that previously had the address of `from`, whose announcement is
+    /// `own`. They count as lost, unless `from` has moved there from another address.
     fn judge_address(&mut self, from: NodeId, own: &Returned) {
         let Some(quic) = self.peers.get(from).and_then(|peer| peer.quic) else { return };
         if own.had_other_address {
-            // A node repeats its announcement when it is a member itself.
+            // Exclude `from` too, because it repeats its announcement after it has become a member.
             let processes = [&own.processes[..], &[from]].concat();
             return self.displace(quic, &processes, &self.facts.table.clone());
         }
@@ -367,8 +372,8 @@ impl Node {
         }
     }
 
-    /// A node has come to this address with the directory of the processes `own`. The directory of the member that was
-    /// there may return elsewhere, too.
+    /// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
+    /// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
     pub(super) fn displace(&mut self, quic: SocketAddr, own: &[NodeId], table: &Table) {
         let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
         for member in table.members.values().filter(was_there) {
@@ -376,13 +381,14 @@ impl Node {
         }
     }
 
-    /// Whether this node has a copy of the data directory that another one uses, and has to end.
+    /// Whether this node must exit because it uses a clone of the data directory of `other`.
     fn is_twin(&self, other: NodeId, returned: &Returned) -> bool {
         let Some((own, _)) = &self.directories.own else { return false };
         let is_member =
             self.peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
         let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
-        // If both nodes have returned with the directory, the node that is in the cluster, or has the original, stays.
+        // If both nodes have restarted from the same directory, the one that is in the cluster stays. If that doesn't
+        // decide it, the one with the original directory stays.
         let both_returned = is_same && !returned.processes.contains(&self.facts.me);
         let comes_second = (own.was_moved, self.facts.me) > (returned.was_moved, other);
         let is_out = self.facts.table.incarnation.0 == 0;
@@ -391,7 +397,7 @@ impl Node {
             || (both_returned && if is_member == is_out { is_out } else { comes_second })
     }
 
-    /// Whether a member has a data directory, and returns with it, or has done so.
+    /// Whether a member has a data directory with which it may return, or has already returned.
     pub(in crate::engine) fn may_return(&self, node: NodeId) -> bool {
         // A directory may name a process that this node has never met.
         self.peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
@@ -399,11 +405,11 @@ impl Node {
             || self.directories.others.values().any(|other| other.returned.processes.contains(&node))
     }
 
-    /// The linked node that has returned with the data directory of this process, which has ended.
+    /// The linked node that now uses the data directory of `process`, which has ended.
     pub(super) fn holder_of(&self, process: NodeId) -> Option<(NodeId, &Other)> {
         let holds = |other: &Other| !other.is_refused() && other.returned.processes.contains(&process);
         let holders = self.linked_directories().filter(|(_, other)| holds(other));
-        // The link to an earlier process lasts a while after its end.
+        // Prefer the newest link, because a link outlives its process for a while.
         holders.max_by_key(|&(node, _)| self.peers.get(node).map(|peer| peer.linked_us))
     }
 
@@ -422,7 +428,7 @@ impl Node {
             && !self.controller.is_lost(self.facts.now, node)
     }
 
-    /// Whether a node belongs to a cluster that it is not in at the moment.
+    /// Whether `node` has announced a directory that held a cluster's data when its process started.
     pub(in crate::engine) fn has_home(&self, node: NodeId) -> bool {
         self.directories.of(node).is_some_and(|other| other.returned.incarnation.0 != 0)
     }

@@ -14,7 +14,7 @@ const CHANNEL: &[u8] = b"cluster.events";
 impl Node {
     /// Publishes the changes of this table, unless this node has only just entered the cluster.
     pub(in crate::engine) fn tell_changes(&mut self, before: &Table, table: &Table) {
-        // Subscribers to patterns don't count: they expect the messages of programs.
+        // Pattern subscribers don't receive these events, because they expect only messages from applications.
         let listeners = self.registry().listeners(Kind::Channel, CHANNEL);
         if listeners == 0 || before.incarnation != table.incarnation {
             return;
@@ -28,8 +28,8 @@ impl Node {
     }
 }
 
-/// The events between two tables, as JSON without the time. The source of a member's event is `me`; of a copy's
-/// event, the node that has the copy.
+/// The events between two tables, as JSON fields without the timestamp. The source of a membership event is `me`. The
+/// source of a replica event is the node that sent or received the replica.
 fn changes(before: &Table, table: &Table, me: NodeId) -> Vec<String> {
     let name = |node: NodeId| {
         let member = table.members.get(&node).or_else(|| before.members.get(&node));

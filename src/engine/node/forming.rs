@@ -1,17 +1,18 @@
-//! Whether a node without a cluster forms one, judged by the answers of its seeds' addresses.
+//! Decides whether a node without a cluster forms one, based on the answers from its seed addresses.
 //!
-//! The rules, each for a fault that it excludes:
-//! - Most of the addresses that the seeds resolve to, this node's own among them, have to answer that they know of no
-//!   cluster. A node that reaches too few of them may be cut off from the cluster that it belongs to.
-//! - A seed that is in a cluster, or that refuses this node, keeps it from forming another one.
-//! - Of the nodes that could, the one with the lowest address forms the cluster. The others give it time.
+//! These rules keep a node from forming a second cluster:
+//! - A majority of the addresses that the seeds resolve to, counting this node's own, must answer that they know of no
+//!   cluster. A node that reaches fewer may be cut off from its cluster.
+//! - The node forms no cluster if a seed is already in one, or refuses this node.
+//! - Among the candidates, the node with the lowest address forms the cluster. The others wait for it for a limited
+//!   time.
 //! - A node without seeds, or whose only seed is its own literal address, is meant to run alone.
 
 use std::collections::BTreeSet;
 use std::fmt;
 use std::net::SocketAddr;
 
-/// Addresses that have not answered yet are waited for this long once most others have.
+/// How long to wait for silent addresses once a majority has answered.
 const SILENCE_US: u64 = 3_000_000;
 /// Time that each node with a lower address gets to form the cluster.
 const TURN_US: u64 = 2_000_000;
@@ -77,13 +78,13 @@ pub enum Reason {
     Turn(SocketAddr),
     /// Enough nodes have returned with their data directories, and elect a leader.
     Election,
-    /// The data folder is of another cluster than the one that the seeds are in.
+    /// The data directory belongs to a different cluster than the seeds do.
     OtherCluster,
-    /// The cluster of the data folder may have continued without this node.
+    /// The data directory's cluster may have continued without this node.
     Members {
         /// Members that have not returned.
         missing: usize,
-        /// Whether the data folder is a copy.
+        /// Whether the data directory is a copy.
         is_copy: bool,
     },
 }
@@ -121,7 +122,7 @@ impl fmt::Display for Reason {
     }
 }
 
-/// Decides, from one round of answers to the next.
+/// The state that the decision to form a cluster keeps between rounds of answers.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Forming {
     /// Since when enough nodes have answered without a break.

@@ -1,4 +1,5 @@
-//! The partition table at this node: accepting a newer one, entering an incarnation, sending it to the others.
+//! Installs partition tables on this node: validates newer tables, switches incarnations, and sends tables to other
+//! members.
 
 use super::{Node, Output};
 use crate::engine::ids::{Epoch, Incarnation, NodeId, TableVersion};
@@ -10,7 +11,7 @@ use std::sync::Arc;
 
 /// Interval of the warning that another cluster was met.
 const STRANGER_TOLD_EVERY_US: u64 = 60_000_000;
-/// How far ahead of this node's table another member's can be: no node misses so many entries.
+/// The maximum plausible lead of another member's table version. No node misses this many entries.
 const VERSIONS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Checks that a table of a later incarnation can result from a takeover of this cluster.
@@ -30,8 +31,9 @@ impl Node {
         mine.0 != 0 && !mine.same_lineage(incarnation)
     }
 
-    /// Whether a table is of the incarnation that a survivor began when the majority was lost for good (see
-    /// [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss)), with this node or while it was away.
+    /// Whether `table` belongs to an incarnation that a survivor started after the majority was permanently lost (see
+    /// [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss)), and lists this node. This node may have been
+    /// away at the time.
     pub(in crate::engine) fn is_survived_by(&self, table: &Table) -> bool {
         let (me, mine) = (self.facts.me, &self.facts.table);
         mine.incarnation.0 != 0
@@ -43,15 +45,15 @@ impl Node {
             })
     }
 
-    /// Whether other members have continued as the incarnation of this table, and count on copies here. Small clusters don't
-    /// (see [`Table::after_takeover`]).
+    /// Whether `table`, from a new incarnation that other members started, relies on replicas that this node holds.
+    /// That is never so in a small cluster (see [`Table::after_takeover`]).
     fn is_counted_on(&self, table: &Table) -> bool {
         let mine = &self.facts.table;
         let is_own = |process: &NodeId| *process == self.facts.me || self.processes().contains(process);
         let counts = |(theirs, mine): (&Arc<Assignment>, &Arc<Assignment>)| {
             let former = theirs.former.iter().map(|former| &former.node);
             theirs.isr.iter().chain(former).any(is_own)
-                // Records that it has received as a learner.
+                // The table may also rely on records that this node has received as a learner.
                 || theirs.since.iter().any(|(node, since)| is_own(node) && mine.since.get(node) == Some(since))
         };
         mine.incarnation.0 != 0
@@ -72,9 +74,11 @@ impl Node {
             || carried.is_some_and(|survivor| mine.same_lineage(theirs.offshoot(survivor)))
     }
 
-    /// The table that this node has for another one, if that has an older one. A node of another cluster
-    /// may abandon that for this one; if both nodes would do so, the one with the lower incarnation does. Only
-    /// members send a table to others, and nodes that return with the folder of one.
+    /// Returns the table to send to a peer that is at `incarnation` and `version`, if the peer needs one.
+    ///
+    /// A peer in another cluster may get the table too, and abandon its cluster. If both clusters are provisional, the
+    /// one with the lower incarnation is abandoned. Only members send tables, and nodes that return with a member's
+    /// directory.
     pub(in crate::engine) fn newer_table_than(
         &self,
         incarnation: Incarnation,
@@ -94,7 +98,7 @@ impl Node {
         tracing::warn!(%from, fault, "rejected an invalid partition table");
     }
 
-    /// Whether a version of this incarnation's table is further ahead than is possible.
+    /// Whether `version` is implausibly far ahead of this node's table in the same incarnation.
     pub(in crate::engine) fn is_unheard_of(&self, version: TableVersion) -> bool {
         let mine = &self.facts.table;
         mine.incarnation.0 != 0 && version.0 > mine.version.0.saturating_add(VERSIONS_AHEAD_MAX)
@@ -108,8 +112,8 @@ impl Node {
         }
     }
 
-    /// Sends the table in force to all members: the step from `before`, if that contains all changes.
-    /// Removed members get it as well: a leaving node waits for it before it stops.
+    /// Sends the current table to all members that are not down, as a delta from `before` if a delta can express all
+    /// changes. Members that were just removed get it too, because a leaving node waits for that table before it stops.
     pub(in crate::engine) fn push_table(&mut self, before: Option<&Table>, table: &Table) {
         let me = self.facts.me;
         let step = before.and_then(|before| TableStep::between(before, table));
@@ -126,8 +130,8 @@ impl Node {
         }
     }
 
-    /// Whether to accept a table that `from` has sent; if so, whether it is of another cluster, for which this node
-    /// abandons its own.
+    /// Decides whether to consider a table that `from` has sent. Returns `None` to reject it, and `Some(true)` if it is
+    /// from another cluster for which this node abandons its own.
     pub(in crate::engine) fn wants_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
         let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
         if table.incarnation.0 == 0 || (is_foreign && !self.may_turn_to(from, table.incarnation)) {
@@ -150,14 +154,15 @@ impl Node {
         Some(is_foreign)
     }
 
-    /// Whether to install a whole table: it is newer than the one in force, or of another cluster.
+    /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
     pub(in crate::engine) fn takes_table(&mut self, table: &Table) -> bool {
         let is_first = self.facts.table.incarnation.0 == 0;
         (!is_first || self.takes_first_table(table))
             && (self.is_foreign(table.incarnation) || table.supersedes(&self.facts.table))
     }
 
-    /// The table that a step leads to. Asks for the whole table if earlier steps are missing here.
+    /// Applies the delta `step` to a clone of the current table. Requests the whole table instead if earlier deltas are
+    /// missing.
     pub(in crate::engine) fn step_of(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
         let mine = &self.facts.table;
         if step.version <= mine.version {
@@ -202,8 +207,8 @@ impl Node {
         self.takes_time_with(Some(from), table)
     }
 
-    /// Whether to install a table that comes from the Raft log. It may be that of a cluster that this node has just
-    /// abandoned.
+    /// Whether to install a table from the Raft log. The log may still deliver tables of a cluster that this node has
+    /// just abandoned.
     pub(in crate::engine) fn takes_committed(&mut self, table: &Arc<Table>) -> bool {
         if let Some(recovery) = &mut self.recovery {
             recovery.applied(table);
@@ -214,12 +219,12 @@ impl Node {
             && self.takes_time_with(None, table)
     }
 
-    /// A table is about to come into force.
+    /// Prepares for `table`, which is about to be installed.
     pub(in crate::engine) fn prepares_for(&mut self, table: &Table) {
         self.has_begun = table.has_begun();
         if self.facts.table.incarnation.0 == 0 {
             self.note_first_table(table);
-            // Until now, gossip may have been that of another cluster.
+            // Join the members' gossip, because until now this node may have gossiped with another cluster.
             for member in table.members.values().filter(|member| self.peers.linked(member.node)) {
                 let id = GossipId { node: member.node, generation: 0, quic: member.quic };
                 self.membership.join(self.facts.now, id);
@@ -227,14 +232,15 @@ impl Node {
         }
     }
 
-    /// The node uses this table from now on, as all its lanes do already. Returns whether the set of
-    /// live members has changed.
+    /// Makes `table` the node's current table, after all lanes have installed it. Returns whether the set of live
+    /// members has changed.
     pub(in crate::engine) fn goes_by(&mut self, before: &Table, table: Arc<Table>) -> bool {
         self.peers.table_version = table.version;
         self.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
         self.facts.set_table(table.clone());
         for (&node, member) in &table.members {
-            // Members that are down, too: another process at their address proves that they are gone for good.
+            // Keep dialing members that are down: another process answering at their address proves that they have
+            // ended.
             self.maintain(node, member.quic);
             if member.status == MemberStatus::Down && before.is_live(node) {
                 let served = before.partitions.iter().filter(|held| held.primary == node).count();
@@ -273,7 +279,7 @@ impl Node {
         }
         self.outputs.push_back(Output::TableChanged);
         self.marks.retain_notes(|voter| table.member_of(voter).is_some());
-        // Nodes that return learn from this that the voters keep their Raft logs.
+        // Announce the level, from which returning nodes learn whether voters resume their Raft logs.
         self.change_directory(|_, store| store.level = table.level);
         let now = self.facts.now;
         self.controller.table_installed(now, &table);
@@ -287,8 +293,8 @@ impl Node {
         live(before) != live(&table)
     }
 
-    /// Leaves the incarnation before that of `table`. Returns whether the copies here are kept: survivors of a
-    /// takeover keep them, a node that was left behind starts without data.
+    /// Leaves the current incarnation for that of `table`. Returns whether this node keeps its replicas. Survivors of a
+    /// takeover keep them, while a node that was left behind starts without data.
     pub(in crate::engine) fn turns_to(&mut self, table: &Table) -> bool {
         let former = self.facts.table.incarnation;
         let begins = table.carried_by == Some(self.facts.me);

@@ -1,7 +1,7 @@
 //! Applies agreed entries to the partition table.
 //!
-//! The rest of the system relies on every check here: whatever a controller proposes, late, twice or while another
-//! one leads, the table stays consistent.
+//! The rest of the system relies on every check here. The table must stay consistent even if a proposal arrives late,
+//! arrives twice, or comes from a deposed leader.
 
 use super::{
     Assignment, COPIES_MAX, CopyCounts, Former, MEMBER_COUNT_MAX, MapDefinition, Member, MemberStatus,
@@ -33,7 +33,7 @@ impl Table {
         Applied { version: self.version, applied, skipped: entry.len() - applied }
     }
 
-    /// Applies one change without counting a version. Returns whether it had an effect.
+    /// Applies one change without advancing the version. Returns whether it had an effect.
     pub(crate) fn apply_change(&mut self, change: &TableChange) -> bool {
         match change {
             TableChange::PutMember(member) => {
@@ -65,8 +65,8 @@ impl Table {
                 self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
                     let fits = take_learner(assignment, *node);
                     if fits {
-                        // It may be the only learner that received the writes since, so the eligible replicas may
-                        // lack them.
+                        // The removed learner may be the only one that has the writes which the eligible replicas lack,
+                        // so the partition can no longer be recovered from them.
                         assignment.former.clear();
                     }
                     fits
@@ -76,7 +76,7 @@ impl Table {
                 self.complete(*partition, *epoch, *node, *since)
             }
             TableChange::RemoveReplica { partition, epoch, node } => {
-                // It was a backup until now, so its log is a prefix of the primary's.
+                // The replica was in sync until now, so its log is a prefix of the primary's.
                 self.may_remove(*partition, *node) && self.remove_copy(*partition, *epoch, *node, true)
             }
             TableChange::RemoveLagging { partition, epoch, node, sound } => {
@@ -235,7 +235,7 @@ impl Table {
         let Some(member) = self.members.get(&node) else { return false };
         let deserted = member.status == MemberStatus::Leaving && self.successors().next().is_none();
         if deserted {
-            // No other member can take its copies, and it leaves in any case: the table should show that.
+            // No other member can take its replicas, but the node leaves anyway, so remove them from the table.
             let held = self.partitions.iter_mut().filter(|assignment| assignment.holds(node));
             for assignment in held.map(Arc::make_mut) {
                 take(&mut assignment.isr, node);
@@ -285,7 +285,7 @@ impl Table {
     }
 
     fn complete(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, since: TableVersion) -> bool {
-        // A report of a dead primary comes too late: the copy may already have been asked to seal.
+        // Ignore a report from a dead primary: the learner may already have been asked to seal.
         let vouched = self.primary_is_live(partition) && self.is_live(node);
         let needed = self.copies_needed();
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
@@ -295,8 +295,8 @@ impl Table {
                 assignment.isr.push(node);
                 assignment.former.retain(|former| former.node != node);
                 if assignment.isr.len() >= needed {
-                    // At once, not at the end of the entry: the copy received writes, and the same entry may remove
-                    // it again.
+                    // Clear them now instead of at the end of the entry. The new replica has received writes that they
+                    // lack, and the same entry may remove it again.
                     assignment.former.clear();
                 }
             }
@@ -304,7 +304,7 @@ impl Table {
         })
     }
 
-    /// Invariant (f): whether enough live complete copies remain without that of `node`.
+    /// Invariant (f): whether enough live in-sync replicas remain without `node`.
     fn may_remove(&self, partition: PartitionId, node: NodeId) -> bool {
         let Some(assignment) = self.assignment(partition) else { return false };
         let remaining = assignment.isr.iter().filter(|&&other| other != node && self.is_live(other)).count();
@@ -312,8 +312,7 @@ impl Table {
         remaining >= needed.max(1)
     }
 
-    /// Removes a backup from the in-sync set. If it is `sound`, the partition may be recovered from it until another
-    /// copy is complete.
+    /// Removes a replica other than the primary from the in-sync set. If it is `sound`, it becomes an eligible replica.
     fn remove_copy(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, sound: bool) -> bool {
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
             let removed = assignment.primary != node && take(&mut assignment.isr, node);
@@ -371,7 +370,7 @@ impl Table {
         })
     }
 
-    /// An offline partition continues with copies that nodes have brought back.
+    /// Brings an offline partition back from the replicas of restarted nodes.
     fn bring_back(&mut self, partition: PartitionId, epoch: Epoch, isr: &[NodeId]) -> bool {
         let is_back = self.level >= Level(3)
             && self.is_dead(partition)
@@ -387,8 +386,8 @@ impl Table {
         })
     }
 
-    /// An offline partition continues with the copies of in-sync replicas. The `absent` ones have every write that was
-    /// acknowledged so far, so they stay eligible until another copy is complete.
+    /// Brings an offline partition back from in-sync replicas that have restarted. The `absent` replicas have every
+    /// write acknowledged so far, so they stay eligible until another replica is complete.
     fn resume(
         &mut self,
         partition: PartitionId,

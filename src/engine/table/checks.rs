@@ -84,7 +84,7 @@ impl Table {
         if !holders.iter().all(|node| self.members.contains_key(node)) {
             return fail("a copy on a node that is no member");
         }
-        // A primary that was the last to leave has taken its copy with it; any other is in sync.
+        // The primary must be in sync, unless it has left the cluster as the last node with a replica.
         if self.members.contains_key(&assignment.primary) && !assignment.isr.contains(&assignment.primary) {
             return fail("the primary is not in sync");
         }
@@ -97,8 +97,8 @@ impl Table {
         Ok(())
     }
 
-    /// Checks this table, and that it may follow `before`, which has passed the checks: directly or some entries
-    /// later. Assignments that both share are not checked again, unless the members have changed.
+    /// Checks this table, and that it is a valid successor of `before`, one or more entries later. `before` must have
+    /// passed the checks. Assignments that both tables share are only checked again if the members have changed.
     ///
     /// # Errors
     /// A description of the fault, for a human.

@@ -1,8 +1,8 @@
 //! How a partition table is encoded.
 //!
-//! At [`Level::FIRST`] these are the fields of the first released build, in its order. A table of a later level
-//! begins with an incarnation of 0, which no table in force has, and its level, which determines the fields that
-//! follow.
+//! At [`Level::FIRST`], the encoding has the fields and field order of the first release. At later levels it starts
+//! with a marker, an incarnation of 0, which no installed table has. The level comes next, and determines the fields
+//! that follow.
 
 use super::{Assignment, ClusterSettings, MapDefinition, Member, Stores, Table};
 use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion};
@@ -15,11 +15,11 @@ use std::sync::Arc;
 
 /// Fields of a table at the first level.
 const FIELD_COUNT: usize = 9;
-/// The fields that precede them at later levels: the mark and the level.
+/// Leading fields at later levels: the marker and the level.
 const HEAD_COUNT: usize = 2;
-/// The fields that follow them from level 3 on.
+/// Trailing fields added in level 3.
 const THIRD_COUNT: usize = 3;
-/// The fields that follow those from level 4 on.
+/// Trailing fields added in level 4.
 const FOURTH_COUNT: usize = 1;
 
 impl Serialize for Table {

@@ -1,4 +1,5 @@
-//! The first partition table of an incarnation that nodes begin outside of Raft.
+//! Builds the first partition table of a new incarnation. Nodes start an incarnation outside of Raft, when the old Raft
+//! group can't continue.
 
 use super::{Assignment, Member, MemberStatus, Table, TableChange};
 use crate::engine::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
@@ -6,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 impl Table {
-    /// The partition table of the incarnation that `survivor`, the survivor of a small cluster, begins with its own
-    /// copies. The copies of the other members are void in it, even if those come back, and no node may count on
-    /// them: they are no longer named. Partitions that `survivor` has no complete copy of begin empty.
+    /// The first table of the incarnation in which `survivor` takes over a small cluster with only its own replicas.
+    /// The table no longer lists the replicas of other members, so no node relies on them even if those members return.
+    /// Partitions for which `survivor` is not an in-sync replica start empty.
     pub fn after_takeover(&self, incarnation: Incarnation, survivor: NodeId) -> Table {
         let mut table = self.clone();
         table.apply(&[TableChange::NewIncarnation(incarnation)]);
@@ -30,22 +31,22 @@ impl Table {
         table
     }
 
-    /// The partition table of the incarnation that `survivor` begins with all members that `survive`, when most are
-    /// lost for good. Partitions that only the others held are offline in it; the rest continues as after any
-    /// failure.
+    /// The first table of the incarnation that `survivor` starts after a majority is permanently lost. It continues
+    /// with the members for which `survives` is true. Partitions that only the lost members held are offline; the rest
+    /// continue as after any failure.
     pub fn survived_by(
         &self,
         incarnation: Incarnation,
         survivor: NodeId,
         survives: impl Fn(NodeId) -> bool,
     ) -> Table {
-        // A majority that includes the lost members would never answer.
+        // Stop requiring a majority, which could never be reached without the lost members.
         let former = Table { ever_three: false, ..self.clone() };
         former.carried_on(incarnation, survivor, survives)
     }
 
-    /// The partition table of the incarnation that `survivor` begins with all members that `survive`. The other members are
-    /// down in it, and may return with their data directories.
+    /// The first table of the incarnation that `survivor` starts with the members for which `survives` is true. The
+    /// other members are marked down, and may return with their data directories.
     pub fn carried_on(
         mut self,
         incarnation: Incarnation,
@@ -70,8 +71,9 @@ impl Table {
         self
     }
 
-    /// The table with which `member`, a new process with the voter id `voter`, continues after all members have stopped. The
-    /// earlier members are down in it, and the partitions are offline until nodes have returned with their copies.
+    /// The table with which `member`, a new process with the voter id `voter`, restarts the cluster after all members
+    /// have stopped. All earlier members are marked down, and partitions are offline until nodes return with their
+    /// replicas.
     pub fn reunited_by(&self, incarnation: Incarnation, member: Member, voter: VoterId) -> Table {
         let carried_by = Some(member.node);
         let swaps = BTreeMap::new();
@@ -87,7 +89,7 @@ impl Table {
         table
     }
 
-    /// The table with which the only node of a cluster continues as the new process `member`. Its partitions begin a new
+    /// The table with which a single-node cluster restarts as the new process `member`. Its partitions begin a new
     /// epoch.
     pub fn resumed_by(&self, incarnation: Incarnation, member: Member, voter: VoterId) -> Table {
         let node = member.node;

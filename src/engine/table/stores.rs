@@ -1,4 +1,5 @@
-//! The data directories of the members, and the Raft voters that they are.
+//! The part of the partition table that maps members to the voter ids of their data directories, and lists the Raft
+//! voters.
 
 use super::apply::is_distinct;
 use super::{Member, MemberStatus, Table};
@@ -36,7 +37,7 @@ impl Table {
         self.stores.of.contains_key(&node)
     }
 
-    /// Whether another process is live with the data directory of this member.
+    /// Whether a different live member uses the data directory of `node`.
     pub fn has_successor(&self, node: NodeId) -> bool {
         let is_successor = |member: &Member| member.node != node && member.status != MemberStatus::Down;
         !self.stores.of.is_empty() && self.processes_of(self.voter_of(node)).any(is_successor)
@@ -54,7 +55,7 @@ impl Table {
         if self.level < Level::DURABLE || self.is_retired(node) {
             return false;
         }
-        // A request of a process that has ended may come late. It must not displace the process that runs.
+        // A request from a process that has ended may arrive late. It must not displace the running process.
         let is_live = |other: &Member| other.node != node && other.status != MemberStatus::Down;
         if member.status != MemberStatus::Down && self.processes_of(voter).any(is_live) {
             return false;
