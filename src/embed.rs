@@ -1,4 +1,4 @@
-//! A node inside a Rust program.
+//! Runs a cluster node inside a Rust program.
 //!
 //! ```no_run
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -13,7 +13,8 @@
 //! # }
 //! ```
 //!
-//! The node runs on its own thread. Its handles may be used from any runtime.
+//! The node runs on its own thread. Its handles send calls to that thread over a channel, so they can be used from any
+//! async runtime.
 
 use crate::config::NodeConfig;
 use crate::drivers::node::reply_queue::ReplyQueue;
@@ -70,26 +71,26 @@ impl NodeBuilder {
         Ok(self)
     }
 
-    /// The cluster's name, at most 64 bytes. Nodes with different names refuse each other; a node without a name
-    /// accepts all.
+    /// Sets the cluster's name, at most 64 bytes. Nodes with different cluster names refuse to connect to each other. A
+    /// node without a cluster name accepts any name.
     pub fn cluster(mut self, name: impl Into<String>) -> NodeBuilder {
         self.config.cluster_name = Some(name.into());
         self
     }
 
-    /// The node's name for display.
+    /// Sets the node's display name.
     pub fn name(mut self, name: impl Into<String>) -> NodeBuilder {
         self.config.name = Some(name.into());
         self
     }
 
-    /// The node's failure domain.
+    /// Sets the node's failure domain, such as a rack or a site.
     pub fn zone(mut self, zone: impl Into<String>) -> NodeBuilder {
         self.config.zone = Some(zone.into());
         self
     }
 
-    /// The cluster's secret, read from a file.
+    /// Reads the cluster's secret from a file.
     ///
     /// # Errors
     /// If the file doesn't hold a secret.
@@ -102,23 +103,23 @@ impl NodeBuilder {
         Ok(self)
     }
 
-    /// Number of partitions, if this node forms a new cluster.
+    /// Sets the number of partitions. Only applies if this node forms a new cluster.
     pub fn partitions(mut self, partitions: u16) -> NodeBuilder {
         self.config.cluster.partitions = partitions;
         self
     }
 
-    /// Maximum bytes of entries; 0 means no limit.
+    /// Limits the memory for entries, in bytes; 0 means no limit.
     pub fn max_memory(mut self, bytes: u64) -> NodeBuilder {
         self.config.memory_bytes_max = bytes;
         self
     }
 
-    /// Starts the node on its own thread. Returns when the node listens. With seeds, it joins the cluster in the
-    /// background, and operations wait until it has joined.
+    /// Starts the node on its own thread, and returns once the node is listening. If seeds are configured, the node
+    /// joins the cluster in the background, and operations wait until it has joined.
     ///
     /// # Errors
-    /// [`NodeError`]; nothing is left running then.
+    /// Returns a [`NodeError`] if the node can't start. In that case nothing is left running.
     pub async fn start(self) -> Result<Node, NodeError> {
         self.config.check().map_err(|conflict| NodeError::Config(conflict.to_string()))?;
         let (started, start) = oneshot::channel();
@@ -137,7 +138,7 @@ impl NodeBuilder {
 /// The reason why a node could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The configuration contradicts itself.
+    /// The configuration is invalid, or two settings conflict.
     #[error("{0}")]
     Config(String),
     /// The node could not be started.
@@ -148,8 +149,8 @@ pub enum NodeError {
     Thread(String),
 }
 
-/// A running node. Dropping it stops the node at once, as a crash would; [`Node::shutdown`] hands
-/// its partitions over first.
+/// A running node. Dropping it stops the node immediately, like a crash. Call [`Node::shutdown`] to hand its partitions
+/// over to other nodes first.
 #[derive(Debug)]
 pub struct Node {
     addresses: Addresses,
@@ -159,7 +160,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// Builds a node.
+    /// Returns a builder with the default settings.
     pub fn builder() -> NodeBuilder {
         NodeBuilder::default()
     }
@@ -169,7 +170,7 @@ impl Node {
         &self.addresses
     }
 
-    /// The node's QUIC address: a seed for clients and for other nodes.
+    /// The node's QUIC address, which clients and other nodes can use as a seed.
     pub fn client_address(&self) -> SocketAddr {
         self.addresses.quic
     }
@@ -195,7 +196,7 @@ impl Node {
         Ok(Map::new(self.caller.clone(), map))
     }
 
-    /// The unnamed map, which Redis clients see.
+    /// A handle to the unnamed map, which is the map that Redis clients see.
     pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, LocalCaller> {
         Map::new(self.caller.clone(), MapId(0))
     }
@@ -208,14 +209,14 @@ impl Node {
     /// Runs a command on the unnamed map. The first argument is the command's name.
     ///
     /// # Errors
-    /// Any [`Error`]; [`Error::write_outcome`] says whether a write was done. If a write has keys of several slots
-    /// and one of them holds a lock, the other keys may have been written.
+    /// Any [`Error`]. [`Error::write_outcome`] tells whether a failed write was applied. If a write spans several slots
+    /// and one of its keys holds a lock, the other keys may have been written.
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
         self.caller.call(MapId(0), args).await
     }
 
-    /// Publishes a message to a channel, for subscribers at all nodes. Returns the number of subscriptions that it
-    /// was passed to.
+    /// Publishes a message to a channel's subscribers on all nodes. Returns the number of subscriptions that the
+    /// message was passed to.
     ///
     /// # Errors
     /// Any [`Error`]. After [`Error::InDoubt`] some subscribers may have received the message.
@@ -223,10 +224,11 @@ impl Node {
         subscription::receivers(self.command(&[b"PUBLISH", channel.as_ref(), payload.as_ref()]).await?)
     }
 
-    /// Subscribes to channels: to all messages that are published to them at any node from now on.
+    /// Subscribes to channels. The subscription receives the messages that are published to them from now on, on any
+    /// node.
     ///
     /// # Errors
-    /// If a name is too long, or the node has ended.
+    /// Fails if a channel name is too long, or if the node has stopped.
     pub async fn subscribe<C: AsRef<[u8]>>(
         &self,
         channels: impl IntoIterator<Item = C>,
@@ -281,7 +283,7 @@ enum Call {
     Subscribe { listener: Listener, reply: oneshot::Sender<Result<(), Error>> },
 }
 
-/// The request for a subscription, as the node's thread gets it.
+/// A request to subscribe, sent to the node's thread.
 #[derive(Debug)]
 struct Listener {
     kind: Kind,
@@ -290,8 +292,8 @@ struct Listener {
     ended: oneshot::Receiver<()>,
 }
 
-/// The reply sink of a subscription. The subscription's task owns the feed: it ends with the task, even while others
-/// still hold this sink.
+/// The reply sink of a subscription. It holds a weak reference, so that the feed is dropped when the subscription's
+/// task ends, even if the sink is still referenced elsewhere.
 struct FeedSink(Weak<Feed>);
 
 impl ReplySink for FeedSink {
@@ -380,11 +382,11 @@ fn run(
         let _ = started.send(Ok(node.addresses().clone()));
         tokio::task::spawn_local(take_calls(node.core().clone(), requests));
         let mut end_reason = node.core().end_reason();
-        // Nothing may be borrowed while the node stops.
+        // Drop the watch channel's guard, so that it isn't held while the node stops.
         let has_ended = async { end_reason.wait_for(Option::is_some).await.map(drop) };
         let done = tokio::select! {
             done = stopping => done.ok(),
-            // Its data folder can't be written. What it executes from now on would be lost.
+            // The data directory can no longer be written, so any further write would be lost.
             _ = has_ended, if node.core().keeps_data() => {
                 node.stop().await;
                 return;
@@ -402,7 +404,7 @@ async fn drain(node: &RunningNode) -> bool {
     node.drain(|held| tracing::info!(held, "handing partitions over")).await
 }
 
-/// Runs the calls of all handles until they are dropped.
+/// Executes the calls from all handles, until the last handle is dropped.
 async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
     let sink = ReplyQueue::new();
     let number = core.open_sink(|_| sink.clone());
@@ -457,7 +459,7 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
         if let Some(owed) = owed
             && core.settled(owed).await.is_err()
         {
-            // The callers learn that the outcome is unknown.
+            // The journal failed. Dropping the reply channels gives the callers `Error::InDoubt`.
             replies.clear();
         }
         for (reply_to, reply) in replies.drain(..) {
@@ -491,7 +493,7 @@ async fn open_map(
     reply: oneshot::Sender<Result<MapId, Error>>,
 ) {
     let opened = maps::open(core.clone(), &name, defaults).await;
-    // Its number must not be given to another map after a power cut.
+    // Wait until the new map is on disk, so that its id can't be given to another map after a power failure.
     let opened = if core.all_settled().await.is_ok() { opened } else { Err(Error::InDoubt) };
     let _gave_up = reply.send(opened);
 }

@@ -1,27 +1,27 @@
-//! Errors of commands, as clients and embedding programs get them.
+//! The errors that commands return, both to QUIC clients and to programs that embed a node.
 
 use crate::engine::message::Unavailable;
 use crate::engine::op::Fate;
 
 /// The reason why a command failed.
 ///
-/// [`Error::write_outcome`] says for each variant whether a write was done.
+/// Use [`Error::write_outcome`] to find out whether a failed write was applied.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The partition was moving to another primary until the deadline passed.
+    /// The partition was still moving to another primary when the deadline passed.
     #[error("try again: the partition is changing hands, or the node waits for its data")]
     TryAgain,
-    /// Fewer live replicas than the cluster requires for a write.
+    /// The partition has fewer live replicas than the cluster requires for a write.
     #[error("fewer live copies than a write needs")]
     NoReplicas,
-    /// The cluster has no majority, or the key's partition has no primary. That includes an offline partition, unless
-    /// the client [tells it apart](crate::ClientConfig::tell_offline).
+    /// The cluster has no quorum, or the key's partition has no primary. An offline partition also causes this error,
+    /// unless the client [asks for a separate one](crate::ClientConfig::tell_offline).
     #[error(
         "the cluster is down: no majority, or no primary, or the key's partition is offline (see `ringdove status`)"
     )]
     ClusterDown,
-    /// Memory is full and the policy evicts nothing.
+    /// Memory is full, and the eviction policy can't free any.
     #[error("out of memory: {0}")]
     OutOfMemory(String),
     /// The key holds a value of a type that the operation doesn't support.
@@ -33,10 +33,10 @@ pub enum Error {
     /// Any other error reply: the command itself is wrong. Holds the text of the reply.
     #[error("{0}")]
     Command(String),
-    /// The key, the value or the whole request is larger than accepted.
+    /// The key, the value or the whole request exceeds the size limit.
     #[error("too large: {0}")]
     TooLarge(String),
-    /// The cluster doesn't know the map, or no longer does.
+    /// The map doesn't exist in the cluster, or no longer exists.
     #[error("no such map")]
     UnknownMap,
     /// The map can't be created: an invalid name, or too many maps.
@@ -51,7 +51,7 @@ pub enum Error {
     /// The client, or the node that this handle belongs to, has been shut down.
     #[error("shut down")]
     ShutDown,
-    /// The write was sent, and its outcome is unknown: it may or may not have been done.
+    /// The write was sent, but its outcome is unknown: it may or may not have been applied.
     #[error("in doubt: the write may or may not have been done")]
     InDoubt,
     /// The key or value can't be encoded.
@@ -63,8 +63,9 @@ pub enum Error {
     /// The command ran, but its reply isn't of the expected kind.
     #[error("unexpected reply: {0}")]
     UnexpectedReply(String),
-    /// The key's partition is offline, and not expected back. Only for a client that
-    /// [tells it apart](crate::ClientConfig::tell_offline) from [`Error::ClusterDown`].
+    /// The key's partition is offline (no live node has all of its data) and is not expected to return. A client only
+    /// returns this error if it [opts in](crate::ClientConfig::tell_offline); otherwise it returns
+    /// [`Error::ClusterDown`].
     #[error(
         "a partition is offline: no live node has all of its data. If the nodes that had it are gone for good, see \
          `ringdove accept-loss --help`"
@@ -72,19 +73,19 @@ pub enum Error {
     Offline,
 }
 
-/// Whether a write that failed was done.
+/// Whether a write that returned an error was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// The write was not done, and won't be.
+    /// The write was not applied, and never will be.
     NotDone,
-    /// The write was done; only its result could not be used.
+    /// The write was applied, but its result could not be decoded.
     Done,
-    /// The write may have been done.
+    /// The write may or may not have been applied.
     Unknown,
 }
 
 impl Error {
-    /// Whether the write that failed with this error was done. Meaningless for a read.
+    /// Returns whether the write that failed with this error was applied. The result is meaningless for a read.
     pub fn write_outcome(&self) -> WriteOutcome {
         match self {
             Error::TryAgain
@@ -107,8 +108,7 @@ impl Error {
         }
     }
 
-    /// The error of a command that its partition hasn't answered; `None` if the partition has
-    /// answered.
+    /// Converts a command's `Fate` to an error. Returns `None` if the partition answered the command.
     pub(crate) fn of_fate(fate: Fate) -> Option<Error> {
         match fate {
             Fate::Answered => None,
@@ -137,8 +137,8 @@ impl Error {
     }
 }
 
-/// Whether an error says that an argument is too long. Other errors may quote the command, so the
-/// whole beginning is compared.
+/// Whether an error message says that an argument is too long. Other errors may quote user input that contains the same
+/// phrase, so the text before the phrase must consist of lowercase words only.
 fn is_too_large(error: &str) -> bool {
     let what = error.split_once(" exceeds maximum allowed size").map(|(what, _)| what);
     what.is_some_and(|what| what.bytes().all(|byte| byte == b' ' || byte.is_ascii_lowercase()))

@@ -1,16 +1,17 @@
 //! ringdove: a shared pool of memory across machines.
 //!
-//! A distributed in-memory key/value store and cache. Any node answers any key; an acknowledged
+//! A distributed in-memory key/value store and cache. Every node accepts requests for every key, and an acknowledged
 //! write survives the loss of any one node.
 //!
 //! - [`Client`] connects to a cluster over QUIC, and sends each command directly to the primary of its key.
-//! - [`Node`] is a member of a cluster inside your program. [`config`] has all of its settings.
-//! - Both have [`Map`]s, with typed keys and values, counters, locks and scans, and both publish and subscribe.
-//! - [`types`] has the types of their arguments and results.
+//! - [`Node`] runs a cluster member inside your program. The [`config`] module defines its settings.
+//! - Both provide [`Map`]s, which offer typed keys and values, counters, locks and scans. Both also support
+//!   publish/subscribe.
+//! - [`types`] re-exports the types that appear in their arguments and results.
 //!
-//! Hidden modules are internal: `engine` has the logic, `drivers` the I/O, and `sim` runs whole clusters of the same
-//! engine under virtual time. They are public for the project's tests and benchmarks, and may change at any time,
-//! except for the items in [`types`].
+//! The hidden modules are internal: `engine` contains the logic, `drivers` performs the I/O, and `sim` simulates whole
+//! clusters of the same engine in virtual time. They are public only for the project's tests and benchmarks. Apart from
+//! the items re-exported in [`types`], they may change at any time.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
@@ -37,12 +38,12 @@ pub use error::Error;
 pub use map::{Caller, Map};
 pub use subscription::{Event, Message, Subscription};
 
-/// The examples of the manual's page for Rust programs.
+/// Runs the examples in `docs/rust.md` as doctests.
 #[cfg(doctest)]
 #[doc = include_str!("../docs/rust.md")]
 mod manual {}
 
-/// The example of the README.
+/// Runs the example in the README as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 mod readme {}

@@ -1,4 +1,5 @@
-//! Subscriptions of Rust programs, over QUIC or at an embedded node.
+//! Pub/sub subscriptions for Rust programs. The QUIC client and the embedded node both put messages into a `Feed`, and
+//! the program reads them from the matching `Subscription`.
 
 use crate::engine::pubsub::Delivery;
 use crate::engine::resp::Reply;
@@ -8,15 +9,16 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, oneshot};
 
-/// Maximum bytes of messages that wait to be read; further ones are dropped. A single message may be longer.
+/// Maximum size of the unread messages, in bytes. Further messages are dropped, but an empty queue accepts a message of
+/// any size.
 const BYTES_MAX: usize = 32 << 20;
 
-/// A message of a channel.
+/// A message that was published to a channel.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message {
     /// The channel.
     pub channel: Bytes,
-    /// The pattern that the channel matches, for a subscription to patterns.
+    /// The pattern that matched the channel; `None` unless this is a pattern subscription.
     pub pattern: Option<Bytes>,
     /// The published bytes.
     pub payload: Bytes,
@@ -42,16 +44,17 @@ pub(crate) fn receivers(reply: Reply) -> Result<u64, Error> {
 pub enum Event {
     /// A message.
     Message(Message),
-    /// Messages may be missing before this event, but not after it. Possible causes: the node of the subscription was
-    /// lost, and another has taken over; nodes could not reach each other for some time; or the program read messages
-    /// too slowly. A program that builds its state from messages should load that state again.
+    /// Messages published before this event may have been lost. This happens if the subscription's node failed and
+    /// another node took over, if nodes could not reach each other for a while, or if the program read messages too
+    /// slowly. A program that derives state from messages should reload that state; the gap doesn't extend past this
+    /// event.
     MayHaveMissed,
 }
 
 /// A subscription to channels or patterns, which ends when it is dropped. Made by
 /// [`Client::subscribe`](crate::Client::subscribe) and [`Node::subscribe`](crate::Node::subscribe).
 ///
-/// Messages of one publisher arrive in the order in which it sent them. If more than 32 MiB wait to be read, new
+/// Messages from one publisher arrive in the order in which they were sent. If unread messages exceed 32 MiB, new
 /// messages are dropped.
 #[derive(Debug)]
 pub struct Subscription {
@@ -61,8 +64,10 @@ pub struct Subscription {
 }
 
 impl Subscription {
-    /// Waits for the next event. `None` if no more will come: the node has ended, or the runtime on which the client
-    /// was created. The wait may be cancelled without losing an event.
+    /// Waits for the next event. Returns `None` if no more events will arrive, because the embedded node has stopped or
+    /// the client's runtime has shut down.
+    ///
+    /// This method is cancel safe: cancelling it loses no event.
     pub async fn next(&mut self) -> Option<Event> {
         loop {
             {
@@ -134,7 +139,7 @@ impl Feed {
         self.0.news.notify_one();
     }
 
-    /// Records that messages may be missing here.
+    /// Queues `Event::MayHaveMissed`, unless that is already the last event in the queue.
     pub(crate) fn miss(&self) {
         let mut state = self.0.state();
         if state.events.back() != Some(&Event::MayHaveMissed) {

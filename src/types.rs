@@ -1,4 +1,4 @@
-//! Types from internal modules that clients, nodes, maps and settings take or return.
+//! Re-exports of the internal types that appear in the public API of clients, nodes, maps and settings.
 
 pub use crate::drivers::node::serve::{Addresses, StartError};
 pub use crate::drivers::pki::files::FilesError;

@@ -1,4 +1,4 @@
-//! The client's handle, and the retries of a command until it is answered or its deadline passes.
+//! The `Client` handle, and the loop that retries a command until it is answered or its deadline passes.
 
 use super::config::ClientConfig;
 use super::dial::Dial;
@@ -25,9 +25,9 @@ use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout_at};
 
-/// Maximum wait for the version of the partition table that a `Moved` names.
+/// How long to wait for the partition table version that a `Moved` answer refers to.
 const TABLE_WAIT: Duration = Duration::from_millis(250);
-/// The shortest and the longest pause between two tries.
+/// Minimum and maximum backoff between attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 /// Bytes of requests are counted in units of this size, one semaphore permit per unit.
@@ -37,15 +37,15 @@ const REQUEST_BYTES_MAX: usize = frame_bytes_max(VALUE_BYTES_MAX);
 /// Number of in-doubt answers after which a numbered write is not sent again.
 const DOUBTS_MAX: u32 = 4;
 
-/// A client of a cluster. Clones are cheap and share connections. Any task or thread may use it;
-/// its connections run on the tokio runtime on which it was connected.
+/// A client of a cluster. Clones are cheap and share connections. Any task or thread may use the client; its
+/// connections run on the tokio runtime on which `connect` was called.
 ///
-/// Each command goes directly to the primary of its key, and many commands share one connection. A
-/// command that can't be answered now (its partition is moving to another node, or a node died) is
-/// retried until the deadline, unless its partition is offline and not expected back.
-/// Writes to a single partition are numbered, so that a repeated write
-/// runs only once. Other writes (`MSET` or `DEL` of keys of several slots, `FLUSHALL`) run in
-/// parts, and are not sent again once a part may have run.
+/// Each command goes directly to the primary of its key, and many commands share one connection. If a command can't be
+/// answered yet, for example because its partition is moving or a node has failed, the client retries it until the
+/// deadline. A command fails immediately if its partition is offline and not expected to return.
+///
+/// Writes to a single partition carry a sequence number, so a retried write is applied only once. Other writes (`MSET`
+/// or `DEL` across several slots, `FLUSHALL`) run in parts, and are not retried once any part may have run.
 #[derive(Clone)]
 pub struct Client {
     inner: Arc<Inner>,
@@ -78,19 +78,19 @@ enum Success {
 /// A call in progress.
 struct Attempts<'a> {
     call: Call<'a>,
-    /// The partition of its first key.
+    /// The partition of the command's first key.
     partition: Option<PartitionId>,
-    /// Whether it runs only at that partition.
+    /// Whether the command runs only on that partition.
     whole: bool,
-    /// Whether it may be sent again after it may have run.
+    /// Whether it is safe to resend the call even if it may already have run.
     repeatable: bool,
     number: Option<Number<'a>>,
     first_sent: Option<(Instant, SystemTime)>,
-    /// Whether it may have run: it was sent, and no answer says otherwise.
+    /// Whether the call may have run: it was sent, and no answer has ruled that out.
     in_doubt: bool,
     /// Number of in-doubt answers.
     doubts: u32,
-    /// The error of the last try, if the caller should get it.
+    /// The error of the last attempt, to return if the call gives up.
     last: Option<Error>,
     avoided: Vec<SocketAddr>,
     pause: Duration,
@@ -143,12 +143,12 @@ impl Client {
         Ok(client)
     }
 
-    /// Runs a command on the unnamed map, which Redis clients see. An error reply is an `Err`. A command that waits for
-    /// its key (`BLPOP`) has that much more time than others.
+    /// Runs a command on the unnamed map, which is the map that Redis clients see. An error reply is returned as `Err`.
+    /// For a blocking command such as `BLPOP`, the deadline is extended by the command's timeout.
     ///
     /// # Errors
-    /// Any [`Error`]; [`Error::write_outcome`] says whether a write was done. A write that runs in
-    /// parts (keys of several slots, or no key) may be partly done, whatever the error.
+    /// Any [`Error`]. [`Error::write_outcome`] tells whether a failed write was applied. A write that runs in parts
+    /// (because its keys span several slots, or it has no key) may be partly applied after any error.
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
         self.call_map(MapId(0), args).await
     }
@@ -195,8 +195,8 @@ impl Client {
     /// The id of a named map. A map that doesn't exist yet is created with `defaults`.
     ///
     /// # Errors
-    /// [`Error::MapRefused`] if the name is invalid or there are too many maps, and the errors of a
-    /// cluster that can't be reached.
+    /// [`Error::MapRefused`] if the name is invalid or there are too many maps. Also fails if the cluster is
+    /// unavailable.
     pub async fn open_map(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
         if name.is_empty() || name.len() > MAP_NAME_BYTES_MAX {
             return Err(Error::MapRefused(format!("a name has 1 to {MAP_NAME_BYTES_MAX} bytes")));
@@ -357,8 +357,7 @@ impl Attempts<'_> {
             // The link closed in the meantime; the next try dials again.
             return Next::Again(Duration::ZERO);
         };
-        // In doubt until an answer says otherwise, and still in doubt if the deadline ends the
-        // wait.
+        // Mark the call as in doubt before waiting, so that it stays in doubt if the deadline cancels the wait.
         let in_doubt_before = self.in_doubt;
         self.in_doubt = true;
         match pending.answer().await {
@@ -474,8 +473,8 @@ impl Attempts<'_> {
                 self.last = Some(error);
                 Next::Again(self.next_pause())
             }
-            // The command did not run in an earlier try whose answer was lost, either: the primary
-            // would have recognised its number and repeated the first reply.
+            // This error is final. An earlier attempt whose answer was lost can't have run either, or the primary would
+            // have recognised the sequence number and repeated the first reply.
             error => Next::Done(Err(error)),
         }
     }
@@ -497,8 +496,8 @@ impl Attempts<'_> {
     }
 }
 
-/// The time since a moment. The monotonic clock stands still while the machine sleeps, and a request that seems younger
-/// than it is could run twice.
+/// The elapsed time by the monotonic clock or the wall clock, whichever is greater. The monotonic clock stops while the
+/// machine is suspended, and a request that reports too low an age could be applied twice.
 fn age_of((instant, wall): (Instant, SystemTime)) -> Duration {
     instant.elapsed().max(wall.elapsed().unwrap_or_default())
 }

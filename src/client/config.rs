@@ -27,9 +27,11 @@ pub struct ClientConfig {
 }
 
 impl ClientConfig {
-    /// Settings for the cluster that has a member at one of `seeds`, each the `HOST:PORT` of a
-    /// node's QUIC address. Without [`secret`](Self::secret) or [`trust`](Self::trust) the client
-    /// uses the built-in development secret, which only nodes on loopback accept.
+    /// Creates the default settings for the cluster at `seeds`. Each seed is a node's QUIC address, as `HOST:PORT`; one
+    /// reachable seed is enough.
+    ///
+    /// Without [`secret`](Self::secret) or [`trust`](Self::trust), the client uses the built-in development secret,
+    /// which only nodes on loopback accept.
     pub fn new<S: Into<String>>(seeds: impl IntoIterator<Item = S>) -> ClientConfig {
         ClientConfig {
             seeds: seeds.into_iter().map(Into::into).collect(),
@@ -43,16 +45,16 @@ impl ClientConfig {
         }
     }
 
-    /// The cluster's secret.
+    /// Authenticates with the cluster's secret.
     ///
     /// # Errors
-    /// [`TlsError`] if no certificate can be derived from it.
+    /// [`TlsError`] if no certificate can be derived from the secret.
     pub fn secret(self, secret: &Secret) -> Result<ClientConfig, TlsError> {
         Ok(self.trust(Trust::from_secret(secret)?))
     }
 
-    /// Trust from a secret or from certificate files
-    /// ([`Credentials::trust`](crate::config::Credentials::trust)).
+    /// Authenticates with TLS credentials that were derived from a secret or loaded from certificate files (see
+    /// [`Credentials::trust`](crate::config::Credentials::trust)).
     pub fn trust(mut self, trust: Trust) -> ClientConfig {
         self.trust = Some(trust);
         self
@@ -65,9 +67,9 @@ impl ClientConfig {
         self
     }
 
-    /// Lets commands on an offline partition that is not expected back fail with [`Error::Offline`](crate::Error::Offline).
-    /// Default: with [`Error::ClusterDown`](crate::Error::ClusterDown), as programs for version 0.1.0 expect. Either
-    /// way they fail at once.
+    /// Makes commands fail with [`Error::Offline`](crate::Error::Offline) if their partition is offline and not
+    /// expected to return. By default they fail with [`Error::ClusterDown`](crate::Error::ClusterDown), for
+    /// compatibility with version 0.1.0. In both cases they fail immediately.
     pub fn tell_offline(mut self) -> ClientConfig {
         self.tells_offline = true;
         self
@@ -79,8 +81,8 @@ impl ClientConfig {
         self
     }
 
-    /// Maximum silence of a node that owes an answer, 10 minutes at most. If no packet arrives from
-    /// it for this long, not even the answer to a ping, its connection is closed. Default: 3 s.
+    /// Sets how long a node may stay silent while an answer is outstanding, up to 10 minutes. If no packet arrives from
+    /// the node for this long, not even the answer to a ping, the client closes the connection. Default: 3 s.
     pub fn silence_max(mut self, silence: Duration) -> ClientConfig {
         self.silence_max = silence.clamp(Duration::from_millis(30), Duration::from_secs(600));
         self

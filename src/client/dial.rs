@@ -7,22 +7,22 @@ use std::net::SocketAddr;
 use std::pin::Pin;
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// A future that is sent between threads.
+/// A boxed future that can be sent between threads.
 pub(super) type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// Both directions of the one stream of a client's connection.
+/// The read and write halves of a client connection's only stream.
 pub(super) struct Channel {
     pub(super) read: Box<dyn AsyncRead + Send + Unpin>,
     pub(super) write: Box<dyn AsyncWrite + Send + Unpin>,
-    /// Number of packets received from the node so far. Acknowledgements of what we send count too. Lives as long
-    /// as the channel.
+    /// Returns the number of packets received from the node so far, including acknowledgements. The closure owns the
+    /// connection, and so keeps it open as long as the channel exists.
     pub(super) heard: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 /// Why no channel could be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DialFailure {
-    /// For humans.
+    /// A human-readable reason.
     pub(super) why: String,
     /// Whether retrying can't help: one side doesn't trust the other, a certificate has expired, or the node
     /// speaks another protocol version.

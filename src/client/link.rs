@@ -1,8 +1,9 @@
 //! A link: the connection to one node, shared by all commands that go there.
 //!
-//! Callers append their frames to one buffer. A task writes all gathered frames with one write, reads the answers and
-//! passes each to its caller. The same task checks the node: while an answer is outstanding, packets must keep
-//! arriving from it. Acknowledgements of a long request count, too.
+//! Callers append their frames to a shared buffer. One task sends the buffered frames in a single write, reads the
+//! answers, and passes each answer to its caller. The same task checks that the node is alive: while an answer is
+//! outstanding, packets must keep arriving from the node. QUIC acknowledgements count, so uploading a large request
+//! doesn't look like silence.
 
 use super::dial::Channel;
 use super::nodes::Views;
@@ -19,29 +20,29 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, oneshot};
 
-/// The longest frame taken from a node, in bytes: many large values in one reply.
+/// Maximum size of a frame from a node, in bytes. One reply may hold many large values.
 const FRAME_BYTES_MAX: usize = 1 << 30;
-/// A node that leaves sends its last answers within this time.
+/// How long a link stays open after its node has left the partition table, so that the last answers can arrive.
 const LAST_ANSWERS: Duration = Duration::from_millis(300);
 /// Buffer space reserved for each read, in bytes.
 const READ_BYTES: usize = 64 << 10;
-/// Larger buffers are freed when they are empty, in bytes.
+/// Maximum capacity that an empty buffer keeps, in bytes. A larger buffer is freed.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
-/// Checks of the node per `silence_max`. The first one without new packets from the node sends a ping.
+/// Number of liveness checks per `silence_max`. The first check that finds no new packets sends a ping.
 const WATCHES: u32 = 3;
 
 /// The answer to a request, or its loss.
 #[derive(Debug)]
 pub(super) enum Answer {
-    /// It ran; this is its reply.
+    /// The command ran and returned this reply.
     Reply(Reply),
-    /// It did not run, or is in doubt; with an explanation.
+    /// The request did not run, or is in doubt. The string is the node's explanation.
     Other(Outcome, String),
-    /// The map has this number.
+    /// The id of the opened map.
     MapOpened(MapId),
     /// The link broke before the answer.
     Lost {
-        /// Whether the request may have left.
+        /// Whether the request may have been sent.
         sent: bool,
     },
 }
@@ -64,7 +65,7 @@ struct Shared {
 struct State {
     outgoing: Vec<u8>,
     next_id: u64,
-    /// Requests with lower ids were taken for writing.
+    /// Requests with lower ids have been handed to the writer, and may have been sent.
     taken_below: u64,
     waiting: HashMap<u64, oneshot::Sender<Answer>>,
     closed: bool,
@@ -115,7 +116,7 @@ impl Link {
         self.append(|id, out| encode_request(out, &RequestHead { id, ..head }, args))
     }
 
-    /// Asks for a map's number. `None` if the link is closed.
+    /// Requests the id of a named map. Returns `None` if the link is closed.
     pub(super) fn open_map(&self, name: &str, defaults: MapDefaults) -> Option<Pending> {
         self.append(|id, out| ToNode::OpenMap { id, name, defaults }.encode(out))
     }
@@ -187,7 +188,7 @@ impl Drop for Closing {
     }
 }
 
-/// Writes the requests that callers append, all gathered ones with each write.
+/// Sends the requests that callers append. Each write sends everything that has been buffered.
 async fn write_requests(shared: &Shared, mut stream: Box<dyn AsyncWrite + Send + Unpin>) -> String {
     let mut batch = Vec::new();
     loop {
@@ -272,8 +273,8 @@ fn take_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(),
     Ok(())
 }
 
-/// Ends when the partition table no longer lists the node: its process is dead, and the cluster knows it long before
-/// `silence_max`. A node that left in good order has `LAST_ANSWERS` to send its last answers.
+/// Returns when the partition table no longer lists the node. The cluster detects a dead process long before
+/// `silence_max` expires. Waits `LAST_ANSWERS` first, so that a node that left gracefully can send its last answers.
 async fn removed(address: SocketAddr, views: &Views) -> String {
     let mut listed = None;
     let mut view = views.subscribe();
@@ -293,7 +294,7 @@ async fn removed(address: SocketAddr, views: &Views) -> String {
     }
 }
 
-/// Ends when the node owes an answer and has been silent for too long.
+/// Returns when the node has been silent for `silence_max` while an answer is outstanding.
 async fn watch(shared: &Shared, heard: &(dyn Fn() -> u64 + Send + Sync), silence_max: Duration) -> String {
     let mut last_heard = 0;
     let mut silent = 0;

@@ -1,5 +1,5 @@
-//! A client over QUIC. It sends each command directly to the primary of its key, pipelines
-//! commands, and numbers writes so that a repeated one runs only once.
+//! The QUIC client. It sends each command directly to the primary of its key, pipelines commands, and gives writes
+//! sequence numbers so that a retried write is applied only once.
 //!
 //! ```no_run
 //! # async fn run() -> Result<(), ringdove::Error> {
@@ -13,10 +13,15 @@
 //! # }
 //! ```
 //!
-//! Modules: `calls` has [`Client`] and its retries; `routing` decides which node gets a command and
-//! whether the command may be sent again; `numbering` numbers the writes; `nodes` keeps one link
-//! per node and the newest view of the partition table; `link` is one connection; `dial` opens
-//! connections; `subscribing` has the subscriptions.
+//! The submodules are:
+//!
+//! - `calls`: [`Client`] and its retry loop;
+//! - `routing`: which node receives a command, and whether the command can be retried;
+//! - `numbering`: the sequence numbers of writes;
+//! - `nodes`: one link per node, and the latest view of the partition table;
+//! - `link`: a single connection;
+//! - `dial`: opening connections;
+//! - `subscribing`: publish/subscribe.
 
 mod calls;
 mod config;

@@ -14,15 +14,16 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-/// Pause before an address that could not be reached is dialled again, so that many waiting commands don't dial it
-/// one after the other.
+/// Minimum time before an unreachable address is dialled again. Without it, every waiting command would dial the
+/// address in turn.
 const DIAL_PAUSE: Duration = Duration::from_millis(200);
 
 /// The newest view of the partition table.
 #[derive(Debug)]
 pub(super) struct Views {
     current: watch::Sender<Option<Arc<ClusterView>>>,
-    /// Take the next view whatever its version: all links were lost, and the cluster may have been restarted since.
+    /// If set, the next view is accepted even if its version is older. Set when all links are lost, because the cluster
+    /// may have been restarted since.
     any_version: AtomicBool,
 }
 
@@ -71,8 +72,8 @@ impl Views {
         }
     }
 
-    /// Waits for a view of at least `version`, or of another incarnation than `than`, or for the
-    /// time to run out.
+    /// Waits up to `wait` for a view whose version is at least `version`, or whose incarnation differs from that of
+    /// `than`.
     pub(super) async fn newer(&self, than: &ClusterView, version: TableVersion, wait: Duration) {
         let mut current = self.current.subscribe();
         let reached = current.wait_for(|view| {
@@ -92,8 +93,8 @@ pub(super) struct Nodes {
     connect_timeout: Duration,
     silence_max: Duration,
     links: Mutex<HashMap<SocketAddr, Running>>,
-    /// One lock per address, held while a caller dials, so that other callers wait for its link. It holds the last
-    /// failed attempt.
+    /// One lock per address. A caller holds the lock while it dials, so that other callers wait and then share the new
+    /// link. The lock guards the last failed attempt.
     dialing: Mutex<HashMap<SocketAddr, Arc<tokio::sync::Mutex<Option<Failed>>>>>,
     /// Connections and links run on the runtime on which the client was created, not on the caller's.
     runtime: tokio::runtime::Handle,
@@ -105,7 +106,7 @@ struct Failed {
     failure: DialFailure,
 }
 
-/// No address is left to try. Holds the failures of the addresses that were tried this time, if any.
+/// The error when no address is left to try. Holds the failures of the addresses that this call tried, if any.
 #[derive(Debug, Default)]
 pub(super) struct NobodyLeft(Vec<DialFailure>);
 
@@ -121,7 +122,7 @@ impl NobodyLeft {
     }
 }
 
-/// A link and its task, which ends with it.
+/// A link and its task. Dropping this value aborts the task.
 struct Running {
     link: Link,
     task: AbortHandle,
@@ -217,7 +218,7 @@ impl Nodes {
         None
     }
 
-    /// Maximum silence of a node that owes an answer.
+    /// How long a node may stay silent while an answer is outstanding.
     pub(super) fn silence_max(&self) -> Duration {
         self.silence_max
     }
@@ -227,7 +228,8 @@ impl Nodes {
         &self.runtime
     }
 
-    /// The link to an address that isn't in `avoided`. If it fails, the address is added.
+    /// Returns the link to `address`, unless the address is in `avoided`. If dialling fails, adds the address to
+    /// `avoided`.
     async fn try_link(
         &self,
         address: SocketAddr,
@@ -285,7 +287,7 @@ impl Nodes {
         Err(failure)
     }
 
-    /// Keeps a new link, and removes closed ones.
+    /// Stores a new link, and removes closed links.
     fn keep(&self, running: Running) {
         let mut links = lock(&self.links);
         links.retain(|_, running| running.link.is_open());

@@ -1,4 +1,4 @@
-//! The numbers of writes: one dense sequence per partition.
+//! Sequence numbers for writes. Each partition has its own sequence, without gaps.
 //!
 //! Numbers let a primary tell a repeated write from a new one
 //! ([`dedup`](crate::engine::dedup)). A number is outstanding from [`Numbering::take`] until its
@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 pub(super) struct Numbering {
     client: ClientId,
     partitions: Mutex<BTreeMap<PartitionId, Counter>>,
-    /// Woken when a full window may have moved.
+    /// Notified when a number is released from a full window.
     moved: Notify,
 }
 
@@ -39,8 +39,8 @@ impl Numbering {
         Numbering { client, partitions: Mutex::default(), moved: Notify::new() }
     }
 
-    /// The next number for a partition. Waits while the oldest outstanding one is so far behind
-    /// that the primary would forget it.
+    /// Returns the next number for a partition. Waits while the window is full, because the primary would otherwise
+    /// forget the oldest outstanding write.
     pub(super) async fn take(&self, partition: PartitionId) -> Number<'_> {
         loop {
             let moved = self.moved.notified();

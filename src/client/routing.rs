@@ -14,7 +14,7 @@ pub(super) struct Routing {
     pub(super) whole: bool,
     /// Whether the command may change data or publish a message.
     pub(super) write: bool,
-    /// How long the command may wait for its key.
+    /// How long a blocking command may wait; zero for other commands.
     pub(super) wait: Duration,
 }
 
@@ -46,8 +46,8 @@ impl Routing {
         Routing { slot, whole, write: spec.is_write() || publishes, wait }
     }
 
-    /// The routing in a map. The client doesn't know where the databases from 1 on are kept: any node passes their
-    /// commands on.
+    /// Adjusts the routing for `map`. The client doesn't know which partitions hold databases 1 and above, so it sends
+    /// their commands to any node, which forwards them.
     pub(super) fn in_map(self, map: MapId) -> Routing {
         match map.database() {
             None | Some(0) => self,
@@ -55,8 +55,9 @@ impl Routing {
         }
     }
 
-    /// Whether the command gets a number, by which its partition recognises a repeated write. A partition remembers a
-    /// bounded number of writes: one that waits for its key would hold up all later ones.
+    /// Whether the command gets a sequence number, which lets its partition detect a retried write. Blocking commands
+    /// get none: a partition remembers only a bounded window of writes, so a blocked write would hold up all later
+    /// ones.
     pub(super) fn is_numbered(self) -> bool {
         self.write && self.whole && self.wait.is_zero()
     }

@@ -1,7 +1,7 @@
 //! Publish and subscribe.
 //!
-//! A subscription has a connection of its own, so that neither its messages nor the replies to commands wait for each
-//! other. When its node is lost, the subscription continues at another.
+//! Each subscription has its own connection, so that messages and command replies don't delay each other. If the
+//! subscription's node fails, the client resubscribes on another node.
 
 use super::Client;
 use super::dial::Channel;
@@ -16,15 +16,15 @@ use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::sync::oneshot;
 
-/// The longest frame taken from a node, in bytes: one message.
+/// Maximum size of a frame from a node, in bytes. A frame holds one message.
 const FRAME_BYTES_MAX: usize = 128 << 20;
 /// Buffer space reserved for each read, in bytes.
 const READ_BYTES: usize = 64 << 10;
-/// A larger buffer is freed when it is empty, in bytes.
+/// Maximum capacity that an empty buffer keeps, in bytes. A larger buffer is freed.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// Pause between two rounds in which no node could be reached.
 const PAUSE: Duration = Duration::from_millis(250);
-/// Checks of the node per `silence_max`. The first one without new packets from the node sends a ping.
+/// Number of liveness checks per `silence_max`. The first check that finds no new packets sends a ping.
 const WATCHES: u32 = 3;
 
 /// The channels or patterns of a subscription.
@@ -34,17 +34,18 @@ struct Names {
 }
 
 impl Client {
-    /// Publishes a message to a channel, for subscribers at all nodes. Returns the number of subscriptions that it
-    /// was passed to.
+    /// Publishes a message to a channel's subscribers on all nodes. Returns the number of subscriptions that the
+    /// message was passed to.
     ///
     /// # Errors
-    /// Any [`Error`]. After [`Error::InDoubt`] some subscribers may have received the message: it is never sent
-    /// twice.
+    /// Any [`Error`]. After [`Error::InDoubt`], some subscribers may have received the message. The client doesn't
+    /// retry in that case, so a message is never delivered twice.
     pub async fn publish(&self, channel: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Result<u64, Error> {
         crate::subscription::receivers(self.command(&[b"PUBLISH", channel.as_ref(), payload.as_ref()]).await?)
     }
 
-    /// Subscribes to channels: to all messages that are published to them at any node from now on.
+    /// Subscribes to channels. The subscription receives the messages that are published to them from now on, on any
+    /// node.
     ///
     /// ```no_run
     /// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
@@ -107,7 +108,8 @@ impl Client {
     }
 }
 
-/// Subscribes at one node, and at another one when that is lost. Ends only if a node refuses the names.
+/// Subscribes on one node, and moves to another node whenever the connection is lost. Returns only if a node rejects
+/// the channels or patterns.
 async fn follow(nodes: &Nodes, names: &Names, feed: &Feed, confirm: oneshot::Sender<Result<(), Error>>) {
     let mut confirm = Some(confirm);
     let mut avoided = Vec::new();
@@ -121,7 +123,8 @@ async fn follow(nodes: &Nodes, names: &Names, feed: &Feed, confirm: oneshot::Sen
         let lost = listener.listen(channel, names, |heard| match heard {
             Heard::Message(message) => feed.put(message),
             Heard::MayHaveMissed => feed.miss(),
-            // An application that reads its data again after this event misses no later message.
+            // Report the gap only after resubscribing, so that an application that then reloads its data misses no
+            // later message.
             Heard::Confirmed => match confirm.take() {
                 Some(confirm) => drop(confirm.send(Ok(()))),
                 None => feed.miss(),
@@ -141,7 +144,7 @@ async fn follow(nodes: &Nodes, names: &Names, feed: &Feed, confirm: oneshot::Sen
 }
 
 enum Heard {
-    /// All names are subscribed to.
+    /// The node has confirmed all channels or patterns.
     Confirmed,
     Message(Message),
     MayHaveMissed,
@@ -158,7 +161,7 @@ struct Listener<'a> {
     nodes: &'a Nodes,
     address: SocketAddr,
     input: BytesMut,
-    /// Names that the node has confirmed.
+    /// Number of channels or patterns that the node has confirmed.
     confirmed: usize,
 }
 

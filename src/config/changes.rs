@@ -1,17 +1,17 @@
-//! How each setting is changed while nodes run. The table in the docs is checked against it.
+//! How each setting can be changed in a running cluster. The table in the documentation is checked against this module.
 
 /// How a setting is changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     /// By a restart of the node.
     Restart,
-    /// By `CONFIG SET` with this name at each node, until its next start.
+    /// By `CONFIG SET` with this parameter name, on each node separately. The change lasts until the node restarts.
     AtNode(&'static str),
-    /// By `CONFIG SET` with this name at any node, for the whole cluster.
+    /// By `CONFIG SET` with this parameter name on any node. The change applies to the whole cluster.
     AtCluster(&'static str),
-    /// By a change of the file, which is read again once a minute and after SIGHUP.
+    /// By editing the file that the setting names. The node reloads the file once a minute and on SIGHUP.
     File,
-    /// Not at all: it is fixed when the cluster forms.
+    /// The setting is fixed when the cluster forms.
     Never,
 }
 

@@ -1,4 +1,4 @@
-//! Secrets, which are never shown: the credentials for peers, and the password of the RESP port.
+//! The credentials for peers and QUIC clients, and the password of the RESP port. Neither ever appears in messages.
 
 use super::text::{shown_path, utf8};
 use crate::drivers::pki::{Role, Secret, SecretError, TlsError, Trust, files};
@@ -13,7 +13,7 @@ const PASSWORD_BYTES_MAX: u64 = 4_096;
 /// The credentials that authenticate peers and QUIC clients.
 #[derive(Clone, Debug, Default)]
 pub enum Credentials {
-    /// The secret built into the program: no protection at all, so loopback only.
+    /// The built-in development secret. It offers no protection, so it is only allowed on loopback.
     #[default]
     Development,
     /// The cluster's secret.
@@ -22,7 +22,7 @@ pub enum Credentials {
     Certificates(PathBuf),
 }
 
-/// Why credentials can't be used. Never holds any of them.
+/// The reason why credentials can't be used. Never contains secret material.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
     /// The secret is refused.
@@ -40,9 +40,8 @@ pub enum CredentialsError {
 }
 
 impl Credentials {
-    /// Chooses the credentials: a file with the secret, the secret itself (from `RINGDOVE_SECRET`),
-    /// a directory of certificates, or none of them for the development secret. The file wins over
-    /// the variable.
+    /// Chooses the credentials from a secret file, the secret itself (from `RINGDOVE_SECRET`), or a certificate
+    /// directory. The secret file takes precedence over the secret. If none is given, the development secret is used.
     ///
     /// # Errors
     ///
@@ -75,8 +74,7 @@ impl Credentials {
         }
     }
 
-    /// The trust from which TLS configurations are made, for a node or a client. Reads the
-    /// certificate files if the credentials are certificates.
+    /// Builds the TLS credentials for a node or a client. For `Certificates`, this reads the certificate files.
     ///
     /// # Errors
     ///
@@ -108,12 +106,12 @@ impl Password {
     ///
     /// # Errors
     ///
-    /// The reason in words: the file can't be read, is too long, or its first line is empty.
+    /// A message, if the file can't be read, is too long, or has an empty first line.
     pub fn read(path: &Path) -> Result<Password, String> {
         let shown = shown_path(path);
         let shown = shown.display();
         let mut content = Zeroizing::new(Vec::new());
-        // Pipes don't tell their length beforehand.
+        // Limit the read rather than check the file's size, because a pipe has no known size.
         let file = std::fs::File::open(path).map(|file| file.take(PASSWORD_BYTES_MAX + 1));
         let length = file.and_then(|mut file| file.read_to_end(&mut content));
         if length.map_err(|error| format!("{shown}: {error}"))? as u64 > PASSWORD_BYTES_MAX {
@@ -127,11 +125,11 @@ impl Password {
         Ok(Password { bytes: Zeroizing::new(line.to_vec()), file: Some(path.to_owned()) })
     }
 
-    /// Reads it again from `path`, while a node runs.
+    /// Reloads the password from `path` while the node is running.
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read), and if `path` is no regular file: reading a pipe could take for ever.
+    /// As [`read`](Self::read). Also fails if `path` is not a regular file, because reading a pipe could block forever.
     pub fn read_again(path: &Path) -> Result<Password, String> {
         match std::fs::metadata(path) {
             Ok(found) if !found.is_file() => Err(format!("{} can be read only once", path.display())),
@@ -139,7 +137,7 @@ impl Password {
         }
     }
 
-    /// The file that it was read from.
+    /// The file that the password was read from, if any.
     pub fn file(&self) -> Option<&Path> {
         self.file.as_deref()
     }
@@ -149,8 +147,8 @@ impl Password {
         &self.bytes
     }
 
-    /// Whether `given` is the password. The time that this takes doesn't reveal how many bytes of a
-    /// wrong password of the same length are right.
+    /// Whether `given` equals the password. The comparison takes the same time for all inputs of the same length, so it
+    /// doesn't reveal how many bytes are correct.
     pub fn matches(&self, given: &[u8]) -> bool {
         let differing = self.bytes.iter().zip(given).fold(0u8, |all, (a, b)| all | (a ^ b));
         self.bytes.len() == given.len() && std::hint::black_box(differing) == 0

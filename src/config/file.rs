@@ -1,4 +1,5 @@
-//! The configuration file.
+//! Parses the TOML configuration file into `Settings`. Error messages quote the offending line, but hide anything that
+//! may be a secret.
 
 use super::names::{known, misspelt, place_of_secret, spelled, unknown};
 use super::sources::Origin;
@@ -29,7 +30,7 @@ pub(super) fn read(
         let line = content[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count() + 1;
         refused(line, HIDDEN.to_owned(), "is not UTF-8: save the file in this encoding".to_owned())
     })?;
-    // Line ends of other systems, and non-breaking spaces copied from web pages.
+    // Normalise line endings, and the non-breaking spaces that come with text copied from web pages.
     let text = text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " ");
     let text = text.as_str();
     let refused = |at: usize, key: Option<&str>, reason: String| {
@@ -64,8 +65,8 @@ pub(super) fn read(
     Ok(settings)
 }
 
-/// A line as messages show it. The value is hidden unless the names in the line show that it isn't a secret. `key` is
-/// the line's key, if the line could be parsed.
+/// Formats a line for an error message. The value is hidden unless the names in the line prove that it isn't a secret.
+/// `key` is the line's key, if the line could be parsed.
 fn shown(line: &str, key: Option<&str>) -> String {
     let line = line.trim_end();
     let named = key.or_else(|| name_in(line).filter(|name| known(name).is_some()));
@@ -85,15 +86,15 @@ fn shown(line: &str, key: Option<&str>) -> String {
     }
 }
 
-/// The name before a line's equals sign, if it looks like a setting's name: the line may also be part of a longer
-/// value.
+/// Returns the text before the equals sign, if it looks like the name of a setting. The check is needed because the
+/// line may be part of a multi-line value.
 fn name_in(line: &str) -> Option<&str> {
     let name = cleaned(line.split_once('=')?.0);
     let fits = |c: char| c.is_ascii_lowercase() || matches!(c, '-' | '_');
     ((1..=24).contains(&name.len()) && name.chars().all(fits)).then_some(name)
 }
 
-/// The scalars of a value, as the words that a flag would have.
+/// Converts a scalar or an array of scalars to the strings that would be passed to the equivalent flag.
 fn words(value: &DeValue<'_>) -> Result<Vec<String>, String> {
     let word = |value: &DeValue<'_>| match value {
         DeValue::String(text) => Ok(text.to_string()),

@@ -1,14 +1,15 @@
-//! The bare words of a log filter. `EnvFilter` takes each one that is no level of its own for a target, and then logs
-//! nothing else.
+//! Handles bare words in a log filter, such as `warning`. `EnvFilter` treats any word that isn't one of its level names
+//! as a target, and then logs nothing else. This module prevents such a word from silencing the log.
 
 use tracing::level_filters::LevelFilter;
 
-/// The crates whose names are targets.
+/// The crate names that are known log targets.
 const TARGETS: [&str; 9] =
     ["ringdove", "openraft", "foca", "quinn", "rustls", "tokio", "axum", "hyper", "tracing"];
 
-/// The filter as `EnvFilter` needs it: other names of levels are translated. Unknown words stay, as they may be targets
-/// of an embedding program, but they don't turn the default level off.
+/// Rewrites a filter for `EnvFilter` by translating level aliases such as `warning`. Unknown words are kept, because
+/// they may be targets of an embedding program. If the filter has an unknown word but no level, `info` is added as the
+/// default level.
 pub fn translated(filter: &str) -> String {
     let mut directives: Vec<&str> = filter.split(',').map(|word| level(word).unwrap_or(word)).collect();
     if unknown_words(filter).next().is_some() && !filter.split(',').any(|word| level(word).is_some()) {
@@ -24,7 +25,7 @@ pub fn unknown_words(filter: &str) -> impl Iterator<Item = &str> {
     filter.split(',').filter(move |word| is_bare(word) && !is_target(word) && level(word).is_none())
 }
 
-/// The level of this name, be it that of Redis, syslog or other programs.
+/// Translates a level name from Redis, syslog or similar programs to the name that `tracing` uses.
 fn level(word: &str) -> Option<&str> {
     Some(match word.trim().to_ascii_lowercase().as_str() {
         "off" | "nothing" | "none" | "silent" => "off",

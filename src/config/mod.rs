@@ -1,15 +1,17 @@
-//! The settings of a node: parsed once from flags, environment and file into [`NodeConfig`], whose
-//! values every other part can trust.
+//! The settings of a node. Flags, environment variables and the configuration file are parsed and validated once into a
+//! [`NodeConfig`], so the rest of the code can rely on its values.
+//!
+//! The submodules are:
 //!
 //! - `credentials`: secrets and certificates;
-//! - `values`: the types of single settings (sizes, lengths of time, addresses);
-//! - `settings`: one layer of optional settings, as flags or any other source give them;
-//! - `sources`: which source wins, and where each value comes from; `variables` and `file` are two of them;
-//! - `names`: the names of settings, and suggestions for misspelt ones;
-//! - `log_filter`: other names of log levels;
-//! - `changes`: how a setting is changed while nodes run;
-//! - `text`: cleans up values, and shows them in messages;
-//! - this file: the validated configuration.
+//! - `values`: the types of individual settings (sizes, durations, addresses);
+//! - `settings`: the optional settings that one source provides;
+//! - `sources`: the precedence of the sources, and the origin of each value;
+//! - `variables` and `file`: the parsers for the environment and the configuration file;
+//! - `names`: the names of settings, and suggestions for misspelt names;
+//! - `log_filter`: aliases of log levels;
+//! - `changes`: how each setting can be changed in a running cluster;
+//! - `text`: trimming of input values, and quoting of values in messages.
 
 mod changes;
 mod credentials;
@@ -30,7 +32,7 @@ pub use values::{
     PartitionCount, Switch,
 };
 
-/// For the command line.
+/// Internal items that the command line uses.
 #[doc(hidden)]
 pub use self::{
     changes::{Change, change_of},
@@ -54,26 +56,28 @@ use std::time::Duration;
 /// The smallest limit on memory that is accepted, in bytes: a smaller one is most likely a forgotten unit.
 const MEMORY_BYTES_MIN: u64 = 1 << 20;
 
-/// Everything a node needs to know at its start, validated.
+/// The configuration with which a node starts.
 ///
-/// [`NodeConfig::default`] is a single node on loopback with the built-in development secret.
-/// After changing fields by hand call [`check`](NodeConfig::check); [`NodeConfig::load`] has done
-/// so.
+/// [`NodeConfig::default`] describes a single node on loopback with the built-in development secret.
+/// [`NodeConfig::load`] validates the configuration that it returns. If you change fields yourself, call
+/// [`check`](NodeConfig::check) afterwards.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Addresses of members through which the node joins. Without any it starts a cluster.
+    /// Addresses of members through which the node joins. Without seeds, the node forms a new cluster.
     pub seeds: Vec<HostPort>,
-    /// The cluster's name, at most 64 bytes: nodes with different ones refuse each other, `None` matches all.
+    /// The cluster's name, at most 64 bytes. Nodes with different names refuse to connect to each other. `None` matches
+    /// any name.
     pub cluster_name: Option<String>,
-    /// The number of nodes that a new cluster begins with, if the seeds don't name them all.
+    /// The initial number of nodes of a new cluster, for when the seeds don't list them all.
     pub expected_nodes: Option<u16>,
-    /// The node's name for people; see [`name_for`](NodeConfig::name_for).
+    /// The node's display name; see [`name_for`](NodeConfig::name_for).
     pub name: Option<String>,
     /// Failure domain.
     pub zone: Option<String>,
     /// The settings of a cluster that this node forms. A joining node takes those of its cluster instead.
     pub cluster: ClusterSettings,
-    /// Share of partitions relative to others, 1 to 10,000; 0 makes a witness.
+    /// The node's share of partitions relative to other members, from 1 to 10,000. A weight of 0 makes the node a
+    /// witness, which votes but holds no partitions.
     pub weight: u16,
     /// Where Redis clients connect.
     pub resp: SocketAddr,
@@ -89,27 +93,29 @@ pub struct NodeConfig {
     pub require_pass: Option<Password>,
     /// TLS on the RESP port.
     pub resp_tls: RespTls,
-    /// Whether RESP clients get `MOVED` instead of being forwarded.
+    /// Whether to answer RESP clients with `MOVED` instead of forwarding their commands.
     pub resp_redirect: bool,
-    /// Whether transactions on keys of several slots run, one command after the other and not atomically.
+    /// Whether to allow transactions that span several slots. Their commands run one after another, not atomically.
     pub split_transactions: bool,
     /// Whether this node keeps the cluster at its current feature level.
     pub hold_level: bool,
     /// Whether `DEBUG SLEEP` is allowed.
     pub enable_debug_command: bool,
-    /// Memory for entries in bytes; 0 is no bound.
+    /// Memory limit for entries, in bytes; 0 means no limit.
     pub memory_bytes_max: u64,
     /// The eviction policy for when that memory is full.
     pub eviction: Eviction,
-    /// The data folder, from which the node continues after a restart; `None` keeps data in memory only.
+    /// The data directory, from which the node recovers after a restart. With `None`, data is kept in memory only.
     pub data: Option<PathBuf>,
-    /// Whether the data folder was moved to where it is: no other node uses the original.
+    /// Declares that the data directory was deliberately moved or restored here, and that no other node uses the
+    /// original.
     pub data_moved: bool,
-    /// Whether to start although parts of the data folder are damaged, and to lose the data in them.
+    /// Whether to start even if parts of the data directory are damaged. The data in those parts is lost.
     pub data_damaged: bool,
     /// When data is synced to the disk.
     pub sync: SyncPolicy,
-    /// How long the data of a member with a data folder is not copied to others while it is down.
+    /// How long to wait for a member that has a data directory and is down, before rebuilding its replicas on other
+    /// nodes.
     pub rebuild_after: Duration,
     /// Limits for clients.
     pub limits: Limits,
@@ -117,7 +123,7 @@ pub struct NodeConfig {
     pub unbatched_replication: Option<u16>,
     /// How long a graceful stop may take to hand partitions over.
     pub drain_timeout: Duration,
-    /// Bytes a second for all copies that this node sends to others; 0 is no bound.
+    /// Rate limit for all snapshots that this node sends to build replicas, in bytes per second; 0 means no limit.
     pub copy_bytes_per_s: u64,
     /// The log filter, in the syntax of `tracing_subscriber::EnvFilter`.
     pub log_filter: String,
@@ -127,7 +133,7 @@ pub struct NodeConfig {
     pub log_json: bool,
 }
 
-/// TLS at the RESP door.
+/// The TLS mode of the RESP port.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum RespTls {
     /// Plain TCP.
@@ -135,7 +141,7 @@ pub enum RespTls {
     Off,
     /// TLS with the node's own certificate.
     NodeCertificate,
-    /// TLS with a certificate of its own.
+    /// TLS with a separate certificate.
     Files {
         /// The certificate chain, PEM.
         cert: PathBuf,
@@ -151,7 +157,7 @@ pub struct Limits {
     pub key_bytes_max: u32,
     /// The longest value in bytes, at most 64 MiB.
     pub value_bytes_max: u32,
-    /// RESP connections at once.
+    /// Maximum number of concurrent RESP connections.
     pub clients_max: u32,
     /// How long a command may wait for its partition, in milliseconds.
     pub op_timeout_ms: u32,
@@ -245,7 +251,7 @@ pub enum ConfigError {
         /// Why it is refused.
         reason: String,
     },
-    /// Settings that are valid one by one contradict each other, or a file that they name can't be used.
+    /// Individually valid settings conflict with each other, or a file that they name can't be used.
     #[error("{origin}: {reason}")]
     Refused {
         /// The source of the setting.
@@ -261,13 +267,14 @@ pub enum ConfigError {
 pub struct Conflict {
     /// One of [`Settings::KEYS`].
     pub key: &'static str,
-    /// Why, in words.
+    /// A human-readable reason.
     pub reason: String,
 }
 
 impl NodeConfig {
-    /// Merges the flags over the environment over the file over the defaults, and checks the result. Reads the files
-    /// that settings name (the configuration, secrets), nothing else.
+    /// Loads and validates the configuration. Flags override environment variables, which override the configuration
+    /// file, which overrides the defaults. Reads only the configuration file and the secret files that the settings
+    /// name.
     ///
     /// `config` is the file named by `--config`; without it `RINGDOVE_CONFIG` may name one.
     ///
@@ -426,7 +433,7 @@ impl NodeConfig {
         Ok(())
     }
 
-    /// Refuses addresses that other machines can reach, unless there is a secret or a certificate.
+    /// Rejects non-loopback addresses if the node uses the built-in development secret.
     fn check_exposure(&self) -> Result<(), Conflict> {
         if !self.credentials.is_development() {
             return Ok(());
@@ -533,7 +540,7 @@ fn password(path: &Path) -> Result<Password, Conflict> {
     Password::read(path).map_err(|reason| Conflict { key: "require_pass_file", reason })
 }
 
-/// How many partitions a cluster that this node forms shall have, if the settings say it.
+/// The number of partitions for a new cluster, if `--partitions` or `--together` determines it.
 fn partitions(given: &Settings) -> Result<Option<u16>, Conflict> {
     let count = given.partitions.map(|count| count.0);
     match (given.together, count) {
@@ -570,7 +577,7 @@ fn size_setting(
     Ok(bytes as u32)
 }
 
-/// Refuses names that would make a folder in an unexpected place.
+/// Rejects an empty path and a leading `~`, which would create the data directory in an unexpected place.
 fn check_data(folder: &Path) -> Result<(), Conflict> {
     match folder.as_os_str().as_encoded_bytes() {
         [] => conflict(

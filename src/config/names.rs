@@ -4,10 +4,10 @@ use super::Settings;
 
 /// The prefix of the environment variables.
 pub const PREFIX: &str = "RINGDOVE_";
-/// The shortest beginning of a setting's name that counts as its abbreviation: a shorter one may match by chance.
+/// Minimum length of a prefix that counts as an abbreviation of a setting. Shorter prefixes may match by chance.
 const ABBREVIATION_MIN: usize = 5;
 
-/// The key of that name, if there is one.
+/// Returns the key of the setting with this name, if there is one. Treats `-` and `_` alike.
 pub fn known(name: &str) -> Option<&'static str> {
     let name = name.replace('-', "_");
     Settings::KEYS.iter().copied().find(|key| *key == name)
@@ -23,8 +23,8 @@ pub fn variable_of(key: &str) -> String {
     format!("{PREFIX}{}", key.to_ascii_uppercase())
 }
 
-/// The setting that `name` most likely means: it differs by typing errors, an abbreviation or the order of its words,
-/// or it is a usual name for the data folder.
+/// Returns the setting that `name` most likely refers to. Recognises typos, abbreviations, reordered words, and common
+/// names for the data directory.
 pub fn misspelt(name: &str) -> Option<&'static str> {
     let name = name.to_ascii_lowercase().replace('-', "_");
     if matches!(name.replace('_', "").strip_prefix("data"), Some("dir" | "directory" | "folder" | "path")) {
@@ -46,8 +46,8 @@ pub fn misspelt(name: &str) -> Option<&'static str> {
         .find(|key| name.len() >= ABBREVIATION_MIN && key.starts_with(&name) || sorted(&name) == sorted(key))
 }
 
-/// Tells where a secret or a password belongs, if `name` is no setting but sounds like one for a secret or a
-/// password.
+/// If `name` is not a setting but looks like the name of a secret or a password, returns a hint on how to supply that
+/// secret or password.
 pub fn place_of_secret(name: &str) -> Option<&'static str> {
     let has_key = known(&name.to_ascii_lowercase()).is_some();
     let name: String = name.to_ascii_lowercase().split(['-', '_', '.']).collect();
@@ -65,7 +65,7 @@ pub fn place_of_secret(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Why a name is refused, with the setting that may be meant.
+/// The error message for an unknown name, with a suggestion if a setting has a similar name.
 pub fn unknown(what: &str, name: &str) -> String {
     if let Some(place) = place_of_secret(name) {
         return format!("unknown {what} `{}`; {place}", spelled(name));

@@ -1,4 +1,5 @@
-//! One layer of settings, all optional: those from the flags, the environment or the file.
+//! `Settings` holds the values that one source provides: the flags, the environment or the configuration file. Every
+//! field is optional, so that the sources can be merged as layers.
 
 use super::text::{cleaned, cleaned_path};
 use super::values::{
@@ -10,9 +11,9 @@ use crate::engine::table::Survival;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use std::path::PathBuf;
 
-/// Declares [`Settings`], and derives from the list of its fields how two layers are merged and how a field is set by
-/// its key. All sources thus know the same settings. The key is the name of the field, unless another name is given
-/// before the field.
+/// Declares [`Settings`] from a list of fields, and generates the code that merges two layers and sets a field by key.
+/// This guarantees that all sources support the same settings. A field's key is its name, unless the field is preceded
+/// by `"key" =>`.
 macro_rules! settings {
     (
         lists { $($(#[$list_attribute:meta])* $list:ident: $item:ty,)* }
@@ -37,7 +38,7 @@ macro_rules! settings {
             /// The keys that take several values.
             pub(super) const LISTS: &[&str] = &[$(stringify!($list),)*];
 
-            /// The settings of this layer, and those of `lower` that this layer doesn't have.
+            /// Merges two layers. Values from `self` take precedence, and `lower` supplies the rest.
             pub fn or(self, lower: Settings) -> Settings {
                 let (upper, lower) = (self.with_log_lines(), lower.with_log_lines());
                 let merged = Settings {
@@ -48,11 +49,11 @@ macro_rules! settings {
                 merged.with_log_lines()
             }
 
-            /// Sets one field from the words that a source gives for it.
+            /// Parses `words`, and stores the result in the field for `key`.
             ///
             /// # Errors
             ///
-            /// The reason why a value is refused, in words.
+            /// A message that explains why the value is invalid.
             ///
             /// # Panics
             ///
@@ -101,8 +102,8 @@ macro_rules! key {
 }
 
 impl Settings {
-    /// Sets `log_lines` and the older `log_format` to the same format. `log_format` is `None` for JSON, which it
-    /// doesn't know.
+    /// Makes `log_lines` and the older `log_format` field agree. For JSON, which `LogFormat` can't represent,
+    /// `log_format` becomes `None`.
     fn with_log_lines(mut self) -> Settings {
         self.log_lines = self.log_lines.or(self.log_format.map(LineFormat::from));
         self.log_format = match self.log_lines {
@@ -114,7 +115,7 @@ impl Settings {
     }
 }
 
-/// Reads a path from a flag, without quotes and blanks that scripts leave around it.
+/// A clap parser for paths. It strips the quotes and whitespace that scripts may leave around a value.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().map(cleaned_path)
 }

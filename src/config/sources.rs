@@ -1,5 +1,5 @@
-//! Where settings come from, and which source wins: flag, then environment, then file, then
-//! default.
+//! Merges the sources of settings, and records the origin of each value for error messages. In order of precedence, the
+//! sources are flags, environment variables, the configuration file and the defaults.
 
 use super::names::{spelled, variable_of};
 use super::text::cleaned_path;
@@ -19,7 +19,7 @@ pub enum Origin {
     Variable(String),
     /// A line of the configuration file, counted from 1.
     Line(PathBuf, usize),
-    /// No source: the default.
+    /// The setting was not given, so its default applies.
     Default(String),
 }
 
@@ -44,7 +44,7 @@ pub(super) struct Sources {
 }
 
 impl Sources {
-    /// Merges the flags over the environment over the file.
+    /// Reads and merges all sources. Flags override environment variables, which override the file.
     pub fn merge(
         config: Option<PathBuf>,
         flags: Settings,

@@ -1,4 +1,5 @@
-//! Cleans up text from editors, env files and shells, and shows values in messages.
+//! Removes the stray characters that editors, env files and shells leave in values, and formats values for error
+//! messages.
 
 use std::borrow::Cow;
 use std::fmt;
@@ -7,19 +8,19 @@ use std::path::{Path, PathBuf};
 /// Pairs of quotes that Docker's `--env-file` and word processors leave around a value.
 const QUOTES: [(char, char); 4] = [('"', '"'), ('\'', '\''), ('“', '”'), ('‘', '’')];
 
-/// A value without surrounding blanks, carriage returns, a byte-order mark and one pair of quotes.
+/// Strips surrounding whitespace, control characters, byte-order marks and one pair of quotes from a value.
 pub fn cleaned(text: &str) -> &str {
     let text = trimmed(text);
     let unquoted = QUOTES.iter().find_map(|&(open, close)| text.strip_prefix(open)?.strip_suffix(close));
     trimmed(unquoted.unwrap_or(text))
 }
 
-/// The same for a path.
+/// Like `cleaned`, for a path.
 pub fn cleaned_path(path: PathBuf) -> PathBuf {
     path.to_str().map(|text| PathBuf::from(cleaned(text))).unwrap_or(path)
 }
 
-/// The items of a list, which commas or blanks separate.
+/// Splits a list at commas and whitespace.
 pub fn items(text: &str) -> impl Iterator<Item = &str> {
     let is_quote = |c| QUOTES.iter().any(|&(open, close)| c == open || c == close);
     text.split(|c: char| c == ',' || is_blank(c))
@@ -57,7 +58,7 @@ pub fn visible(text: &str) -> String {
     shown
 }
 
-/// The same for a path.
+/// Like `visible`, for a path.
 pub fn visible_path(path: &Path) -> String {
     visible(&path.to_string_lossy())
 }
@@ -78,8 +79,8 @@ pub fn utf8(content: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// A path for messages about a file that holds a secret. The setting may contain the secret itself by mistake, so a
-/// path is shown only if it is unlikely to be one.
+/// Formats the path of a secret file for a message. A user may have supplied the secret itself instead of a path, so
+/// the text is only shown if it is likely to be a real path.
 pub fn shown_path(path: &Path) -> PathBuf {
     let is_in_folder = path.parent().is_some_and(|folder| folder != Path::new("") && folder.is_dir());
     match path.is_absolute() || is_in_folder || path.exists() {

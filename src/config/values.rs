@@ -1,5 +1,5 @@
-//! The types of single settings: each is parsed once, by the same code for a flag, an environment
-//! variable and a line of the file.
+//! The value types of individual settings. Each type has one parser, which is shared by flags, environment variables
+//! and the configuration file.
 
 use super::text::{Quoted, cleaned};
 use crate::drivers::journal::SyncPolicy;
@@ -56,7 +56,7 @@ impl FromStr for ByteSize {
 }
 
 impl fmt::Display for ByteSize {
-    /// The largest binary unit with at most one digit after the point: `1.5 GiB`.
+    /// Uses the largest binary unit that fits, with at most one decimal place: `1.5 GiB`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
         let mut value = self.0 as f64;
@@ -73,7 +73,7 @@ impl fmt::Display for ByteSize {
     }
 }
 
-/// A length of time with its unit: `250ms`, `5s`, `2m`, `1h`, in whole milliseconds.
+/// A duration in whole milliseconds, parsed from a number and a unit: `250ms`, `5s`, `2m`, `1h`.
 ///
 /// ```
 /// use ringdove::config::Millis;
@@ -132,7 +132,7 @@ fn is_decimal(number: &str) -> bool {
 pub struct HostPort {
     /// A DNS name or an IP address (IPv6 without brackets). At most 253 bytes.
     pub host: String,
-    /// The port; 0 means "any free one" where listening, and is refused elsewhere.
+    /// The port. In a listening address, 0 selects a free port; elsewhere it is rejected.
     pub port: u16,
 }
 
@@ -181,8 +181,7 @@ impl fmt::Display for HostPort {
 
 /// An IP address and port to listen on: `127.0.0.1:6379`, `[::]:6379`, `localhost:0`.
 ///
-/// Names other than `localhost` are not resolved: a name may have several addresses, and it would be a guess which
-/// one to listen on.
+/// Host names other than `localhost` are rejected, because a name may resolve to several addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListenAddress(pub std::net::SocketAddr);
 
@@ -238,7 +237,7 @@ impl FromStr for PartitionCount {
     }
 }
 
-/// Database 0. The keys of the others are together anyway.
+/// The value of `--together`. Only database 0 is accepted, because each other database is always kept in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SpreadDatabase;
 
@@ -340,7 +339,7 @@ pub enum LogFormat {
     /// Time, level, target, message and fields; colours on a terminal.
     #[default]
     Text,
-    /// The same without time and colours, for journald and the like that add their own.
+    /// Like `Text`, but without time and colours, for collectors such as journald that add their own.
     Plain,
 }
 
@@ -365,9 +364,9 @@ pub enum LineFormat {
     /// Time, level, target, message and fields; colours on a terminal.
     #[default]
     Text,
-    /// The same without time and colours, for journald and the like that add their own.
+    /// Like `Text`, but without time and colours, for collectors such as journald that add their own.
     Plain,
-    /// A JSON object, for programs that collect logs. Lines on standard output are objects too.
+    /// One JSON object per line, for log collectors. This also applies to standard output.
     Json,
 }
 

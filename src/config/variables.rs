@@ -13,7 +13,7 @@ const CONFIG: &str = "CONFIG";
 /// The variable that holds the cluster's secret itself.
 pub(super) const SECRET_VARIABLE: &str = "RINGDOVE_SECRET";
 const SECRET: &str = "SECRET";
-/// Settings that protect the node: an empty variable for one of them is most likely a mistake.
+/// Security settings. An empty variable for one of these is most likely a mistake.
 const PROTECTING: [&str; 3] = ["secret_file", "certs", "require_pass_file"];
 
 /// The settings from the environment.
@@ -51,7 +51,7 @@ impl Variables {
             let Some(key) = key else {
                 match cleaned(value) {
                     "" => variables.missing.push(SECRET_VARIABLE.to_owned()),
-                    // Not cleaned up: running clusters use such secrets unchanged.
+                    // Don't trim the secret: existing clusters use the untrimmed value.
                     _ => variables.secret = Some(value.to_owned()),
                 }
                 continue;
@@ -83,7 +83,7 @@ impl Variables {
     }
 }
 
-/// Why a variable of this name is refused, with the variable that may be meant.
+/// The error message for a misspelt variable, with the likely intended variable.
 fn misspelling(name: &str) -> String {
     let reason = unknown("setting", &name.to_ascii_lowercase());
     match misspelt(name).filter(|_| place_of_secret(name).is_none()) {
@@ -97,8 +97,9 @@ fn empty(variable: &str) -> ConfigError {
     ConfigError::Variable { variable: variable.to_owned(), reason }
 }
 
-/// The credentials of a client that has none in its flags: `RINGDOVE_SECRET`, or else `RINGDOVE_SECRET_FILE` or
-/// `RINGDOVE_CERTS`. The secret itself wins, as clients of version 0.1.0 read nothing else.
+/// Reads a client's credentials from the environment, for when its flags provide none. `RINGDOVE_SECRET` takes
+/// precedence over `RINGDOVE_SECRET_FILE` and `RINGDOVE_CERTS`, because it was the only variable that clients of
+/// version 0.1.0 read.
 ///
 /// # Errors
 ///
@@ -146,18 +147,19 @@ enum Verdict {
     Foreign,
     /// It may belong to an image or a template: ignored with a warning.
     Unknown,
-    /// It is a setting with a wrong name: refused.
+    /// The variable looks like a misspelt setting, and is rejected.
     Misspelt,
 }
 
 fn judge(name: &str, value: &OsStr) -> Verdict {
     let name = name.to_ascii_lowercase();
     let words: Vec<&str> = name.split('_').collect();
-    // Test and bench runs.
+    // Variables that control tests, simulations, benchmarks and fuzzing.
     if matches!(words[0], "test" | "sim" | "bench" | "fuzz") {
         return Verdict::Foreign;
     }
-    // Kubernetes sets variables in every container that describe each service, such as `ringdove` or `ringdove-quic`.
+    // Kubernetes injects variables for each service into every container. Those of a service named `ringdove` or
+    // `ringdove-quic` have our prefix.
     if words.iter().any(|word| matches!(*word, "port" | "service")) {
         let is_url =
             ["tcp://", "udp://", "sctp://"].iter().any(|scheme| value.to_string_lossy().starts_with(scheme));

@@ -1,4 +1,4 @@
-//! What the handles of collections have in common.
+//! Code shared by the handles of hashes, lists, sets and sorted sets.
 
 use super::Caller;
 use crate::engine::ids::MapId;
@@ -6,7 +6,7 @@ use crate::engine::resp::Reply;
 use crate::error::Error;
 use std::fmt;
 
-/// The place of a collection: a key of a map.
+/// The map and key of a collection, and the caller that runs its commands.
 #[derive(Clone)]
 pub(super) struct Place<C> {
     pub caller: C,
@@ -27,7 +27,7 @@ impl<C> fmt::Debug for Place<C> {
     }
 }
 
-/// Implements `Clone` and `Debug`, whatever the types of the contents.
+/// Implements `Clone` and `Debug` for a handle, without requiring them of its element types.
 macro_rules! handle {
     ($name:ident<$($content:ident $(: ?$sized:ident)?),+>) => {
         impl<$($content $(: ?$sized)?,)+ C: Clone> Clone for $name<$($content,)+ C> {

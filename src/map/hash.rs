@@ -11,8 +11,9 @@ use std::time::{Duration, SystemTime};
 
 /// A handle to the hash under one key, with fields of type `F` and values of type `V`. Clones refer to the same hash.
 ///
-/// A hash exists as long as it has fields. Each operation is atomic, whatever the number of fields. Each field may have
-/// an expiry of its own, which [`set`](Hash::set) and [`set_many`](Hash::set_many) remove.
+/// A hash exists as long as it has fields. Each operation is atomic, however many fields it affects. Each field can
+/// have its own expiry; [`set`](Hash::set) and [`set_many`](Hash::set_many) clear the expiry of the fields that they
+/// write.
 ///
 /// ```no_run
 /// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
@@ -92,7 +93,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::unsigned(self.place.call("HSET", &args).await?)
     }
 
-    /// Removes a field. Returns whether there was one.
+    /// Removes a field. Returns whether the field existed.
     ///
     /// # Errors
     /// [`Error::WrongType`] if the key holds another type of value; else any [`Error`].
@@ -122,7 +123,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::flag(self.place.call("HSETEX", &args).await?).map(|_| ())
     }
 
-    /// The value of a field, which expires after `ttl` from now on.
+    /// Returns the value of a field, and makes the field expire after `ttl`.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -156,7 +157,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         Ok(reply::integer(reply)? > 0)
     }
 
-    /// Makes a field expire at a time of the wall clock. Returns whether there is such a field.
+    /// Makes a field expire at a wall-clock time. Returns whether the field exists.
     ///
     /// # Errors
     /// As [`remove`](Self::remove).
@@ -190,7 +191,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         Ok(reply::integer(self.on_field("HPERSIST", &[], field).await?)? > 0)
     }
 
-    /// Runs a command on `FIELDS 1 field`, with these arguments before it, and returns the reply for the field.
+    /// Runs `command key args… FIELDS 1 field`, and returns the reply for that field.
     async fn on_field<Q: Key + ?Sized>(
         &self,
         command: &str,
@@ -217,7 +218,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::flag(self.place.call("HEXISTS", &[&field]).await?)
     }
 
-    /// All fields with their values, in no order.
+    /// All fields and their values, in arbitrary order.
     ///
     /// # Errors
     /// As [`get`](Self::get), and [`Error::Decode`] if a field isn't an `F`.
@@ -238,7 +239,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::unsigned(self.place.call("HLEN", &[]).await?)
     }
 
-    /// Whether there is no field, and so no hash.
+    /// Whether the hash has no fields, which means that it doesn't exist.
     ///
     /// # Errors
     /// As [`remove`](Self::remove).

@@ -42,7 +42,7 @@ impl<V: Value, C: Caller> List<V, C> {
         reply::unsigned(self.place.call("RPUSH", &[&item.to_bytes()?]).await?)
     }
 
-    /// Takes the first item.
+    /// Removes and returns the first item.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -50,7 +50,7 @@ impl<V: Value, C: Caller> List<V, C> {
         reply::value(self.place.call("LPOP", &[]).await?)
     }
 
-    /// Takes the last item.
+    /// Removes and returns the last item.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -58,13 +58,13 @@ impl<V: Value, C: Caller> List<V, C> {
         reply::value(self.place.call("RPOP", &[]).await?)
     }
 
-    /// Takes the first item. If there is none, waits for one, no longer than `wait`. Items go to those that wait in the
-    /// order of their calls.
+    /// Removes and returns the first item. If the list is empty, waits up to `wait` for an item. Waiting callers
+    /// receive items in the order in which they called.
     ///
-    /// Await the result: an item that is taken for a call that was dropped is lost.
+    /// This method is not cancel safe: if the future is dropped, an item that is popped for it is lost.
     ///
     /// # Errors
-    /// As [`get`](Self::get). After [`Error::InDoubt`] an item may have been taken.
+    /// As [`get`](Self::get). After [`Error::InDoubt`], an item may have been removed.
     pub async fn pop_front_within(&self, wait: Duration) -> Result<Option<V>, Error> {
         self.pop_within("BLPOP", "LPOP", wait).await
     }
@@ -79,10 +79,10 @@ impl<V: Value, C: Caller> List<V, C> {
 
     async fn pop_within(&self, waiting: &str, at_once: &str, wait: Duration) -> Result<Option<V>, Error> {
         if wait.as_millis() == 0 {
-            // To Redis's commands, no time means for ever.
+            // `BLPOP` and `BRPOP` treat a timeout of 0 as "wait forever", so use the non-blocking command.
             return reply::value(self.place.call(at_once, &[]).await?);
         }
-        // Nodes refuse times that Redis refuses, and wait for some weeks at most.
+        // Cap the timeout, because nodes reject huge timeouts as Redis does. A node waits about 50 days at most anyway.
         let seconds = format!("{:.3}", wait.as_secs_f64().min(f64::from(u32::MAX)));
         match reply::pair(self.place.call(waiting, &[seconds.as_bytes()]).await?)? {
             Some((_key, item)) => reply::present(item).map(Some),
@@ -108,7 +108,7 @@ impl<V: Value, C: Caller> List<V, C> {
         reply::array(items)?.into_iter().map(reply::present).collect()
     }
 
-    /// Removes all items but those from the position `first` to `last`, both included.
+    /// Keeps only the items at positions `first` to `last`, inclusive.
     ///
     /// # Errors
     /// As [`push_front`](Self::push_front).
@@ -125,7 +125,7 @@ impl<V: Value, C: Caller> List<V, C> {
         reply::unsigned(self.place.call("LLEN", &[]).await?)
     }
 
-    /// Whether there is no item, and so no list.
+    /// Whether the list has no items, which means that it doesn't exist.
     ///
     /// # Errors
     /// As [`push_front`](Self::push_front).

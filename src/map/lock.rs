@@ -10,13 +10,13 @@ use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// The shortest and the longest pause between two tries to take a lock.
+/// Minimum and maximum backoff between attempts to acquire a lock.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
 const PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// A lock that is held until its lease expires.
 ///
-/// Dropping it does not release the lock, since that takes a message. Call
+/// Dropping this handle does not release the lock, because that requires a request to the cluster. Call
 /// [`unlock`](Lock::unlock), or let the lease expire.
 #[must_use = "a lock that isn't unlocked stays taken until its lease runs out"]
 pub struct Lock<C> {

@@ -5,8 +5,8 @@
 //! is `user:1` in `redis-cli`. Values are encoded with postcard, or stored unchanged ([`Raw`],
 //! [`Text`]).
 //!
-//! Modules: `key` and `value` have the encodings, `options` the options of writes and maps, and `reply` converts replies.
-//! The others have the handles of counters, locks, scans and collections.
+//! `key` and `value` define the encodings, `options` defines the options of writes and maps, and `reply` converts
+//! replies to Rust types. The other submodules implement counters, locks, scans and collections.
 
 mod collection;
 mod counter;
@@ -51,20 +51,21 @@ use std::time::{Duration, SystemTime};
 /// flight.
 const CONCURRENT_MAX: usize = 256;
 
-/// Runs commands: a [`Client`](crate::client::Client), or a node in this process.
+/// Executes the commands of a map. Implemented by [`Client`](crate::client::Client), and by the handle of an embedded
+/// node.
 pub trait Caller: Clone + Send + Sync {
-    /// Runs a command, its name first, on a map. An error reply is an `Err`, never an
+    /// Runs a command on a map. The first argument is the command's name. An error reply is returned as `Err`, never as
     /// [`Ok(Reply::Error)`](Reply::Error).
     fn call(&self, map: MapId, args: &[&[u8]]) -> impl Future<Output = Result<Reply, Error>> + Send;
 }
 
-/// Takes keys, gives values.
+/// Marker for `PhantomData`: a handle accepts keys and returns values, but owns neither.
 type Types<K, V> = (fn(&K), fn() -> V);
 
 /// A map (namespace) of the cluster, with keys of type `K` and values of type `V`.
 ///
-/// Clones are cheap. An operation on one key is atomic. An operation on several keys is atomic for each
-/// key, but not as a whole. [`Error::write_outcome`] says whether a failed write was done.
+/// Clones are cheap. An operation on one key is atomic. An operation on several keys is atomic for each key, but not as
+/// a whole. [`Error::write_outcome`] tells whether a failed write was applied.
 pub struct Map<K: ?Sized, V, C> {
     caller: C,
     id: MapId,
@@ -76,14 +77,14 @@ pub struct Map<K: ?Sized, V, C> {
 pub struct Versioned<V> {
     /// The value.
     pub value: V,
-    /// Its version: any write of the key changes it.
+    /// The value's version. Every write to the key changes it.
     pub version: Version,
 }
 
 /// The result of [`Map::get_or_insert`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Inserted<V> {
-    /// The value under the key now.
+    /// The key's value after the call.
     pub value: V,
     /// Its version.
     pub version: Version,
@@ -114,9 +115,11 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::value(self.call(&[b"GET", &key]).await?)
     }
 
-    /// The value of a key, read without relying on clocks: every replica that takes part in writes
-    /// confirms the primary before it answers. The value is as current as that of [`get`](Self::get),
-    /// whose leases rely on clocks that run at about the same rate. Takes one more round trip.
+    /// Returns the value of a key without relying on clocks. Before the primary answers, every replica that
+    /// acknowledges writes confirms that it is still the primary, which costs one more round trip.
+    ///
+    /// [`get`](Self::get) returns an equally current value, but relies on leases, which assume that the nodes' clocks
+    /// run at about the same rate.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -145,7 +148,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         }
     }
 
-    /// The values of several keys, in their order.
+    /// The values of several keys, in the order of `keys`.
     ///
     /// # Errors
     /// As [`get`](Self::get).
@@ -196,8 +199,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::ok(self.call(&[b"SET", &key, &value]).await?)
     }
 
-    /// Sets a key as `options` say. Returns whether the key was written and, if requested, the previous
-    /// value.
+    /// Sets a key with the given options. Returns whether the key was written and, if requested, the previous value.
     ///
     /// # Errors
     /// [`Error::Decode`] if the previous value isn't a `V`: the write was done. Else any [`Error`].
@@ -286,8 +288,8 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         }
     }
 
-    /// Writes a key if its version is still `expected`; `None` means that the key must not exist.
-    /// Returns the new version, or `None` if nothing was written because the version was another.
+    /// Writes a key if its version is still `expected`; `None` means that the key must not exist. Returns the new
+    /// version, or `None` if the version didn't match and nothing was written.
     ///
     /// # Errors
     /// Any [`Error`].
@@ -314,7 +316,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         }
     }
 
-    /// The value of a key. A key that doesn't exist is set to `value` first.
+    /// Returns the value of a key, first setting the key to `value` if it doesn't exist.
     ///
     /// # Errors
     /// [`Error::Decode`] if the stored value isn't a `V`; else any [`Error`].
@@ -400,7 +402,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::flag(self.call(&[b"PEXPIRE", &key, millis(ttl).as_bytes()]).await?)
     }
 
-    /// Makes a key expire at a time of the wall clock. Returns whether the key exists.
+    /// Makes a key expire at a wall-clock time. Returns whether the key exists.
     ///
     /// # Errors
     /// Any [`Error`].
@@ -461,13 +463,14 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::ok(self.call(&[b"FLUSHDB"]).await?)
     }
 
-    /// Scans the keys, page by page. A key that exists during the whole scan is returned at least once.
-    /// A key that is added or removed during the scan may be returned.
+    /// Scans the keys, page by page. A key that exists during the whole scan is returned at least once. A key that is
+    /// added or removed during the scan may or may not be returned.
     pub fn scan(&self) -> Scan<K, C> {
         Scan::new(self.caller.clone(), self.id)
     }
 
-    /// The hash under a key, whose fields have types of their own. It can't share its key with an entry.
+    /// A handle to the hash at `key`, with fields of type `F` and values of type `W`. A key can't hold both a hash and
+    /// a plain value.
     ///
     /// # Errors
     /// [`Error::Encode`].
@@ -478,7 +481,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Ok(Hash { place: self.place(key)?, types: PhantomData })
     }
 
-    /// The list under a key, whose items have a type of their own. It can't share its key with an entry.
+    /// A handle to the list at `key`, with items of type `W`. A key can't hold both a list and a plain value.
     ///
     /// # Errors
     /// [`Error::Encode`].
@@ -489,7 +492,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Ok(List { place: self.place(key)?, types: PhantomData })
     }
 
-    /// The set under a key, whose members have a type of their own. It can't share its key with an entry.
+    /// A handle to the set at `key`, with members of type `M`. A key can't hold both a set and a plain value.
     ///
     /// # Errors
     /// [`Error::Encode`].
@@ -500,7 +503,8 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Ok(Set { place: self.place(key)?, types: PhantomData })
     }
 
-    /// The sorted set under a key, whose members have a type of their own. It can't share its key with an entry.
+    /// A handle to the sorted set at `key`, with members of type `M`. A key can't hold both a sorted set and a plain
+    /// value.
     ///
     /// # Errors
     /// [`Error::Encode`].
@@ -515,11 +519,11 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Ok(Place { caller: self.caller.clone(), map: self.id, key: key.to_bytes()?.into_owned() })
     }
 
-    /// Takes the lock with this name for `lease`; `None` if another holder has it. A lock occupies its
-    /// key: an entry and a lock can't share one.
+    /// Tries to acquire the lock at `key` for the duration `lease`. Returns `None` if the lock is already held. The
+    /// lock is stored under its key, so that key can't also hold a value.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds an entry; else any [`Error`].
+    /// [`Error::WrongType`] if the key holds a value; otherwise any [`Error`].
     pub async fn try_lock<Q: Key + ?Sized>(&self, key: &Q, lease: Duration) -> Result<Option<Lock<C>>, Error>
     where
         K: Borrow<Q>,
@@ -528,8 +532,8 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Lock::acquire(self.caller.clone(), self.id, key, lease).await
     }
 
-    /// Takes the lock with this name for `lease`, and retries for up to `wait`. `None` if other holders
-    /// have it all that time.
+    /// Acquires the lock at `key` for the duration `lease`, retrying for up to `wait`. Returns `None` if the lock was
+    /// held at every attempt.
     ///
     /// # Errors
     /// As [`try_lock`](Self::try_lock).

@@ -8,8 +8,7 @@ use crate::error::Error;
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// The defaults of a map that is opened for the first time in a cluster. A map that exists keeps
-/// the defaults it has.
+/// The defaults for a new map. They only apply when the map is created; an existing map keeps its defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MapOptions {
     /// Time to live of entries written without one.
@@ -29,7 +28,7 @@ impl MapOptions {
     }
 }
 
-/// Options of a write. Without changes they mean the same as [`Map::set`](super::Map::set).
+/// Options for a write. With the default options, the write behaves like [`Map::set`](super::Map::set).
 ///
 /// ```
 /// use ringdove::map::SetOptions;
@@ -74,41 +73,41 @@ pub struct SetOutcome<V> {
 /// The remaining time to live of a key, or of a field of a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimeToLive {
-    /// It doesn't exist.
+    /// The key or field doesn't exist.
     NoEntry,
-    /// It has no expiry.
+    /// The key or field never expires.
     Forever,
-    /// It expires after this time.
+    /// The key or field expires after this duration.
     For(Duration),
 }
 
 impl SetOptions {
-    /// No condition, the map's default time to live.
+    /// Creates options for an unconditional write with the map's default time to live.
     pub fn new() -> SetOptions {
         SetOptions::default()
     }
 
-    /// The entry expires after `ttl`, rounded up to milliseconds. The last call of `ttl`,
-    /// [`expire_at`](Self::expire_at) and [`keep_ttl`](Self::keep_ttl) applies.
+    /// Makes the entry expire after `ttl`, rounded up to milliseconds. Overrides an earlier call to
+    /// [`expire_at`](Self::expire_at) or [`keep_ttl`](Self::keep_ttl); the last of the three wins.
     pub fn ttl(mut self, ttl: Duration) -> SetOptions {
         self.expiry = Expiry::After(ttl);
         self
     }
 
-    /// The entry expires at a time of the wall clock.
+    /// Makes the entry expire at a wall-clock time.
     pub fn expire_at(mut self, at: SystemTime) -> SetOptions {
         self.expiry = Expiry::At(at);
         self
     }
 
-    /// The entry keeps the present expiry of the key.
+    /// Keeps the key's current expiry.
     pub fn keep_ttl(mut self) -> SetOptions {
         self.expiry = Expiry::Keep;
         self
     }
 
-    /// Write only if the key doesn't exist. The last call of this and
-    /// [`only_if_present`](Self::only_if_present) applies.
+    /// Writes only if the key doesn't exist. If [`only_if_present`](Self::only_if_present) is also called, the later
+    /// call wins.
     pub fn only_if_absent(mut self) -> SetOptions {
         self.condition = Condition::Absent;
         self
@@ -171,12 +170,12 @@ fn whole_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX)
 }
 
-/// [`whole_millis`], as an argument.
+/// Formats [`whole_millis`] as a command argument.
 pub(super) fn millis(duration: Duration) -> String {
     whole_millis(duration).to_string()
 }
 
-/// Milliseconds since the Unix epoch, as an argument.
+/// Formats a time as a command argument, in milliseconds since the Unix epoch.
 pub(super) fn unix_millis(at: SystemTime) -> String {
     let since = at.duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX).to_string()

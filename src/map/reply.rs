@@ -78,12 +78,12 @@ pub(super) fn value<V: Value>(reply: Reply) -> Result<Option<V>, Error> {
     bytes(reply)?.map(V::from_bytes).transpose()
 }
 
-/// A value where there has to be one.
+/// Decodes a value that must exist. A null reply is an error.
 pub(super) fn present<V: Value>(reply: Reply) -> Result<V, Error> {
     value(reply)?.ok_or_else(|| unexpected("a value", &Reply::Null))
 }
 
-/// The pairs of a map, which older protocols send as one array.
+/// The pairs of a map reply. RESP2 sends them as one flat array.
 pub(super) fn pairs(reply: Reply) -> Result<Vec<(Reply, Reply)>, Error> {
     match reply {
         Reply::Map(pairs) => Ok(pairs),
@@ -101,7 +101,7 @@ pub(super) fn array(reply: Reply) -> Result<Vec<Reply>, Error> {
     }
 }
 
-/// The members of a set, which older protocols send as an array.
+/// The members of a set reply. RESP2 sends them as an array.
 pub(super) fn set(reply: Reply) -> Result<Vec<Reply>, Error> {
     match reply {
         Reply::Set(members) => Ok(members),
@@ -109,7 +109,7 @@ pub(super) fn set(reply: Reply) -> Result<Vec<Reply>, Error> {
     }
 }
 
-/// A number that may have a fraction.
+/// A floating-point number, or `None` for a null reply.
 pub(super) fn number(reply: Reply) -> Result<Option<f64>, Error> {
     match reply {
         Reply::Null => Ok(None),
@@ -130,7 +130,7 @@ fn exactly<const N: usize>(reply: Reply) -> Result<[Reply; N], Error> {
         .map_err(|_| Error::UnexpectedReply(format!("{N} entries were expected, {count} came")))
 }
 
-/// Two replies, or nothing.
+/// The elements of a two-element array, or `None` for a null reply.
 pub(super) fn pair(reply: Reply) -> Result<Option<(Reply, Reply)>, Error> {
     match reply {
         Reply::Null => Ok(None),
@@ -143,7 +143,7 @@ pub(super) fn single(reply: Reply) -> Result<Reply, Error> {
     exactly(reply).map(|[reply]| reply)
 }
 
-/// Milliseconds to live, as PTTL has them.
+/// Converts a reply in the format of `PTTL`: milliseconds, -1 for no expiry, or -2 for no entry.
 pub(super) fn time_to_live(reply: Reply) -> Result<TimeToLive, Error> {
     match integer(reply)? {
         -2 => Ok(TimeToLive::NoEntry),

@@ -41,7 +41,7 @@ impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
         Scan { caller, map, cursor, pattern: None, page_size: PAGE_SIZE, keys: PhantomData }
     }
 
-    /// Only keys that match a glob pattern, as in `SCAN … MATCH`.
+    /// Restricts the scan to keys that match a glob pattern, like `SCAN … MATCH`.
     pub fn matching(mut self, glob: impl Into<Vec<u8>>) -> Scan<K, C> {
         self.pattern = Some(glob.into());
         self

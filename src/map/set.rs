@@ -1,4 +1,4 @@
-//! Sets: different members under one key.
+//! Sets: unique members under one key.
 
 use super::collection::{Place, handle};
 use super::{Caller, Key, reply};
@@ -48,7 +48,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
         reply::flag(self.place.call("SREM", &[&member.to_bytes()?]).await?)
     }
 
-    /// Whether it is a member.
+    /// Whether the set contains `member`.
     ///
     /// # Errors
     /// As [`insert`](Self::insert).
@@ -59,7 +59,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
         reply::flag(self.place.call("SISMEMBER", &[&member.to_bytes()?]).await?)
     }
 
-    /// All members, in no order.
+    /// All members, in arbitrary order.
     ///
     /// # Errors
     /// As [`insert`](Self::insert), and [`Error::Decode`] if a member isn't an `M`.
@@ -76,7 +76,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
         reply::unsigned(self.place.call("SCARD", &[]).await?)
     }
 
-    /// Whether there is no member, and so no set.
+    /// Whether the set has no members, which means that it doesn't exist.
     ///
     /// # Errors
     /// As [`insert`](Self::insert).

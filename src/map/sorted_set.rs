@@ -1,4 +1,4 @@
-//! Sorted sets: different members under one key, in the order of their scores.
+//! Sorted sets: unique members under one key, ordered by score.
 
 use super::collection::{Place, handle};
 use super::{Caller, Key, reply};
@@ -8,8 +8,8 @@ use std::marker::PhantomData;
 
 /// A handle to the sorted set under one key. Clones refer to the same set.
 ///
-/// A sorted set exists as long as it has members. Ranks count from 0, the lowest score; negative ones from the end: -1 is
-/// the highest score. Members with equal scores are in the order of their bytes.
+/// A sorted set exists as long as it has members. Rank 0 is the member with the lowest score. Negative ranks count from
+/// the end, so -1 is the member with the highest score. Members with equal scores are ordered by their bytes.
 ///
 /// ```no_run
 /// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
@@ -30,8 +30,8 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Sets the score of a member. Returns whether the member is new.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds another type of value; else any [`Error`]. A score that is no number is
-    /// refused.
+    /// [`Error::WrongType`] if the key holds another type of value; otherwise any [`Error`]. A score of NaN is
+    /// rejected.
     pub async fn insert<Q: Key + ?Sized>(&self, member: &Q, score: f64) -> Result<bool, Error>
     where
         M: Borrow<Q>,
@@ -40,7 +40,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::flag(self.place.call("ZADD", &[score.as_bytes(), &member.to_bytes()?]).await?)
     }
 
-    /// Adds to the score of a member, which is 0 if there is no such member. Returns the new score.
+    /// Adds `by` to a member's score, and returns the new score. A missing member starts at 0.
     ///
     /// # Errors
     /// As [`insert`](Self::insert).
@@ -89,7 +89,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Removes the member with the lowest score, and returns it with its score.
     ///
     /// # Errors
-    /// As [`range`](Self::range). A member that isn't an `M` is removed all the same.
+    /// As [`range`](Self::range). The member is removed even if it can't be decoded as an `M`.
     pub async fn pop_lowest(&self) -> Result<Option<(M::Owned, f64)>, Error> {
         Ok(self.members("ZPOPMIN", &["1"]).await?.pop())
     }
@@ -154,7 +154,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::unsigned(self.place.call("ZCARD", &[]).await?)
     }
 
-    /// Whether there is no member, and so no set.
+    /// Whether the sorted set has no members, which means that it doesn't exist.
     ///
     /// # Errors
     /// As [`insert`](Self::insert).
