@@ -1,4 +1,4 @@
-//! Records: the effects of writes, as they are sent to backups and learners.
+//! Records: the effects of writes, in the format in which the primary sends them to the other replicas.
 //!
 //! A record is an *effect* (a final value, an absolute expiry or a delete), never a command: every data type and
 //! atomic operation replicates the same way.
@@ -32,8 +32,8 @@ pub const KEY_BYTES_MAX: u32 = 64 << 10;
 /// The longest value that can be stored at all, whatever the configuration: it has to fit into one frame.
 pub const VALUE_BYTES_MAX: u32 = 64 << 20;
 
-/// Maximum bytes of the records of one operation that are sent in one message: a value and a key of maximum length,
-/// and the records that go with them.
+/// The maximum size of one operation's records that are sent in a single message. It allows for a key and a value of
+/// maximum length, plus the accompanying records.
 pub const TOGETHER_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (1 << 20);
 
 const PUT: u8 = 1;
@@ -45,9 +45,9 @@ const CHANGE: u8 = 6;
 const SHARE: u8 = 7;
 const CUT: u8 = 8;
 
-/// The longest changes in one record: those of an element with the longest name and value.
+/// The maximum size of the changes in one record: enough for one element with the longest name and value.
 const CHANGES_BYTES_MAX: u32 = KEY_BYTES_MAX + VALUE_BYTES_MAX + packed::AROUND_BYTES_MAX as u32;
-/// The longest end of a cut: the place after a member with a score and the longest name.
+/// The maximum length of a cut's bound: a score, the longest member name, and one byte to make the bound exclusive.
 const PLACE_BYTES_MAX: u32 = 8 + KEY_BYTES_MAX + 1;
 
 /// The effect of one record, borrowing from the buffer that it was decoded from or is to be encoded from.
@@ -61,14 +61,14 @@ pub enum Effect<'a> {
         key: &'a [u8],
         /// The final value.
         value: &'a [u8],
-        /// What the value is.
+        /// The kind of the value.
         kind: EntryKind,
         /// Absolute expiry in wall milliseconds; 0 is never.
         expire_at_ms: u64,
         /// The version of this value.
         version: Version,
     },
-    /// The key is gone: by DEL, expiry or eviction.
+    /// The key was deleted, by a command, expiry or eviction.
     Delete {
         /// The map of the key.
         map: MapId,
@@ -77,15 +77,15 @@ pub enum Effect<'a> {
         /// The version of the delete.
         version: Version,
     },
-    /// All keys of one map in this partition are gone.
+    /// All keys of one map in this partition were deleted.
     Clear {
         /// The map.
         map: MapId,
         /// The version of the clear.
         version: Version,
     },
-    /// The key keeps its value and has another expiry. With the version and the expiry that the key has already, it
-    /// only reports that the key was used (its idle time starts again).
+    /// The key keeps its value and gets a new expiry. If the version and the expiry are unchanged, the record only
+    /// reports that the key was accessed, which resets its idle time.
     Expire {
         /// The map of the key.
         map: MapId,
@@ -96,8 +96,7 @@ pub enum Effect<'a> {
         /// The version of the value from now on.
         version: Version,
     },
-    /// Elements of the collection at the key have other values, are new or are gone. The others stay. A collection
-    /// without elements is gone.
+    /// Elements of the collection at the key were added, updated or removed. If no elements remain, the key is deleted.
     Change {
         /// The map of the key.
         map: MapId,
@@ -105,53 +104,54 @@ pub enum Effect<'a> {
         key: &'a [u8],
         /// The [changes](super::store::elements::packed).
         changes: &'a [u8],
-        /// What the collection is.
+        /// The kind of the collection.
         kind: EntryKind,
         /// Absolute expiry of the key in wall milliseconds; 0 is never.
         expire_at_ms: u64,
         /// The version of the collection from now on.
         version: Version,
     },
-    /// The key now has the value that another key of the partition has at this moment. No other effect depends on
-    /// another key, which a copy that is being built may lack.
+    /// The key gets the current value of another key in the same partition. This is the only effect that depends on a
+    /// second key, which a replica that is still being built may not have yet.
     Share {
         /// The map of the key.
         map: MapId,
         /// The key.
         key: &'a [u8],
-        /// The map of the other key.
+        /// The map of the source key.
         source_map: MapId,
-        /// The other key.
+        /// The key whose value is copied.
         source: &'a [u8],
         /// Absolute expiry of the key in wall milliseconds; 0 is never.
         expire_at_ms: u64,
         /// The version of the value at the key.
         version: Version,
     },
-    /// The elements of the list or sorted set at the key whose [places](super::store::elements::Order::cut_place) are in a
-    /// range are gone. A collection without elements is gone.
+    /// A range delete: removes the elements of a list or sorted set whose
+    /// [places](super::store::elements::Order::cut_place) (sort keys) are in `from..until`. If no elements remain, the
+    /// key is deleted.
     Cut {
         /// The map of the key.
         map: MapId,
         /// The key.
         key: &'a [u8],
-        /// The first place of the range.
+        /// The inclusive start of the range.
         from: &'a [u8],
-        /// The first place after it.
+        /// The exclusive end of the range.
         until: &'a [u8],
-        /// What the collection is.
+        /// The kind of the collection.
         kind: EntryKind,
         /// Absolute expiry of the key in wall milliseconds; 0 is never.
         expire_at_ms: u64,
         /// The version of the collection from now on.
         version: Version,
     },
-    /// An exactly-once write ran; follows its other effects.
+    /// Updates the deduplication state after an exactly-once write. This record follows the write's other effects.
     Remember(DedupUpdate<'a>),
 }
 
 impl<'a> Effect<'a> {
-    /// The map that this concerns.
+    /// The map that the effect applies to.
     pub fn map(&self) -> MapId {
         match *self {
             Effect::Put { map, .. }
@@ -165,7 +165,7 @@ impl<'a> Effect<'a> {
         }
     }
 
-    /// The key that this concerns; `None` if it concerns all keys of its map, or none.
+    /// The key that the effect applies to; `None` for `Clear` and `Remember`.
     pub fn key(&self) -> Option<&'a [u8]> {
         match *self {
             Effect::Put { key, .. }
@@ -178,12 +178,12 @@ impl<'a> Effect<'a> {
         }
     }
 
-    /// The key that this concerns with its hash; `None` if it concerns all keys of its map.
+    /// The key that the effect applies to, with its hash; `None` for `Clear` and `Remember`.
     pub fn key_ref(&self) -> Option<KeyRef<'a>> {
         self.key().map(|key| KeyRef::new(self.map(), key))
     }
 
-    /// The version that this carries.
+    /// The version of the effect; 0 for `Remember`.
     pub fn version(&self) -> Version {
         match *self {
             Effect::Put { version, .. }
@@ -198,8 +198,8 @@ impl<'a> Effect<'a> {
     }
 }
 
-/// The longest key and value that a primary accepts from clients, in bytes. The other copies accept whatever it
-/// accepted.
+/// The longest key and value that a primary accepts from clients, in bytes. The other replicas store whatever the
+/// primary accepted, regardless of their own limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
     /// The longest key; [`KEY_BYTES_MAX`] at most.
@@ -215,7 +215,7 @@ impl Default for Limits {
     }
 }
 
-/// Why bytes are not a record. Nothing was applied.
+/// An error from decoding a record. Nothing was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordError {
     /// The bytes end before the record does.
@@ -298,7 +298,7 @@ fn head<const BYTES: usize>(operation: u8, kind: u8, map: MapId, version: Versio
 }
 
 fn length(bytes: &[u8]) -> [u8; 4] {
-    // Longer ones are refused when a command arrives (`Limits`), far below this.
+    // `Limits` rejects keys and values far shorter than `u32::MAX` when a command arrives.
     u32::try_from(bytes.len()).expect("keys and values are bounded by Limits").to_le_bytes()
 }
 
@@ -393,7 +393,7 @@ fn key_len(rest: &mut &[u8]) -> Result<u32, RecordError> {
     Ok(key_len)
 }
 
-/// Takes the next bytes, for a number.
+/// Takes the next `N` bytes, to be decoded as a number.
 pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], RecordError> {
     let (head, tail) = rest.split_first_chunk::<N>().ok_or(RecordError::Truncated)?;
     *rest = tail;

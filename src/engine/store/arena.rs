@@ -1,13 +1,13 @@
-//! The arena: every entry's bytes, in pages of equal slots.
+//! The arena: a slab allocator that stores the bytes of all entries. Shards index the entries by `EntryId`.
 //!
-//! A page is 64 KiB, divided into slots of one size. There are 16 slot sizes per doubling, so that a slot is on
-//! average 3 % larger than its entry. 32 pages, of any slot sizes, form a block of 2 MiB. Blocks are the unit in
-//! which memory is taken from the system and returned; in an arena with many of them, each is one large page of the
-//! system. Slots of more than 8 KiB are in pages as large as a block. Sparse blocks are *drained*: they take no new
-//! entries, and shards move their remaining entries elsewhere ([`Shard::tidy`](super::Shard::tidy)).
+//! A page is 64 KiB, divided into slots of one size. There are 16 slot sizes per doubling, so a slot is on average 3 %
+//! larger than its entry. 32 pages, of any slot sizes, form a block of 2 MiB. Memory is taken from the operating system
+//! and returned to it in whole blocks, and a large arena backs each block with a huge page. For slots of more than 8
+//! KiB, a page fills a whole block. Sparse blocks are *drained*: they take no new entries, and shards move their
+//! remaining entries elsewhere ([`Shard::tidy`](super::Shard::tidy)).
 //!
-//! Entries beyond [`SMALL_BYTES_MAX`] have two allocations of their own, for the head and the value. They are found
-//! through a page that holds only such entries and uses the page numbers of a whole block.
+//! An entry larger than [`SMALL_BYTES_MAX`] has two heap allocations, for its head (header and key) and its value. Its
+//! id refers to a page that lists only such entries and reserves the page numbers of a whole block.
 
 use super::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
 use super::elements::{Changed, Elements};
@@ -24,15 +24,15 @@ mod draining;
 
 const PAGE_BYTES: usize = 64 << 10;
 const BLOCK_PAGES: usize = BLOCK_BYTES / PAGE_BYTES;
-/// A smaller arena takes only the memory that it uses: its blocks have small pages.
+/// Below this size, the arena uses small system pages, so that only the memory in use is resident.
 const HUGE_FROM_BYTES: u64 = 16 << 20;
 /// Slots of a page are numbered by the low bits of an entry's id.
 const SLOT_BITS: u32 = 11;
 const SLOT_COUNT_MAX: usize = 1 << SLOT_BITS;
 const PAGE_COUNT_MAX: usize = 1 << (32 - SLOT_BITS);
-/// Reserved out of the numbered bytes: each slot size may open a block for a few entries.
+/// Headroom in the range that entry ids can address, because each slot size may open a block for a few entries.
 const RESERVE_BYTES: u64 = 1 << 30;
-/// The number of bytes that an arena can hold in any case.
+/// The number of bytes that an arena is guaranteed to be able to hold.
 pub const ARENA_BYTES_MAX: u64 = (PAGE_COUNT_MAX * PAGE_BYTES) as u64 - RESERVE_BYTES;
 /// Large entries per page.
 const LARGE_SLOT_COUNT: usize = 256;
@@ -55,7 +55,7 @@ const _: () = assert!(class_bytes(CLASS_COUNT - 1) == SMALL_BYTES_MAX);
 /// The class of slots for `bytes`: the smallest that holds them.
 const fn class_of(bytes: usize) -> usize {
     let bytes = if bytes < SLOT_BYTES_MIN { SLOT_BYTES_MIN } else { bytes };
-    // The 4 bits after the leading one count within a doubling; rounding up carries into the next one by itself.
+    // The 4 bits after the leading one select the class within a doubling. Rounding up carries into the next doubling.
     let last = bytes - 1;
     let doubling = last.ilog2();
     let step = doubling - 4;
@@ -105,15 +105,15 @@ enum Body {
     Large(Vec<Option<Large>>),
 }
 
-/// The entry of a large collection after a change.
+/// The result of changing a large collection, from which the shard updates its bookkeeping.
 pub(super) struct ChangedEntry {
     pub changed: Changed,
     pub digest_before: u64,
     pub digest: u64,
-    /// Bytes that the elements took.
+    /// The size of the elements before the change, in bytes.
     pub bytes_before: u64,
     pub bytes: u64,
-    /// From when on the first element that expires has expired.
+    /// The earliest expiry of any element, rounded up to wall seconds.
     pub due_s: u32,
 }
 
@@ -128,7 +128,7 @@ struct Large {
 #[derive(Debug)]
 enum LargeValue {
     Bytes(LongValue),
-    /// Of a collection.
+    /// The elements of a large collection.
     Elements(Box<Elements>),
 }
 
@@ -146,7 +146,7 @@ impl Large {
         if let LargeValue::Elements(elements) = &self.value { elements.cut_bytes() } else { 0 }
     }
 
-    /// Bytes that it takes: its allocations, and its slot in the page.
+    /// The memory that the entry uses, in bytes: its allocations and its slot in the page.
     fn size(&self) -> u64 {
         let value = match &self.value {
             LargeValue::Bytes(long) => heap_bytes(long.bytes().len()),
@@ -167,7 +167,7 @@ struct Page {
     used: u16,
     /// Slots from here on were never used.
     fresh: u16,
-    /// First free slot below `fresh`; each free slot holds the next one.
+    /// The head of the list of free slots below `fresh`. Each free slot stores the number of the next.
     free: u16,
     /// Position of this page in the list of its class, if it is in there.
     listed: Option<u32>,
@@ -220,7 +220,7 @@ pub struct Arena {
     /// The memory of a freed block of large slots. It is kept, so that repeatedly adding and deleting an entry causes
     /// no new mapping.
     spare: Option<Memory>,
-    /// Memory for the next block of large pages.
+    /// A pre-faulted block, used when the arena next needs a block with huge pages.
     prepared: Option<PreparedBlock>,
     /// By class: pages with a free slot that are not draining. The last list is for large entries.
     with_room: Vec<Vec<u32>>,
@@ -229,9 +229,9 @@ pub struct Arena {
     large_bytes: u64,
     block_bytes: u64,
     index_bytes: u64,
-    /// Of the bytes above, those that were cleared or deleted, and are still being freed.
+    /// The part of the bytes above that was cleared or deleted and is still being freed.
     freeing_bytes: u64,
-    /// The same for cuts; an estimate.
+    /// An estimate of the bytes that cuts (range deletes) have removed and that are still being freed.
     cut_bytes: u64,
     /// Large collections that were deleted. Freeing one at once would take too long.
     deleted: Vec<Elements>,
@@ -240,7 +240,7 @@ pub struct Arena {
     /// Free bytes at the last search for blocks to drain.
     free_bytes_at_plan: u64,
     maps: BTreeMap<MapId, u64>,
-    /// No entry is idle since before this second.
+    /// Idle times are measured from this wall second at the earliest.
     used_since_s: u32,
 }
 
@@ -289,12 +289,12 @@ impl Arena {
         arena
     }
 
-    /// Takes memory for the next block from `prepared`, unless it has some.
+    /// Calls `prepared` to get a pre-faulted block for later use, unless the arena already has one.
     pub fn stock(&mut self, prepared: impl FnOnce() -> Option<PreparedBlock>) {
         self.prepared = self.prepared.take().or_else(prepared);
     }
 
-    /// Counts the time since the last use of any entry from now on at the earliest.
+    /// Restarts the idle timeouts: every entry counts as having been used at `now` or later.
     pub fn begin_uses(&mut self, now: Now) {
         self.used_since_s = now_s(now);
     }
@@ -311,7 +311,7 @@ impl Arena {
     /// [`bytes_resident`](Arena::bytes_resident) counts them too. Cleared entries that are still being freed aren't
     /// included either; [`bytes_held`](Arena::bytes_held) counts them.
     pub fn bytes_used(&self) -> u64 {
-        // Memory of a cut counts twice while its entry is being cleared.
+        // Saturate, because the memory of a cut is in both counters while its entry is being cleared.
         self.bytes_held().saturating_sub(self.freeing_bytes + self.cut_bytes)
     }
 
@@ -363,11 +363,11 @@ impl Arena {
         }
     }
 
-    /// The bytes of an entry; of a large one without its value.
+    /// The bytes of an entry. For a large entry, these are only the header and the key.
     #[inline(always)]
     pub(super) fn bytes(&self, id: EntryId) -> &[u8] {
         let page = &self.pages[id.page()];
-        // Only slots have a size.
+        // `slot_bytes` is 0 in a page of large entries.
         if page.slot_bytes == 0 {
             return self.large_head(id);
         }
@@ -401,7 +401,7 @@ impl Arena {
 
     /// Prefetches the part of up to [`PREFETCHED_MAX`] entries that a delete reads, so that the cache misses overlap.
     pub(super) fn prefetch_heads(&self, ids: impl Iterator<Item = EntryId>) {
-        // The addresses first: the fewer instructions between two misses, the more of them overlap.
+        // Compute all addresses first: the fewer instructions between two cache misses, the more misses overlap.
         let mut heads = ArrayVec::<_, PREFETCHED_MAX>::new();
         heads.extend(ids.take(PREFETCHED_MAX).map(|id| entry::head(self.bytes(id))));
         std::hint::black_box(heads.iter().fold(0, |read, head| read ^ head.first().unwrap_or(&0)));
@@ -449,8 +449,8 @@ impl Arena {
         }
     }
 
-    /// Changes the elements of a large collection, whose key has this hash. `head` has its version, expiry and last use from now
-    /// on. `None` if the entry is no large collection of that kind.
+    /// Applies `change` to a large collection, and copies the version, expiry and last use from `head`. `hash` is the
+    /// hash of the key. Returns `None` if the entry is not a large collection of the same kind as `head`.
     #[inline]
     pub(super) fn change_elements(
         &mut self,
@@ -479,7 +479,7 @@ impl Arena {
         Some(ChangedEntry { changed, digest_before, digest, bytes_before, bytes, due_s: elements.due_s() })
     }
 
-    /// Frees some memory of a cut in the large collection of an entry.
+    /// Frees part of the memory that a cut has removed from this entry's large collection.
     pub(super) fn free_cut(&mut self, id: EntryId) {
         if let Body::Large(entries) = &mut self.pages[id.page()].body
             && let Some(Large { value: LargeValue::Elements(elements), .. }) = &mut entries[id.slot()]
@@ -498,12 +498,12 @@ impl Arena {
         self.cut_bytes
     }
 
-    /// Whether some shard may have memory of [cuts](super::Shard::free_cut) to free.
+    /// Whether any shard may still have memory to free after a [cut](super::Shard::free_cut) (range delete).
     pub fn has_cuts(&self) -> bool {
         self.has_cuts
     }
 
-    /// Sets that.
+    /// Sets the flag that `has_cuts` returns.
     pub fn set_has_cuts(&mut self, has_cuts: bool) {
         self.has_cuts = has_cuts;
     }
@@ -621,7 +621,7 @@ impl Arena {
         if entry::set_expiry(self.bytes_mut(id), expire_at_ms, version) {
             return id;
         }
-        // Only small entries get here. The copy ends the borrow of the arena, which the new place needs.
+        // Only small entries get here. Copy the entry, because `replace` needs to borrow the arena mutably.
         let copy = self.bytes(id).to_vec();
         let view = EntryView { expire_at_ms, version, ..entry::read(&copy) };
         self.replace(id, &view, entry::value_hash(&copy))

@@ -1,19 +1,20 @@
-//! The memory of a block of pages: a separate mapping, so that it can be returned to the system as a whole.
+//! The memory behind the arena's blocks. Each block is a separate mapping, so that it can be returned to the operating
+//! system as a whole.
 
 use memmap2::MmapMut;
 use std::alloc::{Layout, handle_alloc_error};
 use std::ops::{Deref, DerefMut};
 
-/// A block is as large as the large pages of x86-64 and of most ARM64 systems: 2 MiB.
+/// The size of a block: 2 MiB, which is one huge page on x86-64 and on most ARM64 systems.
 pub(super) const BLOCK_BYTES: usize = 2 << 20;
 
-/// The size of the system's pages for a block.
+/// The size of the operating system's pages that back a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pages {
     /// The system's smallest pages: memory that was never used is not resident.
     Small,
-    /// Pages as large as the block, if the system has them. All of it is resident, but takes one
-    /// page fault instead of hundreds, and one entry of the processor's address cache (its TLB).
+    /// One huge page, if the system supports them. The whole block is resident, but it needs only one page fault
+    /// instead of hundreds, and only one TLB entry.
     Huge,
 }
 
@@ -21,7 +22,7 @@ pub(super) enum Pages {
 #[derive(Debug, Default)]
 pub(super) struct Memory {
     mapping: Option<MmapMut>,
-    /// Bytes from the start on that may be resident.
+    /// The length of the prefix that may be resident, in bytes.
     resident: usize,
 }
 
@@ -49,7 +50,7 @@ impl Memory {
     }
 }
 
-/// The memory of a block, all of it resident. Any thread may prepare it for an [`Arena`](super::Arena).
+/// A block whose pages have already been faulted in. Any thread can prepare one for an [`Arena`](super::Arena).
 #[derive(Debug)]
 pub struct PreparedBlock(pub(super) Memory);
 
@@ -63,8 +64,8 @@ impl PreparedBlock {
     }
 }
 
-/// Requests the page size. A system without large pages refuses, and the block keeps small ones. From Linux 6.7 on, a
-/// mapping is aligned so that it can be one large page; before, adjacent mappings become large pages together.
+/// Asks the kernel for this page size. If huge pages are unavailable, the block keeps small pages. Linux 6.7 and later
+/// align the mapping so that it can be one huge page; in earlier versions, huge pages span adjacent mappings.
 fn advise(mapping: &MmapMut, pages: Pages) {
     #[cfg(target_os = "linux")]
     {

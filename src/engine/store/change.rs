@@ -1,4 +1,5 @@
-//! Changes of collections: by commands, and by records at the other replicas. A collection without elements doesn't exist.
+//! Element-wise changes to collections. Commands make them on the primary, and the other replicas apply the same
+//! changes from records. A collection is deleted when its last element is removed.
 
 use super::arena::{Arena, ChangedEntry, EntryId};
 use super::due::{Expiring, due_s};
@@ -15,8 +16,8 @@ use crate::engine::record::Effect;
 /// Changes beyond this many bytes are logged as several records.
 const RECORD_BYTES_MAX: usize = 256 << 10;
 
-/// The value that `old` becomes, and the second from which its first element has expired. `None` stands for an empty
-/// collection.
+/// Applies `changes` to a copy of `old`, where `None` is an empty collection. Returns the new value, the counts of
+/// changed elements, and the earliest expiry of any element in wall seconds.
 fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBuf, Changed, u32) {
     if old.is_none() && changes.len() >= BUILT_BYTES_MIN {
         let elements = Elements::of(kind.order(), changes);
@@ -72,8 +73,8 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
 }
 
 impl Shard {
-    /// Changes the collection at a key, where `found` is the result of looking up the key. `head` is the entry as it is
-    /// after that, without its elements. Anything but a collection of the same kind is replaced.
+    /// Applies `changes` to the collection at a key. `found` is the result of looking up the key, and `head` holds the
+    /// entry's new metadata, without elements. An existing value of another kind is replaced.
     #[inline(always)]
     pub(super) fn change(
         &mut self,
@@ -92,7 +93,8 @@ impl Shard {
         self.change_small(arena, found, head, changes, hash)
     }
 
-    /// As [`Shard::change`]; `None`, and no change, unless the entry is a large collection of the same kind.
+    /// Like [`Shard::change`], for a large collection of the same kind. For any other entry, it changes nothing and
+    /// returns `None`.
     #[inline(always)]
     pub(super) fn change_large(
         &mut self,
@@ -110,7 +112,7 @@ impl Shard {
         Some(entry.changed)
     }
 
-    /// As [`Shard::change`], unless there is a large collection of the same kind.
+    /// The part of [`Shard::change`] for a key that does not hold a large collection of the same kind.
     #[inline(never)]
     fn change_small(
         &mut self,
@@ -132,7 +134,7 @@ impl Shard {
         done
     }
 
-    /// The large collection at a place has changed.
+    /// Updates the digest, the memory accounting and the expiry times after a large collection has changed.
     fn note_changed(&mut self, arena: &mut Arena, place: Place, head: &EntryView<'_>, entry: &ChangedEntry) {
         self.digest_mut().remove(entry.digest_before);
         self.digest_mut().add(entry.digest);
@@ -145,8 +147,8 @@ impl Shard {
 }
 
 impl Keyspace<'_> {
-    /// Changes the elements of the collection at a key. A new one expires at `expire_at_ms` (0 is never). `None`, and no
-    /// change, if the key has a value of another kind.
+    /// Applies `changes` to the collection at `key`. If this creates the collection, it expires at `expire_at_ms` (0 is
+    /// never). Returns `None`, and changes nothing, if the key holds a value of another kind.
     pub fn change(
         &mut self,
         key: KeyRef<'_>,
@@ -165,8 +167,8 @@ impl Keyspace<'_> {
         Some(Changed { added: done.added + renewed, ..done })
     }
 
-    /// As [`change`](Keyspace::change), where `found` is the result of looking up the key. `used` is when the entry was
-    /// last used, and how often.
+    /// Like [`change`](Keyspace::change), where `found` is the result of looking up the key. `used` is the entry's new
+    /// last access time and access frequency.
     #[inline(always)]
     pub(super) fn change_at(
         &mut self,
@@ -193,7 +195,7 @@ impl Keyspace<'_> {
         self.change_on_trial_at(found, key, &head, changes)
     }
 
-    /// The entry of a collection after a change, with a new version and without its elements.
+    /// Builds the metadata that a collection has after a change: an entry with a new version and no elements.
     #[inline(always)]
     pub(super) fn changed_head<'k>(
         &mut self,
@@ -206,7 +208,7 @@ impl Keyspace<'_> {
         EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency }
     }
 
-    /// As [`Shard::change`], so that it can be undone.
+    /// Like [`Shard::change`], but records how to undo the change.
     #[cold]
     fn change_on_trial_at(
         &mut self,
@@ -227,16 +229,17 @@ impl Keyspace<'_> {
         done
     }
 
-    /// Logs a new entry whose value is a large collection. `source` is another key that has the same value, if there is
-    /// one.
+    /// Logs a new entry whose value is a large collection. `source` is another key with the same value, if any.
     ///
-    /// Only this function decides how much of the collection the log has: [`RecordLog::set_sharing`] forces all elements.
+    /// This is the only function that chooses between logging all elements and logging a reference to `source`.
+    /// Disabling sharing with [`RecordLog::set_sharing`] forces it to log all elements.
     ///
     /// [`RecordLog::set_sharing`]: crate::engine::record::RecordLog::set_sharing
     pub(super) fn log_whole(&mut self, view: &EntryView<'_>, hash: u64, source: Option<&KeyRef<'_>>) {
         let EntryView { map, key, expire_at_ms, version, .. } = *view;
         let effect = match source {
-            // Nobody reads the elements, of which there may be millions.
+            // This log only counts records, so use a short placeholder instead of encoding what may be millions of
+            // elements.
             _ if self.log.counts_only() => Effect::Delete { map, key, version },
             Some(&KeyRef { map: source_map, key: source, .. }) if self.log.may_share() => {
                 Effect::Share { map, key, source_map, source, expire_at_ms, version }

@@ -1,5 +1,5 @@
-//! Cuts: neighbouring elements of a list or a sorted set are removed at once, with one short record. Each replica frees
-//! the memory of a long range later, in steps that change nothing that clients or other replicas see.
+//! Cuts (range deletes). A cut removes adjacent elements of a list or a sorted set with one short record. Each replica
+//! frees the memory of a long range later, in small steps that are invisible to clients and to other replicas.
 
 use super::arena::{Arena, EntryId};
 use super::elements::{Change, Elements, packed};
@@ -15,8 +15,8 @@ use std::ops::Range;
 pub(super) type CutKeys = BTreeSet<(MapId, Box<[u8]>)>;
 
 impl Shard {
-    /// Removes the elements at a range of places from a collection, if there is one of that kind. `head` is its entry as it is
-    /// after that, without its elements.
+    /// Removes the elements whose sort keys are in `places` from the collection at `head`'s key, if it is of `head`'s
+    /// kind. `head` holds the entry's new metadata, without elements.
     pub(super) fn cut(&mut self, arena: &mut Arena, head: &EntryView<'_>, places: Range<&[u8]>) {
         let (key, kind) = (KeyRef::new(head.map, head.key), head.value.kind);
         let Some(found) = self.find(arena, &key) else { return };
@@ -53,21 +53,22 @@ impl Shard {
         }
     }
 
-    /// Of its [bytes](Shard::bytes), those of cuts that are still to be freed.
+    /// The part of this shard's [bytes](Shard::bytes) that cuts have removed but that is not freed yet.
     pub fn cut_bytes(&self, arena: &Arena) -> u64 {
         let keys = self.cut_keys().into_iter().flatten();
         let entries = keys.filter_map(|(map, key)| self.find(arena, &KeyRef::new(*map, key)));
         entries.filter_map(|(_, id)| arena.elements(id)).map(Elements::cut_bytes).sum()
     }
 
-    /// The collection at a key may have memory of a cut.
+    /// Remembers that the collection at this key may have memory to free after a cut.
     #[cold]
     pub(super) fn note_cut(&mut self, arena: &mut Arena, map: MapId, key: &[u8]) {
         self.cut_keys_mut().get_or_insert_default().insert((map, key.into()));
         arena.set_has_cuts(true);
     }
 
-    /// Frees some memory of a cut, in a few microseconds. Returns whether there may have been any.
+    /// Frees part of the memory that a cut has removed, which takes a few microseconds. Returns false if nothing was
+    /// left to free.
     pub fn free_cut(&mut self, arena: &mut Arena) -> bool {
         let Some((map, key)) = self.cut_keys_mut().as_mut().and_then(|keys| keys.pop_first()) else {
             *self.cut_keys_mut() = None;
@@ -86,8 +87,8 @@ impl Shard {
 }
 
 impl Keyspace<'_> {
-    /// Removes the items at these positions from the large list at a key, or the members of these ranks from the large sorted
-    /// set. Returns false, and changes nothing, during a trial or if they are not all there.
+    /// Removes a range of positions from a large list, or a range of ranks from a large sorted set. Returns false, and
+    /// changes nothing, if the range is empty or out of bounds, or a trial is in progress.
     pub fn cut(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
         let Some(found) = self.live(&key).filter(|_| self.trial.is_none() && !positions.is_empty()) else {
             return false;
@@ -98,7 +99,7 @@ impl Keyspace<'_> {
         let (Some(from), Some(mut until)) = (place_at(positions.start), place_at(positions.end - 1)) else {
             return false;
         };
-        // The next place after the last element.
+        // Appending a zero byte gives the smallest sort key after the last element, which is the exclusive end.
         until.push(0);
         let head = self.changed_head(key, kind, expire_at_ms, (now_s(self.context.now), FREQUENCY_NEW));
         let (KeyRef { map, key, hash }, version) = (key, head.version);

@@ -1,16 +1,17 @@
-//! The seconds from which entries, or elements in them, have expired: one for each slot of a segment.
+//! Expiry times for the slots of an index segment, so that sweeps find expired entries without reading the entries.
+//! Times are rounded up to wall seconds. An entry is *due* once its time has been reached.
 
 use super::arena::heap_bytes;
 
-/// The second of what never expires.
+/// The expiry time that means "never".
 pub(super) const NEVER_S: u32 = u32::MAX;
 
-/// What of an entry expires.
+/// Which part of an entry an expiry time applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Expiring {
-    /// All of it.
+    /// The whole entry.
     Entry,
-    /// Elements of a collection. Their second is that of the first one that expires.
+    /// The elements of a collection. The time is the earliest expiry of any element.
     Elements,
 }
 
@@ -30,7 +31,7 @@ pub(super) fn due_s(expire_at_ms: u64) -> u32 {
 /// For each slot of a segment, the second from which its entry is due.
 #[derive(Debug)]
 pub(super) struct Due {
-    /// Empty while none is due at any time.
+    /// One time per slot. Empty, to save memory, while nothing expires.
     at_s: Vec<u32>,
     /// No entry is due before this second.
     next_s: u32,
@@ -43,7 +44,8 @@ impl Default for Due {
 }
 
 impl Due {
-    /// For this many slots, none of which is due. With a capacity of 0, it allocates with the first one that is.
+    /// Creates the times for `slots` slots, none of which expires. If `capacity` is 0, allocation is deferred until the
+    /// first time is set.
     pub(super) fn new(slots: usize, capacity: usize) -> Due {
         let mut at_s = Vec::with_capacity(capacity);
         if capacity > 0 {
@@ -70,7 +72,7 @@ impl Due {
         heap_bytes(self.capacity() * 4)
     }
 
-    /// The seconds of all slots; none if no entry is due at any time.
+    /// The times of all slots, or an empty slice if nothing expires.
     pub(super) fn all(&self) -> &[u32] {
         &self.at_s
     }
@@ -80,7 +82,7 @@ impl Due {
         self.at_s.get(slot).copied().unwrap_or(NEVER_S)
     }
 
-    /// Sets the second of a slot, of which there are `slots`.
+    /// Sets the time of one slot. `slots` is the number of slots in the segment.
     #[inline]
     pub(super) fn set(&mut self, slot: usize, due_s: u32, slots: usize) {
         if self.at_s.is_empty() {
@@ -93,14 +95,14 @@ impl Due {
         self.next_s = self.next_s.min(due_s);
     }
 
-    /// The segment has one slot more.
+    /// Appends a slot that never expires, after the segment has grown by one.
     pub(super) fn grow(&mut self) {
         if !self.at_s.is_empty() {
             self.at_s.push(NEVER_S);
         }
     }
 
-    /// Moves the slots from `at` to before `end` up by one. Slot `at` is not due then.
+    /// Shifts the slots `at..end` up by one, and resets slot `at` to "never".
     #[inline]
     pub(super) fn open(&mut self, at: usize, end: usize) {
         if !self.at_s.is_empty() {
@@ -109,7 +111,7 @@ impl Due {
         }
     }
 
-    /// Moves the slots after `at` and before `end` down by one. The last of them is not due then.
+    /// Shifts the slots `at + 1..end` down by one, and resets slot `end - 1` to "never".
     #[inline]
     pub(super) fn close(&mut self, at: usize, end: usize) {
         if !self.at_s.is_empty() {

@@ -1,10 +1,14 @@
 //! The memory layout of entries: a key with its value.
 //!
-//! One piece of bytes, little-endian: `version u64, accessed_s u32, frequency u8, flags u8`, then
-//! the lengths (`key_len u8, value_len u8`, both `u16` if flagged as wide; in a large entry
-//! `key_len u32`), then each if flagged: `expire_at_ms u64`, `value_hash u64`, `map u16`; then the
-//! key and the value. The value of a large entry is stored separately. A small entry of the unnamed
-//! map that never expires takes 16 bytes besides key and value.
+//! An entry is one contiguous sequence of bytes, with numbers in little-endian order:
+//!
+//! 1. `version u64, accessed_s u32, frequency u8, flags u8`.
+//! 2. The lengths: `key_len u8, value_len u8`. Both are `u16` if the entry is flagged as wide. A large entry has only
+//!    `key_len u32`.
+//! 3. Optional fields, each present if its flag is set: `expire_at_ms u64`, `value_hash u64`, `map u16`.
+//! 4. The key and the value. The value of a large entry is stored separately.
+//!
+//! A small entry of the unnamed map that never expires takes 16 bytes besides key and value.
 
 use super::digest::entry_hash;
 use super::value::{EntryKind, Value};
@@ -72,9 +76,9 @@ pub struct EntryView<'a> {
     pub expire_at_ms: u64,
     /// The version of the value.
     pub version: Version,
-    /// When it was last used, in wall seconds. Known to this copy only.
+    /// The time of the last access, in wall seconds. Local to this replica.
     pub accessed_s: u32,
-    /// How often it was used of late, on a logarithmic scale. Known to this copy only.
+    /// The recent access frequency, on a logarithmic scale. Local to this replica.
     pub frequency: u8,
 }
 
@@ -96,7 +100,8 @@ impl<'a> EntryView<'a> {
         Effect::Put { map, key, value: value.bytes, kind: value.kind, expire_at_ms, version }
     }
 
-    /// Whether it has expired at a time in wall milliseconds. A collection has when all its elements have.
+    /// Whether the entry has expired at the wall time `now_ms`. A collection also counts as expired when all its
+    /// elements have expired.
     pub fn has_expired(&self, now_ms: u64) -> bool {
         (1..=now_ms).contains(&self.expire_at_ms) || self.value.has_expired(now_ms)
     }
@@ -123,7 +128,7 @@ impl EntryView<'_> {
         Shape { bytes: header_bytes(self.large_flags()) + content, large: true }
     }
 
-    /// Those of a small entry. Only large ones have elements apart from their bytes.
+    /// The flags for storing this as a small entry, whose value is entirely in `bytes`.
     fn small_flags(&self) -> u8 {
         let when = |holds: bool, flag: u8| if holds { flag } else { 0 };
         when(self.expire_at_ms != 0, FLAG_EXPIRES)
@@ -185,7 +190,7 @@ impl EntryView<'_> {
         rest[..self.value.bytes.len()].copy_from_slice(self.value.bytes);
     }
 
-    /// As [`digest`], for the entry that this is stored as.
+    /// The result that [`digest`] will return once this entry is stored.
     #[inline]
     pub(super) fn digest(&self, key_hash: u64, value_hash: u64) -> u64 {
         entry_hash(key_hash, self.value.kind as u8, self.version, self.expire_at_ms, value_hash)
@@ -283,9 +288,10 @@ pub fn prefetch(bytes: &[u8]) -> u64 {
     u64::from(lines.iter().fold(first ^ last, |read, line| read ^ line[CACHE_LINE_BYTES - 1]))
 }
 
-/// The part of an entry that its digest needs, for keys of common length. Of a long value that is only the hash.
+/// The bytes that computing the entry's digest reads, assuming a key of typical length. A long value is left out,
+/// because its hash is in the header.
 pub(super) fn head(bytes: &[u8]) -> &[u8] {
-    /// The header and a usual key. The hash of a longer value is in the header.
+    /// Enough for the header and a typical key.
     const HEAD_BYTES: usize = 63;
     if bytes.len() > HEADER_BYTES_MAX + HASHED_VALUE_BYTES_MIN { &bytes[..HEAD_BYTES] } else { bytes }
 }
@@ -305,8 +311,8 @@ pub(super) fn read(bytes: &[u8]) -> EntryView<'_> {
     }
 }
 
-/// The range of the value, if the entry is a small one, a string of the unnamed map, and hasn't expired. Nearly all
-/// reads are of such entries.
+/// The byte range of the value if the entry is a small, unexpired string in the unnamed map; otherwise `None`. This is
+/// the fast path for nearly all reads.
 #[inline(always)]
 pub(super) fn plain_value(bytes: &[u8], now_ms: u64) -> Option<Range<usize>> {
     const OTHERS: u8 = FLAG_KIND | FLAG_LARGE | FLAG_NAMED;
@@ -388,7 +394,7 @@ pub(super) fn digest_with(bytes: &[u8], key_hash: u64, value_hash: u64) -> u64 {
     entry_hash(key_hash, kind, version(bytes), expire_at_ms(bytes), value_hash)
 }
 
-/// Sets what changes with the elements of a large collection.
+/// Updates the header of a large collection after a change: version, last use, expiry and value hash.
 pub(super) fn set_changed(bytes: &mut [u8], view: &EntryView<'_>, value_hash: u64) {
     bytes[0..8].copy_from_slice(&view.version.0.to_le_bytes());
     set_used(bytes, view.accessed_s, view.frequency);

@@ -1,4 +1,4 @@
-//! Eviction: making room when the memory budget is spent.
+//! Eviction: deleting entries when the node or a named map exceeds its memory limit.
 
 use super::index::Place;
 use super::keyspace::{Keyspace, mix};
@@ -46,11 +46,11 @@ impl Keyspace<'_> {
     /// the policy finds no more entries here, and returns by how much it fell. Each evicted entry
     /// gets a delete record.
     ///
-    /// One call evicts at most a sixteenth of the entries (but always up to 16): a shortage of the
-    /// node should be spread over its partitions instead of emptying the first one.
+    /// One call evicts at most a sixteenth of the entries, or 16 if that is more. This spreads eviction over the node's
+    /// partitions instead of emptying the first one.
     ///
-    /// Named maps over their own budget are trimmed first, whatever the policy: a goal of zero does
-    /// only that.
+    /// Named maps that exceed their own budget are trimmed first, under any policy. With a goal of zero, only this
+    /// trimming happens.
     pub fn evict(&mut self, policy: Eviction, bytes_goal: u64) -> u64 {
         debug_assert!(self.trial.is_none(), "a trial would keep what is evicted");
         let before = self.arena.bytes_used();
@@ -76,7 +76,7 @@ impl Keyspace<'_> {
         const VICTIMS_MAX: u64 = 256;
         let maps: Vec<MapId> = self.shard.named_maps().filter(|&map| self.is_over_budget(map)).collect();
         if !maps.is_empty() {
-            // Their budgets include cleared entries until these are freed.
+            // Free cleared entries first, because they count against their map's budget until then.
             self.shard.free_some(self.arena, VICTIMS_MAX as usize);
         }
         for map in maps {
@@ -91,7 +91,7 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Memory of cuts counts as free, whichever map it is of: it soon will be.
+    /// Memory that cuts have removed from any map counts as free, because it will be freed soon.
     fn is_over_budget(&self, map: MapId) -> bool {
         let bytes_max = self.context.map_defaults(map).bytes_max;
         bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.cut_bytes()) > bytes_max
@@ -99,7 +99,7 @@ impl Keyspace<'_> {
 
     /// The least recently used entry of a random sample, of one map if given.
     fn least_recent(&self, entropy: u64, map: Option<MapId>) -> Option<Place> {
-        // A map may be a small part of the shard: more draws to find its entries, within reason.
+        // A map may be a small part of the shard, so allow more draws to find its entries.
         let draws = if map.is_some() { SAMPLES * 16 } else { SAMPLES };
         let mut sampled = 0;
         let mut best = None;

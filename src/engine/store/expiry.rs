@@ -1,5 +1,5 @@
-//! Expiry of elements in collections, as the primary decides it. Commands don't see elements that have expired; they are
-//! removed a little later, or when the same element is written.
+//! Expiry of individual elements (hash fields), which the primary decides. Commands don't see expired elements. A
+//! periodic sweep removes them, unless a write replaces them first.
 
 use super::arena::EntryId;
 use super::due::Expiring;
@@ -12,7 +12,7 @@ use super::value::Value;
 use crate::engine::notifications::Classes;
 use std::collections::BTreeSet;
 
-/// Elements that are removed from one collection in the time in which an entry is deleted.
+/// Removing this many elements takes about as long as deleting one entry.
 const ELEMENTS_PER_ENTRY: usize = 2;
 
 /// What [`Keyspace::sweep_elements`] did.
@@ -20,15 +20,15 @@ const ELEMENTS_PER_ENTRY: usize = 2;
 pub struct Swept {
     /// Elements that were removed.
     pub elements: usize,
-    /// The time it took, as a number of entries that could have been deleted.
+    /// The work done, in units of deleting one entry.
     pub work: usize,
 }
 
 impl Keyspace<'_> {
-    /// Removes elements that have expired, until that has taken the time of deleting `budget` entries. A collection of
-    /// which nothing is left is deleted at once, and its memory is freed in steps.
+    /// Removes expired elements, doing at most about as much work as deleting `budget` entries. If all elements of a
+    /// collection have expired, the collection is deleted at once and its memory is freed in steps.
     ///
-    /// Costs next to nothing while nothing is due. Call it as often as [`sweep_expired`](Keyspace::sweep_expired).
+    /// This is very cheap while nothing has expired. Call it as often as [`sweep_expired`](Keyspace::sweep_expired).
     pub fn sweep_elements(&mut self, budget: usize) -> Swept {
         debug_assert!(self.trial.is_none(), "a trial would keep what is swept");
         let now_s = now_s(self.context.now);
@@ -45,8 +45,8 @@ impl Keyspace<'_> {
         swept
     }
 
-    /// Removes up to `count_max` elements that have expired from the collection at a place, or the collection if it has
-    /// no others.
+    /// Removes up to `count_max` expired elements from the collection at `place`. Deletes the whole collection if all
+    /// its elements have expired.
     fn expire_elements(&mut self, place: Place, count_max: usize) -> Swept {
         let (now_ms, id) = (self.now_ms(), self.shard.id(place));
         let view = self.arena.view(id);
@@ -73,10 +73,11 @@ impl Keyspace<'_> {
         self.notify(Classes::GENERIC, "del", key);
     }
 
-    /// How many of the elements that `changes` set are there, but have expired: they are new to clients.
+    /// Counts the expired, but still stored, elements that `changes` overwrites. Clients see these elements as newly
+    /// added.
     pub(super) fn count_renewed(&self, (place, id): (Place, EntryId), changes: &[u8]) -> usize {
         let due_s = self.shard.index().due_s(Expiring::Elements, place);
-        // Seconds are rounded up.
+        // Allow one more second, because `due_s` is rounded up.
         if due_s > now_s(self.context.now).saturating_add(1) {
             return 0;
         }

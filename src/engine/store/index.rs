@@ -1,4 +1,5 @@
-//! The index of a shard: segments in hash order behind a directory.
+//! The hash index of a shard. It consists of segments, each of which covers an interval of hash prefixes, and a
+//! directory that finds the segment for a prefix.
 //!
 //! The directory is that of extendible hashing (Fagin et al., 1979): the first bits of a prefix
 //! select a segment; a full segment is split in half, and the directory doubles when the halves
@@ -32,7 +33,8 @@ impl Place {
     }
 }
 
-/// The capacity of an index for entries of some prefix, independent of its contents.
+/// The layout and capacity of an index and of one of its segments. A trial saves this so that undoing its changes also
+/// restores the memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct IndexShape {
     depth: u8,
@@ -50,9 +52,9 @@ pub(super) struct Index {
     /// Empty while there is at most one segment.
     directory: Vec<u32>,
     depth: u8,
-    /// For each [`Expiring`], the number of entries.
+    /// For each [`Expiring`], the number of entries that have such an expiry.
     expiring: [u32; 2],
-    /// None of them is due before this second.
+    /// For each kind of expiry, a lower bound on the next one, in wall seconds.
     next_due_s: [u32; 2],
     len: usize,
     bytes: u64,
@@ -77,7 +79,7 @@ impl Index {
         self.len
     }
 
-    /// Entries that expire, or whose elements do, including those that have and aren't deleted yet.
+    /// The number of entries that have an expiry of this kind, including expired ones that aren't deleted yet.
     pub(super) fn expiring(&self, what: Expiring) -> usize {
         self.expiring[what as usize] as usize
     }
@@ -117,7 +119,7 @@ impl Index {
         Some((Place::of(at, slot), id, bytes))
     }
 
-    /// From when on the entry at a place, or an element of it, has expired.
+    /// When the entry at `place`, or its earliest element, expires, rounded up to wall seconds.
     #[inline]
     pub(super) fn due_s(&self, what: Expiring, place: Place) -> u32 {
         self.segments[place.segment as usize].due_s(what, place.slot as usize)
@@ -132,7 +134,7 @@ impl Index {
         self.segments[place.segment as usize].set_id(place.slot as usize, id);
     }
 
-    /// Changes one segment, and updates `bytes` and when something is due.
+    /// Changes one segment, then updates `bytes` and `next_due_s`.
     fn change<R>(&mut self, segment: usize, change: impl FnOnce(&mut Segment) -> R) -> R {
         let segment = &mut self.segments[segment];
         let before = segment.bytes();
@@ -178,8 +180,8 @@ impl Index {
         Place::of(segment, slot)
     }
 
-    /// Makes room for the entries that `other` has around the prefix of an entry here. They follow in hash order, and would be
-    /// one long run in a segment that grows with them.
+    /// Splits and grows the segment at `prefix` to fit the entries that `other` has in the same interval. Those entries
+    /// are about to arrive in hash order, and would form one long run if the segment grew only on demand.
     pub(super) fn reserve_for(&mut self, other: &Index, prefix: u32) {
         let Some(theirs) = other.segment_at(prefix) else { return };
         while self.segments[self.segment_of(prefix)].depth() < theirs.depth()
@@ -229,7 +231,7 @@ impl Index {
         id
     }
 
-    /// The shape for entries of this prefix.
+    /// The current shape of the index and of the segment that covers `prefix`.
     pub(super) fn shape(&self, prefix: u32) -> IndexShape {
         IndexShape {
             depth: self.depth,
@@ -239,8 +241,8 @@ impl Index {
         }
     }
 
-    /// Restores the shape that the index had for this prefix when it held its present entries. Changes must be undone
-    /// in reverse order.
+    /// Restores a shape that was taken for `prefix`. The index must hold the same entries as it did then, so changes
+    /// must be undone in reverse order.
     pub(super) fn restore(&mut self, prefix: u32, shape: IndexShape) {
         if self.segments.is_empty() || self.shape(prefix) == shape {
             return;

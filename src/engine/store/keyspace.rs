@@ -1,4 +1,4 @@
-//! The keyspace: one partition as commands see it, at its primary.
+//! The keyspace: the interface through which commands read and write one partition on its primary.
 
 use super::arena::{Arena, EntryId};
 use super::due::Expiring;
@@ -17,19 +17,19 @@ use crate::engine::record::{Effect, Limits, RecordLog};
 use crate::engine::table::{MapDefaults, MapDefinition};
 use crate::engine::time::Now;
 
-/// Maximum bytes that a value takes in a reply.
+/// Upper bounds on the size of a value in a reply, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ShownLen {
-    /// All of it.
+    /// The bound for the whole value.
     pub whole: usize,
-    /// One of its elements.
+    /// The bound for any single element of the value.
     pub element: usize,
 }
 
 /// The context of a command: everything it needs besides the entries.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyspaceContext<'a> {
-    /// The time of the batch.
+    /// The current time, shared by all commands of the batch.
     pub now: Now,
     /// This partition.
     pub partition: PartitionId,
@@ -39,18 +39,19 @@ pub struct KeyspaceContext<'a> {
     pub entropy: u64,
     /// The fencing token for a lock that this command takes.
     pub token: FencingToken,
-    /// The named maps; `maps[i]` is [`MapId`] `i + 1`. (A slice would take two words, for every command.)
+    /// The named maps; `maps[i]` is [`MapId`] `i + 1`. This is not a slice, because a slice would add a word to the
+    /// context of every command.
     pub maps: &'a Vec<MapDefinition>,
-    /// The maps of the databases.
+    /// Which map stores each database.
     pub places: &'a Places,
     /// The longest key and value that commands may store.
     pub limits: Limits,
-    /// The level of the cluster.
+    /// The cluster's feature level.
     pub level: Level,
 }
 
 impl KeyspaceContext<'_> {
-    /// The defaults of a map; none for the unnamed or an unknown one.
+    /// The default settings of a map. The unnamed map and unknown maps have none set.
     pub fn map_defaults(&self, map: MapId) -> MapDefaults {
         match map.0 {
             0 => MapDefaults::default(),
@@ -84,14 +85,14 @@ pub struct Keyspace<'a> {
     lookups: u64,
     /// Lookups that found a live entry.
     hits: u64,
-    /// See [`Keyspace::wait`]; 0 if it wouldn't wait.
+    /// The wall time set by [`Keyspace::wait`]; 0 if the command does not want to block.
     look_again_ms: u64,
-    /// Where the events of keys go, if any are published.
+    /// Receives keyspace notifications; `None` if they are disabled.
     pub notifications: Option<&'a mut Notifications>,
 }
 
 impl<'a> Keyspace<'a> {
-    /// The keyspace over these parts, for one command or a batch of them.
+    /// Creates a keyspace for one command or a batch of commands.
     pub fn new(
         shard: &'a mut Shard,
         arena: &'a mut Arena,
@@ -123,25 +124,26 @@ impl<'a> Keyspace<'a> {
         (self.lookups, self.hits) = lookups_and_hits;
     }
 
-    /// The command found nothing to do, and would wait for its key to be written. It looks again at this wall time in any
-    /// case; 0 is never.
+    /// Records that the command found nothing to do and wants to block until its key is written. The command is retried
+    /// at the wall time `look_again_ms` even without a write; 0 means no such retry.
     pub fn wait(&mut self, look_again_ms: u64) {
         self.look_again_ms = if look_again_ms == 0 { u64::MAX } else { look_again_ms };
     }
 
-    /// When a command that would [wait](Keyspace::wait) looks again; 0 if it wouldn't.
+    /// The wall time at which to retry a command that called [wait](Keyspace::wait). Returns `u64::MAX` if only a write
+    /// wakes the command, and 0 if the command does not want to block.
     #[inline]
     pub fn look_again_ms(&self) -> u64 {
         self.look_again_ms
     }
 
-    /// Whether events of keys are published.
+    /// Whether keyspace notifications are enabled.
     #[inline]
     pub fn is_observed(&self) -> bool {
         self.notifications.is_some()
     }
 
-    /// Adds an event of a key to the notifications.
+    /// Queues a keyspace notification for `key`, if notifications are enabled.
     pub fn notify(&mut self, class: Classes, event: &'static str, key: &KeyRef<'_>) {
         let logged = self.log.count();
         if let Some(notifications) = &mut self.notifications {
@@ -149,7 +151,7 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Records in the log.
+    /// The number of records in the log.
     pub fn logged(&self) -> usize {
         self.log.count()
     }
@@ -159,15 +161,16 @@ impl<'a> Keyspace<'a> {
         self.log.records().len()
     }
 
-    /// Advances the fencing token for the next of several commands, by the number of records written before it.
+    /// Advances the fencing token between the commands of a batch. `records` is the number of records written since the
+    /// token was last set.
     pub fn advance_token(&mut self, records: usize) {
         self.context.token.sequence.0 += records as u64;
     }
 
-    /// Maximum bytes that the value at a key takes in a reply, even if it has expired; 0 if there is none. Doesn't count
-    /// as a lookup.
+    /// Upper bounds on the reply size of the value at `key`, even if the value has expired. Both are 0 if the key has
+    /// no entry. Doesn't count as a lookup.
     pub fn shown_len(&self, key: &KeyRef<'_>) -> ShownLen {
-        /// What a reply has around the name and the value of an element.
+        /// Protocol overhead in a reply for the name and the value of one element.
         const AROUND_BYTES: usize = 32;
         let Some((_, id)) = self.shard.find(self.arena, key) else { return ShownLen::default() };
         let value = self.arena.view(id).value;
@@ -191,15 +194,15 @@ impl<'a> Keyspace<'a> {
     /// The live entry of a key; counts as a use of it. An entry that has expired, or was idle for
     /// longer than its map allows, is deleted first.
     ///
-    /// In a map with an idle time, a use may append a record to inform the other replicas: at most
-    /// four per idle time.
+    /// In a map with an idle timeout, a read may append a record so that the other replicas learn of the use. This
+    /// happens at most four times per idle timeout.
     pub fn get(&mut self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let found = self.live(&key)?;
         self.note_use(&found, &key);
         Some(self.arena.view(found.id))
     }
 
-    /// The value of the entry that [`get`](Keyspace::get) returns. That of a large collection needs no decoding.
+    /// Like [`get`](Keyspace::get), but returns only the value. For a large collection this avoids decoding the entry.
     #[inline]
     pub fn value(&mut self, key: KeyRef<'_>) -> Option<Value<'_>> {
         let found = self.live(&key)?;
@@ -216,8 +219,8 @@ impl<'a> Keyspace<'a> {
         Some(self.arena.view(found.id))
     }
 
-    /// The live entry of a key. Unlike [`get`](Keyspace::get) and [`peek`](Keyspace::peek), it changes nothing: several
-    /// can be read together.
+    /// The live entry of a key. Unlike [`get`](Keyspace::get) and [`peek`](Keyspace::peek), this changes nothing, so a
+    /// caller can borrow several entries at once.
     pub fn look(&self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let view = self.shard.get(self.arena, key)?;
         (!self.is_gone(view.map, view.expire_at_ms, view.accessed_s)).then_some(view)
@@ -231,7 +234,8 @@ impl<'a> Keyspace<'a> {
         self.put_at(found, key, value.into(), expire_at_ms, None)
     }
 
-    /// As [`put`](Keyspace::put), with the value that another key of the partition, `source`, has now.
+    /// Like [`put`](Keyspace::put), where `value` is the current value of `source`, another key of this partition. The
+    /// log can then refer to `source` instead of repeating the elements of a large collection.
     pub fn put_copy(
         &mut self,
         key: KeyRef<'_>,
@@ -302,7 +306,7 @@ impl<'a> Keyspace<'a> {
         true
     }
 
-    /// Says when a live entry was last used, and how often if that is known. The other replicas aren't told.
+    /// Sets the idle time of a live entry, and its access frequency if one is given. The change is not replicated.
     pub fn set_used(&mut self, key: KeyRef<'_>, idle_s: u32, frequency: Option<u8>) {
         let Some(Found { id, frequency: old, .. }) = self.live(&key) else { return };
         if self.trial.is_some() {
@@ -333,7 +337,7 @@ impl<'a> Keyspace<'a> {
         self.log.push_hashed(&Effect::Clear { map, version }, None);
     }
 
-    /// Entries of a map, including expired ones that aren't deleted yet.
+    /// The number of entries in a map, including expired ones that aren't deleted yet.
     pub fn len(&self, map: MapId) -> usize {
         self.shard.len_of(map)
     }
@@ -362,12 +366,12 @@ impl<'a> Keyspace<'a> {
         next % Shard::CURSOR_END
     }
 
-    /// Some live entry of any map; `None` if there is none.
+    /// A random live entry of any map; `None` if there is none.
     pub fn random(&self, entropy: u64) -> Option<EntryView<'_>> {
         self.random_where(entropy, |_| true)
     }
 
-    /// Some live entry of one map; `None` if there is none.
+    /// A random live entry of one map; `None` if there is none.
     pub fn random_in(&self, map: MapId, entropy: u64) -> Option<EntryView<'_>> {
         if self.shard.len_of(map) == 0 {
             return None;
@@ -401,11 +405,11 @@ impl<'a> Keyspace<'a> {
         found
     }
 
-    /// Deletes entries that are due, up to `budget` of them, and returns how many. Costs next to nothing while no
-    /// entry is due. Call it about once a second: an entry is deleted within a second or two of its expiry, without
-    /// being read, unless more entries are due than the budgets allow.
+    /// Deletes up to `budget` expired entries and returns how many were deleted. This is very cheap while nothing has
+    /// expired. Call it about once a second: entries are then deleted within a second or two of their expiry, even if
+    /// nobody reads them, unless more expire than the budget allows.
     ///
-    /// It also [tidies](Shard::tidy) the shard a little, and checks some entries of maps with an idle time.
+    /// It also [tidies](Shard::tidy) the shard a little, and checks some entries of maps that have an idle timeout.
     pub fn sweep_expired(&mut self, budget: usize) -> usize {
         const TIDY_BUDGET: usize = 1_024;
         /// Entries prefetched at a time, so that their cache misses overlap.
@@ -429,8 +433,8 @@ impl<'a> Keyspace<'a> {
         deleted + self.sweep_idle(budget - deleted)
     }
 
-    /// Checks the next entries in hash order if a map with an idle time has entries here, and
-    /// continues while many of them are idle.
+    /// Deletes entries that have exceeded their map's idle timeout, and returns how many. Each call checks the next
+    /// entries in hash order, and continues as long as it finds many idle ones.
     fn sweep_idle(&mut self, budget: usize) -> usize {
         const STEP: usize = 128;
         const IDLE_MIN: usize = 8;
@@ -521,7 +525,7 @@ impl<'a> Keyspace<'a> {
         self.shard.remove(self.arena, place, hash)
     }
 
-    /// Deletes the entry at a place of the keyspace's own accord: `event` tells why.
+    /// Deletes the entry at `place` because of expiry or eviction, and queues `event` as its notification.
     pub(super) fn remove_as(&mut self, class: Classes, event: &'static str, place: Place) {
         let EntryView { map, key, .. } = self.arena.view(self.shard.id(place));
         let hash = KeyRef::new(map, key).hash;
@@ -548,7 +552,7 @@ impl<'a> Keyspace<'a> {
         }
     }
 
-    /// Appends a record of a use, if the other replicas need it to judge the idle time.
+    /// Logs a record of the access if the other replicas need it to track the entry's idle time.
     #[inline(never)]
     fn tell_of_use(&mut self, found: &Found, key: &KeyRef<'_>, since_s: u32) {
         let idle_ms = self.context.map_defaults(key.map).idle_ms;
@@ -572,7 +576,7 @@ pub(super) fn frequency_after_use(frequency: u8, since_s: u32, entropy: u64) -> 
     decayed.saturating_add(u8::from(is_counted))
 }
 
-/// Random bits from random bits (the finalizer of SplitMix64).
+/// Derives a different random number from `entropy` for each `step` (the finalizer of SplitMix64).
 pub(super) fn mix(entropy: u64, step: u64) -> u64 {
     let mut z = entropy.wrapping_add(step.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);

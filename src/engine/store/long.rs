@@ -17,7 +17,7 @@ impl LongValue {
         LongValue { bytes: Bytes::from(Box::<[u8]>::from(value)), hash }
     }
 
-    /// The bytes, shared.
+    /// The reference-counted bytes.
     pub fn bytes(&self) -> &Bytes {
         &self.bytes
     }
@@ -27,7 +27,7 @@ impl LongValue {
         self.hash
     }
 
-    /// Whether `value` is the same memory, not only equal.
+    /// Whether `value` points to this value's memory. The contents are not compared.
     pub fn is(&self, value: &[u8]) -> bool {
         std::ptr::eq(&*self.bytes, value)
     }
@@ -50,7 +50,7 @@ pub struct LongInput {
 }
 
 impl LongInput {
-    /// Room for a value of `length` bytes.
+    /// Allocates room for a value of `length` bytes.
     ///
     /// # Errors
     /// If the memory can't be allocated.
@@ -60,7 +60,7 @@ impl LongInput {
         Ok(LongInput { bytes, length, hasher: Box::new(Xxh3::new()), hashed: 0 })
     }
 
-    /// The buffer to append received bytes to: at most [`LongInput::missing`].
+    /// The buffer to append received bytes to. Append at most [`LongInput::missing`] bytes.
     pub fn bytes(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
@@ -70,7 +70,7 @@ impl LongInput {
         self.bytes.len()
     }
 
-    /// Whether none has been received.
+    /// Whether no bytes have been received yet.
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }

@@ -1,15 +1,15 @@
-//! The storage engine: one [`Arena`] per node for the bytes, one [`Shard`] per partition for the
-//! index, and the [`Keyspace`] that commands see.
+//! The in-memory storage engine. An [`Arena`] stores the bytes of entries, each partition has a [`Shard`] that indexes
+//! its entries, and commands access both through a [`Keyspace`].
 //!
-//! - [`Arena`] holds every entry (header, key and value in one piece) in pages of equal slots, with 16 slot sizes per
-//!   doubling. Beyond 62 KiB the value has its own allocation, a [`LongValue`].
-//! - A shard's index is a linear-probing table of 64-bit slots (32 bits of hash, 32 bits of arena position), *kept in
-//!   hash order* and split into segments of a few thousand. So growing moves a bounded number of slots, and a scan by
-//!   hash prefix is a sequential walk.
-//! - Collections are changed element by element (`change.rs`); [`elements`] keeps them.
-//! - A [`Value`] has an [`EntryKind`]. Each kind has a file in `value/`; no other code depends on the kind.
-//! - [`Keyspace`] decides expiry and eviction (the primary's decisions) and turns every change into a record. Backups
-//!   apply those records with [`Shard::apply`].
+//! - The [`Arena`] stores each entry (header, key and value) contiguously, in a page of equally sized slots. There are
+//!   16 slot sizes per doubling. If an entry exceeds 62 KiB, its value gets a separate allocation, a [`LongValue`].
+//! - A shard's index is a linear-probing table of 64-bit slots (32 bits of hash, 32 bits of arena position). The table
+//!   is *kept in hash order* and split into segments of a few thousand entries. Growing it therefore moves a bounded
+//!   number of slots, and a scan by hash prefix is a sequential walk.
+//! - Collections are changed element by element (`change.rs`). The [`elements`] module stores their elements.
+//! - Every [`Value`] has an [`EntryKind`], and each kind has its own file in `value/`.
+//! - The [`Keyspace`] runs on the primary. It decides which entries expire or are evicted, and logs every change as a
+//!   record. The other replicas apply those records with [`Shard::apply`].
 //!
 //! **Architecture Invariant:** key bytes are always compared; a hash alone never identifies a key.
 

@@ -1,18 +1,20 @@
 //! A segment of the index: a linear-probing table in hash order.
 //!
-//! A slot is `prefix << 32 | entry id`; zero is empty. The home slot of a prefix grows with the
-//! prefix (a multiplication, so any capacity will do), and a run of slots is kept in order. Three
-//! things follow: a miss ends at the first larger prefix, a rebuild at another capacity is one pass
-//! that reads no entry, and a walk over the slots is a walk in hash order.
+//! A slot holds `prefix << 32 | entry id`, where the prefix is the upper 32 bits of the key's hash. Zero marks an empty
+//! slot. The home slot of a prefix, where probing starts, increases with the prefix. It is computed by a
+//! multiplication, so the table can have any capacity. Each run of occupied slots is kept sorted. As a result, a failed
+//! lookup ends at the first larger prefix, resizing takes one pass that reads no entries, and iterating over the slots
+//! visits the entries in hash order.
 //!
-//! Source: Amble and Knuth, "Ordered hash tables" (1974), with a monotone home.
+//! See Amble and Knuth, "Ordered hash tables" (1974); this variant uses a monotone function for the home slot.
 
 use super::arena::{EntryId, heap_bytes};
 use super::due::{Due, Expiring, NEVER_S};
 
 const SLOTS_MIN: usize = 8;
 
-/// A dyadic interval of hash prefixes and the entries in it.
+/// The index slots for one interval of hash prefixes. The interval's width is a power of two, and its start is a
+/// multiple of its width.
 #[derive(Debug)]
 #[repr(C)]
 pub(super) struct Segment {
@@ -24,8 +26,8 @@ pub(super) struct Segment {
     /// When the entries expire.
     due: Due,
     len: u32,
-    /// The index after the last occupied slot, and (`last`) the prefix in that slot. A segment that is filled in hash
-    /// order, as by a snapshot, is one long run, and the next entry belongs at its end.
+    /// `tail` is the index after the last occupied slot, and `last` is the prefix in that slot. They make appending
+    /// fast: a segment filled in hash order, as by a snapshot, is one long run that grows at its end.
     tail: u32,
     last: u32,
     depth: u8,
@@ -39,7 +41,7 @@ pub(super) struct SegmentShape {
     depth: u8,
     homes: u32,
     slots: u32,
-    /// Allocated capacities of `slots`, and of the seconds for each [`Expiring`].
+    /// The allocated capacities of `slots` and of the array of expiry times for each [`Expiring`].
     capacities: [u32; 3],
 }
 
@@ -51,8 +53,8 @@ fn id_of(slot: u64) -> EntryId {
     EntryId(slot as u32)
 }
 
-/// The capacity for at least `slots`: one less than the size classes of allocators (4 per doubling). For a full size
-/// class with an alignment, mimalloc returns the next larger one.
+/// A capacity of at least `slots` that is one slot below an allocator size class (4 per doubling). For an aligned
+/// request that fills a size class exactly, mimalloc would use the next larger class.
 fn capacity_for(slots: usize) -> usize {
     let slots = (slots + 1).max(SLOTS_MIN);
     slots.next_multiple_of(1 << (slots - 1).ilog2().saturating_sub(2)) - 1
@@ -98,7 +100,7 @@ impl Segment {
         self.first
     }
 
-    /// The prefix after the interval; up to `2^32`.
+    /// The exclusive end of the interval; at most `2^32`.
     pub(super) fn end(&self) -> u64 {
         u64::from(self.first) + (1 << (32 - self.depth))
     }
@@ -111,13 +113,13 @@ impl Segment {
         }
     }
 
-    /// In the order of [`Expiring::ALL`].
+    /// The expiry times of this segment, in the order of [`Expiring::ALL`].
     #[inline]
     fn each_due(&mut self) -> impl Iterator<Item = &mut Due> {
         std::iter::once(&mut self.due).chain(self.elements_due.as_deref_mut())
     }
 
-    /// Nothing is due before this second.
+    /// A lower bound on the next expiry in this segment, in wall seconds.
     pub(super) fn next_due_s(&self, what: Expiring) -> u32 {
         self.due(what).map_or(NEVER_S, Due::next_s)
     }
@@ -252,8 +254,9 @@ impl Segment {
         }
     }
 
-    /// Whether few of the next slots are taken. Scans, expiry and learners remove entries in hash order, and leave the later
-    /// ones as dense as they were: in a smaller table those would be one run, which each removal moves.
+    /// Whether the slots after `at` are sparsely occupied. Scans, expiry and learners remove entries in hash order, so
+    /// the rest of the table stays dense. Shrinking the table then would merge those entries into one long run, which
+    /// every later removal would have to shift.
     fn is_sparse_from(&self, at: usize) -> bool {
         const LOOKED_AT: usize = 96;
         self.slots[at..].iter().take(LOOKED_AT).filter(|&&slot| slot != 0).count() <= LOOKED_AT / 3
@@ -377,8 +380,8 @@ impl Segment {
         }
     }
 
-    /// Restores an earlier shape of this segment: the one it had when it held its present entries and those of
-    /// `upper`, the segments that were split off since then, in order.
+    /// Restores an earlier shape of this segment, and merges `upper` back into it. `upper` lists the segments that were
+    /// split off since then, in hash order. Together they must hold the same entries as when `shape` was taken.
     pub(super) fn restore(&mut self, shape: SegmentShape, upper: &[Segment]) {
         let mut slots = std::mem::take(&mut self.slots);
         let mut due =
@@ -422,8 +425,8 @@ impl Segment {
         self.fill_slots(slots, due);
     }
 
-    /// Copies the entries of `slots`, which are in order, into this segment's empty slots. `due` has their seconds for
-    /// each [`Expiring`], if there are any.
+    /// Copies the entries of `slots`, which are sorted, into this segment's empty slots. `due` holds their expiry times
+    /// for each [`Expiring`], or an empty slice if nothing expires.
     fn fill_slots(&mut self, slots: &[u64], due: [&[u32]; 2]) {
         self.last = 0;
         let mut next = 0;

@@ -1,4 +1,5 @@
-//! A shard: one partition's index, digest and expiry, over the node's arena.
+//! A shard: the index and digest of one partition's entries, whose bytes are in the shared arena. The primary changes
+//! its shard through a `Keyspace`; the other replicas apply records to theirs.
 
 use super::arena::{Arena, EntryId, PREFETCHED_MAX};
 use super::cut::CutKeys;
@@ -21,19 +22,19 @@ use std::ops::Range;
 
 /// Frequency of a new entry, so that it isn't the first to be evicted (Redis's `LFU_INIT_VAL`).
 pub(super) const FREQUENCY_NEW: u8 = 5;
-/// Scan cursors are prefixes of 32 bits: this is the one after the last.
+/// The exclusive upper bound of scan cursors, which are 32-bit hash prefixes.
 const PREFIX_END: u64 = 1 << 32;
-/// Cleared entries that are freed with each record.
+/// The number of cleared entries to free each time a record is applied.
 const FREED_PER_RECORD: usize = 16;
 
-/// The number of entries that [`Shard::tidy`] frees in the time of moving one KiB, 0.3 µs.
+/// The number of entries that [`Shard::tidy`] can free in the time that moving one KiB takes (0.3 µs).
 const FREED_PER_KIB: usize = 3;
 
 /// The limit of one step of a [`Shard::scan_range`]. A step stops when either bound is reached, and
 /// always visits at least one entry.
 #[derive(Clone, Copy, Debug)]
 pub struct ScanLimit {
-    /// Entries.
+    /// The maximum number of entries.
     pub count: usize,
     /// Bytes of keys and values.
     pub bytes: usize,
@@ -51,7 +52,7 @@ pub struct Shard {
     index: Index,
     /// Bytes of the entries in the arena, those in `trash` included.
     entry_bytes: u64,
-    /// Entries by named map; all others are of the unnamed one.
+    /// The number of entries in each named map. All other entries belong to the unnamed map.
     named: BTreeMap<MapId, usize>,
     trash: Option<Box<Trash>>,
     /// Bytes being freed, entries and index, as last reported to the arena.
@@ -69,7 +70,7 @@ pub struct Shard {
 /// Cleared entries, which are freed in steps.
 #[derive(Debug, Default)]
 struct Trash {
-    /// At least one.
+    /// The index segments of the cleared entries. Never empty.
     segments: Vec<Segment>,
     /// Bytes of the entries.
     bytes: u64,
@@ -85,7 +86,7 @@ pub(super) struct TakenOut {
     pub bytes: u64,
 }
 
-/// Notes a read in the bytes of an entry.
+/// Updates the entry's last access time and access frequency for a read.
 #[inline(always)]
 fn note_use(bytes: &mut [u8], now: Now, entropy: u64) {
     let since_s = now_s(now).saturating_sub(entry::accessed_s(bytes));
@@ -98,7 +99,7 @@ impl Shard {
         Shard::default()
     }
 
-    /// Entries of all maps, including expired ones that aren't deleted yet.
+    /// The number of entries in all maps, including expired ones that aren't deleted yet.
     pub fn len(&self) -> usize {
         self.index.len()
     }
@@ -108,17 +109,17 @@ impl Shard {
         self.len() == 0
     }
 
-    /// Entries of all maps that expire at some time.
+    /// The number of entries, in all maps, that have an expiry.
     pub fn expiring(&self) -> usize {
         self.index.expiring(Expiring::Entry)
     }
 
-    /// Entries of all maps with elements that expire at some time.
+    /// The number of entries, in all maps, in which at least one element has an expiry.
     pub fn with_expiring_elements(&self) -> usize {
         self.index.expiring(Expiring::Elements)
     }
 
-    /// Entries of one map.
+    /// The number of entries in one map.
     pub fn len_of(&self, map: MapId) -> usize {
         match map {
             MapId(0) => self.len() - self.named.values().sum::<usize>(),
@@ -146,16 +147,16 @@ impl Shard {
         &mut self.digest
     }
 
-    /// The digest of everything: equal contents have equal digests, whatever the history.
+    /// The digest of all entries. Replicas with equal contents have equal digests, regardless of the order of writes.
     pub fn digest(&self) -> u64 {
         self.digest.value()
     }
 
-    /// Beyond every cursor of [`scan_range`](Shard::scan_range).
+    /// The exclusive upper bound of the cursors of [`scan_range`](Shard::scan_range).
     pub const CURSOR_END: u64 = PREFIX_END;
 
-    /// The string at `key`, if a plain read suffices: the entry is of the unnamed map, stored in one piece, and has
-    /// not expired. Counts as a use. All other reads need [`Keyspace::get`](super::Keyspace::get).
+    /// The fast path for reading a small, unexpired string of the unnamed map. Counts as a use. If it returns `None`,
+    /// the caller must fall back to [`Keyspace::get`](super::Keyspace::get).
     #[inline(always)]
     pub fn plain_string<'a>(
         &self,
@@ -183,7 +184,7 @@ impl Shard {
     ) -> Option<Collection<'a>> {
         let (_, id, bytes) = self.index.find(arena, key)?;
         let has_expired = (1..=now.wall_ms).contains(&entry::expire_at_ms(bytes));
-        // A hash all of whose fields have expired must be deleted.
+        // If all fields of a hash have expired, the hash must be deleted, which only the keyspace can do.
         let may_be_used_up = kind == EntryKind::Hash && self.with_expiring_elements() > 0;
         if entry::kind(bytes) != kind || has_expired || may_be_used_up {
             return None;
@@ -201,7 +202,8 @@ impl Shard {
         Some(arena.view(id))
     }
 
-    /// Moves an entry from another copy of the partition to this one, which has none of this key.
+    /// Moves an entry from `from`, another replica of the partition in the same arena. This shard must not have the
+    /// key.
     pub fn adopt(&mut self, arena: &mut Arena, from: &mut Shard, key: &KeyRef<'_>) {
         debug_assert!(self.find(arena, key).is_none());
         let Some((place, _)) = from.find(arena, key) else { return };
@@ -214,7 +216,7 @@ impl Shard {
         self.note_index(arena);
     }
 
-    /// The key of the entry with this [hash](KeyRef::hash) and a version that is `wanted`.
+    /// The key of the entry that has this [hash](KeyRef::hash), if `wanted` accepts the entry's version.
     pub fn key_of(
         &self,
         arena: &Arena,
@@ -230,7 +232,7 @@ impl Shard {
         found
     }
 
-    /// Visits the entries whose keys have this [hash](KeyRef::hash): at most one, except by an unlikely chance.
+    /// Visits the entries whose keys have this [hash](KeyRef::hash). There is at most one unless hashes collide.
     pub fn with_hash(&self, arena: &Arena, hash: u64, mut visit: impl FnMut(&EntryView<'_>)) {
         let prefix = (hash >> 32) as u32;
         let Some(segment) = self.index.segment_at(prefix) else { return };
@@ -274,7 +276,7 @@ impl Shard {
         self.scan_ahead(arena, range, limit, false, visit)
     }
 
-    /// As [`Shard::scan_range`]. With `only_keys`, values are not prefetched: few visits read them.
+    /// Like [`Shard::scan_range`]. Set `only_keys` if `visit` rarely reads values, to skip prefetching them.
     #[inline]
     pub fn scan_ahead<'a>(
         &self,
@@ -323,8 +325,7 @@ impl Shard {
         range.end
     }
 
-    /// Applies the next record of the log, as backups and learners do. Also frees some cleared
-    /// entries.
+    /// Applies the next record of the primary's log to this replica. Also frees some cleared entries.
     pub fn apply(&mut self, arena: &mut Arena, effect: &Effect<'_>, now: Now) {
         self.empty_trash(arena, FREED_PER_RECORD);
         match *effect {
@@ -348,7 +349,7 @@ impl Shard {
             }
             Effect::Share { map, key, source_map, source, expire_at_ms, version } => {
                 let source = self.get(arena, KeyRef::new(source_map, source));
-                // A record of a few bytes may need a new page: storing it must not exceed their number.
+                // Even this short record may need a new page, so check that the arena has page numbers left.
                 let value = source.map(|entry| entry.value.to_buf()).filter(|_| arena.bytes_left() > 0);
                 let Some(value) = value else {
                     return self.apply(arena, &Effect::Delete { map, key, version }, now);
@@ -425,8 +426,8 @@ impl Shard {
     /// Housekeeping in bounded steps: frees cleared entries, and moves entries out of blocks that the arena is
     /// draining. Returns true if there is nothing left to do here for now.
     ///
-    /// Call it for all shards regularly (also at backups), with a budget of entries to free; a third as many KiB are
-    /// moved.
+    /// Call it regularly for every shard, not only on primaries. `budget` is the number of entries to free; one call
+    /// also moves up to about `budget / 3` KiB.
     pub fn tidy(&mut self, arena: &mut Arena, budget: usize) -> bool {
         self.empty_trash(arena, budget);
         arena.plan_draining();
@@ -482,7 +483,8 @@ impl Shard {
         self.index.first_of((hash >> 32) as u32).map_or(&[], |id| arena.bytes(id))
     }
 
-    /// Call it before each lookup of `outlined[at]`, which begins with the hash of a key: it prefetches for the next ones.
+    /// Prefetches for the next lookups; call it before looking up each `outlined[at]`. Every item starts with a key
+    /// hash.
     #[inline]
     pub fn prefetch_outlined(&self, arena: &Arena, outlined: &[[u8; 16]], at: usize) {
         if at.is_multiple_of(PREFETCHED_MAX) {
@@ -564,7 +566,7 @@ impl Shard {
         self.put_due(arena, found, view, hash, view.value.elements_due_s());
     }
 
-    /// As [`put_at`](Shard::put_at), where it is known when elements of the value are due.
+    /// Like [`put_at`](Shard::put_at), for a caller that already knows the earliest expiry of the value's elements.
     pub(super) fn put_due(
         &mut self,
         arena: &mut Arena,
@@ -599,7 +601,7 @@ impl Shard {
         self.set_elements_due(arena, place, elements_due_s);
     }
 
-    /// Notes from when on an element of the entry at a place has expired.
+    /// Records the earliest expiry of any element of the entry at `place`.
     #[inline]
     pub(super) fn set_elements_due(&mut self, arena: &mut Arena, place: Place, due_s: u32) {
         if self.index.set_due_s(Expiring::Elements, place, due_s) {
@@ -689,13 +691,14 @@ impl Shard {
         self.index.shape((hash >> 32) as u32)
     }
 
-    /// Restores the shape that the index had when it held its present entries.
+    /// Restores an earlier shape of the index, which must hold the same entries as it did then.
     pub(super) fn restore_shape(&mut self, arena: &mut Arena, hash: u64, shape: IndexShape) {
         self.index.restore((hash >> 32) as u32, shape);
         self.note_index(arena);
     }
 
-    /// Takes all entries of all maps out. `out_bytes` is the size of those taken out before.
+    /// Takes the entries of all maps out of the index. `out_bytes` is the size of the entries that are already taken
+    /// out.
     pub(super) fn take_all(&mut self, out_bytes: u64) -> TakenOut {
         TakenOut {
             index: std::mem::take(&mut self.index),
@@ -717,7 +720,7 @@ impl Shard {
         self.add_trash(arena, taken.index.take(), taken.bytes);
     }
 
-    /// Adds the segments of an index, whose entries have this many bytes.
+    /// Queues index segments and their entries to be freed in steps. `bytes` is the size of the entries.
     fn add_trash(&mut self, arena: &mut Arena, mut segments: Vec<Segment>, bytes: u64) {
         if !segments.is_empty() {
             let trash = self.trash.get_or_insert_default();

@@ -4,7 +4,8 @@ use crate::engine::ids::{Epoch, Incarnation, Sequence};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
-/// The fencing token of a lock: it only grows (invariant h), by lexicographic order.
+/// The fencing token of a lock. Tokens compare lexicographically, and each new holder of a lock gets a greater token
+/// than all earlier holders.
 ///
 /// Shown as `incarnation-epoch-sequence`, each as a decimal number.
 ///

@@ -1,9 +1,9 @@
-//! Trials: commands run on a keyspace, and then their changes are kept, or undone without a trace. Scripts will need
-//! them; until then only tests use them.
+//! Trials: an undo log for the keyspace. The changes that commands make during a trial are either kept or rolled back
+//! completely. Scripts will need this; until then only tests use it.
 //!
-//! During a trial, the inverse of every change is recorded. Entries that are replaced or deleted leave the index, but
-//! stay in the arena until the trial ends: nothing is copied, and their memory counts as used. The effects go to a
-//! log of the trial's own, so none of them is sent before all are there.
+//! During a trial, the inverse of every change is recorded. Replaced or deleted entries leave the index but stay in the
+//! arena until the trial ends, so nothing is copied and their memory still counts as used. Effects go to a separate
+//! log, so that none is replicated before the trial is complete.
 
 use super::arena::EntryId;
 use super::entry::{self, KeyRef};
@@ -19,18 +19,18 @@ use crate::engine::record::RecordLog;
 /// A trial in progress, with the means to undo it: see [`Keyspace::begin_trial`].
 #[derive(Debug)]
 pub struct Trial {
-    /// In the order of the changes.
+    /// How to undo each change, oldest first.
     inverses: Vec<Inverse>,
     /// The keys that the inverses refer to, concatenated.
     keys: Vec<u8>,
     /// Bytes of the entries that were taken out.
     out_bytes: u64,
-    /// The trial's effects. While the trial is in progress, the log of the keyspace: the two are swapped. It has all
-    /// elements of copied collections, as it may be kept when there are other receivers.
+    /// The trial's effects while it is paused. While it runs, this field is swapped with the keyspace's log. Copied
+    /// collections are logged in full, because the set of receiving replicas may change before the trial is kept.
     log: RecordLog,
-    /// Its events, while it is paused.
+    /// The trial's keyspace notifications, while it is paused.
     events: Vec<Event>,
-    /// How many events there were before it.
+    /// The number of notifications that were queued before the trial started or resumed.
     events_before: usize,
     hlc: Hlc,
     token: FencingToken,
@@ -41,7 +41,7 @@ pub struct Trial {
 enum Inverse {
     /// The key had no entry.
     Remove(KeyEnd, IndexShape),
-    /// The entry was taken out and has to be put back. With the hash of its key.
+    /// The entry was taken out and has to be put back. The `u64` is the hash of its key.
     PutBack(EntryId, u64, IndexShape),
     /// The entry's expiry, version or last use changed.
     Reset(KeyEnd, Head, IndexShape),
@@ -49,7 +49,8 @@ enum Inverse {
     PutAllBack(Box<TakenOut>),
 }
 
-/// A key in [`Trial::keys`]: the last one when its inverse is undone.
+/// Identifies a key in [`Trial::keys`] by its length. Inverses are undone in reverse order, so the key is always at the
+/// end of that buffer when it is needed.
 #[derive(Debug)]
 struct KeyEnd {
     map: MapId,
@@ -184,7 +185,8 @@ impl Keyspace<'_> {
         found
     }
 
-    /// Prepares a put: takes an existing entry out, so that the put finds none (`None`).
+    /// Prepares a put during a trial by taking any existing entry out. Always returns `None`, so the put inserts a new
+    /// entry.
     #[cold]
     pub(super) fn put_on_trial(
         &mut self,

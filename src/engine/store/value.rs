@@ -1,5 +1,5 @@
-//! The values of entries. Everything that depends on the kind of a value is defined here and in the file of that
-//! kind.
+//! The values of entries, and their kinds (string, hash, list and so on). This file defines what all kinds share; each
+//! kind has its own submodule.
 //!
 //! Commands and the store exchange [`Value`]s. Only the file of its kind interprets the bytes of a value. Other code
 //! can read its type name and length, and copy it unchanged.
@@ -24,10 +24,10 @@ use xxhash_rust::xxh3::xxh3_64;
 pub struct Traits {
     /// The type name in replies to TYPE.
     name: &'static str,
-    /// Whether only commands of its kind may change it: SET, EXPIRE, RENAME, COPY and similar commands refuse, or
-    /// leave it unchanged. Otherwise SET may replace it with a string. Any value may be deleted.
+    /// True if only the commands of this kind may change the value. SET, EXPIRE, RENAME, COPY and similar commands then
+    /// fail or leave it unchanged. If false, SET may replace the value with a string. Any value may be deleted.
     is_guarded: bool,
-    /// The order of its elements, if it is a collection: records change them one by one.
+    /// The order of the elements if this kind is a collection, whose records change individual elements.
     order: Option<Order>,
     /// The reply to OBJECT ENCODING.
     encoding: fn(&Value<'_>) -> &'static str,
@@ -82,13 +82,13 @@ kinds! {
 }
 
 impl EntryKind {
-    /// Whether only commands of its kind may change or replace it.
+    /// Whether only the commands of this kind may change or replace a value of this kind.
     #[inline]
     pub(super) fn is_guarded(self) -> bool {
         self.traits().is_guarded
     }
 
-    /// Whether its values consist of elements.
+    /// Whether values of this kind consist of elements.
     #[inline]
     pub fn is_collection(self) -> bool {
         self != EntryKind::String && self.traits().order.is_some()
@@ -99,7 +99,7 @@ impl EntryKind {
         self.traits().order.unwrap_or_default()
     }
 
-    /// The hash of a value of this kind. That of a collection doesn't depend on the order of its elements.
+    /// Hashes a value of this kind. The hash of a collection doesn't depend on the order of its elements.
     #[inline(always)]
     pub(super) fn hash_of(self, bytes: &[u8]) -> u64 {
         if self.is_collection() { packed::digest(bytes) } else { xxh3_64(bytes) }
@@ -110,7 +110,7 @@ impl EntryKind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Value<'a> {
     pub(super) kind: EntryKind,
-    /// In the format of entries and records.
+    /// The encoded value, as stored in entries and records.
     pub(super) bytes: &'a [u8],
     /// The same bytes, if the value is long and can be shared.
     pub(super) long: Option<&'a LongValue>,
@@ -140,7 +140,7 @@ impl<'a> Value<'a> {
         (self.kind.traits().encoding)(self)
     }
 
-    /// Whether only commands of its kind may change or replace it.
+    /// Whether only the commands of this value's kind may change or replace it, as for a lock.
     #[inline]
     pub fn is_guarded(&self) -> bool {
         self.kind.is_guarded()
@@ -157,17 +157,17 @@ impl<'a> Value<'a> {
         self.len() == 0
     }
 
-    /// The elements, if it is a collection that isn't kept in one piece.
+    /// The elements, if the value is a large collection: one that is stored outside its entry.
     pub fn large_collection(&self) -> Option<&'a Elements> {
         self.elements
     }
 
-    /// Whether it is a collection that isn't kept in one piece.
+    /// Whether the value is a large collection: one that is stored outside its entry.
     pub fn is_large_collection(&self) -> bool {
         self.elements.is_some()
     }
 
-    /// Whether it is a collection whose elements have all expired at a time in wall milliseconds.
+    /// Whether the value is a collection whose elements have all expired at the wall time `now_ms`.
     pub(super) fn has_expired(&self, now_ms: u64) -> bool {
         self.kind.is_collection()
             && match self.elements {
@@ -176,7 +176,7 @@ impl<'a> Value<'a> {
             }
     }
 
-    /// From when on the first element that expires has expired.
+    /// The earliest expiry of any element, rounded up to wall seconds; `NEVER_S` if no element expires.
     #[inline]
     pub(super) fn elements_due_s(&self) -> u32 {
         match self.elements {
@@ -198,7 +198,7 @@ impl<'a> Value<'a> {
         }
     }
 
-    /// The bytes, for the file of this kind; `None` if the value is of another kind.
+    /// The encoded bytes, for the module that implements `kind`; `None` if the value is of another kind.
     fn bytes_of(&self, kind: EntryKind) -> Option<&'a [u8]> {
         (self.kind == kind).then_some(self.bytes)
     }

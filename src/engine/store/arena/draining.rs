@@ -1,4 +1,5 @@
-//! Draining of sparse blocks, so that their memory can be returned.
+//! Defragmentation of the arena. Sparse blocks are marked as draining, shards move their entries to other blocks, and
+//! the emptied blocks are returned to the operating system.
 
 use super::{Arena, BLOCK_BYTES, CLASS_COUNT, EntryId, PAGE_SLOT_BYTES_MAX, entry, pages_of};
 

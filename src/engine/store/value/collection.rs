@@ -1,4 +1,4 @@
-//! What all collections have in common.
+//! Read access to hashes, sets, lists and sorted sets, whether they are stored in the small or the large format.
 
 use super::{EntryKind, Value};
 use crate::engine::store::elements::{Element, Elements, Iter, packed};
@@ -6,7 +6,7 @@ use crate::engine::store::elements::{Element, Elements, Iter, packed};
 /// The longest element that Redis stores in a list pack.
 const LISTED_BYTES_MAX: usize = 64;
 
-/// The elements of a collection, as commands read them: some may have expired, and are skipped.
+/// A read-only view of a collection's elements. The view can hide elements that have expired.
 #[derive(Clone, Copy, Debug)]
 pub struct Collection<'a> {
     pub(super) stored: Stored<'a>,
@@ -17,9 +17,9 @@ pub struct Collection<'a> {
 /// The elements of a collection, as they are stored.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Stored<'a> {
-    /// In the order in which they were added.
+    /// Packed into the bytes of the entry.
     Small(&'a [u8]),
-    /// In an order of their own.
+    /// Stored outside the entry.
     Large(&'a Elements),
 }
 
@@ -35,7 +35,7 @@ impl<'a> Value<'a> {
 }
 
 impl<'a> Collection<'a> {
-    /// The collection of an absent key.
+    /// The empty collection, which stands for a missing key.
     pub const EMPTY: Collection<'static> = Collection { stored: Stored::Small(&[]), now_ms: 0 };
 
     /// The elements of a large collection, expired ones included.
@@ -51,7 +51,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Without the elements that have expired at a time in wall milliseconds.
+    /// Returns a view that hides the elements that have expired at the wall time `now_ms`.
     pub fn at_time(self, now_ms: u64) -> Collection<'a> {
         Collection { now_ms, ..self }
     }
@@ -64,7 +64,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// Whether there is none.
+    /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.iter().next().is_none()
     }
@@ -77,7 +77,7 @@ impl<'a> Collection<'a> {
         }
     }
 
-    /// How many positions there are: one for each element, and for each that was skipped.
+    /// The number of stored elements, including expired ones.
     pub fn positions(&self) -> usize {
         match self.stored {
             Stored::Small(bytes) => packed::elements(bytes).count(),
@@ -95,7 +95,7 @@ impl<'a> Collection<'a> {
         found.filter(|element| !element.has_expired(self.now_ms))
     }
 
-    /// The element at a position, unless it was skipped.
+    /// The element at a position; `None` if there is none or it has expired.
     #[inline(always)]
     pub fn at(&self, position: usize) -> Option<Element<'a>> {
         let found = match self.stored {
@@ -120,8 +120,8 @@ impl<'a> Collection<'a> {
         self.iter_from(0).filter(move |element| !element.has_expired(now_ms))
     }
 
-    /// Visits elements from a cursor on, about `count` if there are as many, and returns the cursor to continue from.
-    /// 0 is the start and the end. An element that exists all the time is visited exactly once.
+    /// Visits about `count` elements, starting at `cursor`, and returns the cursor to continue from. A scan starts and
+    /// ends with cursor 0. An element that exists throughout the scan is visited exactly once.
     pub fn scan(&self, cursor: u64, count: usize, mut visit: impl FnMut(Element<'a>)) -> u64 {
         match self.stored {
             Stored::Small(_) => {

@@ -1,4 +1,5 @@
-//! Lists: the items are elements, named by ordinals (8 bytes, big-endian) with gaps between them.
+//! Lists. Each item is an element whose name is an ordinal (8 bytes, big-endian). Gaps between the ordinals leave room
+//! for insertions.
 
 use super::Traits;
 use crate::engine::store::elements::Order;

@@ -7,8 +7,8 @@ use crate::engine::store::FencingToken;
 
 const TOKEN_BYTES: usize = 24;
 
-/// Guarded: tokens only grow under one key, so a lock can't be moved to another, and replacing it would end it
-/// unnoticed.
+/// Locks are guarded. Fencing tokens are only ordered per key, so a lock must not be moved to another key, and
+/// overwriting a lock would release it without its holder noticing.
 pub(super) const TRAITS: Traits =
     Traits { name: "lock", is_guarded: true, order: None, encoding: |_| "lock" };
 
@@ -22,7 +22,7 @@ pub struct Lock<'a> {
 }
 
 impl<'a> Lock<'a> {
-    /// Bytes of a lock's value besides the owner.
+    /// The size of a lock's value without the owner's name, in bytes.
     pub const AROUND_BYTES: usize = TOKEN_BYTES;
 
     /// Decodes a lock; `None` if the value is of another kind.

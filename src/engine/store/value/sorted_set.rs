@@ -14,14 +14,14 @@ pub(super) const TRAITS: Traits = Traits {
     },
 };
 
-/// A score in 8 bytes, which are ordered as the numbers are.
+/// A score, encoded in 8 bytes so that byte order equals numeric order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score([u8; 8]);
 
 impl Score {
     /// The score of a number, which must not be NaN.
     pub fn of(number: f64) -> Score {
-        // Adding 0 turns -0 into 0, which is equal.
+        // Adding 0 turns -0 into 0, so that both have the same encoding.
         let bits = (number + 0.0).to_bits();
         let ordered = if bits >> 63 == 1 { !bits } else { bits | 1 << 63 };
         Score(ordered.to_be_bytes())
@@ -43,12 +43,12 @@ impl Score {
         f64::from_bits(if ordered >> 63 == 1 { ordered & !(1 << 63) } else { !ordered })
     }
 
-    /// The value of the member's element.
+    /// The encoded score, which is stored as the value of the member's element.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// The next one.
+    /// The smallest score that is greater than this one.
     pub fn next(self) -> Score {
         Score(u64::from_be_bytes(self.0).saturating_add(1).to_be_bytes())
     }
