@@ -30,7 +30,6 @@ fn replication() -> Panel {
             label: format!("{:.0} under way", number(&row["under_way"])),
             value: per_second,
             shown: format!("{:.1} k/s, {:.1} µs", per_second / 1e3, number(&row["cpu_us"])),
-            limit: None,
             is_ours: true,
         }
     });
@@ -47,7 +46,7 @@ fn streaming() -> Panel {
     let bars = list(&kept).iter().enumerate().map(|(index, row)| {
         let (speed, cost) = (number(&row["mb_per_second"]), number(&row["cpu_ns_per_byte"]));
         let (label, shown) = (text(&row["what"]), format!("{speed:.0} MB/s, {cost:.1} ns/B"));
-        Bar { label, value: speed, shown, limit: None, is_ours: index > 0 }
+        Bar { label, value: speed, shown, is_ours: index > 0 }
     });
     Panel {
         title: "A full copy to a node that joins".to_owned(),
@@ -66,7 +65,6 @@ fn forwarding() -> Panel {
             label: format!("{path}, {under_way:.0} under way"),
             value: cpu_us,
             shown: format!("{cpu_us:.1} µs, p50 {:.2} ms", number(&row["p50_us"]) / 1e3),
-            limit: None,
             is_ours: path == "forwarded",
         }
     });
@@ -86,7 +84,6 @@ fn front_end() -> Panel {
             label: format!("{}, {:.0} at a time", text(&row["command"]), number(&row["at_a_time"])),
             value: ns,
             shown: format!("{ns:.0} ns, decode {:.0}", number(&row["decode_ns"])),
-            limit: None,
             is_ours: true,
         }
     });

@@ -316,8 +316,7 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
         let model =
             |(kind, size)| Model { key: format!("{kind:?} {size} {seed}"), kind, size, elements: Vec::new() };
         let (models, random) = (shapes.map(model).collect(), Random::new(seed));
-        let mut run =
-            Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, seed };
+        let mut run = Run { cluster, random, models, victim: nodes[0], number: 0, in_doubt: 0, seed };
         for round in 0..4 {
             run.victim = run.random.pick(&run.cluster.live()).expect("a node");
             run.step(|cluster| _ = cluster.start());
@@ -345,8 +344,7 @@ fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
         (0..count).for_each(|machine| _ = cluster.start_on(seat(machine)));
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
         let (models, random) = ([List, SortedSet].map(model).into(), Random::new(seed));
-        let mut run =
-            Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, seed };
+        let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, seed };
         for _ in 0..5 {
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}");
             run.settle(count.into());

@@ -59,7 +59,7 @@ fn figures_are_shown_and_kept() {
     let output = command.output().unwrap();
     let (out, err) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{out}{err}");
-    for row in ["SET, p50", "GET, p99", "SET on two copies, p50 (beside: one copy)", "of 6 bars are met"] {
+    for row in ["SET, p50", "GET, p99", "SET on two copies, p50 (beside: one copy)"] {
         assert!(out.contains(row), "{row} is missing in\n{out}");
     }
     let figures: serde_json::Value = serde_json::from_str(&fs::read_to_string(&json).unwrap()).unwrap();

@@ -10,8 +10,6 @@ pub struct Bar {
     pub value: f64,
     /// The text behind the bar.
     pub shown: String,
-    /// A marked target, which the value should reach or not exceed.
-    pub limit: Option<f64>,
     /// Whether it is ringdove's; others are paler.
     pub is_ours: bool,
 }
@@ -36,7 +34,6 @@ const LABEL_WIDTH: i32 = 230;
 const SHOWN_WIDTH: i32 = 190;
 const OURS: &str = "#256387";
 const THEIRS: &str = "#b0b8be";
-const LIMIT: &str = "#c85028";
 const INK: &str = "#22282e";
 const FAINT: &str = "#687078";
 
@@ -71,8 +68,7 @@ fn draw(out: &mut String, panel: &Panel, left: i32, top: i32, width: i32) {
     for (line, clause) in panel.note.split("; ").enumerate() {
         text(out, left, top + 27 + line as i32 * NOTE_HEIGHT, 11, FAINT, "start", clause);
     }
-    let marks = panel.bars.iter().filter_map(|bar| bar.limit).chain(panel.reference);
-    let values = panel.bars.iter().map(|bar| bar.value).chain(marks);
+    let values = panel.bars.iter().map(|bar| bar.value).chain(panel.reference);
     let most = values.filter(|value| value.is_finite()).fold(f64::MIN_POSITIVE, f64::max);
     let (zero, across) = (left + LABEL_WIDTH, width - LABEL_WIDTH - SHOWN_WIDTH);
     let x = |value: f64| zero + (value / most * f64::from(across)) as i32;
@@ -90,9 +86,6 @@ fn draw(out: &mut String, panel: &Panel, left: i32, top: i32, width: i32) {
                 top + 5
             ),
         );
-        if let Some(limit) = bar.limit {
-            line(out, x(limit), [top + 3, top + BAR_HEIGHT - 3], LIMIT, 2);
-        }
         text(out, zero + across + 10, middle, 12, INK, "start", &bar.shown);
     }
     if let Some(reference) = panel.reference {
@@ -124,7 +117,7 @@ mod tests {
     use super::*;
 
     fn bar(label: &str, value: f64) -> Bar {
-        Bar { label: label.to_owned(), value, shown: format!("{value}"), limit: Some(1.0), is_ours: true }
+        Bar { label: label.to_owned(), value, shown: format!("{value}"), is_ours: true }
     }
 
     fn panel(title: &str, bars: Vec<Bar>) -> Panel {

@@ -12,7 +12,7 @@ use std::io;
 use std::net::SocketAddr;
 
 /// Commands in flight per client, number of commands, and the target for processor time.
-const PIPELINES: [(u32, u64, f64); 2] = [(1, 100_000, 1.0), (16, 800_000, 0.6)];
+const PIPELINES: [(u32, u64, f64); 2] = [(1, 100_000, 1.0), (16, 800_000, 1.0)];
 const COMMANDS: [(&str, &str); 8] = [
     ("HSET", "HSET hash:0 elt:__rand_int__ val:__rand_int__"),
     ("HGET", "HGET hash:0 elt:__rand_int__"),

@@ -36,14 +36,13 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Compare ringdove with the Redis of this machine: CPU, throughput, latency and memory
 ///
 /// Starts ringdove nodes and Redis servers on free ports of 127.0.0.1, loads both with
-/// redis-benchmark and `ringdove bench` by turns, and prints medians with the least and the most of
-/// all runs, ringdove's ratio to Redis, and the bar that ringdove holds itself to. CPU is user and
-/// system time of the servers an operation, as the operating system counts it; what the load reached
-/// by the clock on the wall stands beside it.
+/// redis-benchmark and `ringdove bench` in turn, and prints the median, minimum and maximum of all
+/// runs, and ringdove's ratio to Redis. CPU is the user and system time that the servers spend on one
+/// operation. The throughput that the load reached is printed beside it.
 ///
 /// Needs redis-server, redis-benchmark and redis-cli, Linux, and 4 GB of free memory (2 GB with
 /// --quick). Takes a quarter of an hour on two cores (a few minutes with --quick). Nothing else
-/// should run meanwhile: CPU suffers little from company, latency and throughput much.
+/// should run meanwhile: other work changes CPU time little, but latency and throughput a lot.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub struct CompareArgs {
@@ -145,7 +144,6 @@ async fn compare(args: &CompareArgs) -> Outcome {
     }
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let report = Report { redis_version, cores, runs, sections: comparison.into_sections() };
-    print!("{}", table::verdict(&report));
     write(args, &report)?;
     Ok(ExitCode::SUCCESS)
 }
@@ -201,13 +199,12 @@ fn panels(report: &Report) -> Vec<chart::Panel> {
             label: row.what.clone(),
             value: row.ratio(),
             shown: format!("{:.2}  ({ours} : {theirs} {})", row.ratio(), row.unit.name()),
-            limit: Some(row.bar.ratio()),
             is_ours: true,
         }
     };
     let panel = |section: &Section| chart::Panel {
         title: format!(
-            "{}: relative to Redis {} (line: the same; mark: our bar)",
+            "{}: relative to Redis {} (the line marks a ratio of 1)",
             section.title, report.redis_version
         ),
         note: section.note.clone(),

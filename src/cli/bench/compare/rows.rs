@@ -64,7 +64,7 @@ impl Unit {
     }
 }
 
-/// The target of a ratio.
+/// The reference value of a ratio. It appears only in the JSON output, whose fields `bar` and `met` are released.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Bar {
     AtMost(f64),
@@ -83,15 +83,6 @@ impl Bar {
     pub fn ratio(self) -> f64 {
         let (Bar::AtMost(ratio) | Bar::AtLeast(ratio)) = self;
         ratio
-    }
-}
-
-impl std::fmt::Display for Bar {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Bar::AtMost(most) => write!(f, "≤ {most:.2}"),
-            Bar::AtLeast(least) => write!(f, "≥ {least:.2}"),
-        }
     }
 }
 
@@ -120,11 +111,6 @@ impl Row {
 
     pub fn is_met(&self) -> bool {
         self.bar.is_met(self.ratio())
-    }
-
-    /// `met` or `missed`.
-    pub fn verdict(&self) -> &'static str {
-        if self.is_met() { "met" } else { "missed" }
     }
 
     fn json(&self) -> Value {
@@ -166,12 +152,6 @@ pub struct Report {
 }
 
 impl Report {
-    /// The number of rows that meet their target, and the number of all rows.
-    pub fn met(&self) -> (usize, usize) {
-        let rows = || self.sections.iter().flat_map(|section| &section.rows);
-        (rows().filter(|row| row.is_met()).count(), rows().count())
-    }
-
     /// The report as JSON.
     pub fn json(&self) -> String {
         let section = |section: &Section| {
@@ -241,7 +221,6 @@ pub mod tests {
     #[test]
     fn programs_can_read_it() {
         let report = sample();
-        assert_eq!(report.met(), (2, 3));
         let json: Value = serde_json::from_str(&report.json()).unwrap();
         let row = &json["sections"][0]["rows"][0];
         assert_eq!(row["ratio"], 0.8);

@@ -9,7 +9,7 @@ pub const MARKS: [&str; 2] = ["<!-- compare:begin -->", "<!-- compare:end -->"];
 /// The lines above a section's rows.
 pub fn heading(section: &Section) -> String {
     format!(
-        "\n{}: {}\n{:<46} {:>26} {:>26} {:<6} {:>6} {:>7} {:<7} {:>9} {:>9}\n",
+        "\n{}: {}\n{:<46} {:>26} {:>26} {:<6} {:>6} {:>9} {:>9}\n",
         section.title,
         section.note,
         "",
@@ -17,8 +17,6 @@ pub fn heading(section: &Section) -> String {
         "Redis (min–max)",
         "",
         "ratio",
-        "bar",
-        "",
         "wall k/s",
         "Redis"
     )
@@ -28,20 +26,7 @@ pub fn heading(section: &Section) -> String {
 pub fn line(row: &Row) -> String {
     let [ours, theirs] = figures(row);
     let wall = wall(row).map_or(String::new(), |[ours, theirs]| format!(" {ours:>9} {theirs:>9}"));
-    format!(
-        "{:<46} {ours:>26} {theirs:>26} {:<6} {:>6.2} {:>7} {:<7}{wall}\n",
-        what(row),
-        row.unit.name(),
-        row.ratio(),
-        row.bar.to_string(),
-        row.verdict()
-    )
-}
-
-/// The number of targets that are met.
-pub fn verdict(report: &Report) -> String {
-    let (met, all) = report.met();
-    format!("\n{met} of {all} bars are met.\n")
+    format!("{:<46} {ours:>26} {theirs:>26} {:<6} {:>6.2}{wall}\n", what(row), row.unit.name(), row.ratio())
 }
 
 fn what(row: &Row) -> String {
@@ -123,15 +108,14 @@ mod tests {
         let words = |text: String| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>().join(" ");
         assert_eq!(
             words(line(&rows[0])),
-            "SET, pipeline 1 8.00 (7.00–9.00) 10.00 (9.00–12.00) µs CPU 0.80 ≤ 0.88 met 50.0 45.0"
+            "SET, pipeline 1 8.00 (7.00–9.00) 10.00 (9.00–12.00) µs CPU 0.80 50.0 45.0"
         );
         assert_eq!(
             words(line(&rows[1])),
-            "GET <fast> 4000.0 (4000.0–4000.0) 2000.0 (1500.0–2000.0) k/s 2.00 ≥ 2.00 met"
+            "GET <fast> 4000.0 (4000.0–4000.0) 2000.0 (1500.0–2000.0) k/s 2.00"
         );
         assert!(line(&report.sections[1].rows[0]).contains("beside: direct"));
         assert!(heading(&report.sections[0]).contains("One node: 50 clients"));
-        assert_eq!(verdict(&report), "\n2 of 3 bars are met.\n");
     }
 
     #[test]
