@@ -2,10 +2,9 @@
 //! bytes in hexadecimal, and the decoded value as text. This build must decode the same values from the bytes, and encode
 //! them to the same bytes.
 //!
-//! The released build wrote `level-2.txt`: this module and its dependencies were added to commit c85414a, and `record` was
-//! run. `level-3.txt` has the later additions; until that level is released, `cargo test --lib golden::record -- --ignored`
-//! writes it again. Samples are random bytes that the build decodes as a message, a record or another kind, and encodes to
-//! the same bytes.
+//! The files of levels 2 and 3 belong to releases, and must not change. Until level 4 is released,
+//! `cargo test --lib golden::record -- --ignored` rewrites `level-4.txt`. Samples are random bytes that the build decodes
+//! as a message, a record or another kind, and encodes to the same bytes.
 
 use crate::drivers::quic::Hello;
 use crate::drivers::raft;
