@@ -1,13 +1,14 @@
-//! The Raft log as a service: openraft, which production nodes use, reduced to its guarantees.
+//! A model of the Raft log. It replaces openraft, which production nodes use, and offers only the same guarantees.
 //!
-//! One voter leads a term. An entry commits after a delay if its proposer still leads and a majority answers; an
-//! entry proposed just before its leader was lost may commit under the next one. A leader that is dead, paused or
-//! cut off is replaced after an election timeout, and learns of it when it is reachable again. Voters apply entries
-//! late, or several at once. Commits may be slow, happen twice, or stop for a while.
+//! One voter leads each term. An entry commits after a delay if its proposer is still the leader and reaches a
+//! majority. An entry proposed just before its leader was lost may commit under the next leader. A leader that is dead,
+//! paused or cut off is replaced after an election timeout, and learns of the election when it is reachable again.
+//! Voters apply entries late, or several at once. Commits may be slow, happen twice, or stop for a while.
 //!
-//! Each voter has a [seat](super::seat) with the entries that have reached it. A candidate needs the votes of a majority by
-//! the configuration in the candidate's log, from voters whose logs are not longer than that log. So a voter whose seat was set
-//! back can make the group lose committed entries, as it could in Raft. Voters change through a joint configuration.
+//! Each voter has its own Raft state, called a [seat](super::seat), with the entries that the voter has received. A
+//! candidate needs the votes of a majority of the configuration in its own log, and a voter refuses a candidate whose
+//! log is shorter than the voter's. So a voter whose state was rolled back can make the group lose committed entries,
+//! as in real Raft. The set of voters changes through a joint configuration.
 
 use super::cluster::{Cluster, Event};
 use super::counts::counts;
@@ -27,7 +28,7 @@ pub struct LogConfig {
     pub duplicate_per_million: u32,
     /// Until this time nothing commits and no leader is elected.
     pub unavailable_until_us: u64,
-    /// Whether changes of the voters stop halfway, where both the old and the new voters have to agree.
+    /// If true, voter changes stall in the joint configuration, where both the old and the new voters have to agree.
     pub stays_joint: bool,
 }
 
@@ -38,13 +39,13 @@ counts! {
         pub failovers: u64,
         /// Primaries handed over.
         pub handovers: u64,
-        /// Handovers withdrawn.
+        /// Handovers that were cancelled.
         pub withdrawn: u64,
-        /// Copies completed.
+        /// Learners that completed their replica.
         pub completed: u64,
         /// Replicas removed from the in-sync set because they were too slow.
         pub lagging: u64,
-        /// Partitions continued from a copy that was not certain to be complete.
+        /// Partitions recovered from a replica that was not certain to be complete.
         pub guessed: u64,
         /// Incarnations begun by a survivor.
         pub takeovers: u64,
@@ -65,15 +66,15 @@ pub struct AgreedLog {
     index: u64,
     /// The voters; two sets while they change.
     config: Voters<VoterId>,
-    /// The voters that a joint configuration leads to.
+    /// The voters of the current configuration, or the new voters if the configuration is joint.
     incoming: Vec<VoterId>,
-    /// The processes that have the ids of these voters, or had them last.
+    /// The node id of each voter in `incoming`: the process that has the voter id now, or had it last.
     pub voters: Vec<NodeId>,
-    /// The voters that a joint configuration starts from; empty without one.
+    /// The old voters of a joint configuration; empty if the configuration is not joint.
     outgoing: Vec<VoterId>,
-    /// The processes that have the ids of those voters, or had them last.
+    /// The node id of each voter in `outgoing`: the process that has the voter id now, or had it last.
     pub outgoing_voters: Vec<NodeId>,
-    /// Whether a change of the voters is halfway.
+    /// True while the configuration is joint.
     pub is_joint: bool,
     /// The leader.
     pub leader: Option<NodeId>,
@@ -81,7 +82,7 @@ pub struct AgreedLog {
     pub term: u64,
     /// When the next leader is elected if this one stays unavailable.
     election_us: Option<u64>,
-    /// No entry proposed later commits before this.
+    /// The commit time of the latest proposal. Later proposals do not commit before this time.
     commits_until_us: u64,
     /// The term of the latest entry committed.
     committed_term: u64,
@@ -150,7 +151,7 @@ impl Cluster {
         self.latest_log().map(|log| &log.table)
     }
 
-    /// The Raft state of a process, once it takes part.
+    /// The Raft state of a process, or `None` if the process does not take part in Raft yet.
     fn seat(&self, node: NodeId) -> Option<&VoterSeat> {
         self.nodes.get(&node)?.seat.as_ref()
     }
@@ -168,7 +169,7 @@ impl Cluster {
         }
     }
 
-    /// The process that answers `node` as a voter of an incarnation, if they can exchange Raft's messages.
+    /// The process that answers `node` as `voter` in this incarnation, if the two can exchange Raft messages.
     fn reached(&self, incarnation: Incarnation, node: NodeId, voter: VoterId) -> Option<NodeId> {
         let (own, other) = (self.seat(node)?, self.engine(node).process_of(voter));
         let fits = self.seat(other).is_some_and(|seat| seat.voter == voter && seat.answers(incarnation));
@@ -210,8 +211,8 @@ impl Cluster {
         self.serve_logs();
     }
 
-    /// A node takes part in Raft as `voter`, and only in the group of this incarnation. If it abandoned a single-node
-    /// cluster of its own for another cluster, the log of that cluster is removed.
+    /// Makes a node take part in Raft as `voter`, and only in the group of this incarnation. If the node abandoned its
+    /// own single-node cluster to join another cluster, the log of the abandoned cluster is removed.
     pub(super) fn join_log(&mut self, node: NodeId, voter: VoterId, incarnation: Incarnation) {
         let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up) else { return };
         let mut disk = sim.disk.and_then(|machine| self.disks.get_mut(&machine));
@@ -291,7 +292,7 @@ impl Cluster {
             return;
         }
         if let Some(leader) = log.leader.filter(|_| led) {
-            // Earlier entries that missed their majority are dropped with it.
+            // Remove the entry from the uncommitted tail, along with earlier entries that never reached a majority.
             self.change_seat(leader, |seat| {
                 let position = seat.tail.iter().position(|other| other == entry);
                 seat.tail.drain(..position.map_or(0, |position| position + 1));
@@ -301,7 +302,7 @@ impl Cluster {
         self.serve_logs();
     }
 
-    /// An entry has reached a majority.
+    /// Applies and replicates an entry that has reached a majority.
     fn append(&mut self, incarnation: Incarnation, term: u64, entry: &TableEntry) {
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         let mut table = (*log.table).clone();
@@ -357,7 +358,7 @@ impl Cluster {
         let has_successor = voters.iter().any(|voter| before.contains(voter) && is_reached(voter));
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         if !voters.contains(&me) && has_successor {
-            // It hands leadership over first; the next leader removes it from the voters.
+            // The leader hands over its leadership first. The next leader then removes it from the voters.
             log.depose(now_us);
         } else {
             log.configure(vec![before, voters]);
@@ -393,7 +394,7 @@ impl Cluster {
         self.serve_logs();
     }
 
-    /// Elects a leader where it is lost, and updates the voters. Called often.
+    /// Elects a leader for each log that has lost its leader, and updates the voters. Called frequently.
     pub(super) fn serve_logs(&mut self) {
         let incarnations: Vec<Incarnation> = self.logs.keys().copied().collect();
         for incarnation in incarnations {
@@ -419,7 +420,7 @@ impl Cluster {
         self.logs.entry(incarnation).and_modify(|log| (log.voters, log.outgoing_voters) = (voters, outgoing));
     }
 
-    /// Whether a majority of the voters that the log of `node` names would vote for it.
+    /// Whether `node` would win the votes of a majority of the configuration in its own log.
     fn is_electable(&self, incarnation: Incarnation, node: NodeId) -> bool {
         let Some(own) = self.seat(node).filter(|seat| seat.group() == Some(incarnation)) else {
             return false;
@@ -433,14 +434,14 @@ impl Cluster {
             .is_some_and(|it| it.voters.all().contains(&own.voter) && it.voters.have_majority(grants))
     }
 
-    /// The log of a new leader is the group's log, with the entries that the leader had not committed before.
+    /// Makes the new leader's log the log of the group, and commits the leader's uncommitted entries.
     fn take_office(&mut self, incarnation: Incarnation, leader: NodeId) {
         let Some(VoterSeat { logged: Some(logged), tail, .. }) = self.seat(leader).cloned() else { return };
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         if logged.index < log.index {
             tracing::error!(%leader, lost = log.index - logged.index, "a leader lacks committed entries");
         }
-        // A longer log is one that such a leader had cut short.
+        // The leader's log is longer if an earlier leader lacked committed entries and truncated the group's log.
         if logged.index != log.index {
             (log.index, log.table, log.is_joint) =
                 (logged.index, logged.table, logged.voters.settled().is_none());

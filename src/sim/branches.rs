@@ -1,9 +1,9 @@
-//! Which acknowledged operations a small cluster may lose. When it is split, both sides continue, and the
-//! operations that only one side acknowledged are lost with that side.
+//! Tracks which acknowledged operations a small cluster may lose. When such a cluster is split, both sides continue. If
+//! one side is later abandoned, the operations that only that side acknowledged are lost.
 //!
-//! Each incarnation but the first is begun by a *survivor*, with the copies that it has. Of the operations
-//! that were acknowledged in the previous incarnation, it must have all up to the moment at which it was last
-//! in sync; later ones were acknowledged without it.
+//! Every incarnation except the first is started by a *survivor*, from the survivor's own replicas. The survivor must
+//! have every operation that the previous incarnation acknowledged up to the moment when the survivor was last in sync.
+//! Later operations were acknowledged without the survivor, and may be missing.
 
 use super::cluster::Cluster;
 use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId};
@@ -16,11 +16,11 @@ use std::collections::{BTreeMap, BTreeSet};
 pub struct Mark {
     /// Its partition.
     pub partition: PartitionId,
-    /// When, by [`Branches`]' own count of events.
+    /// The time of the acknowledgement, on the logical clock of [`Branches`].
     pub at: u64,
     /// The incarnation of the node that replied.
     pub incarnation: Incarnation,
-    /// The primary that executed it, if it still was one.
+    /// The primary that executed the operation, or `None` if the partition no longer had a primary.
     pub primary: Option<NodeId>,
 }
 
@@ -34,7 +34,7 @@ struct Takeover {
 /// The incarnations of a run and where each began.
 #[derive(Debug, Default)]
 pub struct Branches {
-    /// Numbers all events noted here: several may happen at the same time.
+    /// A logical clock that orders the events recorded here, because several may have the same virtual time.
     clock: u64,
     /// When each node was last seen as primary of a partition, or as a replica that acknowledges its writes.
     shared: BTreeMap<(PartitionId, NodeId), u64>,
@@ -81,7 +81,7 @@ impl Branches {
         let Table { incarnation, carried_by, .. } = **cluster.engine(node).table();
         self.clock += 1;
         let at = self.clock;
-        // The input with which a node starts over may have committed its last writes before that.
+        // The input that moved the node to another incarnation may first have committed its last writes in the old one.
         let (former, left_at) = cluster.nodes[&node].former;
         if left_at == cluster.events_count && former.0 != 0 && carried_by != Some(node) {
             return Mark { partition, at, incarnation: former, primary: Some(node) };
@@ -93,7 +93,7 @@ impl Branches {
         Mark { partition, at, incarnation, primary }
     }
 
-    /// Notes that the primary, and all replicas that acknowledge its writes, have everything up to now.
+    /// Records that the primary and its in-sync followers have every operation acknowledged so far.
     fn share(&mut self, cluster: &Cluster, primary: NodeId, id: PartitionId) {
         let engine = cluster.engine(primary);
         let Some(Role::Primary(role)) = engine.partitions().get(id.index()).map(|partition| &partition.role)
@@ -123,9 +123,9 @@ impl Branches {
         incarnation == mark.incarnation
     }
 
-    /// The primary of a partition in an incarnation, if it has one: the node that leads the latest epoch that
-    /// any node of the incarnation has known. A node that stays in an incarnation after the others have
-    /// changed to the next doesn't become primary again by that (seed 2001185).
+    /// The primary of a partition in an incarnation, if there is one: the node that leads the latest epoch that any
+    /// node of the incarnation has ever known. A deposed node therefore does not count as primary again just because
+    /// all other nodes have moved on to the next incarnation.
     fn primaries_of(
         &mut self,
         cluster: &Cluster,
@@ -150,9 +150,9 @@ mod tests {
     use crate::engine::table::{ClusterSettings, Survival};
     use crate::sim::testing::{SECOND_US, formed};
 
-    /// Regression: an operation that one node acknowledged alone was counted as known to the other, which was
-    /// deposed and away. After the first node had changed to a later incarnation, the other seemed to be
-    /// primary again (seed 2001185).
+    /// Regression test. One node acknowledged an operation alone while the other was deposed and paused. After the
+    /// first node had moved to a later incarnation, the deposed node seemed to be primary again, and was wrongly
+    /// expected to have the operation.
     #[test]
     fn who_stays_behind_leads_nothing_again() {
         let settings =

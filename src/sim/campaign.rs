@@ -1,4 +1,4 @@
-//! Many runs on all cores: progress, totals, and how to replay failures.
+//! Runs many seeds in parallel, reports progress and totals, and prints how to replay each failure.
 
 use super::checks::Violation;
 use super::operations::{self, OperationCounts};
@@ -29,9 +29,9 @@ pub struct Campaign {
     pub seeds: u64,
     /// The duration of the faults in each run, in virtual seconds.
     pub fault_s: u64,
-    /// A bug put in on purpose.
+    /// The bug to inject deliberately, if any.
     pub mutation: Mutation,
-    /// Threads; 0 is one per core.
+    /// The number of threads; 0 means one per core.
     pub threads: usize,
     /// Stop at the first seed that violates a promise.
     pub first_only: bool,
@@ -39,9 +39,9 @@ pub struct Campaign {
     pub progress: bool,
     /// Only simulate supervisors and operators, without clients: many more seeds per second.
     pub only_operations: bool,
-    /// Skip the seeds without [outages](Course::Outages), five of six. The others find most faults.
+    /// Skip the seeds without [outages](Course::Outages), about five in six. The seeds with outages find the most bugs.
     pub only_outages: bool,
-    /// Each seed that is a multiple of this runs twice and must leave the same trace; 0 is none.
+    /// Seeds that are multiples of this number run twice, and must produce the same trace. 0 disables the check.
     pub twice_every: u64,
 }
 
@@ -88,7 +88,7 @@ impl fmt::Display for Broken {
 /// The result of all runs.
 #[derive(Clone, Debug, Default)]
 pub struct Report {
-    /// Runs.
+    /// The number of seeds that were run.
     pub runs: u64,
     /// Runs that were made twice, to compare their traces.
     pub compared: u64,
@@ -131,7 +131,7 @@ impl fmt::Display for Report {
 }
 
 impl Campaign {
-    /// Runs all of it.
+    /// Runs all seeds of the campaign.
     pub fn run(&self) -> Report {
         let begin = Instant::now();
         let threads = match self.threads {
@@ -227,7 +227,7 @@ impl Campaign {
     }
 }
 
-/// A failed assertion is a violation like others: the report names its seed, and the other seeds go on.
+/// Turns a panic into an ordinary violation, so that the report names the seed and the other seeds keep running.
 fn caught<T>(run: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation> {
     catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str);

@@ -11,8 +11,8 @@ pub struct Clock {
     /// The boot-time clock at true time 0, in microseconds: machines have booted at different
     /// times.
     pub boot_us: u64,
-    /// How much faster than true time both clocks run, in millionths: the operating system slews
-    /// them together.
+    /// How much faster than true time both clocks run, in parts per million. They share one rate because the operating
+    /// system slews them together.
     pub rate_ppm: i64,
     /// How far the wall clock is ahead of true time, in milliseconds. May be stepped.
     pub wall_ahead_ms: i64,
@@ -32,7 +32,7 @@ impl Clock {
         }
     }
 
-    /// The hypervisor stops the machine for `us` microseconds, which neither clock counts.
+    /// Simulates a hypervisor that stops the machine for `us` microseconds. Neither clock counts that time.
     pub fn freeze(&mut self, us: u64) {
         self.boot_us -= us;
         self.wall_ahead_ms -= (us / 1_000).cast_signed();

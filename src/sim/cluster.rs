@@ -1,9 +1,9 @@
 //! A cluster of production engines under virtual time.
 //!
-//! The caller steps through the events with [`Cluster::step`] and may inspect everything between two of
-//! them. Processes crash (for good), pause, are cut off and leave, each on a machine with [its own
-//! clocks](super::clock). Outputs of the engines are carried out here: frames travel over [`Network`],
-//! entries through the [Raft log](super::agreed_log).
+//! The caller steps through the events with [`Cluster::step`], and may inspect any state between two events. Each
+//! process runs on a machine with [its own clocks](super::clock), and can crash permanently, pause, be cut off or
+//! leave. This module takes the place of the drivers and carries out the engines' outputs: frames travel over
+//! [`Network`], and table entries go through the [Raft log](super::agreed_log).
 
 use super::agreed_log::{AgreedLog, Committed, LogConfig};
 use super::clock::Clock;
@@ -49,8 +49,8 @@ pub(super) enum Event {
     Wake(u64),
 }
 
-/// An event and its time. The earliest event compares as the greatest, as `BinaryHeap` pops that first;
-/// of events at the same time, the one that was scheduled first.
+/// An event and its time. The order is reversed so that `BinaryHeap` pops the earliest event first. Events with the
+/// same time are popped in the order in which they were scheduled.
 #[derive(Debug)]
 struct Scheduled {
     at_us: u64,
@@ -83,7 +83,7 @@ impl Eq for Scheduled {}
 pub enum Step {
     /// No further event until the given time.
     Idle,
-    /// An engine had an input.
+    /// The engine of this node received an input.
     Engine(NodeId),
     /// A time requested with [`Cluster::wake_after`] has come.
     Wake(u64),
@@ -103,15 +103,16 @@ pub struct SimNode {
     pub left: bool,
     /// Its machine's clocks.
     pub clock: Clock,
-    /// The machine whose disk it uses, if it has a data folder.
+    /// The machine whose disk the node uses, if the node has a data directory.
     pub disk: Option<u16>,
-    /// Its Raft state; a node with a data directory has none until its engine says which.
+    /// The node's Raft state. A node with a data directory has none until its engine outputs `JoinLog`.
     pub(super) seat: Option<VoterSeat>,
-    /// The incarnation that it left last, and the [count of events](Cluster::events_count) at that moment.
+    /// The incarnation that the node left most recently, and the [count of events](Cluster::events_count) at that
+    /// moment.
     pub former: (Incarnation, u64),
-    /// How often it has given up data that a driver would set aside.
+    /// How often the node has given way to another incarnation, abandoning data that a real driver would set aside.
     pub gave_way: u64,
-    /// What the engine has put out, until the disk has the journal up to this position.
+    /// Outputs of the engine that are held back until the journal is synced, each with the position that it waits for.
     held: VecDeque<(usize, Vec<Output>)>,
     maintained: BTreeSet<NodeId>,
     seeds: Option<SimSeeds>,
@@ -131,7 +132,7 @@ pub struct SimSeeds {
 /// The parameters of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Seat {
-    /// The number of the machine: the address and the name follow from it.
+    /// The number of the machine, which determines the node's address and name.
     pub machine: u16,
     /// Its share of the partitions; 0 makes a witness.
     pub weight: u16,
@@ -147,9 +148,9 @@ pub struct Cluster {
     pub network: Network,
     /// The nodes by id, dead ones included.
     pub nodes: BTreeMap<NodeId, SimNode>,
-    /// Replies that clients have not taken yet, with the node that gave them.
+    /// Replies that clients have not collected yet, each with the node that sent it.
     pub replies: Vec<(NodeId, Ticket, ReplyBytes)>,
-    /// Messages for subscribers that they have not taken yet, with the node and the connection.
+    /// Messages that subscribers have not collected yet, each with the subscriber's node and connection.
     pub messages: Vec<(NodeId, u64, Arc<Delivery>)>,
     /// Subscribers that were notified that they may have missed messages.
     pub warned: BTreeSet<(NodeId, u64)>,
@@ -157,18 +158,18 @@ pub struct Cluster {
     pub log_config: LogConfig,
     /// Whether nodes notice that another process answers at the address of a lost one.
     pub proves_deaths: bool,
-    /// The newest level that processes support from now on.
+    /// The highest level supported by processes that start from now on.
     pub level_max: Level,
     /// The disks of machines.
     pub disks: BTreeMap<u16, Disk>,
-    /// Whether processes that start from now on have data folders, and how often they are synced.
+    /// The sync interval of processes that start from now on, or `None` if they have no data directory.
     pub sync_us: Option<u64>,
-    /// Whether what nodes send and reply waits until the disk has it, as with `--sync always`.
+    /// If true, a node's messages and replies wait until its journal is synced, as with `--sync always`.
     pub always_syncs: bool,
     /// Whether processes that start from now on prevent the cluster from raising its level.
     pub holds_level: bool,
-    /// Decides which processes run the first released build, as long as the cluster admits it; `None` if
-    /// none does.
+    /// Randomly selects the processes that run the first released build, as long as the cluster's level admits that
+    /// build. `None` if no process runs it.
     pub earlier_builds: Option<Random>,
     /// Counts of the changes that were committed so far.
     pub committed: Committed,
@@ -195,10 +196,10 @@ fn address_of(machine: u16) -> SocketAddr {
 const LINK_SETUP_US: u64 = 2_000;
 /// As for links in production: a link on which a peer has been silent for this long is lost.
 const LINK_IDLE_US: u64 = 3_000_000;
-/// The maximum time in which a node that stops gracefully still sends its last messages.
+/// How long a node that stops gracefully keeps its links open to send its last messages.
 const LINK_FLUSH_US: u64 = 500_000;
 const PULSE_US: u64 = 200_000;
-/// The most that a disk usually takes for a sync, and a slow one.
+/// The maximum durations of a normal sync and of a slow sync.
 const SYNC_US: u64 = 10_000;
 const SLOW_SYNC_US: u64 = 500_000;
 
@@ -278,8 +279,8 @@ impl Cluster {
         self.start_on(Seat { machine: self.nodes.len() as u16, weight: 100, clock: Clock::TRUE })
     }
 
-    /// Starts a node. The first one forms the cluster, the others join through a live node. It is a new
-    /// node even if an earlier one had the same seat.
+    /// Starts a node. The first node forms the cluster, and the others join through a live node. The node gets a new
+    /// node id even if an earlier process had the same `Seat`.
     pub fn start_on(&mut self, seat: Seat) -> NodeId {
         let forms = self.nodes.is_empty();
         let node = self.start_unlinked(seat, forms);
@@ -353,8 +354,7 @@ impl Cluster {
         levels.max().unwrap_or(Level::FIRST)
     }
 
-    /// The nodes whose program can't join the cluster any more: the cluster's level was raised before
-    /// they had joined.
+    /// The nodes whose build can no longer join the cluster, because the cluster raised its level before they joined.
     pub fn outdated(&self) -> Vec<NodeId> {
         let (live, level) = (self.live(), self.level());
         live.into_iter().filter(|&node| self.engine(node).level_max() < level).collect()
@@ -415,9 +415,8 @@ impl Cluster {
         }
     }
 
-    /// Connects a node that has not joined, or has no links, to a live node of a cluster, as a driver
-    /// dials its seeds. (Otherwise two new nodes and a forgotten member could stay linked only with each
-    /// other: seed 181.)
+    /// Connects a node that has not joined, or has no links, to a live node of a cluster, as a driver does by dialling
+    /// its seeds. Otherwise two new nodes and a forgotten member could stay linked only with each other.
     fn knock(&mut self, node: NodeId) {
         let seeds: Vec<NodeId> = self
             .live()
@@ -429,7 +428,7 @@ impl Cluster {
         }
     }
 
-    /// The process ends at once and for good. Its peers notice when its links are idle.
+    /// Kills the process permanently. Its peers notice when their links to it time out.
     pub fn crash(&mut self, node: NodeId) {
         if let Some(sim) = self.nodes.get_mut(&node) {
             sim.up = false;
@@ -455,14 +454,14 @@ impl Cluster {
         }
     }
 
-    /// The disk of a node begins to write everything up to this position.
+    /// Starts an asynchronous sync of a node's journal up to position `end`.
     fn sync_later(&mut self, node: NodeId, end: usize) {
         let takes_us = if self.random.per_million(10_000) { SLOW_SYNC_US } else { SYNC_US };
         let takes_us = self.random.below(takes_us);
         self.after(takes_us, Event::Synced(node, end));
     }
 
-    /// The disk of a node has written everything up to this position: what waited for it may leave.
+    /// Completes a sync of a node's journal up to position `end`, and releases the outputs that waited for the sync.
     fn synced(&mut self, node: NodeId, end: usize) {
         let Some(sim) = self.nodes.get_mut(&node) else { return };
         let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) else { return };
@@ -672,7 +671,7 @@ impl Cluster {
         self.close_links(node);
     }
 
-    /// The link between two nodes ends; they make another one if they can.
+    /// Breaks the link between two nodes. They reconnect later if they can.
     pub(super) fn break_link(&mut self, a: NodeId, b: NodeId) {
         if self.network.unlink(a, b) {
             self.after(0, Event::LinkDown(a, b));
@@ -744,7 +743,7 @@ impl Cluster {
         self.note(&event);
         match event {
             Event::Frame(from, to, frame) => {
-                // Frames in flight from a dead node are lost together with the link (seed 902912).
+                // Frames in flight from a dead node are lost together with the link.
                 let delivered = self.network.linked(from, to) || self.lives(from);
                 if delivered && self.network.reaches(from, to) {
                     self.input(to, |engine, now| engine.frame(now, from, &frame));
@@ -760,7 +759,7 @@ impl Cluster {
                     let engine = &self.nodes[&peer].engine;
                     let (quic, incarnation) = (engine.member().quic, engine.settled_incarnation());
                     let level = engine.level_max();
-                    // As in a hello, for builds that can't be asked for the time.
+                    // As in production, the hello carries the time, for builds that cannot be asked for it.
                     let wall_ms = match engine.has_cluster_time() {
                         true => engine.cluster_now(self.now_at(peer)).wall_ms,
                         false => 0,
@@ -809,7 +808,7 @@ impl Cluster {
         receiver.map_or(Step::Other, Step::Engine)
     }
 
-    /// Links break and are established again; Raft elections and updates continue.
+    /// Periodic work: drops idle links, redials lost peers and seeds, and drives Raft elections and replication.
     fn pulse(&mut self) {
         let Cluster { network, nodes, now_us, .. } = self;
         let runs =

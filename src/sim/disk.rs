@@ -1,4 +1,4 @@
-//! Simulated disks: a machine's data folder survives its processes, and a power cut takes unsynced bytes.
+//! Simulated disks. A machine's data directory outlives its processes, and a power cut loses unsynced bytes.
 
 use super::random::Random;
 use super::seat::VoterSeat;
@@ -8,15 +8,16 @@ use crate::engine::node::{Arrival, Engine};
 use crate::engine::time::Now;
 use serde::{Deserialize, Serialize};
 
-/// Every disk has the same store: the frames are not mixed.
+/// All disks use the same store id, because frames of different disks are never mixed.
 const STORE: StoreId = StoreId(0x5707_E000);
 /// A segment ends after this many bytes.
 const SEGMENT_BYTES: usize = 10_000;
-/// The system writes this many bytes at a time to a disk, in any order. Small, as little is unsynced.
+/// The page size. The operating system writes pages to disk in any order. Pages are small because few bytes are
+/// unsynced at any time.
 const PAGE_BYTES: usize = 100;
-/// The most that a disk loses though it has reported it as synced.
+/// The maximum number of bytes that a disk can lose after falsely reporting them as synced.
 const LIE_BYTES: u64 = 5_000;
-/// Bytes of a copy that are written at a time.
+/// The number of bytes of a replica that one step of compaction writes.
 const STEP_BYTES: usize = 4_000;
 
 /// The journal on a machine's disk.
@@ -38,16 +39,16 @@ pub struct Disk {
     /// Whether the next process is started with `--data-moved`.
     #[serde(skip)]
     pub is_moved: bool,
-    /// Whether the files show that this is a copy of another disk's directory, perhaps an old one.
+    /// True if the files reveal that they were copied from another disk's directory. The copy may be stale.
     #[serde(skip)]
     pub is_copy: bool,
-    /// Whether a power cut may take bytes though it has reported them as synced.
+    /// If true, a power cut may lose bytes that the disk has reported as synced.
     #[serde(skip)]
     pub lies: bool,
     /// Whether syncs fail.
     #[serde(skip)]
     pub fails: bool,
-    /// Whether a sync has failed since the last start of a process, which has to end then.
+    /// True if a sync has failed since the current process started. The process must then exit.
     #[serde(skip)]
     pub has_failed: bool,
 }
@@ -58,7 +59,7 @@ impl Disk {
         self.base + self.bytes.len()
     }
 
-    /// Writes what the engine has done since the last call.
+    /// Appends the journal output that the engine has produced since the last call.
     pub fn write(&mut self, engine: &mut Engine) {
         while let Some(buffer) = engine.unwritten() {
             let at = Position(self.end() as u64);
@@ -67,7 +68,8 @@ impl Disk {
         }
     }
 
-    /// Work of the driver: writes copies that came from other nodes, and old partitions again; syncs once in `sync_us`.
+    /// Does the driver's periodic work: saves replicas received from other nodes, compacts the journal, starts and
+    /// deletes segments, and syncs once every `sync_us`.
     pub fn tick(&mut self, engine: &mut Engine, now: Now, sync_us: u64) {
         if engine.has_unsaved() || self.bytes.len() > 4 * SEGMENT_BYTES {
             engine.rewrite(Position(self.end() as u64), STEP_BYTES);
@@ -96,7 +98,7 @@ impl Disk {
         }
     }
 
-    /// Everything before this position is on the disk, unless the sync fails.
+    /// Syncs the journal up to position `end` and notifies the engine, unless the sync fails.
     pub fn sync(&mut self, engine: &mut Engine, end: usize) {
         self.has_failed |= self.fails && end > self.synced;
         if self.has_failed {
@@ -111,7 +113,8 @@ impl Disk {
         self.synced >= self.end()
     }
 
-    /// The machine loses power: some bytes that were not synced are gone, and perhaps a page before them.
+    /// Simulates a power cut. A random part of the unsynced tail is lost, and one page of the remaining unsynced bytes
+    /// may be zeroed.
     pub fn cut(&mut self, random: &mut Random) {
         if self.lies {
             self.synced = self.synced.saturating_sub(random.below(LIE_BYTES) as usize).max(self.base);
@@ -126,7 +129,8 @@ impl Disk {
         self.has_lost = true;
     }
 
-    /// A bit changes that was on the disk. Returns whether a start notices that, and refuses.
+    /// Flips a random bit in the synced part of the journal. Returns true if the next process will detect the damage
+    /// and refuse to start.
     pub fn flip(&mut self, random: &mut Random) -> bool {
         let at = random.below((self.synced - self.base) as u64) as usize;
         self.bytes[at] ^= 1 << random.below(8);
@@ -137,7 +141,7 @@ impl Disk {
         self.base + end < self.synced
     }
 
-    /// Reads everything into the engine of a new process. Returns whether the folder had a cluster.
+    /// Replays the journal into the engine of a new process. Returns true if the directory belonged to a cluster.
     ///
     /// # Panics
     /// If the journal contradicts itself.

@@ -1,9 +1,8 @@
-//! A thousand nodes with membership, placement and controller, but without data: how fast they
-//! converge.
+//! Measures how fast a large cluster, such as a thousand nodes, converges. Membership, placement and the controller are
+//! simulated, but data is not.
 //!
-//! The members gossip as in production. One of them leads: its controller receives that member's
-//! gossip and the state of its links. Orders are carried out at once, copies are filled after a
-//! fixed time.
+//! The members gossip as in production. One member is the leader, and its controller receives that member's gossip and
+//! link states. Orders are carried out at once, and a new replica is complete after a fixed time.
 
 use super::random::Random;
 use crate::engine::controller::{
@@ -23,7 +22,7 @@ const SECOND_US: u64 = 1_000_000;
 const TICK_US: u64 = 20_000;
 /// The time after which a silent link is lost, as in production.
 const LINK_LOST_US: u64 = 2_500_000;
-/// The time to fill a copy without data.
+/// The fixed time that building a replica takes.
 const FILL_US: u64 = 100_000;
 const LEADER: NodeId = NodeId(1);
 
@@ -38,13 +37,13 @@ pub struct Convergence {
     pub assigned_ms: u64,
     /// Log entries that the assignment took.
     pub assigned_entries: u64,
-    /// For each member, the time until it knew of a killed one.
+    /// For each member, the time from the kill until that member learned of it.
     pub known_ms: Vec<u64>,
     /// From a kill until no partition had a dead primary.
     pub failed_over_ms: u64,
-    /// From a kill until all copies were full again.
+    /// From a kill until every partition had all its replicas again.
     pub full_ms: u64,
-    /// Times that a member took a healthy one for dead.
+    /// How often a member declared a healthy member dead.
     pub false_alarms: u64,
     /// Datagrams per member and second, on average.
     pub datagrams_per_s: u64,
@@ -93,7 +92,7 @@ struct Fleet {
     scheduled: u64,
     datagrams: u64,
     entries: u64,
-    /// Each time that a member took another for dead: when, which member, which other.
+    /// Each time that a member declared another dead: the time, the observer, and the member declared dead.
     downs: Vec<(u64, NodeId, NodeId)>,
 }
 
@@ -318,8 +317,7 @@ impl Fleet {
                 self.controller.sealed(now, node, Sealed { deposed, partitions });
                 self.drain_controller();
             }
-            // No member is lost before its copies are complete again: there is no eligible replica
-            // to recover from.
+            // No member is lost while a partition lacks replicas, so recovery from eligible replicas never happens.
             Order::Salvage { .. } | Order::Merge { .. } | Order::Stop(_) => {}
         }
     }

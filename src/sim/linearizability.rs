@@ -1,5 +1,5 @@
 //! Checks whether the replies that clients got for each key are linearizable: whether they can be
-//! explained by one copy that executes one operation at a time (invariant j).
+//! explained by a single server that executes one operation at a time (invariant j).
 //!
 //! Sources: Wing and Gong, "Testing and Verifying Concurrent Objects" (1993); Lowe, "Testing for
 //! Linearizability" (2017), which is fast because it remembers the configurations already tried; Horn
@@ -20,7 +20,7 @@ pub enum Op {
     Set(Bytes),
     /// Remove the value.
     Delete,
-    /// Add to the decimal number that the value is; a missing value counts as 0.
+    /// Add to the value, read as a decimal number. A missing value counts as 0.
     Add(i64),
     /// Write `value` if the current value is `expected` (`None`: if there is none).
     CompareAndSwap {
@@ -55,9 +55,9 @@ pub struct Operation {
     pub invoke_us: u64,
     /// The request.
     pub op: Op,
-    /// When the answer came, in microseconds, and the answer. `None` is *in doubt*: the operation may
-    /// have taken effect at any time since, may still do so, or never will. Operations that are known
-    /// not to have happened don't belong into a history.
+    /// The time of the answer, in microseconds, and the answer. `None` means that the operation is *in doubt*: it may
+    /// take effect at any time after the request, or never. Operations that are known not to have happened are left out
+    /// of a history.
     pub answer: Option<(u64, Outcome)>,
 }
 
@@ -96,8 +96,8 @@ impl History {
         }
     }
 
-    /// Records that an operation was answered by a part of the cluster that was abandoned since: a
-    /// read is ignored, a write may or may not have reached other nodes before.
+    /// Records that an operation was answered by a part of the cluster that was later abandoned. A read is removed from
+    /// the history. A write is now in doubt, because it may have reached other nodes first.
     pub fn cut_off(&mut self, ticket: Ticket) {
         if let Some(slot) = self.slot(&ticket)
             && let Some(operation) = slot
@@ -129,7 +129,7 @@ impl History {
     /// Checks every key, with at most `steps_max` steps each.
     ///
     /// # Errors
-    /// The first key whose history has no explanation, or took too long to find one for.
+    /// The first key whose history is not linearizable, or could not be decided within `steps_max`.
     pub fn check(&self, steps_max: u64) -> Result<(), (Bytes, Failure)> {
         self.check_each(steps_max)
             .try_for_each(|(key, checked)| checked.map_err(|failure| (key.clone(), failure)))
@@ -141,9 +141,9 @@ impl History {
 pub enum Failure {
     /// No order of the operations explains their answers.
     NotLinearizable {
-        /// The longest explanation found, in order.
+        /// The longest valid order of operations that was found.
         explained: Vec<Operation>,
-        /// The value after it.
+        /// The value after those operations.
         value: Option<Bytes>,
         /// The operation that had been answered by then and doesn't fit.
         unexplained: Box<Operation>,
@@ -171,9 +171,9 @@ impl fmt::Display for Failure {
 
 /// Checks the history of one key, which starts without a value.
 ///
-/// An operation precedes another if its answer came before the other was asked for; the same
-/// microsecond counts as at the same time. `steps_max` bounds time and memory: with ten clients a
-/// good history takes a few steps an operation, each kept in memory.
+/// An operation precedes another if it was answered before the other was requested. Events in the same microsecond
+/// count as concurrent. `steps_max` bounds time and memory: with ten clients, a linearizable history takes a few steps
+/// per operation, and each step is kept in memory.
 ///
 /// # Errors
 /// See [`Failure`].
@@ -191,9 +191,8 @@ pub fn check(operations: &[Operation], steps_max: u64) -> Result<(), Failure> {
     Search::new(operations).run(steps_max)
 }
 
-/// The value after `op`, if `op` may have this outcome. In doubt, any outcome is possible. But an
-/// operation in doubt that changes nothing needn't be tried: it explains no more than if it had never
-/// happened.
+/// Returns the value after `op`, or `None` if `op` cannot have this outcome. An operation in doubt may have any
+/// outcome, but is rejected if it changes nothing, because that is the same as if it had never happened.
 fn step(value: &Option<Bytes>, op: &Op, outcome: Option<&Outcome>) -> Option<Option<Bytes>> {
     let (after, answer) = match op {
         Op::Get => (value.clone(), Outcome::Value(value.clone())),
@@ -240,19 +239,19 @@ impl Chosen {
     }
 }
 
-/// Where the search got stuck, by the operations' positions.
+/// Where the search got stuck. Operations are given by their indices.
 struct DeadEnd {
     explained: Vec<usize>,
     value: Option<Bytes>,
     unexplained: usize,
 }
 
-/// A point of the search; what is possible from here on depends on nothing else.
+/// A state of the search. The possible continuations depend only on these fields.
 #[derive(PartialEq, Eq, Hash)]
 struct Configuration {
     chosen: Chosen,
     value: Option<Bytes>,
-    /// The value without the last choice, if that was in doubt: it must make a difference.
+    /// If the last chosen operation is in doubt, the value before it. That operation must affect the next one.
     without_last: Option<Option<Bytes>>,
 }
 
@@ -261,33 +260,33 @@ struct Configuration {
 enum Cursor {
     /// The operation that begins at this event.
     At(usize),
-    /// An operation in doubt, by its position among them, now that this event blocks the rest.
-    /// These come last: most never happened, and each one tried without need doubles the work.
+    /// An operation in doubt, given by its position in `doubtful`, after the return event at `blocked_at` has ruled out
+    /// all later answered operations. Operations in doubt are tried last, because most never happened, and each one
+    /// that is tried needlessly doubles the work.
     Doubtful { position: usize, blocked_at: usize },
 }
 
 /// One operation of the explanation being built.
 struct Choice {
     operation: usize,
-    /// Where it was found, to continue from there if it turns out wrong.
+    /// Where the search found the operation, and where it resumes when backtracking.
     found: Cursor,
     /// The value before it.
     before: Option<Bytes>,
 }
 
-/// The search for an explanation: depth first over the answered operations that are not yet
-/// explained. Their events are kept in time order in a doubly linked list, so that an operation
-/// can be taken out and put back in constant time; what begins before the first end in the list
-/// may come next.
+/// A depth-first search for a valid order (an *explanation*) of the operations. The events of the answered operations
+/// that are not yet ordered are kept by time in a doubly linked list, so that an operation can be removed and restored
+/// in constant time. Any operation that is invoked before the first return event in the list may come next.
 struct Search<'h> {
     operations: &'h [Operation],
     events: Vec<Event>,
-    /// Links of the list; the last index is its head and its end in one.
+    /// The links of the circular list. The last index is a sentinel that serves as both head and end.
     next: Vec<usize>,
     previous: Vec<usize>,
     /// Where each operation begins and ends, if it was answered.
     bounds: Vec<Option<(usize, usize)>>,
-    /// The operations in doubt, by their beginning.
+    /// The operations in doubt, sorted by invocation time.
     doubtful: Vec<usize>,
     value: Option<Bytes>,
     chosen: Chosen,
@@ -301,7 +300,7 @@ impl<'h> Search<'h> {
         let mut doubtful = Vec::new();
         for (i, operation) in operations.iter().enumerate() {
             if let Some((return_us, _)) = operation.answer {
-                // At the same time beginnings come first: then the operations overlap.
+                // Invocations sort before returns of the same time, so that those operations overlap.
                 timed.push((operation.invoke_us, 0, i, Event::Invoke(i)));
                 timed.push((return_us, 1, i, Event::Return(i)));
             } else {
@@ -354,8 +353,7 @@ impl<'h> Search<'h> {
         self.previous[next] = at;
     }
 
-    /// Takes an operation as the next of the explanation, if its answer fits and this wasn't
-    /// tried before.
+    /// Appends an operation to the explanation, if its answer fits and the resulting state has not been tried before.
     fn choose(&mut self, operation: usize, found: Cursor) -> bool {
         let Operation { op, answer, .. } = &self.operations[operation];
         let outcome = answer.as_ref().map(|(_, outcome)| outcome);
@@ -394,7 +392,7 @@ impl<'h> Search<'h> {
         self.bounds[operation].is_none()
     }
 
-    /// Takes the last choice back. Returns what to try instead.
+    /// Undoes the last choice, and returns what to try instead.
     fn take_back(&mut self) -> Option<Cursor> {
         let Choice { operation, found, before } = self.path.pop()?;
         self.value = before;
@@ -417,7 +415,7 @@ impl<'h> Search<'h> {
         let mut best: Option<DeadEnd> = None;
         let mut cursor = Cursor::At(self.first());
         let mut steps = 0;
-        // Once every answer is explained, those in doubt may all never happen.
+        // The search ends once every answer is explained. The remaining operations in doubt may never have happened.
         while self.first() != end {
             steps += 1;
             if steps > steps_max {
@@ -449,7 +447,7 @@ impl<'h> Search<'h> {
         Ok(())
     }
 
-    /// The operation in doubt at this position, if it may come before the end at `blocked_at`.
+    /// The operation in doubt at this position, if it was invoked no later than the return event at `blocked_at`.
     fn doubtful_begun_before(&self, position: usize, blocked_at: usize) -> Option<usize> {
         let &i = self.doubtful.get(position)?;
         let Event::Return(blocking) = self.events[blocked_at] else {
@@ -459,8 +457,8 @@ impl<'h> Search<'h> {
         (self.operations[i].invoke_us <= *return_us).then_some(i)
     }
 
-    /// Whether the operation in doubt at this position is free and no earlier free one asks for
-    /// the same: which of those took effect makes no difference.
+    /// True if the operation in doubt at this position is not yet chosen, and no earlier unchosen one makes the same
+    /// request. Equal requests are interchangeable, so only the first needs to be tried.
     fn is_first_of_its_kind(&self, position: usize) -> bool {
         let i = self.doubtful[position];
         let same = |&j: &usize| !self.chosen.contains(j) && self.operations[j].op == self.operations[i].op;
@@ -474,7 +472,7 @@ impl<'h> Search<'h> {
         }
     }
 
-    /// The search always gets stuck somewhere before it gives up.
+    /// Builds the failure from the best dead end. The search always records a dead end before it gives up.
     fn failure(&self, best: Option<DeadEnd>) -> Failure {
         let Some(DeadEnd { explained, value, unexplained }) = best else {
             return Failure::TooHard;

@@ -48,7 +48,7 @@ fn pair(a: NodeId, b: NodeId) -> Pair {
 pub struct Network {
     /// Its behaviour; may be changed at any time.
     pub config: NetworkConfig,
-    /// Nothing sent by the first reaches the second.
+    /// One-way cuts: nothing that the first node sends reaches the second.
     cuts: BTreeSet<(NodeId, NodeId)>,
     /// The additional delay of everything to or from a node.
     slow_us: BTreeMap<NodeId, u64>,
@@ -128,7 +128,7 @@ impl Network {
         lost
     }
 
-    /// A random delay, without those of slow nodes.
+    /// A random delay, excluding the additional delay of slow nodes.
     pub fn delay_us(&self, random: &mut Random) -> u64 {
         random.between(self.config.delay_us_min, self.config.delay_us_max)
     }
@@ -139,7 +139,7 @@ impl Network {
         self.delay_us(random) + if self.slow_us.is_empty() { 0 } else { slow_us(a) + slow_us(b) }
     }
 
-    /// When each copy of a frame sent now arrives; none if it is lost.
+    /// The arrival times of a frame sent now: none if the frame is lost, and two if it is duplicated.
     pub fn arrivals(
         &mut self,
         random: &mut Random,

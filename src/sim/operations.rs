@@ -1,8 +1,9 @@
-//! The actions of supervisors, name servers and operators, decided by one seed: nodes find each other by their seeds,
-//! are restarted in any order and at any interval, replaced all at once, and cut off while they start.
+//! Simulates the actions of supervisors, name servers and operators, determined by one random seed. Nodes discover each
+//! other through their seed addresses, are restarted in any order and at any interval, are replaced all at once, or are
+//! cut off while they start.
 //!
-//! The promises: they always form one cluster again, and no key is lost as long as any process has a complete copy of
-//! it. An operator may have to confirm once that dead members are lost.
+//! Each run checks that the nodes always form one cluster again, and that no key is lost as long as any process has a
+//! complete replica of its partition. An operator may have to confirm, at most once, that dead members are lost.
 
 use super::checks::{Violation, unsettled};
 use super::clock::Clock;
@@ -23,9 +24,9 @@ const SECOND_US: u64 = 1_000_000;
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
 const KEYS: u64 = 40;
-/// The maximum time until the cluster exists, or exists again, after the last event.
+/// The time allowed for the cluster to form, or to form again, after the last action.
 const RECOVERED_US: u64 = 15 * SECOND_US;
-/// The time that an operator's command waits.
+/// How long an operator's command keeps retrying.
 pub(super) const OPERATOR_US: u64 = 20 * SECOND_US;
 /// A machine without a node.
 const NO_MACHINE: u16 = 99;
@@ -41,7 +42,7 @@ counts! {
         pub accepted: u64,
         /// Keys that still existed in the end.
         pub kept: u64,
-        /// Keys lost with the last process that had a complete copy.
+        /// Keys that were lost because the last process with a complete replica died.
         pub lost: u64,
     }
 }
@@ -49,9 +50,9 @@ counts! {
 /// One run.
 struct Run {
     cluster: Cluster,
-    /// Machines of the cluster, from 0.
+    /// The number of machines in the cluster. They are numbered from 0.
     machines: u16,
-    /// Partitions that at some time had no complete copy.
+    /// Partitions that at some time had no complete replica.
     extinct: BTreeSet<PartitionId>,
     next_number: u64,
     counts: OperationCounts,
@@ -93,7 +94,7 @@ fn key(number: u64) -> Vec<u8> {
     format!("key:{number}").into_bytes()
 }
 
-/// Whether all live nodes are members of one cluster with complete copies, and report themselves as ready.
+/// Whether all live nodes are members of one cluster with complete replicas, and report themselves as ready.
 fn is_one(cluster: &Cluster) -> bool {
     let live = cluster.live();
     let Some(first) = live.first().map(|&node| cluster.engine(node).table().incarnation) else {
@@ -127,7 +128,7 @@ impl Run {
         self.cluster.run(us);
     }
 
-    /// Nodes start with lists of seeds as users write them and as name servers answer.
+    /// Starts the nodes with realistic seed lists, which may be reordered, name an unused machine, or resolve late.
     fn form(&mut self) -> Result<(), Violation> {
         let (kind, apart_us) = (self.cluster.random.below(6), self.cluster.random.below(1_000_000));
         let mut nodes = Vec::new();
@@ -200,7 +201,7 @@ impl Run {
         }
     }
 
-    /// Nodes die at any time, and stay down for any time.
+    /// Kills nodes at random times, and restarts them after random delays.
     fn kill_and_restart(&mut self) {
         for _ in 0..2 * self.machines {
             let live = self.cluster.live();
@@ -297,13 +298,12 @@ impl Run {
         self.one("one accept-loss is enough")
     }
 
-    /// Accepts the loss of the dead members, by a command to any node.
+    /// Runs the equivalent of `accept-loss` at a random node, to accept the loss of the dead members.
     fn ask_operator(&mut self) -> Result<(), Violation> {
         let live = self.cluster.live();
         let mut asked =
             self.cluster.random.pick(&live).ok_or_else(|| self.broken("a node is alive", String::new()))?;
-        // As `ringdove accept-loss` does: it follows a referral, and repeats the command until the node that decides
-        // is sure.
+        // Like `ringdove accept-loss`, follow redirects, and retry while the deciding node says that it is too early.
         let deadline_us = self.cluster.now().mono_us + OPERATOR_US;
         while self.cluster.now().mono_us < deadline_us {
             let answer =

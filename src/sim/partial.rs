@@ -1,6 +1,7 @@
-//! Faults that affect only a part of the cluster: the rest must not suffer.
+//! Scenarios with lasting faults that affect only a part of the cluster. The rest of the cluster must keep working.
 //!
-//! Random runs heal all cuts soon, and have too few partitions for even shares of memory. These faults last.
+//! Random runs do not cover these cases, because they heal all cuts soon, and have too few partitions to spread memory
+//! evenly.
 
 use super::cluster::Cluster;
 use super::testing::{SECOND_US, call, formed_with, reply, submit, whole};
@@ -14,7 +15,7 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
 /// The maximum time until a cut link is noticed and bypassed.
 const BYPASSED_US: u64 = 5 * SECOND_US;
-/// After that, the maximum time of a request that has to go through another node.
+/// The maximum latency of a request that is relayed through another node, once the cut is bypassed.
 const ANSWERED_US: u64 = 100_000;
 /// The memory limit of a node.
 const BYTES_MAX: u64 = 8 << 20;
@@ -33,8 +34,8 @@ pub fn keys(cluster: &Cluster) -> Vec<String> {
     table.partition_ids().filter_map(key_of).collect()
 }
 
-/// The replies of `node`, within `us`, to a command on each key; all are submitted at once. The key is inserted
-/// after the command's name.
+/// Submits one command per key to `node`, all at once, and returns the replies that arrive within `us`. The key is
+/// inserted after the command's name.
 pub fn answers(cluster: &mut Cluster, node: NodeId, us: u64, args: &[&[u8]], keys: &[String]) -> Vec<String> {
     const FIRST: u64 = 1 << 40;
     let mut answers = Vec::new();
@@ -97,12 +98,11 @@ pub fn links_are_cut(
     if is_whole { Ok(()) } else { Err("not whole after the cuts were healed".into()) }
 }
 
-/// One of `count` nodes dies when their memory is full: the others build its copies, and must stay within their
-/// memory limits. Returns the maximum memory of a node, relative to its limit.
+/// Fills the memory of `count` nodes and kills one. The others must rebuild its replicas within their memory limits.
+/// Returns the peak memory use of any node, as a fraction of its limit.
 ///
 /// # Errors
-/// A limit that was exceeded by more than a tenth; a cluster that doesn't complete its copies again, or deletes
-/// nothing.
+/// If a limit is exceeded by more than a tenth, if the replicas are not rebuilt, or if `DEL` fails afterwards.
 pub fn a_full_node_dies(
     seed: u64,
     count: usize,

@@ -1,5 +1,5 @@
-//! A member that also sends wrong messages: they are well-formed, but wrong in one way or another. Each
-//! receiver must refuse and count them, and must not change.
+//! A faulty member that sends well-formed but invalid messages in addition to its normal traffic. The receiver must
+//! refuse and count each of these messages, and must not change its state.
 
 use super::cluster::Cluster;
 use super::random::Random;
@@ -71,7 +71,7 @@ fn refusals(engine: &Engine) -> u64 {
 }
 
 impl Rogue {
-    /// Sends a wrong message to a member that it is linked with, if there is one.
+    /// Sends an invalid message from the rogue to a random member that is linked with the rogue, if there is one.
     ///
     /// # Errors
     /// If the message was not counted as refused, or had an effect.
@@ -88,13 +88,13 @@ impl Rogue {
             .filter(|&node| {
                 let engine = cluster.engine(node);
                 let hears = cluster.runs(node) && is_member(engine) && engine.peers().linked(rogue);
-                // During an installation, refusals would depend on how far the node is with the next
-                // table.
+                // Skip nodes that are installing a table, because their refusals depend on the progress of the
+                // installation.
                 node != rogue && hears && !engine.is_installing()
             })
             .collect();
         let Some(to) = random.pick(&hearers) else { return Ok(()) };
-        // The node may notice only now that its clock was stepped, and drop its leases for that.
+        // Give the node an empty input first, because it may only now notice a clock step and drop its leases.
         cluster.input(to, |_, _| ());
         let (frame, kind) = wrong(cluster.engine(to), rogue, random);
         let (before, known) = (refusals(cluster.engine(to)), Picture::of(cluster.engine(to), rogue));
@@ -166,8 +166,7 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
     let crc = crc32fast::hash(&bytes);
     let end = OverlayEnd { last: next, clock: version, dedup: &[] };
     let mut forged = Table { version: TableVersion(table.version.0 + 1), ..(*table).clone() };
-    // If the rogue is an accepted sender of this kind of message, the message has a wrong epoch;
-    // otherwise the right one.
+    // Use the right epoch if the rogue is not allowed to send this kind of message, and a wrong epoch if it is.
     let as_stranger = |stranger: bool| if stranger { epoch } else { other_epoch };
     let message = match kind {
         0 => Message::Records(Records { epoch: other_epoch, ..records }),

@@ -20,13 +20,13 @@ use std::ops::AddAssign;
 /// The parameters of a run. Everything that is not listed here follows from the seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Scenario {
-    /// Decides everything.
+    /// The seed from which all random choices follow.
     pub seed: u64,
     /// The duration of the faults, in virtual seconds.
     pub fault_s: u64,
-    /// A bug put in on purpose.
+    /// The bug to inject deliberately, if any.
     pub mutation: Mutation,
-    /// Whether a member also sends wrong messages.
+    /// Whether a rogue member sends invalid messages.
     pub rogue: bool,
 }
 
@@ -37,7 +37,7 @@ pub struct Summary {
     pub trace: u64,
     /// Virtual time, in microseconds.
     pub virtual_us: u64,
-    /// Events.
+    /// The number of events.
     pub events: u64,
     /// Nodes at the start.
     pub nodes: usize,
@@ -47,7 +47,7 @@ pub struct Summary {
     pub committed: Committed,
     /// The outcomes of the clients' operations.
     pub outcomes: Outcomes,
-    /// Unique keys that were checked in the end: acknowledged as stored, or as deleted.
+    /// The number of unique keys that were checked at the end, because their write or deletion was acknowledged.
     pub unique: usize,
     /// Counters of the engines, all nodes together.
     pub work: Work,
@@ -64,7 +64,7 @@ counts! {
     pub struct Work {
         /// Operations executed.
         pub operations: u64,
-        /// Records applied by backups and learners.
+        /// Records applied by followers, including learners.
         pub records: u64,
         /// Times that a node became primary of a partition.
         pub promotions: u64,
@@ -74,7 +74,7 @@ counts! {
         pub digests: u64,
         /// Writes refused because they were of an older epoch.
         pub fenced: u64,
-        /// Operations that had to wait for a route, a copy or a handover.
+        /// Operations that had to wait for a route, a replica or a handover.
         pub parked: u64,
         /// Entries expired.
         pub expired: u64,
@@ -82,14 +82,14 @@ counts! {
         pub evicted: u64,
         /// Partitions recovered from an eligible replica.
         pub recovered: u64,
-        /// Writes that were taken apart from the cluster and dropped.
+        /// Writes that a node accepted while separated from the cluster, and later dropped.
         pub divergent: u64,
         /// Partitions that stayed offline until their loss was accepted.
         pub dead: u64,
     }
 }
 
-/// Tokens of wakes that belong to no client.
+/// Wake tokens of the scenario itself, as opposed to those of clients.
 const LOOK: u64 = u64::MAX;
 const FAULT: u64 = u64::MAX - 1;
 const ROGUE: u64 = u64::MAX - 2;
@@ -97,23 +97,22 @@ const ROGUE: u64 = u64::MAX - 2;
 const ROGUE_US_MAX: u64 = 20_000;
 const LOOK_US: u64 = 100_000;
 const SECOND_US: u64 = 1_000_000;
-/// The maximum number of lanes per node: groups of its partitions that threads may be in at the
-/// same time.
+/// The maximum number of lanes per node. A lane is a group of partitions, and different threads may work on different
+/// lanes at the same time.
 const LANES_MAX: u64 = 4;
-/// The maximum time by which a lane may get a new partition table later than the first one.
+/// The maximum delay with which a lane receives a new partition table after the first lane.
 const LANE_LAG_US: u64 = 400_000;
 /// The maximum time after the last fault until all partitions are complete again.
 const WHOLE_US: u64 = 30 * SECOND_US;
-/// How long a partition whose replica may have lost its last writes waits for the other one.
+/// How long a partition waits for an absent replica when the available replica may have lost its last writes.
 const ABSENT_US: u64 = 30 * SECOND_US;
 /// The maximum delay of a healed network.
 const HEALED_DELAY_US_MAX: u64 = 5_000;
 /// The time before the first fault.
 const FORMING_US: u64 = 5 * SECOND_US;
-/// After this time, every node has had no access to an offline partition for longer than operations
-/// wait.
+/// After this time, an offline partition has been unavailable at every node for longer than operations wait for it.
 const GIVEN_UP_US: u64 = 15 * SECOND_US;
-/// The time after the last fault in which the clients continue.
+/// How long the clients keep running after the faults stop.
 const CALM_US: u64 = 10 * SECOND_US;
 
 impl AddAssign for Summary {
@@ -172,19 +171,20 @@ impl Run {
         let mut random = Random::new(scenario.seed ^ 0xD0_5E_ED);
         let mut terms = Terms::draw(&mut random);
         terms.engine.mutation = scenario.mutation;
-        // Separate, so that the run's other choices stay the same.
+        // A separate generator keeps the run's other random choices unchanged.
         let mut lanes = Random::new(scenario.seed ^ 0x1A_4E);
         terms.engine.lanes = 1 + lanes.below(LANES_MAX) as usize;
         if terms.engine.lanes > 1 {
             terms.engine.lane_lag_us_max = lanes.below(LANE_LAG_US);
         }
-        // Separate, so that the run's other choices stay the same. Runs with wrong clocks have no
-        // earlier build, as that expires keys by its machine's clock.
+        // A separate generator keeps the run's other random choices unchanged. Runs with wrong clocks do not use the
+        // earlier build, because that build expires keys by its machine's own clock.
         let mut builds = Random::new(scenario.seed ^ 0xB0_1D);
         let is_mixed = builds.per_million(250_000) && terms.clocks == Clocks::Right;
-        // So are data folders, with which killed nodes return.
+        // Another separate generator decides whether nodes have data directories, with which they return after a kill.
         let mut disks = Random::new(scenario.seed ^ 0xD1_5C);
-        // A node that continued alone and is killed can't report which writes that loses.
+        // `Pair` runs have no disks: a node that continued alone and is then killed cannot report which writes are
+        // lost.
         let has_disks = disks.per_million(500_000) && !is_mixed && terms.course != Course::Pair;
         let has_outages = has_disks
             && terms.course == Course::Survivable
@@ -195,7 +195,8 @@ impl Run {
             if disks.per_million(200_000) {
                 terms.settings = ClusterSettings { replicas: 1, min_copies: 1, ..terms.settings };
             }
-            // The reply to a write with one copy is returned at once, and only the real driver holds it back until the sync.
+            // With one replica, the engine replies to a write at once, and only the real driver holds the reply until
+            // the sync.
             always_syncs &= terms.settings.replicas > 1 && terms.nodes > 2;
         }
         tracing::info!(?terms, "scenario");
@@ -248,7 +249,8 @@ impl Run {
         self.drive(CALM_US)?;
         self.workload.stop();
         self.settle(healed_us)?;
-        // Only one directory at a time is lost, so the others prove which copy is complete. A power cut may take that proof.
+        // Only one directory is lost at a time, so the other directories prove which replica is complete. Only a power
+        // cut can destroy that proof.
         let guessed = self.cluster.committed.guessed;
         if self.course == Course::Outages && guessed > 0 && self.faults.counts.power_cuts == 0 {
             return Err(self.broken("no loss is accepted after outages", format!("{guessed} partitions")));
@@ -308,8 +310,8 @@ impl Run {
         Violation { invariant, detail, at_us: self.cluster.now().mono_us }
     }
 
-    /// The partitions that may be offline: in runs about consecutive losses, those that lost all
-    /// their copies.
+    /// The partitions that are allowed to be offline. In `Course::Losses` runs, these are the partitions that lost all
+    /// their replicas. Other runs allow none.
     fn mourned(&self) -> Vec<PartitionId> {
         match self.course {
             Course::Losses => lost(&self.cluster),
@@ -317,8 +319,8 @@ impl Run {
         }
     }
 
-    /// An operator accepts the loss of the offline partitions: everything must be complete again
-    /// soon.
+    /// Accepts the loss of the offline partitions, as an operator would, and checks that all partitions soon become
+    /// complete again.
     fn bury(&mut self, dead: &[PartitionId]) -> Result<(), Violation> {
         self.dead = dead.len() as u64;
         if dead.is_empty() {

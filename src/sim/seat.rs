@@ -1,4 +1,5 @@
-//! What one voter has of the [simulated Raft log](super::agreed_log). A data directory keeps it across processes.
+//! One voter's state (its *seat*) in the [simulated Raft log](super::agreed_log). On a node with a data directory, this
+//! state survives restarts.
 
 use crate::engine::ids::{Incarnation, VoterId};
 use crate::engine::node::recovery::StoredLog;
@@ -24,11 +25,11 @@ pub struct VoterSeat {
     pub voter: VoterId,
     /// The committed entries that it has received; `None` while it is in no group.
     pub logged: Option<Logged>,
-    /// The entries that it has appended as the leader, and that are not committed.
+    /// The uncommitted entries that the voter appended while it was the leader.
     pub tail: Vec<TableEntry>,
-    /// The groups that it has left for good.
+    /// The Raft groups that the voter has left permanently.
     pub left: Vec<Incarnation>,
-    /// The number of its changes.
+    /// The number of changes to this state that were written to disk.
     pub writes: u64,
 }
 
@@ -48,7 +49,7 @@ impl VoterSeat {
         self.group().map_or(!self.left.contains(&incarnation), |group| group == incarnation)
     }
 
-    /// The length of its log, by which votes are granted.
+    /// The length of the voter's log, as committed and uncommitted entries. Elections compare these lengths.
     pub fn length(&self) -> (u64, usize) {
         (self.logged.as_ref().map_or(0, |logged| logged.index), self.tail.len())
     }
@@ -61,7 +62,7 @@ impl VoterSeat {
         Some(group)
     }
 
-    /// What a node finds of this seat at its start.
+    /// The stored log that a starting node reads from this state.
     pub fn stored(&self) -> StoredLog {
         let table = self.logged.as_ref().map(|logged| {
             let mut table = (*logged.table).clone();

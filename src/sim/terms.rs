@@ -22,14 +22,14 @@ pub enum Clocks {
     Jumping,
 }
 
-/// The boot-time clocks of two machines differ by at most twice this, which
-/// `PeerConfig::lease_margin_us` makes up for.
+/// The maximum rate error of a boot-time clock. The rates of two machines differ by at most twice this value, and
+/// `PeerConfig::lease_margin_us` compensates for that difference.
 const RATE_PPM_MAX: u64 = 15_000;
-/// How far wall clocks are off at most where they jump.
+/// The maximum error of a wall clock with `Clocks::Jumping`.
 pub(super) const JUMP_MS_MAX: u64 = 3_600_000;
 const SKEW_MS_MAX: u64 = 200;
-/// The maximum difference between the times by which two members expire entries, whatever their clocks
-/// say.
+/// The maximum difference between the cluster times of two members, which they use to expire entries. The bound holds
+/// however wrong the machines' clocks are.
 const APART_MS_MAX: u64 = 1_000;
 
 impl Clocks {
@@ -64,14 +64,14 @@ pub enum Course {
     /// Faults that the cluster promises to survive: all acknowledged writes are kept, all partitions
     /// are served.
     Survivable,
-    /// Nodes die before all copies are complete again: acknowledged writes are kept, or their partition
-    /// is visibly offline.
+    /// Nodes die before all replicas are rebuilt. Each acknowledged write must be kept, or its partition must be
+    /// reported as offline.
     Losses,
-    /// At most two members at a time, split and joined again: only writes that one side alone
-    /// acknowledged may be lost, and it reports them.
+    /// A cluster of at most two members is split and rejoined. Only writes that one side acknowledged alone may be
+    /// lost, and that side must report them.
     Pair,
-    /// Nodes with data folders, any number of which is killed. All return: acknowledged writes are kept, and all
-    /// partitions are served in the end.
+    /// Any number of nodes with data directories are killed, and all return. Acknowledged writes must be kept, and all
+    /// partitions must be served in the end.
     Outages,
 }
 
@@ -96,9 +96,9 @@ pub struct Terms {
     pub witnesses: usize,
     /// The settings with which the cluster is formed.
     pub settings: ClusterSettings,
-    /// The network as long as there are faults.
+    /// The behaviour of the network until the faults stop.
     pub network: NetworkConfig,
-    /// The Raft log as long as there are faults.
+    /// The behaviour of the Raft log until the faults stop.
     pub log: LogConfig,
     /// The machines' clocks.
     pub clocks: Clocks,
@@ -147,7 +147,7 @@ impl Terms {
             (true, 1 | 2) => Eviction::VolatileTtl,
             _ => Eviction::NoEviction,
         };
-        // Copying is slow in runs in which nodes die before it is done.
+        // In `Losses` runs, snapshots may be throttled so that nodes die before replicas are rebuilt.
         let lossy = course == Course::Losses;
         let snapshot_bytes_per_s = if lossy { [0, 5_000, 20_000][random.below(3) as usize] } else { 0 };
         let engine = EngineConfig {
@@ -176,7 +176,7 @@ impl Terms {
         Terms { course, nodes, witnesses, settings, network, log, clocks, engine, workload }
     }
 
-    /// The seat of the next machine.
+    /// Draws the parameters of a process on `machine`.
     pub fn seat(&self, random: &mut Random, machine: u16) -> Seat {
         let is_witness = (1..=self.witnesses).contains(&usize::from(machine));
         Seat { machine, weight: if is_witness { 0 } else { 100 }, clock: self.clocks.draw(random) }

@@ -34,20 +34,20 @@ pub fn formed_with(
     (cluster, nodes)
 }
 
-/// Whether every partition is served with all its copies, and no node keeps other copies.
+/// Whether every partition is served with all its replicas, and no node keeps a surplus replica.
 pub fn whole(cluster: &Cluster) -> bool {
     super::checks::unsettled(cluster, &[]).is_none()
 }
 
-/// A command as an operation on its first key; `long` has the large values of it and its reply that
-/// need not be copied.
+/// Builds the operation for a command, routed by its first key. `long` holds the large values of the command and its
+/// reply, so that they need not be copied.
 pub fn op_of<'a>(engine: &Engine, args: &'a [&'a [u8]], long: Option<&'a Long>) -> Op<'a> {
     let spec = command::resolve(args).expect("a command");
     let partition = engine.table().partition_of(Slot::of(args.get(1).copied().unwrap_or_default()));
     Op { long, ..Op::new(spec, partition, MapId(0), Proto::Resp2, args) }
 }
 
-/// Submits a command at a node under a number. Returns the reply if it came at once.
+/// Submits a command at a node, with `number` as its request id. Returns the reply if it came at once.
 pub fn submit(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) -> Option<Vec<u8>> {
     submit_long(cluster, node, number, args, None)
 }
@@ -68,7 +68,7 @@ pub fn submit_long(
     submitted.and_then(Submitted::fate).map(|_| out)
 }
 
-/// Takes the reply to a number, if it has come.
+/// Takes the reply to request `number`, if it has arrived.
 pub fn reply(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
     let index = cluster.replies.iter().position(|(_, ticket, _)| ticket.number == number)?;
     Some(cluster.replies.remove(index).2.to_vec())
@@ -85,7 +85,7 @@ pub fn call(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) ->
     }
 }
 
-/// Waits up to 15 s for the reply to a number, and takes it.
+/// Waits up to 15 s for the reply to request `number`, and takes it.
 pub fn arrived(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
     cluster.run_until(15 * SECOND_US, |cluster| {
         cluster.replies.iter().any(|(_, ticket, _)| ticket.number == number)

@@ -1,4 +1,4 @@
-//! The engine raises none of its own alarms: each would be a bug.
+//! Checks that no engine raises one of its internal alarms, because every alarm indicates a bug.
 
 use super::Finding;
 use crate::sim::cluster::Cluster;

@@ -1,12 +1,12 @@
-//! (i) A partition's hybrid clock never goes back as long as a copy exists.
+//! Invariant (i): the hybrid clock of a replica never goes back as long as that replica exists.
 //!
-//! `commits` checks that it doesn't go back when a replica becomes primary.
+//! The `commits` module checks that a partition's clock does not go back when another replica becomes primary.
 
 use super::{Finding, Seen};
 use crate::engine::ids::{Incarnation, NodeId, PartitionId, Version};
 use std::collections::BTreeMap;
 
-/// The latest reading of each copy's clock.
+/// The latest reading of each replica's clock.
 #[derive(Debug, Default)]
 pub(super) struct Clocks {
     latest: BTreeMap<(NodeId, PartitionId), (Incarnation, u64, Version)>,

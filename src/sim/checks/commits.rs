@@ -1,5 +1,5 @@
-//! (c) Every in-sync replica and every attached learner has every committed write. (d) So has a new
-//! primary.
+//! Invariant (c): every in-sync replica and every attached learner has every committed write. Invariant (d): a new
+//! primary has every committed write.
 
 use super::{Finding, Seen};
 use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
@@ -32,9 +32,9 @@ pub(super) struct Commits {
 }
 
 impl Commits {
-    /// Notes whether a node is the survivor that began a new incarnation. It must have everything that was
-    /// committed while it was in sync. Later commits, which other members made without it, are not part of
-    /// the new incarnation.
+    /// If `node` is the survivor that started a new incarnation, records the commits that the incarnation must contain:
+    /// everything committed while the survivor was in sync. Later commits, which other members made without the
+    /// survivor, are not part of the new incarnation.
     pub(super) fn carried(&mut self, cluster: &Cluster, node: NodeId, table: &Table) {
         let from = self.known.insert(node, table.incarnation).unwrap_or_default();
         if from == table.incarnation || table.carried_by != Some(node) {
@@ -51,8 +51,8 @@ impl Commits {
         self.carried.insert(table.incarnation, base);
     }
 
-    /// How far a partition was committed in epochs up to this one. A node that was paused may become
-    /// primary for an epoch that ended long ago: it needn't have later commits.
+    /// How far a partition was committed in the epochs up to and including `reign`. Later epochs are excluded because a
+    /// paused node may become primary for an epoch that ended long ago, and need not have later commits.
     pub(super) fn until(&self, partition: PartitionId, reign: (Incarnation, Epoch)) -> Committed {
         let carried = self.carried.get(&reign.0);
         let base = carried.and_then(|carried| carried.get(&partition)).copied().unwrap_or_default();
@@ -65,7 +65,7 @@ impl Commits {
         })
     }
 
-    /// Compares the node's new commits with the copies of all replicas that must have them.
+    /// Checks that a primary's new commits are present on all replicas that must have them.
     pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
         let Seen { cluster, node, incarnation, partition, .. } = seen;
         let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.copy) else { return Ok(()) };
@@ -79,8 +79,8 @@ impl Commits {
         }
         let agreed = cluster.agreed().filter(|table| table.incarnation == incarnation);
         let agreed = agreed.and_then(|table| table.assignment(id));
-        // If a later epoch is agreed on, the replicas may have handed their copies over: then the primary
-        // of that epoch must have it.
+        // If a later epoch has been agreed, the followers may have given up their replicas in a handover. In that case
+        // the primary of the later epoch must have the commit.
         let holders: SmallVec<[NodeId; 4]> = match agreed.filter(|assignment| assignment.epoch > epoch) {
             Some(later) => std::iter::once(later.primary).collect(),
             None => primary
@@ -93,8 +93,7 @@ impl Commits {
                 .map(|follower| follower.node)
                 .collect(),
         };
-        // A node that has changed to another incarnation since has started over, or follows another
-        // primary.
+        // Skip nodes that have moved to another incarnation: they have started over, or follow another primary.
         let same = |holder: &&NodeId| cluster.engine(**holder).table().incarnation == incarnation;
         for &holder in holders.iter().filter(|_| copy.commit > Sequence(0)).filter(same) {
             let other = cluster.engine(holder).partitions().get(id.index());
@@ -119,7 +118,7 @@ impl Commits {
         Ok(())
     }
 
-    /// A primary has everything that was ever committed, and its clock is not behind.
+    /// Checks that a new primary has every write committed so far, and that its clock is not behind those writes.
     pub(super) fn promoted(&self, seen: Seen<'_>) -> Finding {
         let Seen { node, incarnation, partition, .. } = seen;
         let (true, Some(copy)) = (partition.is_primary(), &partition.copy) else { return Ok(()) };
@@ -157,7 +156,7 @@ fn learners_hold(seen: Seen<'_>, primary: &Primary, copy: &Copy) -> Finding {
         {
             continue;
         }
-        // A copy of a later attempt is not checked: the primary will be notified of that attempt.
+        // Skip a replica of a later attempt, because the primary has yet to be notified of that attempt.
         let staged = other.staging.as_ref().filter(|it| it.attempt() == learner.attempt).map(|it| &it.copy);
         let complete =
             other.copy.as_ref().filter(|it| it.is_current(other.epoch) && it.attempt == learner.attempt);

@@ -1,4 +1,4 @@
-//! (f) The cluster itself never reduces the number of complete copies below the configured one.
+//! Invariant (f): the cluster itself never reduces the number of complete replicas below the configured number.
 
 use super::commits::Commits;
 use super::{Finding, Seen};
@@ -7,16 +7,16 @@ use crate::engine::node::Engine;
 use crate::engine::table::Table;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The nodes that were seen with a complete copy.
+/// The nodes that were seen with a complete replica.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     held: BTreeSet<(NodeId, PartitionId, Incarnation)>,
-    /// For each copy that was given up: the nodes whose complete copies were needed for that.
+    /// For each replica that was dropped, the nodes whose complete replicas were needed to justify dropping it.
     relied_on: BTreeMap<(NodeId, PartitionId, Incarnation), BTreeSet<NodeId>>,
 }
 
 impl Copies {
-    /// If the node has given up a copy since the last check, enough other nodes must have complete ones.
+    /// If the node has dropped a replica since the last check, enough other nodes must have complete replicas.
     pub(super) fn look(&mut self, seen: Seen<'_>, commits: &Commits) -> Finding {
         let Seen { cluster, node, incarnation, partition, tables, .. } = seen;
         let Some(table) = tables.last() else { return Ok(()) };
@@ -31,13 +31,12 @@ impl Copies {
         }
         let committed = commits.until(partition.id, (incarnation, partition.epoch)).sequence;
         if committed.0 == 0 {
-            // Replicas that don't know yet that they are some will be as empty.
+            // Nothing is committed, so nodes that have not yet learned that they are replicas will be just as complete.
             return Ok(());
         }
-        // Copies on all nodes count: this node's partition table may be old, and the copies may have moved
-        // since. A replica that was removed from the in-sync set since counts, too. Either it failed, which
-        // is not the cluster's doing, or its copy was given up because of others than this one, which was
-        // checked at that time.
+        // Count the replicas on all nodes, because this node's partition table may be old and replicas may have moved.
+        // Also count a replica that has since been removed from the in-sync set. Either it failed, which the cluster
+        // did not cause, or it was dropped without relying on this node's replica, which was checked at that time.
         let lists = |table: &Table, other| {
             table.assignment(partition.id).is_some_and(|assignment| assignment.isr.contains(&other))
         };
@@ -45,12 +44,11 @@ impl Copies {
             let relied_on = self.relied_on.get(&(other, partition.id, incarnation));
             relied_on.is_some_and(|relied_on| relied_on.contains(&node))
         };
-        // The copy may have been given up because of any of the tables since the last check.
+        // Any of the tables since the last check may have caused the node to drop its replica.
         let listed = |other| tables.iter().any(|table| lists(table, other));
         let counted_out =
             |other| listed(other) && cluster.agreed().is_some_and(|now| !lists(now, other)) && !relied(other);
-        // A replica counts, too, if its node gave the copy up for a later incarnation that this node doesn't
-        // know yet.
+        // Also count a replica whose node dropped it for a later incarnation that this node does not know yet.
         let moved = |other, engine: &Engine| listed(other) && engine.table().incarnation > incarnation;
         let others = || cluster.nodes.iter().filter(|(other, _)| **other != node);
         let last = |engine: &Engine| {

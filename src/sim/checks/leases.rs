@@ -1,4 +1,4 @@
-//! (j) Once a write of a later epoch is committed, no earlier primary may still have valid read leases.
+//! Invariant (j): once a write of a later epoch is committed, no earlier primary may still have valid read leases.
 //!
 //! Clients notice a stale read only if one of them reads the right key at the right moment. This checks the
 //! leases themselves.
@@ -44,11 +44,11 @@ fn alone(seen: Seen<'_>, committed: Sequence) -> Finding {
         if other == node || !is_earlier || former.promised > former.epoch || !cluster.lives(other) {
             continue;
         }
-        // A paused process may resume at any moment: its clock matters, not whether it runs.
+        // A paused process may resume at any moment, so check its clock even though it is not running.
         let now_us = cluster.now_at(other).mono_us;
         let mut followers = primary.followers.iter().filter(|follower| follower.is_attached()).peekable();
-        // The other side of a split may read its own copy, but not with a lease from the survivor that took
-        // over without it. A learner that isn't attached grants no lease (seed 1584).
+        // The other side of a split may read its own replica, but not with a lease from the survivor that took over
+        // without it. A learner that is not attached grants no lease.
         let survivor = cluster.engine(node).table().carried_by;
         let is_split = their_incarnation != incarnation
             && !followers.clone().any(|follower| Some(follower.node) == survivor);

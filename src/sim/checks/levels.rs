@@ -1,4 +1,4 @@
-//! Differences between the builds of one cluster.
+//! Checks for clusters whose members run different builds.
 
 use super::Finding;
 use crate::sim::cluster::Cluster;

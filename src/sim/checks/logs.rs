@@ -1,4 +1,5 @@
-//! (e) In-sync logs are prefixes of each other. (g) Equal sequence, equal digest.
+//! Invariant (e): the logs of in-sync replicas are prefixes of each other. Invariant (g): replicas at the same sequence
+//! number have the same digest.
 
 use super::Finding;
 use crate::engine::ids::{NodeId, PartitionId};
@@ -6,7 +7,7 @@ use crate::engine::partition::Copy;
 use crate::sim::cluster::Cluster;
 use smallvec::SmallVec;
 
-/// The in-sync copies of each partition in its current epoch, the primary's first.
+/// The in-sync replicas of each partition in its current epoch, with the primary's replica first.
 fn primaries_of(cluster: &Cluster) -> impl Iterator<Item = (PartitionId, SmallVec<[(NodeId, &Copy); 4]>)> {
     let table = cluster.agreed();
     table.into_iter().flat_map(move |table| {
@@ -28,7 +29,7 @@ fn primaries_of(cluster: &Cluster) -> impl Iterator<Item = (PartitionId, SmallVe
     })
 }
 
-/// Uncommitted records that two copies both have are equal, and no backup is ahead of its primary.
+/// Checks that no follower is ahead of its primary, and that the uncommitted records that both have are equal.
 pub(super) fn prefixes(cluster: &Cluster) -> Finding {
     for (id, copies) in primaries_of(cluster) {
         let Some(((primary, first), others)) = copies.split_first() else { continue };
@@ -63,7 +64,7 @@ pub(super) fn prefixes(cluster: &Cluster) -> Finding {
     Ok(())
 }
 
-/// Copies at the same sequence have equal contents.
+/// Checks that replicas at the same sequence number have equal contents.
 pub(super) fn digests(cluster: &Cluster) -> Finding {
     for (id, copies) in primaries_of(cluster) {
         let Some(((primary, first), others)) = copies.split_first() else { continue };

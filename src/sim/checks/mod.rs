@@ -1,11 +1,10 @@
-//! What must hold in every run: one invariant per file.
+//! The invariants that must hold in every run. Each file checks one invariant or a few related ones.
 //!
-//! [`Checks::after_input`] checks the node that has just had an input, [`Checks::across`]
-//! periodically checks all nodes together. Nothing here changes anything; dead nodes are checked in
-//! the state in which they died.
+//! [`Checks::after_input`] checks the node that has just received an input, and [`Checks::across`] periodically checks
+//! all nodes together. The checks never modify the cluster. Dead nodes are checked in the state in which they died.
 //!
-//! Most inputs change next to nothing. So a partition is only checked if its `Glance` has
-//! changed: the values that the invariants are about.
+//! Most inputs change very little, so a partition is only checked if its `Glance`, a summary of the values that the
+//! invariants concern, has changed.
 
 mod alarms;
 mod clocks;
@@ -112,7 +111,7 @@ pub struct Checks {
 }
 
 impl Checks {
-    /// An operator accepts the loss of these partitions: committed writes may be missing there.
+    /// Records that an operator has accepted the loss of these partitions, which may now lack committed writes.
     pub fn excuse(&mut self, partitions: &[PartitionId]) {
         self.excused.extend_from_slice(partitions);
     }

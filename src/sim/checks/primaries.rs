@@ -1,4 +1,4 @@
-//! (a) One active primary for each partition and epoch.
+//! Invariant (a): each partition has at most one active primary per epoch.
 
 use super::{Finding, Seen};
 use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId};

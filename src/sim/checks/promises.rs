@@ -1,5 +1,5 @@
-//! (b) The epoch that a node has promised never decreases. A node that has promised a later epoch grants
-//! the deposed primary no lease until it has the partition table of that epoch: the other precautions for
+//! Invariant (b): the epoch that a node has promised never decreases. A node that has promised a later epoch also
+//! grants the deposed primary no lease until the node has the partition table of that epoch. The other safeguards for
 //! reads rely on this.
 
 use super::{Finding, Seen};
@@ -12,7 +12,8 @@ use std::collections::BTreeMap;
 pub(super) struct Promises {
     latest: BTreeMap<(NodeId, PartitionId), (Incarnation, Epoch, Epoch)>,
     sealed: BTreeMap<(NodeId, PartitionId), Sealed>,
-    /// Epochs promised in an earlier incarnation. No controller relies on these before it has asked again.
+    /// Epochs promised in an earlier incarnation. A controller does not rely on such a promise until it has asked
+    /// again.
     inherited: BTreeMap<(NodeId, PartitionId), Epoch>,
 }
 
@@ -64,7 +65,7 @@ impl Promises {
         Ok(())
     }
 
-    /// Checks the leases that were granted after the promises.
+    /// Checks that no node has extended a deposed primary's lease after promising a later epoch.
     pub(super) fn leases(&self, cluster: &Cluster) -> Finding {
         for (&(node, id), sealed) in &self.sealed {
             let engine = cluster.engine(node);

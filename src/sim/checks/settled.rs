@@ -6,7 +6,7 @@ use crate::engine::table::{Assignment, MemberStatus};
 use crate::sim::cluster::Cluster;
 use std::sync::Arc;
 
-/// The partitions that are offline for a good reason: no live node has a complete copy.
+/// The partitions that are legitimately offline, because no live node has a complete replica.
 pub fn lost(cluster: &Cluster) -> Vec<PartitionId> {
     let Some(table) = cluster.agreed() else { return Vec::new() };
     let lost = table.partition_ids().filter(|&id| {
@@ -16,7 +16,7 @@ pub fn lost(cluster: &Cluster) -> Vec<PartitionId> {
     lost.collect()
 }
 
-/// A reason why the cluster has not all its copies, as far as the partition tables of its nodes show; `None` if it has.
+/// Why the cluster is not fully replicated, judging by the partition tables of its nodes, or `None` if it is.
 pub fn uncopied(cluster: &Cluster) -> Option<&'static str> {
     let (live, table) = (cluster.live(), cluster.agreed()?);
     let is_current = |&node: &NodeId| {
@@ -34,9 +34,9 @@ pub fn uncopied(cluster: &Cluster) -> Option<&'static str> {
     }
 }
 
-/// Why the cluster is not settled yet; `None` if it is: all members have the same partition table,
-/// every partition is served with all its copies, which are equal, and no node keeps other copies.
-/// Partitions in `excused` may be offline.
+/// Why the cluster is not settled yet, or `None` if it is. In a settled cluster, all members have the same partition
+/// table, every partition is served with all its replicas, those replicas are equal, and no node keeps a surplus
+/// replica. Partitions in `excused` may be offline.
 pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
     let live = cluster.live();
     let table = cluster.agreed()?;
@@ -59,7 +59,7 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
                 .collect();
             let keeps = table.partition_ids().zip(&table.partitions);
             let keeps = keeps.filter(|(id, assignment)| excused.contains(id) && assignment.holds(node));
-            // A leaving node waits as long as it has a copy of an offline partition.
+            // A leaving node waits as long as it has a replica of an offline partition.
             let waits = status == Some(MemberStatus::Leaving) && held.is_empty() && keeps.count() > 0;
             if !waits {
                 return Some(format!("{node} lives and is {status:?}, holding {held:?}"));

@@ -1,5 +1,5 @@
-//! (k) A snapshot waits for the return of an eligible replica only while the learner has all committed records that it
-//! has received. They are the second copy of those writes.
+//! Invariant (k): a stand-in's snapshot may be deferred, in the hope that an eligible replica returns, only while the
+//! stand-in still has all committed records that it received. Those records are the second copy of the writes.
 
 use super::{Finding, Seen};
 use crate::engine::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
@@ -12,7 +12,7 @@ type StandIn = (Incarnation, PartitionId, NodeId, TableVersion, NodeId);
 /// The stand-ins that were seen with committed records.
 #[derive(Debug, Default)]
 pub(super) struct StandIns {
-    /// The sequence after which the records of each began.
+    /// For each stand-in, the sequence number after which its records began.
     began_after: BTreeMap<StandIn, Sequence>,
 }
 

@@ -1,6 +1,6 @@
-//! Consecutive losses: nodes die before all copies are complete again, two at once, and primaries
-//! from which only an eligible replica could take over. Acknowledged writes are recovered, or their
-//! partition is visibly offline; partitions with an in-sync replica stay available.
+//! Faults for runs with consecutive losses. Nodes die before all replicas are rebuilt, two nodes die at once, and
+//! primaries die when only an eligible replica could take over. Each acknowledged write must be recovered, or its
+//! partition must be reported as offline. Partitions with a live in-sync replica must stay available.
 
 use super::{Faults, NODES_MAX, NOTICED_US, has_majority_without, is_writable_without};
 use crate::engine::ids::NodeId;
@@ -28,8 +28,7 @@ impl Faults {
             return LURK_US;
         }
         let by_majority = cluster.agreed().is_some_and(|table| table.ever_three);
-        // A leaving node is also a voter that is lost: with other losses at the same time, too few
-        // may remain.
+        // A node that leaves also takes a voter away, so further losses at the same time could leave too few voters.
         let leaving = live.iter().any(|&node| cluster.engine(node).is_leaving());
         if leaving {
             self.nuisance(cluster, &live);

@@ -1,5 +1,5 @@
-//! Random faults, within the limits that the cluster promises to survive. Runs about consecutive losses
-//! ([`losses`]) and about splits of a pair ([`pair`]) go beyond them.
+//! Injects random faults, within the limits that the cluster promises to survive. Runs with consecutive losses
+//! ([`losses`]) and with splits of a two-node cluster ([`pair`]) exceed those limits.
 
 mod losses;
 mod outages;
@@ -22,7 +22,7 @@ counts! {
     pub struct FaultCounts {
         /// Processes killed.
         pub crashes: u64,
-        /// Those of them whose machine lost power, and unsynced bytes with it.
+        /// Kills in which the machine also lost power, and with it the unsynced bytes.
         pub power_cuts: u64,
         /// Times that two were killed at once.
         pub double_crashes: u64,
@@ -54,9 +54,9 @@ counts! {
         pub swaps: u64,
         /// Data directories emptied.
         pub emptied: u64,
-        /// Data directories set back to a backup.
+        /// Data directories restored from a backup.
         pub restored: u64,
-        /// Those of both that happened while another node was away.
+        /// Directories that were emptied or restored while another node was away.
         pub second_losses: u64,
         /// Disks that were full for a while.
         pub full_disks: u64,
@@ -69,7 +69,7 @@ counts! {
 #[derive(Debug)]
 pub struct Faults {
     terms: Terms,
-    /// The end of all faults.
+    /// The time at which faults stop.
     end_us: u64,
     cuts_until_us: u64,
     /// From this time on no node is paused or cut off, and all members have noticed the end of the last
@@ -104,7 +104,7 @@ impl Faults {
         }
     }
 
-    /// When they end.
+    /// The time at which faults stop.
     pub fn end_us(&self) -> u64 {
         self.end_us
     }
@@ -142,7 +142,7 @@ impl Faults {
         due.fold(next_us, |next_us, at_us| next_us.min(at_us.saturating_sub(now_us)))
     }
 
-    /// Only faults that cost no acknowledged write, according to the cluster's promises.
+    /// Injects only faults under which the cluster promises to lose no acknowledged write.
     fn act_survivably(&mut self, cluster: &mut Cluster) -> u64 {
         let now_us = cluster.now().mono_us;
         let live = cluster.live();
@@ -152,11 +152,11 @@ impl Faults {
         // A paused or unreachable node may be declared down: together with a crash, that would be two
         // losses.
         let crash_noticed = self.crashed_us == 0 || now_us >= self.crashed_us + NOTICED_US;
-        // A leaving node that finds itself alone may stop although it has the only copies.
+        // A leaving node that finds itself alone may stop although it has the only replicas.
         let leaving = live.iter().any(|&node| cluster.engine(node).is_leaving());
         match cluster.random.below(100) {
-            // A decision that was taken before the crash, and is agreed on late, may rely on the dead
-            // node.
+            // If the Raft log is slow, wait until the last crash has been noticed: a decision that was made before that
+            // crash and commits late may rely on the dead node.
             0..22 if now_us >= self.calm_from_us && (crash_noticed || self.terms.log.slow_us_max == 0) => {
                 self.crash(cluster, &live);
             }
@@ -181,11 +181,12 @@ impl Faults {
         cluster.random.between(300_000, 4_000_000)
     }
 
-    /// Faults that cost no copy: clock steps, and problems of the Raft log.
+    /// Injects a fault that destroys no replica: a clock step, an outage of the Raft log, or a change of its leader.
     fn nuisance(&mut self, cluster: &mut Cluster, live: &[NodeId]) {
         let now_us = cluster.now().mono_us;
         match cluster.random.below(12) {
-            // A cluster that returns can only rely on its machines' clocks.
+            // No clock steps in runs with outages, because a cluster that restarts has only its machines' clocks to
+            // rely on.
             0..4 if self.terms.clocks == Clocks::Jumping && self.terms.course != Course::Outages => {
                 if let Some(node) = cluster.random.pick(live) {
                     let ahead_ms = cluster.random.below(2 * JUMP_MS_MAX + 1) as i64 - JUMP_MS_MAX as i64;
@@ -232,7 +233,7 @@ impl Faults {
         self.restart(cluster);
     }
 
-    /// Installs the present build on machines whose earlier build can't join the upgraded cluster.
+    /// Restarts nodes with the current build if their earlier build can no longer join the upgraded cluster.
     pub fn upgrade_outdated(&mut self, cluster: &mut Cluster) {
         for node in cluster.outdated() {
             if let Some(seat) = self.seat_of(node) {
@@ -258,7 +259,7 @@ impl Faults {
 
     fn crash(&mut self, cluster: &mut Cluster, live: &[NodeId]) {
         let mut doomed: Vec<NodeId> = cluster.random.pick(live).into_iter().collect();
-        // With three copies, two nodes may die at once.
+        // With three replicas, two nodes may die at once.
         if cluster.settings().replicas > 2 && cluster.random.per_million(400_000) {
             doomed.extend(cluster.random.pick(live).filter(|second| !doomed.contains(second)));
         }
@@ -279,7 +280,7 @@ impl Faults {
         self.crashed_us = now_us;
     }
 
-    /// Kills a process. Returns its seat, for the next one.
+    /// Kills a process. Returns its `Seat`, with which a replacement can be started.
     fn kill_one(&mut self, cluster: &mut Cluster, node: NodeId) -> Option<Seat> {
         tracing::info!(at_us = cluster.now().mono_us, %node, "fault: crash");
         cluster.crash(node);
@@ -372,9 +373,8 @@ fn status_of(table: &Table, node: NodeId) -> Option<MemberStatus> {
     table.members.get(&node).map(|member| member.status)
 }
 
-/// Whether the cluster promises to survive the loss of `doomed` now: every partition has all its
-/// copies, one of them on another node, and the voters keep a majority (or the cluster has never needed
-/// one).
+/// Whether the cluster promises to survive the loss of `doomed` now. Every partition must have all its replicas, at
+/// least one of them on a surviving node, and the voters must keep a majority unless the cluster has never needed one.
 fn may_lose(cluster: &Cluster, doomed: &[NodeId]) -> bool {
     let Some(log) = cluster.latest_log() else { return false };
     let table = &log.table;
@@ -386,7 +386,8 @@ fn may_lose(cluster: &Cluster, doomed: &[NodeId]) -> bool {
         let complete = assignment.isr.iter().filter(|&&other| cluster.lives(other)).count();
         assignment.epoch.0 > 0 && complete >= wanted && assignment.isr.iter().any(|&other| stays(other))
     });
-    // The survivor of two takes over if it has the partition table that lists its copies as complete.
+    // In a two-node cluster, the survivor takes over only if it has the partition table that lists its replicas as
+    // complete.
     let other = live.iter().find(|&&other| stays(other));
     let may_take_over = !table.ever_three
         && live.len() == 2
@@ -408,8 +409,8 @@ fn has_majority_without(cluster: &Cluster, doomed: &[NodeId]) -> bool {
     })
 }
 
-/// Whether enough nodes with data remain for the copies that a write needs, not counting leaving ones
-/// (seed 947). With fewer, the cluster can only refuse writes.
+/// Whether at least `min_copies` nodes with data remain, not counting leaving nodes. With fewer, the cluster can only
+/// refuse writes.
 fn is_writable_without(cluster: &Cluster, doomed: &[NodeId]) -> bool {
     let stays = |node: &NodeId| !doomed.contains(node) && !cluster.engine(*node).is_leaving();
     let stay = cluster.live().into_iter().filter(stays);

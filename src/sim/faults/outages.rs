@@ -1,8 +1,9 @@
-//! Nodes with data directories under a random operator.
+//! Faults for nodes with data directories, caused by an operator who acts at random.
 //!
-//! Any number of nodes is killed or stopped, at any time, and all return, perhaps at each other's addresses. If they always
-//! sync, machines lose power, too. Nodes are added and leave, disks fill up, changes of the voters stop halfway, and one directory
-//! at a time is emptied or set back to a backup. Nothing that was acknowledged is lost, and the cluster recovers by itself.
+//! Any number of nodes may be killed or stopped at any time. All of them return, sometimes at each other's addresses.
+//! If the nodes sync every write, machines also lose power. Nodes join and leave, disks fill up, voter changes stall in
+//! the joint configuration, and one directory at a time is emptied or restored from a backup. No acknowledged write may
+//! be lost, and the cluster must recover by itself.
 
 use super::Faults;
 use crate::engine::controller::pending_voters;
@@ -16,18 +17,20 @@ use std::collections::BTreeMap;
 const SECOND_US: u64 = 1_000_000;
 /// The maximum number of machines that are in use at once.
 const MACHINES_MAX: usize = 6;
-/// How often a node that stops asks whether it may.
+/// How often a stopping node checks whether its handovers are complete.
 const STOP_STEP_US: u64 = 20_000;
-/// A node that stops waits no longer for its handovers.
+/// The maximum time that a stopping node waits for its handovers.
 const STOP_US_MAX: u64 = 3 * SECOND_US;
 /// A turn of a [`Succession`]: long enough for the cluster to continue without the node that went down.
 const TURN_US: u64 = 8 * SECOND_US;
-/// How often the operator looks whether partitions are served again, to strike while their replicas are being copied.
+/// How often the operator checks whether all partitions are served again, so as to cause the second loss while replicas
+/// are still being rebuilt.
 const LOOK_US: u64 = 2_000;
-/// A backup is restored only once it is this old: a power cut may take the notes that tell it from the original.
+/// The minimum age of a backup that is restored. A power cut may destroy the most recent records that distinguish the
+/// backup from the original.
 const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
 
-/// What the operator has begun.
+/// The faults that the operator has in progress.
 #[derive(Debug, Default)]
 pub(super) struct Operator {
     /// When the next fault is due.
@@ -36,7 +39,7 @@ pub(super) struct Operator {
     stopping: Vec<(NodeId, u64)>,
     /// Nodes whose disks are full, and until when.
     full: Vec<(NodeId, u64)>,
-    /// Until when changes of the voters stop halfway.
+    /// Until when voter changes stall in the joint configuration.
     joint_until_us: u64,
     /// A backup of the directory of each machine, and when it was taken.
     backups: BTreeMap<u16, (Disk, u64)>,
@@ -46,8 +49,9 @@ pub(super) struct Operator {
     succession: Option<Succession>,
 }
 
-/// Nodes go down one after the other while the cluster may continue, so that their directories have tables of different ages.
-/// Then the rest goes down, too, and the directories with the older tables return first.
+/// A sequence in which nodes go down one after another while the cluster may keep running, so that their directories
+/// hold partition tables of different ages. Then the remaining nodes go down too, and the directories with the older
+/// tables return first.
 #[derive(Clone, Debug)]
 struct Succession {
     away: Vec<Seat>,
@@ -58,9 +62,9 @@ struct Succession {
 /// What happens after one more node of a [`Succession`] has gone down.
 #[derive(Clone, Copy, Debug)]
 enum Turn {
-    /// It restarts.
+    /// The node that just went down restarts.
     Restart,
-    /// The node that went down before it returns.
+    /// The node that went down before this one returns.
     Return,
     /// A new node joins.
     Join,
@@ -70,7 +74,7 @@ enum Turn {
 #[derive(Clone, Copy, Debug)]
 struct SecondLoss {
     away: Seat,
-    /// How many more times the operator looks, or breaks a link, before the second loss.
+    /// The number of steps left before the second loss. Each step may break a link.
     steps: u64,
 }
 
@@ -98,7 +102,7 @@ impl Faults {
         self.restarts.extend(away.map(|seat| (0, seat)));
     }
 
-    /// Continues the stops, and ends the faults that are over at `now_us`.
+    /// Advances the graceful stops, and ends the faults that have expired at `now_us`.
     fn tend(&mut self, cluster: &mut Cluster, now_us: u64) {
         for (node, until_us) in std::mem::take(&mut self.operator.stopping) {
             if !cluster.lives(node) {
@@ -133,7 +137,7 @@ impl Faults {
             && cluster.agreed().is_some_and(|table| table.ever_three)
             && live.iter().all(|&node| cluster.engine(node).table().ever_three);
         let is_calm = self.is_calm(cluster);
-        // The copy of a node that was alone continues as a cluster of its own.
+        // Take no backup of a node that is alone, because the restored directory would continue as a separate cluster.
         if is_calm
             && live.len() > 1
             && let Some(machine) = cluster.random.pick(&live).and_then(|node| cluster.nodes[&node].disk)
@@ -187,8 +191,8 @@ impl Faults {
         cluster.random.between(100_000, us_max)
     }
 
-    /// Whether every node runs, every partition has all its copies, and the voters are complete. An operator waits for that
-    /// before giving up a directory.
+    /// Whether every node is running, every partition has all its replicas, and no voter change is pending. An operator
+    /// waits for this state before discarding a directory.
     fn is_calm(&self, cluster: &Cluster) -> bool {
         cluster.now().mono_us >= self.calm_from_us
             && self.restarts.is_empty()
@@ -222,7 +226,7 @@ impl Faults {
         }
     }
 
-    /// Ends a process, and plans the next one.
+    /// Kills a process, and schedules its restart.
     fn end_for_a_while(&mut self, cluster: &mut Cluster, node: NodeId) {
         let now_us = cluster.now().mono_us;
         self.crashed_us = now_us;
@@ -275,7 +279,8 @@ impl Faults {
         tracing::info!(at_us = cluster.now().mono_us, ?machines, "fault: addresses swapped");
     }
 
-    /// One directory is emptied or set back, at once or while another node is away. Returns the time until the next fault.
+    /// Empties one directory or restores it from a backup, either at once or while another node is away. Returns the
+    /// time until the next fault.
     fn lose_data(&mut self, cluster: &mut Cluster, live: &[NodeId]) -> u64 {
         let Some(node) = cluster.random.pick(live) else { return SECOND_US };
         let others: Vec<NodeId> = live.iter().copied().filter(|&other| other != node).collect();
@@ -296,13 +301,13 @@ impl Faults {
         self.restarts.push((cluster.now().mono_us + cluster.random.between(10_000, 5 * SECOND_US), seat));
         others.into_iter().filter(|_| has_outage).for_each(|other| self.end_for_a_while(cluster, other));
         match live.len() {
-            // A pair takes no further fault until it is one again.
+            // A two-node cluster gets no further fault until it has had time to reunite.
             2 => 40 * SECOND_US,
             _ => cluster.random.between(100_000, 8 * SECOND_US),
         }
     }
 
-    /// Takes the next step towards a second loss. Returns the time until the one after it.
+    /// Takes the next step towards a second loss. Returns the time until the following step.
     fn approach_second_loss(&mut self, cluster: &mut Cluster, second: SecondLoss) -> u64 {
         let live = cluster.live();
         let (Some(one), Some(other)) = (cluster.random.pick(&live), cluster.random.pick(&live)) else {
@@ -319,7 +324,7 @@ impl Faults {
         }
         if second.steps > 0 {
             self.operator.second_loss = Some(SecondLoss { steps: second.steps - 1, ..second });
-            // The link is made again at once, and learners are attached again.
+            // The nodes reconnect at once, which makes the learners attach again.
             if one != other {
                 cluster.break_link(one, other);
             }
@@ -347,7 +352,7 @@ impl Faults {
             .filter(|(_, taken_us)| now_us >= taken_us + BACKUP_AGE_US_MIN)
         {
             Some((mut backup, _)) => {
-                // Not every file system shows that files are copies.
+                // Not every file system lets a node detect that its files were copied.
                 backup.is_copy = cluster.random.per_million(300_000);
                 tracing::info!(at_us = now_us, machine, backup.is_copy, "fault: directory restored");
                 cluster.disks.insert(machine, backup);
@@ -375,7 +380,7 @@ fn has_unshared_write(cluster: &Cluster, node: NodeId) -> bool {
     })
 }
 
-/// Exchanges what a map has for two machines.
+/// Swaps the map's values for two machines.
 fn swap<T>(map: &mut BTreeMap<u16, T>, [first, second]: [u16; 2]) {
     let (of_first, of_second) = (map.remove(&first), map.remove(&second));
     map.extend(of_first.map(|value| (second, value)));

@@ -1,5 +1,5 @@
-//! A cluster that never has three members: a split makes two clusters of it, the survivor of a kill takes
-//! over alone, and when two clusters meet again, one of them starts over.
+//! Faults for a cluster that never has three members. A network split turns it into two clusters, and the survivor of a
+//! kill takes over alone. When two such clusters meet again, one of them starts over.
 
 use super::{Faults, may_lose};
 use crate::engine::ids::NodeId;
@@ -70,8 +70,8 @@ impl Faults {
     }
 }
 
-/// Whether one node may leave and the other continue. Where a majority is needed, dead members count, and
-/// neither of two can continue alone (`Table::copies_needed`).
+/// Whether one node may leave while the other continues. If the cluster requires a majority, dead members still count,
+/// and neither of the two nodes can continue alone (`Table::copies_needed`).
 fn may_leave(cluster: &Cluster, live: &[NodeId]) -> bool {
     let Some(table) = cluster.agreed() else { return false };
     !table.goes_by_majority() || table.members.keys().all(|node| live.contains(node))

@@ -1,4 +1,4 @@
-//! The meaning of a reply to a simulated client.
+//! Decodes and classifies the replies that simulated clients receive.
 
 use crate::engine::message::Unavailable;
 use crate::engine::op::Fate;
@@ -19,7 +19,7 @@ pub(super) enum Reply {
     InDoubt,
     /// The primary no longer remembers the reply: it is unknown whether the operation has happened.
     Forgotten,
-    /// A reply that doesn't fit the fate of its operation.
+    /// A malformed reply, or one that does not match the `Fate` of its operation.
     Unexpected(String),
 }
 
@@ -46,7 +46,7 @@ impl Reply {
         }
     }
 
-    /// Decodes a reply as Redis clients do, which learn the fate from the code of the error.
+    /// Decodes a reply as a Redis client does, by inferring the `Fate` from the error code.
     pub(super) fn by_its_code(bytes: &[u8]) -> Reply {
         let fate = match bytes.split(|&byte| byte == b' ').next() {
             Some(b"-TRYAGAIN") => Fate::NotRun(Unavailable::ChangingHands),
@@ -58,7 +58,7 @@ impl Reply {
         Reply::decode(fate, bytes)
     }
 
-    /// An unsigned number: an integer, or digits where it may be too large for one.
+    /// The reply as an unsigned number. Numbers that may be too large for a RESP integer arrive as bulk strings.
     pub(super) fn number(&self) -> Option<u64> {
         match self {
             Reply::Integer(number) => u64::try_from(*number).ok(),

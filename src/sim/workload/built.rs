@@ -1,14 +1,15 @@
-//! Hashes that are built under a name of their own, and then renamed or copied to the key that clients read: that key
-//! has one whole hash after the other. All fields of a hash have the same value, which stands for it in the history.
+//! Checks that `RENAME` and `COPY` are atomic. A client builds a hash under a temporary key, and then renames or copies
+//! it to a key that all clients read. Readers must always see one complete hash. All fields of a hash have the same
+//! value, which represents the hash in the linearizability history.
 
 use super::answer::Reply;
 use crate::engine::ids::Slot;
 use bytes::Bytes;
 
-/// Enough fields that a copy of the hash shares them.
+/// Enough fields that `COPY` shares the elements between both hashes.
 const FIELDS: usize = 24;
 const VALUE_BYTES: usize = 60;
-/// Clients no longer use a hash at this age, whatever the delays.
+/// The time to live of a hash. No client uses a hash this old, whatever the delays.
 const TTL_MS: u64 = 25_000;
 /// A hash that isn't moved within this time after its client built it stays where it is.
 const MOVED_US_MAX: u64 = 5_000_000;
@@ -16,17 +17,18 @@ const MOVED_US_MAX: u64 = 5_000_000;
 /// A hash that was built, or is about to be.
 #[derive(Clone, Debug)]
 pub(super) struct Built {
-    /// The key that it is for.
+    /// The destination key.
     pub(super) key: String,
     /// The value of all its fields.
     pub(super) value: String,
-    /// Where it is built.
+    /// The temporary key under which the hash is built.
     from: String,
     asked_us: u64,
 }
 
 impl Built {
-    /// For the key of a window of time. No other hash is built at `place` at the same time.
+    /// A hash destined for the key of time window `window`. `place` is the suffix of the temporary key, and no other
+    /// hash may use that suffix at the same time.
     pub(super) fn new(window: u64, place: &str, value: &str, asked_us: u64) -> Built {
         let key = key_of(window);
         let from = format!("{key}{place}");
@@ -42,7 +44,7 @@ impl Built {
         words(&format!("RD.EXEC GROW {slot} 0 {hset} 3 PEXPIRE {from} {TTL_MS}"))
     }
 
-    /// The arguments that give it to its key; `None` if it is too old.
+    /// The arguments that copy or rename the hash to its destination key, or `None` if the hash is too old.
     pub(super) fn give(&self, copies: bool, now_us: u64) -> Option<Vec<Vec<u8>>> {
         let Built { key, from, asked_us, .. } = self;
         let command =
@@ -60,10 +62,10 @@ pub(super) fn key_of(window: u64) -> String {
     format!("{{built-{window}}}")
 }
 
-/// The value of the hash with these values of fields; `None` if there is no hash.
+/// The common value of a hash's fields, or `None` if the hash does not exist.
 ///
 /// # Errors
-/// If it isn't whole, or was made of several.
+/// If the hash is incomplete, or mixes fields of several hashes.
 pub(super) fn value_of(fields: &[Reply]) -> Result<Option<Bytes>, String> {
     match fields {
         [] => Ok(None),

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 const SEVERAL_PERCENT: u64 = 10;
 /// The percentage of commands about hashes that are built and then moved.
 const BUILT_PERCENT: u64 = 6;
-/// The number of windows in which clients use the same key for these hashes.
+/// The number of time windows for which clients keep the same destination key for built hashes.
 const BUILT_WINDOWS: u64 = 2;
 
-/// The hash that has a key as its field: one for each partition.
+/// The name of the hash that stores `key` as a field. There is one such hash per partition.
 fn hash_of(key: &str, partitions: u16) -> String {
     let partition = |key: &str| Slot::of(key.as_bytes()).partition(partitions);
     let mut hashes = (0..).map(|number| format!("hash-{number}"));
@@ -49,8 +49,8 @@ impl Workload {
             return pending(&["RD.UNLOCK", &key, &owner], Intent::Unlock);
         }
         let window = now.mono_us / WINDOW_US;
-        // Where a cluster splits, different sides may answer different parts, and the client can't
-        // tell which.
+        // No multi-key commands if the cluster may split, because different sides could answer different keys, and the
+        // client could not tell which.
         if !self.config.splits
             && random.below(100) < SEVERAL_PERCENT
             && let Some(pending) = self.choose_several(cluster, index, node)
@@ -58,7 +58,7 @@ impl Workload {
             return pending;
         }
         let has_hashes = cluster.earlier_builds.is_none();
-        // Elsewhere a hash may vanish before it is moved.
+        // With splits or eviction, a hash could vanish before it is moved.
         let may_build = has_hashes && !self.config.splits && !self.config.evicts;
         if may_build && let Some(pending) = self.choose_built(cluster, index, node, &fresh) {
             return pending;
@@ -69,7 +69,7 @@ impl Workload {
         let mut record = |key: &str, op: lin::Op| {
             self.history.invoke(index as u64, Bytes::copy_from_slice(key.as_bytes()), op, now.mono_us)
         };
-        // These keys are fields of hashes, as far as all nodes support that.
+        // Stores the key as a field of a hash, provided that all nodes support hashes.
         let in_hash = |args: &[&str], intent| {
             let mut pending = pending(args, intent);
             if has_hashes {
@@ -224,8 +224,8 @@ impl Workload {
         Some(Pending { node, invoke_us, args, intent })
     }
 
-    /// MSET, MGET or DEL of keys that could also be written or read one by one. None if there are
-    /// no keys to delete.
+    /// Chooses an `MSET`, `MGET` or `DEL` whose keys can be checked as if each had been sent alone. Returns `None` if
+    /// no suitable key exists.
     fn choose_several(&mut self, cluster: &mut Cluster, index: usize, node: NodeId) -> Option<Pending> {
         let now = cluster.now();
         let random = &mut cluster.random;

@@ -22,8 +22,8 @@ impl Counter {
         }
     }
 
-    /// Checks the final value of the counter. Acknowledged increments must count if `counts` says so;
-    /// the others may count.
+    /// Checks the final value of the counter. It must include every acknowledged increment for which `counts` returns
+    /// true, and may include the other increments.
     pub(super) fn check(&self, key: &str, value: u64, counts: impl Fn(&Mark) -> bool) -> Result<(), String> {
         let acknowledged = self.acknowledged.iter().filter(|mark| counts(mark)).count() as u64;
         let in_doubt = self.in_doubt + self.acknowledged.len() as u64 - acknowledged;

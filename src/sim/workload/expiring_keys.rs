@@ -1,4 +1,4 @@
-//! Values with a time to live: they exist until it has passed, and are never seen afterwards.
+//! Checks that a value with a time to live exists until it expires, and is never seen afterwards.
 
 use crate::sim::branches::Mark;
 
@@ -6,17 +6,17 @@ use crate::sim::branches::Mark;
 #[derive(Clone, Debug)]
 pub(super) struct Mortal {
     pub(super) key: String,
-    /// It exists at least until then.
+    /// The value must exist at least until this time.
     pub(super) lives_until_ms: u64,
-    /// It has expired from then on.
+    /// The value must have expired from this time on.
     pub(super) gone_from_ms: u64,
     /// Where it was acknowledged.
     pub(super) mark: Mark,
 }
 
 impl Mortal {
-    /// Checks a read between two times. Clocks may differ by up to `spread_ms`, and values may be
-    /// evicted before their time (`evicts`).
+    /// Checks a read that was sent at `asked_ms` and answered at `told_ms`. Clocks may differ by up to `spread_ms`. If
+    /// `evicts` is true, the value may be missing before it expires.
     pub(super) fn check(
         &self,
         found: bool,

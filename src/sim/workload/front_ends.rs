@@ -1,4 +1,4 @@
-//! The connections of simulated clients to their nodes, through the front end of production.
+//! Connects simulated clients to their nodes through the production session code.
 //!
 //! All calls to one node share one [`Calls`], as those of an embedding program do, and all Redis clients of a node
 //! share a connection.
@@ -32,7 +32,7 @@ impl Way {
     }
 }
 
-/// The sink of commands, which are told apart only by their number.
+/// The sink id in the tickets of client commands. All commands share it, and differ only in their number.
 const CLIENTS: u64 = 0;
 
 /// The front ends of all nodes.
@@ -47,7 +47,7 @@ pub(super) struct FrontEnds {
 }
 
 impl FrontEnds {
-    /// Sends a command under a number of its own. Returns the reply if it came at once.
+    /// Sends a command with the unique request id `number`. Returns the reply if it came at once.
     pub(super) fn send(
         &mut self,
         cluster: &mut Cluster,
@@ -108,7 +108,7 @@ impl FrontEnds {
         Ok(answered)
     }
 
-    /// Checks that no node that `lives` still has to answer.
+    /// Checks that no node for which `lives` is true still owes a reply.
     pub(super) fn check(&self, lives: impl Fn(NodeId) -> bool) -> Result<(), String> {
         self.operations.check(&lives)?;
         self.commands.check(&lives)

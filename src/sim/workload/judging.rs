@@ -1,4 +1,4 @@
-//! Whether replies keep the promises: one function for each kind of key.
+//! Checks each reply against the cluster's guarantees, with one function for each kind of key.
 
 use super::answer::Reply;
 use super::counters::Counter;
@@ -42,7 +42,7 @@ fn wall_ms(us: u64) -> u64 {
 }
 
 impl Workload {
-    /// Checks a reply, and takes note of what it promises for later ones.
+    /// Checks a reply, and records what it implies for later replies.
     pub(super) fn judge(
         &mut self,
         cluster: &Cluster,
@@ -60,7 +60,8 @@ impl Workload {
                 }
                 return Ok(());
             }
-            // An earlier attempt may have counted, and memory may stay full.
+            // Give up and count the increment as in doubt: an earlier attempt may have succeeded, and memory may stay
+            // full.
             (Intent::CountOnce { key, .. }, Reply::Full) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
                 return Ok(());
@@ -207,8 +208,7 @@ impl Workload {
             (Intent::Count(key), Reply::InDoubt) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
             }
-            // A primary that was recovered from an eligible replica doesn't remember its replies; all
-            // others do.
+            // Only a primary that was recovered from an eligible replica may have forgotten its replies.
             (Intent::CountOnce { key, .. }, Reply::Forgotten) if has_recovered(cluster) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
             }
@@ -273,7 +273,7 @@ impl Workload {
         let Asked { pending, .. } = *asked;
         match (&pending.intent, reply) {
             (Intent::StorePair, Reply::Array(Some(_))) => {}
-            // Only one of the two keys may have been evicted.
+            // One of the two keys may have been evicted without the other.
             (Intent::LoadPair(_), Reply::Array(Some(_))) if self.config.evicts_all => {}
             (Intent::LoadPair(tag), Reply::Array(Some(values))) => {
                 pairs::check(tag, values).map_err(|detail| ("transactions are seen whole", detail))?;

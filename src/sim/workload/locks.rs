@@ -1,4 +1,4 @@
-//! (h) Fencing tokens only grow, and no client gets a lock that another still holds.
+//! Invariant (h): fencing tokens only grow, and no client gets a lock that another client still holds.
 
 use crate::engine::ids::{Incarnation, NodeId};
 use std::collections::BTreeMap;
@@ -22,8 +22,7 @@ pub(super) struct Locks {
 }
 
 impl Locks {
-    /// The latest token known to have been granted when a lock is requested, in incarnations up to this
-    /// one.
+    /// The highest token known to have been granted for `key`, in incarnations up to and including this one.
     pub(super) fn latest(&self, key: &str, incarnation: Incarnation) -> Token {
         let given = self.locks.get(key).map(|lock| lock.owners.range(..=[incarnation.0, u64::MAX, u64::MAX]));
         given.and_then(|mut given| given.next_back()).map_or([0; 3], |(token, _)| *token)

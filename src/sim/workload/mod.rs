@@ -1,11 +1,13 @@
-//! Clients of a simulated cluster, and the promises that they check.
+//! The clients of a simulated cluster, and the guarantees that they check.
 //!
-//! Each client sends one operation at a time to a node of its own. It changes to another node when its
-//! node is gone or silent for too long; the operation in flight is in doubt then. The operations are a
-//! mix: unique keys (once acknowledged, they exist for good, or are deleted for good), registers and
-//! private keys with GET, SET, CAS, DEL and INCRBY (linearizable), counters (exact with exactly-once
-//! tags), values that expire, locks, and keys that are written together; also MGET, MSET and DEL of
-//! keys of several partitions, and hashes that are built under one name and then renamed or copied.
+//! Each client sends one operation at a time to its home node. If that node dies or stays silent for too long, the
+//! client moves to another node, and the operation in flight is in doubt. The workload mixes these operations:
+//! - Unique keys. Once a write or a delete is acknowledged, its effect must last.
+//! - Registers and private keys, with GET, SET, CAS, DEL and INCRBY. Their histories must be linearizable.
+//! - Counters, which must be exact if the increments carry exactly-once tags.
+//! - Values that expire, locks, and pairs of keys that are written in one transaction.
+//! - MGET, MSET and DEL with keys of several partitions.
+//! - Hashes that are built under one name, and then renamed or copied.
 
 mod answer;
 mod built;
@@ -42,8 +44,8 @@ use uniques::Uniques;
 
 const PATIENCE_US: u64 = 9_000_000;
 const RETRY_US: u64 = 100_000;
-/// The maximum time in which a request is refused if its partition has been offline for longer than
-/// operations wait.
+/// The time within which a node must refuse a request, once the partition has been offline for longer than operations
+/// wait for it.
 const REFUSED_US_MAX: u64 = 100_000;
 /// The time after which clients use new hot keys, to keep the history of each short.
 const WINDOW_US: u64 = 2_000_000;
@@ -71,7 +73,7 @@ enum Intent {
     /// Two keys with this tag, written in one transaction.
     StorePair,
     LoadPair(String),
-    /// A hash under a name of its own, to be moved to the key that it is for.
+    /// Builds a hash under a temporary key, to be moved to its destination key later.
     Build(Built),
     Lock {
         key: String,
@@ -81,7 +83,8 @@ enum Intent {
     },
     Unlock,
     AuditCounter(String),
-    /// A key of an offline partition: no node may reply with a value or its absence.
+    /// Reads a key of an offline partition. The node must refuse, and may neither return a value nor report the key as
+    /// missing.
     Mourn(String),
     /// One command for several keys that could be sent one by one.
     Several(Vec<Pending>),
@@ -192,9 +195,9 @@ pub struct Workload {
     /// Where the writes and the deletes of unique keys were acknowledged.
     stored: BTreeMap<String, Mark>,
     deleted: BTreeMap<String, Mark>,
-    /// Recorded answers that may turn out to be of an abandoned side of a split.
+    /// Recorded answers that may turn out to come from an abandoned side of a split.
     marked: Vec<(lin::Ticket, Mark)>,
-    /// Unique keys lost by a split, by the primary that executed the write.
+    /// The number of unique keys lost in a split, for each primary that executed such writes.
     lost: BTreeMap<NodeId, u64>,
     /// Offline partitions, for which nothing is retried.
     given_up: Vec<PartitionId>,
@@ -212,8 +215,8 @@ impl Workload {
             let delay = cluster.random.below(100_000);
             cluster.wake_after(delay, token << 32);
         }
-        // No Redis connections where a cluster splits: a reply waits for those before it, and its side
-        // may be abandoned meanwhile.
+        // No Redis connections if the cluster may split. A pipelined reply waits for earlier replies, and the side that
+        // produced it could be abandoned meanwhile.
         let clients = (0..config.clients)
             .map(|_| Client { is_redis: !config.splits && cluster.random.below(3) == 0, ..Client::default() })
             .collect();
@@ -372,7 +375,7 @@ impl Workload {
     fn submit(&mut self, cluster: &mut Cluster, index: usize, pending: Pending) -> Result<(), Violation> {
         self.next_number += 1;
         let number = self.next_number;
-        // Only calls can be exactly-once.
+        // Only calls support exactly-once tags; Redis connections do not.
         let is_redis = self.clients[index].is_redis && !matches!(pending.intent, Intent::CountOnce { .. });
         let way = if is_redis { Way::Pipeline } else { Way::Call };
         match self.front_ends.send(cluster, number, &pending, way) {
@@ -429,7 +432,7 @@ impl Workload {
         }
     }
 
-    /// Whether a node must know an acknowledged operation.
+    /// Whether `node` must have the effect of an acknowledged operation.
     fn is_known(&self, cluster: &Cluster, mark: Option<&Mark>, node: NodeId) -> bool {
         let incarnation = cluster.engine(node).table().incarnation;
         !self.config.splits || mark.is_some_and(|mark| self.branches.is_part_of(mark, incarnation))
@@ -444,8 +447,8 @@ impl Workload {
         }
     }
 
-    /// Reads every acknowledged write again, from any node. For partitions in `dead`, nodes must
-    /// refuse.
+    /// Reads every acknowledged write again, each from a random node. Reads of the partitions in `dead` must be
+    /// refused.
     ///
     /// # Errors
     /// A violated promise.

@@ -72,8 +72,7 @@ impl RedisConnection {
             };
             let (reply, behind) = rest.split_at(length);
             rest = behind;
-            // A reply without a command gets number 0, which no command has: the clients' tickets
-            // report it.
+            // A reply without a command gets number 0, which no command has, so that `Tickets` reports it as an error.
             let number = self.asked.pop_front().unwrap_or_default();
             answered.push((number, Reply::by_its_code(reply)));
         }

@@ -5,7 +5,7 @@ use super::{Intent, Pending};
 use crate::engine::ids::NodeId;
 use std::collections::BTreeMap;
 
-/// The command `name` for these keys, with their values if it writes. None without keys.
+/// Builds the command `name` for these keys, with their values if it writes. Returns `None` if there are no keys.
 pub(super) fn ask(
     name: &str,
     node: NodeId,
@@ -30,7 +30,7 @@ pub(super) fn split(reply: &Reply, count: usize) -> Option<Vec<Reply>> {
         Reply::Array(Some(values)) => return (values.len() == count).then(|| values.clone()),
         // DEL must find all of the keys.
         Reply::Integer(removed) => Reply::Integer(i64::from(*removed == count as i64)),
-        // Memory may have sufficed for some of them.
+        // Some of the keys may have been written before memory ran out.
         Reply::Full => Reply::InDoubt,
         Reply::Simple | Reply::Refused | Reply::InDoubt => reply.clone(),
         _ => return None,

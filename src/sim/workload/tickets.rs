@@ -11,12 +11,12 @@ pub(super) struct Tickets {
 }
 
 impl Tickets {
-    /// A node will answer later.
+    /// Records that `node` owes a reply to `ticket`.
     pub(super) fn open(&mut self, node: NodeId, ticket: Ticket) {
         self.open.insert((node, ticket));
     }
 
-    /// A node answered.
+    /// Records a reply. Fails if `node` did not owe it.
     pub(super) fn answered(&mut self, node: NodeId, ticket: Ticket) -> Result<(), String> {
         match self.open.remove(&(node, ticket)) {
             true => Ok(()),
@@ -24,7 +24,7 @@ impl Tickets {
         }
     }
 
-    /// Checks that no node that `lives` still has to answer.
+    /// Checks that no node for which `lives` is true still owes a reply.
     pub(super) fn check(&self, lives: impl Fn(NodeId) -> bool) -> Result<(), String> {
         match self.open.iter().find(|(node, _)| lives(*node)) {
             Some((node, ticket)) => Err(format!("{node} never answered {ticket:?}")),

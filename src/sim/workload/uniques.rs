@@ -1,4 +1,5 @@
-//! Unique keys: acknowledged ones exist, deleted ones stay deleted.
+//! Checks unique keys: a key must exist once its write is acknowledged, and stay deleted once its delete is
+//! acknowledged.
 
 use bytes::Bytes;
 use std::collections::BTreeSet;
@@ -6,11 +7,11 @@ use std::collections::BTreeSet;
 /// Keys that are written once and perhaps deleted once.
 #[derive(Debug, Default)]
 pub(super) struct Uniques {
-    /// Acknowledged, without a request to delete them.
+    /// Keys whose write was acknowledged, and whose deletion has not been requested.
     stored: Vec<String>,
-    /// Their deletion was requested: they may or may not exist.
+    /// Keys whose deletion was requested. They may or may not exist.
     doomed: BTreeSet<String>,
-    /// The delete was acknowledged.
+    /// Keys whose deletion was acknowledged.
     deleted: Vec<String>,
     /// The minimum length of the values.
     value_bytes: usize,
