@@ -1,8 +1,8 @@
-//! A node without a cluster: which cluster it asks to admit it, and when it forms one.
+//! Decides which cluster a node without one asks to join, and when the node forms a cluster itself.
 //!
-//! Such a node has no partition table: only members send tables to others, so that the table of a dead cluster
-//! doesn't survive among nodes that were never part of it. A request to join is a promise: until it is answered or
-//! has timed out, the node asks no other cluster. So a cluster that lists a node really has it.
+//! Such a node has no partition table. Only members send tables, so that the table of a dead cluster doesn't survive
+//! among nodes that were never part of it. A join request is binding: the node asks no other cluster until the request
+//! is answered or has timed out. A node that a cluster lists is therefore really in that cluster.
 
 use super::directories::StoreNews;
 use super::recovery::Recovery;
@@ -18,18 +18,19 @@ use std::net::SocketAddr;
 
 /// A request to join is given up after this long without an answer.
 const ASKED_US: u64 = 5_000_000;
-/// During this time a cluster that a node formed for itself may be abandoned, though another node has joined it.
+/// For this long after it has formed, a single-node cluster may be abandoned even if a second node has joined it.
 const YOUNG_US: u64 = 8_000_000;
-/// A restarted node finds its former cluster within this time: members dial its address every 3 s.
+/// How long `is_torn` delays a join request. A restarted node finds its former cluster within this time, because
+/// members dial its address every 3 s.
 const TORN_US: u64 = 6_000_000;
 /// Time before a node asks a cluster that it has left to let it in again.
 const SHUNNED_US: u64 = 15_000_000;
-/// The most clusters whose tables are remembered.
+/// The maximum number of clusters in `Joining::seen`.
 const SEEN_MAX: usize = 16;
-/// The Raft log takes no longer to start.
+/// How long the Raft log of a new cluster may take to start before the node tries to form a cluster again.
 const FOUNDING_US: u64 = 10_000_000;
-/// A member whose frames name another cluster for this time has left this one. Installing the first partition table that
-/// lists it takes a moment.
+/// A member whose frames have named another cluster for this long has left this cluster. The delay gives a new member
+/// time to install the first partition table that lists it.
 const ASTRAY_US: u64 = 3_000_000;
 /// A member leaves a cluster that doesn't serve yet once its founder has been silent for this time.
 const FOUNDER_SILENCE_US: u64 = 5_000_000;
@@ -62,24 +63,26 @@ pub struct Seeds {
 #[derive(Debug, Default)]
 pub(in crate::engine) struct Joining {
     forming: Forming,
-    /// The addresses of the seeds, if they name any other node: only a cluster that one of them is in may be joined.
+    /// The seed addresses; `None` if the seeds name no other node. With seeds, this node only joins a cluster that
+    /// contains one of them.
     seeds: Option<BTreeSet<SocketAddr>>,
-    /// The nodes that were linked there.
+    /// The nodes that count as seeds: those that answered at a seed address, and returned nodes whose seeds name this
+    /// node.
     seed_nodes: BTreeSet<NodeId>,
     /// The cluster that was asked, and until when no other one is asked.
     asked: Option<(Incarnation, u64)>,
     /// The latest tables of the clusters that linked nodes are in.
     seen: BTreeMap<Incarnation, Seen>,
-    /// Since when it could join only a cluster of a single node, while other linked nodes are in another one.
+    /// Since when `is_torn` has delayed the join request.
     torn_since_us: Option<u64>,
     /// The cluster that this node forms or has formed, and when.
     founded: Option<(Incarnation, u64)>,
-    /// The only other member of the cluster when it let this node in, if there was just one.
+    /// If the cluster had a single member when it admitted this node, that member.
     lone_founder: Option<NodeId>,
     /// The reason for waiting, as of the last answers of the seeds.
     waits_for: Option<Reason>,
-    /// The last cluster that this node left, and until when it doesn't ask it again: its members may not know yet
-    /// that it is over.
+    /// The last cluster that this node left, and until when it won't ask to rejoin. The cluster's members may not know
+    /// yet that it has been abandoned.
     shunned: Option<(Incarnation, u64)>,
     /// The last cluster that this node formed and abandoned: its Raft log may still deliver its table.
     given_up: Option<Incarnation>,
@@ -89,7 +92,7 @@ pub(in crate::engine) struct Joining {
 #[derive(Clone, Copy, Debug)]
 struct Seen {
     version: TableVersion,
-    /// Whether one node serves all of it.
+    /// Whether the cluster is serving and has a single member.
     is_lone: bool,
 }
 
@@ -107,13 +110,13 @@ impl Node {
         self.joining.waits_for = Some(Reason::Silence);
     }
 
-    /// Whether the node may be meant for a cluster with others.
+    /// Whether the seeds name other nodes, so that this node may belong to a larger cluster.
     pub(in crate::engine) fn is_given_seeds(&self) -> bool {
         self.joining.seeds.is_some()
     }
 
-    /// The node has no cluster yet, and has dialled its seeds. Forms a cluster if that is due, and returns the next
-    /// step.
+    /// Handles a round of dialing the seeds while this node has no cluster. Forms a cluster if the rules allow it, and
+    /// returns the next step.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> Outlook {
         self.facts.now = now;
         if let Some(recovery) = &mut self.recovery {
@@ -139,7 +142,7 @@ impl Node {
         for &(addr, dialled) in &seeds.found {
             match dialled {
                 Dialled::Linked(node) => {
-                    // A node has one address for all others, whatever address the seed resolves to.
+                    // Identify the node by its advertised address, whichever address the seed resolves to.
                     let known = self.peers.get(node).and_then(|peer| peer.quic);
                     others.insert(known.unwrap_or(addr), self.answer_of(node));
                 }
@@ -147,7 +150,8 @@ impl Node {
                 Dialled::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
             }
         }
-        // Names that resolve to this node alone may name the others a moment later: nothing is concluded from them.
+        // Only count linked nodes beyond the seeds if this node is meant to run alone or knows how many nodes to
+        // expect. A name that resolves only to this node may resolve to others a moment later.
         if seeds.alone || seeds.expected.is_some() {
             let linked = self.peers.iter().filter(|(_, peer)| peer.linked);
             let met: Vec<(SocketAddr, NodeId)> =
@@ -174,7 +178,7 @@ impl Node {
         };
         if let Outlook::Form { needed } = outlook
             && !self.leaving
-            // A new cluster begins with the time of most nodes.
+            // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
             && !self.time.awaits_answers(now.mono_us)
             && self.facts.table.incarnation.0 == 0
             && self.joining.founded.is_none_or(|(_, at_us)| now.mono_us >= at_us + FOUNDING_US)
@@ -185,8 +189,8 @@ impl Node {
         outlook
     }
 
-    /// A node that has returned with its data directory names this one as a seed. An operator means both for one cluster, so
-    /// it counts as a seed of this node, too.
+    /// Handles the news that `node`, which has returned with its data directory, has this node as a seed. The operator
+    /// intends both for the same cluster, so `node` counts as a seed of this node too.
     pub(in crate::engine) fn is_seed_of(&mut self, node: NodeId) {
         if self.facts.table.incarnation.0 == 0 && self.has_home(node) {
             self.joining.seed_nodes.insert(node);
@@ -196,9 +200,9 @@ impl Node {
     fn answer_of(&self, node: NodeId) -> Answer {
         match self.peers.get(node).and_then(|peer| peer.stated) {
             None => Answer::Silent,
-            // It is about to continue a cluster, which this node can join then.
+            // The node is about to restart its cluster, which this node can then join.
             Some(Incarnation(0)) if self.has_home(node) => Answer::InCluster,
-            // It may not have said so yet.
+            // The node may have a data directory that it hasn't announced yet.
             Some(Incarnation(0)) if !self.peers.builds.has_told(node) => Answer::Silent,
             Some(Incarnation(0)) => Answer::NoCluster,
             Some(_) => Answer::InCluster,
@@ -216,7 +220,7 @@ impl Node {
         self.founded(incarnation);
         self.needed = needed;
         self.controller.hold_back(needed > 1);
-        // What is on disk is never abandoned.
+        // A cluster that is written to disk is never abandoned.
         let is_final = needed > 1 || self.facts.config.keeps_journal;
         self.alone_until_us = if is_final { 0 } else { now.mono_us + PROVISIONAL_US };
         let mut table = Table::new(incarnation, settings);
@@ -226,7 +230,7 @@ impl Node {
         self.outputs.push_back(Output::Form(Box::new(table)));
     }
 
-    /// This node forms the cluster of this incarnation.
+    /// Records that this node is forming the cluster of `incarnation`.
     pub(in crate::engine) fn founded(&mut self, incarnation: Incarnation) {
         self.joining.founded = Some((incarnation, self.facts.now.mono_us));
         self.joining.asked = None;
@@ -238,8 +242,7 @@ impl Node {
         let founded =
             self.has_founded(table.incarnation) || self.recovery.as_ref().is_some_and(Recovery::is_entering);
         let asked = self.joining.asked.is_some_and(|(asked, _)| asked.same_lineage(table.incarnation));
-        // Without seeds, and before it has formed or asked for a cluster, it accepts the one that its Raft log
-        // contains.
+        // A node that has no seeds, and has neither formed nor asked a cluster, accepts the cluster in its Raft log.
         let Joining { seeds, founded: own, asked: other, given_up, .. } = &self.joining;
         let is_first = seeds.is_none() && own.is_none() && other.is_none() && given_up.is_none();
         table.members.contains_key(&me)
@@ -247,8 +250,8 @@ impl Node {
             && (founded || is_first || (asked && self.joining.given_up != Some(table.incarnation)))
     }
 
-    /// Whether this node may join the cluster of this incarnation: a node at an address of its seeds is in it, or they
-    /// name no other node.
+    /// Whether this node may join the cluster of `incarnation`: one of its seeds is in that cluster, or the seeds name
+    /// no other node. A returning node may only join the cluster of its directory.
     fn is_confirmed(&self, incarnation: Incarnation) -> bool {
         if self.is_returning() {
             return self.may_return_to(incarnation);
@@ -278,7 +281,8 @@ impl Node {
         self.linked_members().filter_map(is_in).collect()
     }
 
-    /// The cluster to ask next: the one that most linked nodes are in, and another than the last if there is one.
+    /// Chooses the cluster to ask next. Prefers a different cluster than `last`, and then the one with the most linked
+    /// nodes.
     fn choose_cluster(&self, last: Option<Incarnation>) -> Option<Incarnation> {
         let mut sizes: BTreeMap<Incarnation, usize> = BTreeMap::new();
         for (_, stated) in self.linked_members().filter(|&(_, stated)| !self.shuns(stated)) {
@@ -324,8 +328,8 @@ impl Node {
         }
     }
 
-    /// Whether to wait before this cluster is asked: it has a single node, which was perhaps restarted and will find
-    /// the cluster that other linked nodes are in.
+    /// Whether to delay asking the cluster `chosen`, because it has a single node while other linked nodes are in a
+    /// different cluster. The single node may have been restarted, and be about to rejoin that other cluster.
     fn is_torn(&mut self, now: Now, chosen: Incarnation) -> bool {
         if self.linked_members().all(|(_, stated)| stated.same_lineage(chosen)) {
             return false;
@@ -362,7 +366,7 @@ impl Node {
             self.joining.seen.clear();
         }
         self.joining.seen.insert(incarnation, seen);
-        // Its members send copies as soon as they list this node: the links should be up by then.
+        // Connect now, because the members start to send data as soon as their table lists this node.
         for member in table.members.values().filter(|member| member.status != MemberStatus::Down) {
             self.maintain(member.node, member.quic);
         }
@@ -379,9 +383,9 @@ impl Node {
         self.facts.table.incarnation.0 == 0 || !self.has_begun || now_us < self.alone_until_us
     }
 
-    /// Whether this node may switch to another cluster now. A node that joined a cluster that is being formed stays
-    /// until the founder has switched: the founder counts on it. A member of this cluster can't pass on the table
-    /// of another one, unless it has left for that.
+    /// Whether this node may switch to the cluster `other`, whose table `from` has sent. A node that joined a cluster
+    /// which is still forming stays until the founder has switched, because the founder relies on it. A member of this
+    /// cluster can't pass on another cluster's table unless it has itself switched.
     pub(in crate::engine) fn may_turn_to(&self, from: NodeId, other: Incarnation) -> bool {
         if self.facts.table.members.contains_key(&from) && !self.strays(from) {
             return false;
@@ -390,14 +394,14 @@ impl Node {
         self.is_provisional() && (founded || self.alone_until_us > 0) && self.is_confirmed(other)
     }
 
-    /// Whether everything that a node has sent for a while was of another cluster, or of none.
+    /// Whether all frames from `node` have named another cluster, or none, for the duration of a lease.
     fn strays(&self, node: NodeId) -> bool {
         let now_us = self.facts.now.mono_us;
         let long = |since_us: u64| now_us >= since_us + self.facts.config.peers.lease_us;
         self.peers.get(node).is_some_and(|peer| peer.linked && peer.astray_us.is_some_and(long))
     }
 
-    /// The first table of a cluster comes into force.
+    /// Sets `lone_founder` from the first table that this node installs in a cluster.
     pub(in crate::engine) fn note_first_table(&mut self, table: &Table) {
         let me = self.facts.me;
         let mut others = table.members.values().filter(|member| member.node != me);
@@ -413,13 +417,13 @@ impl Node {
         self.joining.founded.is_some_and(|(founded, _)| founded == incarnation)
     }
 
-    /// Whether another node has answered since this one entered the incarnation in force.
+    /// Whether `node` has answered since this node entered the current incarnation.
     fn has_answered(&self, node: NodeId) -> bool {
         let peers = &self.peers;
         node != self.facts.me && peers.linked(node) && peers.answered_us(node) > self.entered_us
     }
 
-    /// Members that have answered since this node entered the incarnation in force, itself included.
+    /// The number of members that have answered since this node entered the current incarnation, including itself.
     fn answering(&self) -> usize {
         1 + self.facts.table.members.keys().filter(|&&node| self.has_answered(node)).count()
     }
@@ -470,7 +474,7 @@ impl Node {
             self.outputs.push_back(Output::TableChanged);
         }
         if self.has_begun {
-            // The other node formed the cluster for itself, and has found the one that it belongs to.
+            // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
             let turned = |node: NodeId| {
                 let peer = self.peers.get(node);
                 self.strays(node) && peer.is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0))
@@ -495,7 +499,7 @@ impl Node {
             // This node formed it, and is not the Raft leader yet.
             return None;
         }
-        // Only the founder can let the cluster begin, and it needs answers of the others for that.
+        // Only the founder can start the cluster serving, so leave if the founder is gone.
         let founder = self.peers.leader;
         let has_turned = |node: NodeId| {
             self.peers.get(node).is_some_and(|peer| {

@@ -1,4 +1,5 @@
-//! Leaving: the only copies of keys are handed to other nodes first, if one can be expected.
+//! Removes this node from its cluster gracefully. If the node holds the only replica of some keys, it first waits for
+//! another node to take them over, provided that one can be expected.
 
 use super::{Node, Output};
 use crate::engine::ids::NodeId;
@@ -7,7 +8,7 @@ use crate::engine::mutants::Mutant;
 use crate::engine::table::MemberStatus;
 use crate::engine::time::Now;
 
-/// Complete copies that no other member has.
+/// The data for which this node has the only in-sync replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct OnlyHere {
     /// Partitions.
@@ -16,18 +17,19 @@ pub struct OnlyHere {
     pub keys: u64,
 }
 
-/// Interval of the warning of a leaving node that waits.
+/// How often a leaving node repeats the warning that it is waiting.
 const WARN_REPEAT_US: u64 = 5_000_000;
 /// Time that the last nodes of a cluster wait for a node that can take their keys over.
 const HOPE_US: u64 = 10_000_000;
 /// A cluster with only one member for this time counts as a single node: no replacement is expected.
 const LONE_US: u64 = 60_000_000;
 
-/// A node that has nothing to hand over waits at most this long for the table to record that it leaves. There may be no leader.
+/// A node that has nothing to hand over waits at most this long for the table to record that it is leaving. The wait is
+/// limited because there may be no leader.
 const ANNOUNCE_US: u64 = 3_000_000;
 
-/// Members' reports of their keys may be this old. Until then, a cluster that all members leave counts as one
-/// with keys.
+/// The maximum age of the key counts that members report. When all members are leaving, the leader assumes for this
+/// long that the cluster has keys.
 const KEYS_SAID_US: u64 = 1_000_000;
 
 /// State of a node that leaves.
@@ -37,11 +39,11 @@ pub(in crate::engine) struct Departure {
     began_us: u64,
     /// When the warning about data that would be lost was last logged.
     warned_us: u64,
-    /// When this node last had another member beside it.
+    /// When the cluster last had more than one member.
     accompanied_us: Option<u64>,
-    /// Since when no member can take its keys over.
+    /// Since when no member has been able to take over this node's keys.
     deserted_us: Option<u64>,
-    /// Until when it waits for a node that could, once no member can.
+    /// Until when this node waits for a new node to take over its keys, once no member can.
     hope_until_us: Option<u64>,
 }
 
@@ -51,7 +53,7 @@ impl Node {
         self.leaving && !self.left
     }
 
-    /// Partitions that still name this node, for the progress of leaving.
+    /// The number of partitions that still have a replica on this node. Shows the progress of leaving.
     pub fn held(&self) -> usize {
         self.facts.table.partitions.iter().filter(|assignment| assignment.holds(self.facts.me)).count()
     }
@@ -64,7 +66,8 @@ impl Node {
         }
         if self.leading {
             let hopes = match table.successors().next() {
-                // Set this before the last of them is ordered to leave: one entry may order all of them to.
+                // Set this before the last possible successor is marked as leaving, because one entry may mark all of
+                // them.
                 Some(_) => {
                     self.departure.deserted_us = None;
                     table.members.len() > 1
@@ -90,8 +93,8 @@ impl Node {
         if is_expected && has_time && reached().next().is_some() {
             return;
         }
-        // Members that could take partitions over. One that is gone as well never will, and may
-        // have ended before it could report that it was leaving.
+        // Only reachable members can take partitions over. An unreachable member may have ended before it could report
+        // that it was leaving too.
         let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
         let stranger = !table.members.contains_key(&me);
@@ -107,8 +110,8 @@ impl Node {
         self.load().keys > 0 || others.into_iter().any(|peer| peer.linked && peer.load.keys > 0)
     }
 
-    /// Whether a node may still join that takes over the data of the last ones: replacements often start a moment
-    /// later.
+    /// Whether to keep waiting for a new node that could take over the data of the last members. Replacements often
+    /// start a moment later.
     fn hopes_for_successors(&mut self, now: Now, has_keys: bool) -> bool {
         let table = &self.facts.table;
         let newcomer = self.peers.iter().any(|(node, peer)| {
@@ -122,14 +125,14 @@ impl Node {
         hopes && now.mono_us < *self.departure.hope_until_us.get_or_insert(now.mono_us + HOPE_US)
     }
 
-    /// Whether a leaving node that is alone waits for another one to take over the only copies: a member that is away
-    /// may come back or be replaced. `--drain-timeout` bounds the time.
+    /// Whether a leaving node that reaches no successor keeps waiting to hand over its data. An absent member may
+    /// return or be replaced. `--drain-timeout` limits the wait.
     fn waits_for_successors(&mut self, now: Now, only: OnlyHere) -> bool {
         let me = self.facts.me;
         let successors = self.facts.table.successors().any(|member| member.node != me);
         let successors = successors || self.hopes_for_successors(now, only.keys > 0);
-        // The Raft log ends with its only voter: the other member has received everything, but may not
-        // know it yet (seed 971).
+        // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
+        // all the data without knowing that yet.
         let decides = self.controller.voters() == [me];
         let waits = successors && (only.keys > 0 || decides);
         if only.keys > 0 && (!waits || now.mono_us >= self.departure.warned_us + WARN_REPEAT_US) {
@@ -160,7 +163,7 @@ impl Node {
     }
 }
 
-/// Data that would be lost with this node: no other member that is up and stays has a complete copy of it.
+/// The data that would be lost with this node, because no other reachable, `Up` member has an in-sync replica.
 pub(in crate::engine) fn only_here(node: &Node, lanes: &Lanes) -> OnlyHere {
     let Facts { me, ref table, ref config, .. } = node.facts;
     let relies = config.mutation.is(Mutant::RelyOnLeavers);

@@ -1,4 +1,5 @@
-//! Losses that an operator accepts, so that the other members can continue.
+//! Implements `accept-loss`, with which an operator gives up offline partitions or a lost majority of the members, so
+//! that the rest of the cluster can continue.
 
 use super::{Node, Output};
 use crate::engine::controller::Report;
@@ -10,9 +11,9 @@ use std::net::SocketAddr;
 /// The kind of loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Loss {
-    /// Data of partitions without a complete copy.
+    /// The data of offline partitions.
     Partitions,
-    /// The members that don't answer, and with them the majority.
+    /// The members that don't answer, when the cluster has lost its majority with them.
     Members,
 }
 
@@ -30,16 +31,17 @@ impl Loss {
 /// Why a loss can't be accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LossRefusal {
-    /// No leader can decide it: too many members are gone.
+    /// Too many members are gone for a leader to commit the decision.
     NoMajority,
-    /// A leader can decide, or could a moment ago: it replaces dead members without an operator.
+    /// There is a working leader, which replaces dead members without an operator.
     Majority,
-    /// A member that doesn't answer now did a moment ago, or another survivor has a newer partition table.
+    /// The situation hasn't settled: for example, a silent member answered a moment ago, or another survivor has a
+    /// newer partition table.
     TooEarly,
-    /// This node is no member, and is linked with none.
+    /// This node is not a member, and has no link to one.
     NoMember,
-    /// Only one member may decide, so that the survivors don't begin several incarnations: the one
-    /// at these addresses.
+    /// The operator must ask the member at these addresses. Only one member may decide, so that the survivors don't
+    /// start several incarnations.
     Another {
         /// Its address for Redis clients, if this node knows it.
         resp: Option<SocketAddr>,
@@ -74,11 +76,11 @@ impl LossRefusal {
     }
 }
 
-/// The members when no leader can decide.
+/// The members of a cluster that has lost its quorum, by whether they answer.
 pub(in crate::engine) struct Remaining {
-    /// Those that answer.
+    /// The members that answer.
     pub there: Vec<NodeId>,
-    /// The others that were live.
+    /// The members that don't answer, although the table lists them as live.
     pub gone: Vec<NodeId>,
 }
 
@@ -92,7 +94,7 @@ impl Node {
         if !self.is_led() || !self.facts.sees_majority() {
             return Err(if self.can_decide() { LossRefusal::TooEarly } else { LossRefusal::NoMajority });
         }
-        // Nodes that return with their folders are about to join.
+        // Nodes that have returned with their data directories are about to join, and may bring the data back.
         let is_returning = |(node, peer): (NodeId, &Peer)| {
             peer.linked && self.has_home(node) && !table.members.contains_key(&node)
         };
@@ -104,7 +106,7 @@ impl Node {
         Ok(dead)
     }
 
-    /// A node that is no member names one that it is linked with.
+    /// Succeeds on a member. A non-member redirects the operator to a linked member.
     fn ask_a_member(&self) -> Result<(), LossRefusal> {
         if self.facts.table.members.contains_key(&self.facts.me) {
             return Ok(());
@@ -136,10 +138,10 @@ impl Node {
     /// Begins a new incarnation with the members that answer; returns the number of members that are given up.
     ///
     /// # Errors
-    /// It is too early, or another member has to do it.
+    /// It is too early, or another member must decide.
     pub(in crate::engine) fn carry_on(&mut self) -> Result<usize, LossRefusal> {
         let Remaining { there, gone } = self.remaining()?;
-        // A member that counts as alive would be back at once.
+        // A member that gossip still considers alive would rejoin at once.
         if gone.iter().any(|&node| self.membership.is_alive(node) && !self.has_ended(node)) {
             return Err(LossRefusal::TooEarly);
         }
@@ -153,14 +155,15 @@ impl Node {
         Ok(gone.len())
     }
 
-    /// The members that this node can continue with, if it is the one to decide that.
+    /// The members that this node can continue with, if this node is the one to decide: the survivor with the lowest
+    /// id.
     ///
     /// # Errors
-    /// It is too early, or another member has to do it.
+    /// It is too early, or another member must decide.
     pub(in crate::engine) fn remaining(&self) -> Result<Remaining, LossRefusal> {
         let (me, table, peers) = (self.facts.me, &self.facts.table, &self.peers);
         let now_us = self.facts.now.mono_us;
-        // A link to a dead node lasts a while.
+        // Go by recent answers, because the link to a dead node stays up for a while.
         let answers = |node| self.answers(node);
         if self.voting.voters.have_majority(answers) {
             // The voters that answer elect a leader.
@@ -183,7 +186,7 @@ impl Node {
         Ok(Remaining { there, gone })
     }
 
-    /// Forms the cluster of a new incarnation, which continues from the table in force.
+    /// Starts a new incarnation with `table`, which is derived from the current table.
     pub(in crate::engine) fn begin_incarnation(&mut self, table: Table) {
         /// Longer than forming takes. If it fails, the node follows its cluster again.
         const FORMED_WITHIN_US: u64 = 2_000_000;
@@ -191,7 +194,7 @@ impl Node {
         self.outputs.push_back(Output::Form(Box::new(table)));
     }
 
-    /// Whether a table can't come into force because another incarnation is about to begin from the present one.
+    /// Whether `table` must be ignored because this node is starting a new incarnation from its current table.
     pub(in crate::engine) fn is_too_late(&self, table: &Table) -> bool {
         self.facts.now.mono_us < self.begins_until_us && table.incarnation == self.facts.table.incarnation
     }

@@ -1,4 +1,4 @@
-//! Checks of other nodes' messages: the Raft leader that they name, and the node that they speak for.
+//! Checks the claims in other nodes' messages: which node is the Raft leader, and on whose behalf a message is sent.
 
 use super::Node;
 use crate::engine::controller::Report;
@@ -15,7 +15,8 @@ impl Node {
         }
     }
 
-    /// Forgets that `from` is the Raft leader if it doesn't say so itself: that information was wrong.
+    /// Forgets that `from` is the Raft leader if `from` itself is in an earlier term and doesn't claim to lead. The
+    /// earlier information was wrong.
     pub(in crate::engine) fn doubt_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
         if peers.leader == Some(from) && leader != Some(from) && term < peers.term {

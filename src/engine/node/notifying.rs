@@ -1,4 +1,4 @@
-//! Keyspace notifications: events of keys, from the partitions here to the subscribers at all nodes.
+//! Delivers keyspace notifications from this node's partitions to the subscribers on all nodes.
 
 use super::Node;
 use crate::engine::ids::NodeId;
@@ -6,11 +6,11 @@ use crate::engine::notifications::{Classes, Event, Told};
 use crate::engine::peers::Arrival;
 use crate::engine::pubsub::{NAME_BYTES_MAX, Publication};
 
-/// A message takes no further event beyond this many bytes.
+/// A message is sent once it holds this many bytes of events.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
 
 impl Node {
-    /// Events of keys whose writes are committed: publishes them here, and sends them to the other nodes.
+    /// Publishes the events of committed writes to local subscribers, and sends them to the other nodes.
     pub(super) fn notify(&mut self, events: &[Event]) {
         let table = self.facts.table.clone();
         let others: Vec<NodeId> =
@@ -31,7 +31,7 @@ impl Node {
         }
     }
 
-    /// Events of keys at another node.
+    /// Publishes the keyspace events that another node has sent.
     pub(in crate::engine) fn notified(&mut self, from: NodeId, number: u64, missed: bool, mut events: &[u8]) {
         if self.peers.arrived(from, number) == Arrival::Again {
             self.stats.refused.sequence += 1;
@@ -56,7 +56,7 @@ impl Node {
         let &Told { classes, database, name, key } = told;
         let channel = |kind: &str, of: &[u8]| [format!("__{kind}@{database}__:").as_bytes(), of].concat();
         let mut publish = |channel: &[u8], payload: &[u8]| {
-            // Patterns take long to match longer names.
+            // Skip longer channel names, because matching patterns against them is slow.
             if channel.len() <= NAME_BYTES_MAX {
                 let publication = Publication { sharded: false, channel, payload };
                 self.stats.delivered += self.deliver_to(&publication, |_| true);

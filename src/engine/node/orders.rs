@@ -1,4 +1,4 @@
-//! Reports to the controller, and their routes.
+//! Sends this node's reports to the controller on the Raft leader, directly or through other members.
 
 use super::Node;
 use crate::engine::ids::NodeId;
@@ -22,7 +22,7 @@ impl Node {
         }
     }
 
-    /// The Raft leader or, without a link to it, some nodes that may have one.
+    /// The nodes to send a message for the leader to: the leader itself if it is linked, otherwise a few relays.
     pub(in crate::engine) fn towards_leader(&mut self) -> Vec<NodeId> {
         if let Some(leader) = self.peers.leader
             && self.peers.linked(leader)

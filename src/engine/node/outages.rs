@@ -1,4 +1,4 @@
-//! For how long partitions have not been served at this node.
+//! Tracks how long each partition has been unavailable, as seen from this node.
 //!
 //! The timeout applies to the partition, not to each request: once the partition has not been served for
 //! that time, further requests are refused at once instead of waiting in vain.
@@ -7,10 +7,10 @@ use crate::engine::ids::PartitionId;
 use crate::engine::message::Unavailable;
 use std::collections::BTreeMap;
 
-/// The most time that is counted between two checks: a process that stood still has not waited meanwhile.
+/// The maximum time counted between two checks, so that a pause of this process doesn't count as an outage.
 const BETWEEN_LOOKS_US_MAX: u64 = 250_000;
 
-/// Partitions that are not served, or not written, and for how long.
+/// The partitions that are unavailable, entirely or for writes, and for how long.
 #[derive(Debug, Default)]
 pub struct Outages {
     looked_us: u64,
@@ -29,8 +29,8 @@ fn only_writes(reason: Unavailable) -> bool {
 }
 
 impl Outages {
-    /// Updates the outages: `unserved` are all partitions that are not served now, and why. One that was not
-    /// served at the last check either has not been served since.
+    /// Updates the outages. `unserved` lists all partitions that are unavailable now, with the reason. A partition that
+    /// was also unavailable at the last check counts as unavailable for the time in between.
     pub fn look(&mut self, now_us: u64, unserved: impl IntoIterator<Item = (PartitionId, Unavailable)>) {
         let passed_us = now_us.saturating_sub(self.looked_us).min(BETWEEN_LOOKS_US_MAX);
         self.looked_us = now_us;
@@ -49,7 +49,8 @@ impl Outages {
         known.map_or(0, |known| known.lasted_us)
     }
 
-    /// Keeps these partitions' outages. The others count as served until the next check.
+    /// Keeps only the outages of partitions for which `is_known` is true. The others count as served until the next
+    /// check.
     pub fn retain(&mut self, is_known: impl Fn(PartitionId) -> bool) {
         self.known.retain(|&id, _| is_known(id));
     }

@@ -1,5 +1,6 @@
-//! The exchange of [marks](crate::engine::journal::marks) between running nodes: this node's reports, and its notes about the
-//! reports of others.
+//! Exchanges journal [marks](crate::engine::journal::marks) between running nodes. This node reports how far its
+//! journal reaches, and keeps a note of each peer's latest report. The notes later reveal a directory that was set
+//! back.
 
 use super::directories::{Store, StoreNews};
 use crate::engine::ids::{NodeId, VoterId};
@@ -14,38 +15,38 @@ const REPORT_EVERY_US: u64 = 100_000;
 /// The number of notes about directories of former members that are kept.
 const FORMER_NOTES_MAX: usize = 256;
 
-/// This node's reports and notes.
+/// The state of this node's progress reports, and its notes of its peers' progress.
 #[derive(Debug, Default)]
 pub struct Marks {
     /// The note about this node's own directory; `None` without one.
     own: Option<OwnNote>,
     journaling: Journaling,
-    /// The peers that have checked this node's directory, each with the last report that it was sent, and when.
+    /// The peers that have checked this node's directory, each with the last report sent to it and the time of sending.
     reported: BTreeMap<NodeId, (Progress, u64)>,
     notes: BTreeMap<VoterId, PeerNote>,
     /// The notes that are not in the journal yet.
     unwritten: BTreeSet<VoterId>,
-    /// The notes that came with a moved directory. The directories of a restored cluster were copied at different moments, so
-    /// these notes say nothing against another moved directory.
+    /// The notes that were loaded from a moved directory. They can't prove another moved directory stale, because the
+    /// directories of a restored cluster were copied at different moments.
     moved: BTreeSet<VoterId>,
 }
 
-/// What the journal says about this process.
+/// What the journal records about this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Journaling {
-    /// Nothing: the cluster's level has no notes.
+    /// Nothing, because the cluster's level has no notes.
     #[default]
     Off,
-    /// That it waits for its cluster, or for a peer to check the directory.
+    /// The process is waiting for its cluster, or for a peer to check the directory.
     Waiting,
-    /// That it is in the cluster; the note is about to be written.
+    /// The process is in the cluster, and the note that says so is about to be written.
     Entering,
-    /// That it is in the cluster; the note is before this position.
+    /// The process is in the cluster, and the note that says so lies before this position.
     Entered(Position),
 }
 
 impl Marks {
-    /// Continues with the notes of a journal. `is_journaled` says whether the journal's level has notes.
+    /// Loads the notes that were read from the journal. `is_journaled` says whether the journal's level supports notes.
     pub fn resume(
         &mut self,
         own: OwnNote,
@@ -59,7 +60,8 @@ impl Marks {
         self.notes = notes;
     }
 
-    /// The node is in a cluster whose level has notes, under this voter id. Returns whether that is news for the journal.
+    /// Records that this node is in a cluster whose level supports notes, under the id `voter`. Returns whether the
+    /// node's own note has to be written again.
     pub fn enter(&mut self, voter: VoterId) -> bool {
         let Some(own) = &mut self.own else { return false };
         let before = (*own, self.journaling);
@@ -75,12 +77,13 @@ impl Marks {
         before != (*own, self.journaling)
     }
 
-    /// A peer has found this node's directory stale. That holds until the directory has a new voter id.
+    /// Marks this node's directory as stale, as a peer has found. It stays so until the directory has a new voter id.
     pub fn found_stale(&mut self) {
         self.own.iter_mut().for_each(|own| own.is_stale = true);
     }
 
-    /// The Raft log of `voter` has synced this many changes. Returns whether that is news for the journal.
+    /// Records that the Raft log of `voter` has synced `writes` changes. Returns whether the node's own note has to be
+    /// written again.
     pub fn log_written(&mut self, voter: VoterId, writes: u64) -> bool {
         let own = self.own.as_mut().filter(|own| own.voter == voter && own.log_writes < writes);
         own.map(|own| own.log_writes = writes).is_some()
@@ -110,11 +113,12 @@ impl Marks {
         }
     }
 
-    /// Sends the peers this node's progress, if it has changed. `written` is the end of its changes in the journal once the
-    /// buffers are written, which happens before any message leaves; `is_written` says whether they are empty already.
+    /// Sends this node's progress to its peers, if it has changed. `written` is the position at which the journal will
+    /// end once the buffers are written, which happens before any message leaves. `is_written` is true if the buffers
+    /// are already empty.
     ///
-    /// The report travels in the same frame as records and acknowledgements. So a peer that has those also knows that this
-    /// node's journal must have them.
+    /// The report travels in the same frame as records and acknowledgements, so a peer that receives them also learns
+    /// that this node's journal must contain them.
     pub fn report(
         &mut self,
         peers: &mut Peers,
@@ -129,7 +133,7 @@ impl Marks {
         let synced = match self.journaling {
             Journaling::Off | Journaling::Waiting => return,
             Journaling::Entered(entered) if synced >= entered => Some(synced.min(written)),
-            // After a power cut, the journal may not know that this process was in the cluster.
+            // Report nothing as synced yet: a power cut could still lose the note that this process is in the cluster.
             Journaling::Entering | Journaling::Entered(_) => None,
         };
         let Some(OwnNote { run, .. }) = self.own else { return };
@@ -156,8 +160,8 @@ impl Marks {
         self.unwritten.insert(voter);
     }
 
-    /// Whether the directory that `node` announces, and that the `earlier` processes have used, lacks anything that one of
-    /// its processes had reported here.
+    /// Whether the directory that `node` announces lacks anything that an earlier process of that directory had
+    /// reported to this node. `earlier` lists those processes.
     pub(super) fn finds_stale(&self, node: NodeId, earlier: &[NodeId], store: &Store) -> bool {
         self.notes.values().any(|note| {
             (note.voter == store.voter || earlier.contains(&note.process))
@@ -167,7 +171,7 @@ impl Marks {
         })
     }
 
-    /// Drops notes about directories that are no members any more, once there are too many of them.
+    /// Drops the notes about former members' directories that exceed `FORMER_NOTES_MAX`.
     pub(super) fn retain_notes(&mut self, is_member: impl Fn(VoterId) -> bool) {
         if self.notes.len() > FORMER_NOTES_MAX {
             let former: Vec<VoterId> =

@@ -1,4 +1,5 @@
-//! Publications: to the subscribers at this node and, through the other members, to theirs.
+//! Delivers published messages to the subscribers on this node, and forwards them to the other members for their
+//! subscribers.
 
 use super::{Node, Output};
 use crate::engine::ids::NodeId;
@@ -11,10 +12,11 @@ use crate::engine::resp::{Proto, ReplyWriter};
 use crate::engine::time::Now;
 use smallvec::SmallVec;
 
-/// A member from which nothing was received for this time is sent publications, but its answer is not waited for:
+/// A member that has been silent for this long is still sent publications, but its answer is not awaited. Healthy
 /// members send something three times a second.
 const SILENCE_US: u64 = 1_000_000;
-/// The longest wait for an answer, even if the message was lost: publishers shouldn't wait as long as operations may.
+/// The maximum wait for a member's answer, which may have been lost. Publishers shouldn't have to wait for the full
+/// operation timeout.
 const PATIENCE_US: u64 = 2_000_000;
 const CROWDED: &str = "TRYAGAIN Too much is on its way to another node; retry in 100 ms";
 
@@ -34,7 +36,8 @@ impl Node {
         self.publications.len()
     }
 
-    /// Hands a message to all subscribers in the cluster. The reply is their number, as far as members can be reached.
+    /// Delivers a message to all subscribers in the cluster. The reply is the number of subscribers on reachable
+    /// members.
     ///
     /// `Done`, `Failed`: the reply was appended to `out`. `Pending`: it comes as [`Output::Complete`]. Each
     /// subscriber receives the messages of one connection in the order in which they were published.
@@ -63,7 +66,8 @@ impl Node {
             if is_heard_of && facts.table.members.contains_key(&node) {
                 awaited.push(node);
             }
-            // Only a member that still sends something is worth waiting for: it receives messages, if too slowly.
+            // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but
+            // too slowly.
             has_room &= peer.has_room() || !is_heard_of;
             if peer.has_room() {
                 linked.push(node);
@@ -98,7 +102,8 @@ impl Node {
         receivers
     }
 
-    /// Hands a message to some of the subscribers here, and returns the number of all of them.
+    /// Delivers a message to the local subscribers that `is_for` selects. Returns the number of all matching
+    /// subscribers, selected or not.
     pub(super) fn deliver_to(
         &mut self,
         publication: &Publication<'_>,
@@ -112,13 +117,13 @@ impl Node {
         })
     }
 
-    /// A member can be reached again: this node has missed the messages published there meanwhile.
+    /// Tells all local subscribers that they may have missed messages, for example while a member was unreachable.
     pub(in crate::engine) fn may_have_missed(&mut self) {
         let Node { registry, outputs, .. } = self;
         outputs.extend(registry.sinks().map(Output::MayHaveMissed));
     }
 
-    /// Another member publishes.
+    /// Delivers a message that was published on another member, and answers with the number of receivers.
     pub(in crate::engine) fn published(&mut self, from: NodeId, number: u64, publication: &Publication<'_>) {
         if publication.channel.len() > NAME_BYTES_MAX {
             self.stats.refused.oversize += 1;

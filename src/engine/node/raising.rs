@@ -1,4 +1,5 @@
-//! Raising the cluster's [level](crate::engine::level), and the obstacles to it.
+//! Raises the cluster's [level](crate::engine::level) once all members support the next one, and reports what prevents
+//! that.
 
 use super::Node;
 use crate::engine::ids::{Incarnation, Level, NodeId};
@@ -14,9 +15,9 @@ const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// Why the level is not raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LevelObstacle {
-    /// This member's program supports no later one.
+    /// This member's build doesn't support the next level.
     Build(NodeId),
-    /// This member was ordered to keep it.
+    /// This member was told to hold the current level (`--hold-level`).
     Held(NodeId),
     /// This member has not reported yet which levels it supports: it is down, or not linked.
     Silent(NodeId),
@@ -37,8 +38,9 @@ impl Node {
         self.peers.send_control(node, &Message::Build { version: VERSION, holds_level });
     }
 
-    /// The reason why a node whose program supports levels up to `level_max` can't be in this cluster. `incarnation`
-    /// is that node's: if this node would still abandon its own cluster for it, there is no obstacle.
+    /// The reason why a node whose build supports levels up to `level_max` can't be in this cluster, if there is one.
+    /// `incarnation` is the other node's. There is no obstacle if this node may still abandon its own cluster for the
+    /// other node's.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         let mine = &self.facts.table;
         let may_turn = incarnation.0 != 0 && self.is_provisional();
@@ -51,7 +53,8 @@ impl Node {
         self.facts.config.peers.level_max
     }
 
-    /// The obstacle to the next level that this node supports. `None` if there is no obstacle, or no such level.
+    /// What prevents raising the cluster to the next level. `None` if nothing does, or if this node supports no higher
+    /// level.
     pub fn level_obstacle(&self) -> Option<LevelObstacle> {
         let next = self.facts.table.level.next();
         if next > self.level_max() {
@@ -83,7 +86,7 @@ impl Node {
         obstacles.next()
     }
 
-    /// The first level of a cluster that consists of this node and those that it is linked with.
+    /// The initial level of a new cluster of this node and its linked peers.
     pub(in crate::engine) fn first_level(&self) -> Level {
         if self.facts.config.holds_level {
             return Level::FIRST;
@@ -96,7 +99,8 @@ impl Node {
     pub(in crate::engine) fn tick_level(&mut self, now: Now) {
         let table = &self.facts.table;
         let next = table.level.next();
-        // An earlier leader has appended the entry for level 4, and a node has resumed its Raft log because of it.
+        // Raise the level without delay if a node has already resumed its Raft log, because it found an earlier
+        // leader's entry for level 4 there.
         let is_overdue = self.leading
             && table.level < Level::DURABLE
             && self.is_durable(table)
@@ -129,8 +133,8 @@ impl Node {
         self.peers.builds.get(node).is_some_and(|build| build.level_max < level)
     }
 
-    /// The level rises: drops the join requests of nodes that don't support it. A node whose build isn't known asks
-    /// again.
+    /// When the level rises, drops the pending join requests of nodes that aren't known to support it. A node whose
+    /// build is merely unknown will ask again.
     pub(in crate::engine) fn drop_outdated_joins(&mut self, from: Level, to: Level) {
         if to > from {
             let (me, builds) = (self.facts.me, &self.peers.builds);

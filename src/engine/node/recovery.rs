@@ -1,8 +1,9 @@
 //! The state machine of a node that has started with a data directory and is not in its cluster yet.
 //!
-//! The invariant: *a node only acts by a partition table that is at least as new as every table under which a write was
-//! acknowledged.* From level 4 on, Raft keeps it. Voters sync their votes and logs, so any majority of them has every committed
-//! table, and a restart is an ordinary election. This module only decides when the directory may take part:
+//! The invariant: *a node only acts on a partition table that is at least as new as every table under which a write was
+//! acknowledged.* From level 4 on, Raft guarantees this. Voters sync their votes and logs, so any majority of them has
+//! every committed table, and a restart is an ordinary election. This module only decides when the directory may take
+//! part:
 //!
 //! | phase | the node | it ends when |
 //! |---|---|---|
@@ -12,11 +13,12 @@
 //! | `Entering` | was elected, and has proposed the entry that admits it | that entry is committed |
 //! | `Founding` | begins a new incarnation (`reunion`) | the first table of that incarnation is committed |
 //!
-//! The state ends with the first partition table that lists this process. Partitions then continue from the copies that nodes
-//! have brought back (`controller/salvage.rs`).
+//! Recovery ends with the first partition table that lists this process. Partitions then continue from the replicas
+//! that nodes have brought back (`controller/salvage.rs`).
 //!
-//! Raft knows nothing of a takeover, with which the survivor of two nodes begins a new incarnation on its own. So the only
-//! voter of a cluster doesn't resume before every member that its table lists as live has answered.
+//! Raft doesn't know about takeovers, in which the survivor of a two-node cluster starts a new incarnation on its own.
+//! A cluster's only voter therefore doesn't resume its log until every member that its table lists as live has
+//! answered.
 
 mod entering;
 mod reunion;
@@ -37,15 +39,15 @@ use roll_call::RollCall;
 use std::cmp::Ordering;
 use std::sync::Arc;
 
-/// Members are given this long to answer, where the node can continue without them.
+/// How long to wait for members' answers in cases where the node can continue without them.
 const ASKING_US: u64 = 2_000_000;
-/// Once a running member has answered, the others are given this long.
+/// How long to wait for the other members if a running member has answered.
 const OTHERS_US: u64 = 200_000;
-/// A node that has another address than before waits this long for its earlier process, which may still run.
+/// A node whose address has changed waits this long to hear from its earlier process, which may still be running.
 const TWIN_US: u64 = 1_000_000;
-/// After a pause of this length, the wait for other members begins again.
+/// If this process is paused for longer than this, it restarts its wait for other members.
 const PAUSE_US: u64 = 1_000_000;
-/// After this time, the members that are still missing may never return.
+/// After this time, the node considers that the missing members may never return.
 const PATIENCE_US: u64 = 7_000_000;
 
 /// The state of a node that has started with a data directory and is not in its cluster yet.
@@ -56,7 +58,7 @@ pub struct Recovery {
     /// The newest partition table that this node has, for the addresses of the members.
     latest: Arc<Table>,
     since_us: u64,
-    /// When this state was last looked at.
+    /// When `tick_recovery` last ran. Used to detect pauses.
     looked_us: u64,
     /// Whether all addresses of the seeds have answered.
     have_seeds_answered: bool,
@@ -97,7 +99,7 @@ impl Recovery {
         self.have_seeds_answered = have_all;
     }
 
-    /// The Raft log has applied a table.
+    /// Updates `latest` with a table that the Raft log has applied.
     pub(super) fn applied(&mut self, table: &Arc<Table>) {
         if table.incarnation == self.latest.incarnation && table.version > self.latest.version {
             self.latest = table.clone();
@@ -115,13 +117,13 @@ impl Node {
         self.recovery.is_some()
     }
 
-    /// Whether a node that returns may be in the cluster of this incarnation: its data directory is of the same one. Other
-    /// nodes may be in any.
+    /// Whether this node may enter `incarnation`. A returning node may only enter the cluster of its data directory;
+    /// other nodes may enter any.
     pub(in crate::engine) fn may_return_to(&self, incarnation: Incarnation) -> bool {
         self.recovery.as_ref().is_none_or(|recovery| recovery.home.compare(incarnation).is_some())
     }
 
-    /// The incarnation that this node is in or, if it returns, was in.
+    /// The current incarnation or, while this node is returning, the one in its directory.
     pub(in crate::engine) fn former_incarnation(&self) -> Incarnation {
         self.recovery.as_ref().map_or(&self.facts.table, |recovery| &recovery.home.table).incarnation
     }
@@ -138,7 +140,7 @@ impl Node {
         }
         let latest = recovery.latest.clone();
         for &Member { node, quic, .. } in latest.members.values() {
-            // Its own earlier processes, too: one that answers shows that this directory is a clone.
+            // Dial this directory's earlier processes too: if one answers, this directory is a clone.
             if quic != self.member.quic {
                 self.maintain(node, quic);
             }
@@ -163,7 +165,7 @@ impl Node {
             Phase::Waiting if self.may_resume_log(now, recovery, &roll) => {
                 tracing::info!(voter = %self.voter(), "resuming the Raft log of the data directory");
                 self.join_log(recovery.home.table.incarnation, Level::DURABLE);
-                // A leader at level 3 raises the level when it hears this.
+                // Announce level 4, which makes a leader that is still at level 3 raise the level.
                 self.change_directory(|_, store| store.level = store.level.max(Level::DURABLE));
                 Some(Phase::Voting)
             }
@@ -211,7 +213,8 @@ impl Node {
             && (!home.is_sole_voter() || may_lead_alone())
     }
 
-    /// Whether members that were down, and the seeds, have had time to say that they have continued without this node.
+    /// Whether the seeds, and the members that the table lists as down, have had time to report that they continued
+    /// without this node.
     fn has_asked_all(&self, now: Now, recovery: &Recovery, roll: &RollCall) -> bool {
         let knows_seeds = roll.present > 0 || !self.is_given_seeds() || recovery.have_seeds_answered;
         (roll.unheard == 0 && knows_seeds) || recovery.has_lasted(now, ASKING_US)
@@ -251,7 +254,8 @@ impl Node {
         }
     }
 
-    /// Whether the linked nodes have a majority of the votes, by the Raft log of this node or the partition table.
+    /// Whether this node and its linked peers form a quorum. The voters are taken from the Raft log or, failing that,
+    /// from the partition table.
     fn has_voters(&self, recovery: &Recovery) -> bool {
         let is_there = |voter| voter == self.voter() || self.peers.linked(self.process_of(voter));
         let noted = &recovery.latest.stores.voters;
@@ -285,12 +289,12 @@ impl Node {
                 });
                 true
             }
-            // The peer sets its data aside.
+            // This node is already part of the cluster, so the peer sets its own data aside.
             Entry::Confirmed => false,
         }
     }
 
-    /// The directory is stale: it no longer speaks for its earlier processes, and no longer votes.
+    /// Gives up the voter id and the earlier processes of a stale directory, so that the node joins as a new member.
     fn give_up_identity(&mut self) {
         let (former, voter) = (self.voter(), self.facts.me.as_voter());
         self.voting.me = voter;
@@ -301,14 +305,14 @@ impl Node {
         });
         let Some(recovery) = &mut self.recovery else { return };
         (recovery.home.is_copy, recovery.home.log) = (true, None);
-        // The check goes on: the directory may be a clone of one that is in use.
+        // Don't cut the `Checking` phase short: the directory may also be a clone of one that is in use.
         if recovery.phase != Phase::Checking {
             recovery.phase = Phase::Waiting;
             self.join_log(Incarnation(0), Level::DURABLE);
         }
     }
 
-    /// Whether this node has entered the incarnation in force a moment ago.
+    /// Whether this node entered the current incarnation within the last 15 s.
     pub(in crate::engine) fn has_just_entered(&self) -> bool {
         const MOMENT_US: u64 = 15_000_000;
         self.facts.now.mono_us < self.entered_us + MOMENT_US
@@ -328,8 +332,8 @@ impl Node {
         absent.map(|member| format!("{} ({})", member.name, member.quic)).collect()
     }
 
-    /// How far the cluster's time is ahead of the machine's wall clock, in milliseconds. Until the node is in its cluster
-    /// again, as it was.
+    /// How far the cluster's time is ahead of the machine's wall clock, in milliseconds. While the node is returning,
+    /// this is the value stored in its directory.
     pub(in crate::engine) fn time_ahead_ms(&self, now: Now) -> i64 {
         self.recovery.as_ref().map_or_else(|| self.time.ahead_ms(now), |recovery| recovery.home.ahead_ms)
     }

@@ -1,5 +1,5 @@
-//! Operations that are forwarded to a primary elsewhere, and their answers. Without a link to it, one other member
-//! relays them.
+//! Forwards operations to primaries on other nodes, and handles their replies. If there is no link to a primary, one
+//! other member relays the operation.
 
 use super::Node;
 use crate::engine::ids::{Epoch, NodeId, PartitionId, TableVersion};
@@ -20,10 +20,10 @@ pub(in crate::engine) const MISDIRECTED: &[u8] =
 const COMMAND_TOO_LONG: &str =
     "ERR The command is too long to be passed on to the node that has its keys; write fewer at a time";
 
-/// A member that has answered something sent within this time counts as running.
+/// A relay only forwards to a primary that has answered a message sent within this time.
 const ANSWERED_LATELY_US: u64 = 1_000_000;
 
-/// Sent in place of a partition table's version: the answer of a relay that has no link to the primary.
+/// The table version that a relay puts in a `Stale` reply to say that it has no link to the primary.
 pub(in crate::engine) const NO_LINK: TableVersion = TableVersion(0);
 
 impl Node {
@@ -40,7 +40,7 @@ impl Node {
         let Some(&Assignment { primary, .. }) = assignment else {
             return Attempt::NotNow(Unavailable::NoPrimary);
         };
-        // If it is this node itself, a lane with a newer table has given the partition up already.
+        // If the table names this node as primary, a lane with a newer table has already given the partition up.
         let is_here = primary == self.facts.me;
         if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.facts.table.is_live(primary) {
             return Attempt::NotNow(Unavailable::NoPrimary);
@@ -97,8 +97,8 @@ impl Node {
         let Node { facts, peers, .. } = self;
         let assignment = facts.table.assignment(op.partition()).filter(|owned| owned.epoch > Epoch(0));
         let Some(&Assignment { primary, .. }) = assignment else { return Some(Unavailable::NoPrimary) };
-        // An operation that is sent to a node that has just died is in doubt: its client had better wait
-        // for the next primary.
+        // Don't relay to a primary that may just have died, because the outcome would be in doubt. It is better for the
+        // client to wait for the next primary.
         let answers = facts.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US;
         if !peers.linked(primary) || !answers || !facts.table.is_live(primary) {
             return Some(Unavailable::NoPrimary);
@@ -128,7 +128,8 @@ impl Node {
         self.router.hold(node, Parked { reply_to, op: op.to_owned(), deadline_us, reason });
     }
 
-    /// Ends the operations that wait for keys, of those that are gone: here, and at the primaries that have them.
+    /// Cancels the blocking operations whose clients are gone, both here and on the primaries that they were forwarded
+    /// to.
     pub(in crate::engine) fn unblock(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) {
         for (to, id) in self.router.cancel_waiting(is_gone) {
             self.peers.send(to, &Message::Cancel { id });
@@ -149,7 +150,7 @@ impl Node {
         }
     }
 
-    /// Passes a claim of `from` on, if this node has relayed its operation.
+    /// Passes a `Claim` from `from` on to the primary, if this node relayed the operation.
     pub(in crate::engine) fn relay_claim(&mut self, from: NodeId, id: u64) {
         if let Some((id, forwarded)) = self.router.forwarded_for(ReplyTo::Node(from, id)) {
             let partition = forwarded.op.encoded().partition();
@@ -255,7 +256,7 @@ impl Node {
         }
         match outcome {
             ForwardOutcome::Done => self.complete(ticket, ReplyBytes::from_node(reply)),
-            // The next primary would take something for a client that is gone.
+            // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
                 self.refuse(ticket, forwarded.op.encoded(), Unavailable::ChangingHands);
             }
@@ -265,8 +266,8 @@ impl Node {
                 let moved = self.facts.table.assignment(id).is_some_and(|owned| owned.primary != primary);
                 let is_swapped = op.encoded().moved_to(&self.facts.table).is_some();
                 if moved || has_no_link || is_swapped {
-                    // The table names another primary meanwhile, or another member may have a link: there is
-                    // another node to ask.
+                    // Retry at once, because there is another node to ask: the table names a different primary by now,
+                    // or another relay may have a link.
                     self.runnable.insert(id);
                 }
                 self.stats.parked += 1;

@@ -1,4 +1,5 @@
-//! Settings that operators and clients ask for: numbers of copies, named maps.
+//! Requests changes of cluster-wide settings from the controller: named maps, replica counts, database swaps and
+//! keyspace notifications.
 
 use super::Node;
 use crate::engine::controller::Report;
@@ -9,18 +10,18 @@ use crate::engine::table::{ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapDefaul
 /// Why a node can't ask for databases to be swapped now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SwapRefusal {
-    /// Others are being swapped.
+    /// This node is already waiting for another swap.
     Busy,
-    /// There is nobody to decide it.
+    /// There is no leader with a majority to commit the swap.
     NoMajority,
 }
 
 impl Node {
-    /// Asks for a named map to be defined, if the partition table takes it.
+    /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
     pub(in crate::engine) fn define_map(&mut self, definition: MapDefinition) {
         let is_wanted = self.map_wanted.iter().any(|wanted| wanted.name == definition.name);
         if is_wanted && definition.defaults == MapDefaults::default() {
-            // The earlier request may have defaults.
+            // Keep the earlier request, which may have defaults.
             return;
         }
         self.map_wanted.retain(|wanted| wanted.name != definition.name);
@@ -30,15 +31,15 @@ impl Node {
         }
     }
 
-    /// The cluster's settings, with the numbers of copies that were last asked for here.
+    /// The cluster's settings, with the replica counts that this node has requested if that request is still pending.
     pub(in crate::engine) fn settings(&self) -> ClusterSettings {
         let settings = self.facts.table.settings;
         let CopyCounts { replicas, min_copies } = self.copies_wanted.unwrap_or(settings.copies());
         ClusterSettings { replicas, min_copies, ..settings }
     }
 
-    /// Asks for other numbers of copies. False if some member doesn't support that yet, or there is no leader to
-    /// decide it now.
+    /// Requests new replica counts. Returns false if the cluster is below level 3, or there is no leader with a
+    /// majority.
     pub(in crate::engine) fn set_copies(&mut self, copies: CopyCounts) -> bool {
         let can = self.facts.table.level >= Level(3) && self.is_led() && self.facts.sees_majority();
         if can && copies != self.settings().copies() {
@@ -63,12 +64,13 @@ impl Node {
         Ok(swap.number)
     }
 
-    /// Asks no longer for a swap.
+    /// Stops repeating the swap request with this number.
     pub(in crate::engine) fn drop_swap(&mut self, number: u64) {
         self.swap_wanted = self.swap_wanted.filter(|wanted| wanted.number != number);
     }
 
-    /// Whether the partition tables of all members with a link to this node have what was last asked for here.
+    /// Whether this node's notification setting has been committed, and all linked live members have this node's table.
+    /// Sends a heartbeat to members that are behind.
     pub(in crate::engine) fn is_agreed_everywhere(&mut self) -> bool {
         let Node { facts, peers, .. } = self;
         let outdated = peers.iter().filter(|(node, peer)| {
@@ -79,12 +81,12 @@ impl Node {
         outdated.is_empty() && self.notifications_wanted.is_none()
     }
 
-    /// The events of keys that are published, as last asked for here.
+    /// The classes of keyspace notifications: this node's pending request, or else the table's setting.
     pub(in crate::engine) fn notifications(&self) -> Classes {
         self.notifications_wanted.unwrap_or(self.facts.table.notifications)
     }
 
-    /// Asks for other events of keys to be published, as [`Node::set_copies`] does for numbers of copies.
+    /// Requests new classes of keyspace notifications. Returns false in the same cases as [`Node::set_copies`].
     pub(in crate::engine) fn set_notifications(&mut self, classes: Classes) -> bool {
         let can = self.facts.table.level >= Level(3) && self.is_led() && self.facts.sees_majority();
         if can && classes != self.notifications() {

@@ -1,25 +1,27 @@
-//! Stopping, for a node that will return with its data folder.
+//! Gracefully stops a node that will return with its data directory.
 //!
-//! 1. The node reports that it stops. The controller hands its partitions to other members, and confirms the version of
-//!    the partition table from which the node is needed no more.
-//! 2. Once the node has that table, every other member must answer a heartbeat, and have the table too. The answer
-//!    follows all operations that the member has forwarded here. The heartbeat tells the new primaries that this node
-//!    reads no more, so that their writes don't wait for its leases to run out.
+//! 1. The node reports that it is stopping. The controller hands its partitions to other members, and confirms the
+//!    table version from which the node is no longer needed.
+//! 2. Once the node has that table, every other member must have it too, and must answer a heartbeat. The answer
+//!    arrives after all operations that the member has forwarded here. The heartbeat tells the new primaries that this
+//!    node serves no more reads, so that their writes don't wait for its leases to expire.
 
 use super::Node;
 use crate::engine::controller::Report;
 use crate::engine::ids::{NodeId, TableVersion};
 
-/// Interval of the report. It is short, as the Raft leader changes when it is the one that stops.
+/// How often the report is repeated. The interval is short because a stopping leader is replaced, and its successor
+/// needs the report.
 const REPORT_REPEAT_US: u64 = 50_000;
 
 /// State of a node that stops.
 #[derive(Debug, Default)]
 pub(super) struct Stop {
     report_due_us: u64,
-    /// The Raft term of the leader that has confirmed, and the version. The next leader doesn't know of the stop.
+    /// The Raft term of the leader that confirmed the stop, and the confirmed table version. A confirmation only counts
+    /// in its term, because the next leader doesn't know of the stop.
     confirmed: Option<(u64, TableVersion)>,
-    /// Since when this node has led nothing, and by which version of the table.
+    /// The time and table version at which this node had handed everything over.
     relieved: Option<(u64, TableVersion)>,
 }
 
@@ -55,7 +57,8 @@ impl Node {
         others.len()
     }
 
-    /// The controller at `from` has answered the report. This node's own one doesn't count: another node has to lead.
+    /// Records that the controller on `from` has confirmed the stop. A confirmation from this node's own controller is
+    /// ignored, because another node has to become leader first.
     pub(in crate::engine) fn stop_confirmed(&mut self, from: NodeId, version: TableVersion) {
         if let Some(stop) = self.stop.as_mut().filter(|_| from != self.facts.me) {
             stop.confirmed = Some((self.peers.term, version));

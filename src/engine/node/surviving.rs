@@ -1,4 +1,5 @@
-//! Members that are proven dead, and when the others may continue without an operator.
+//! Decides when the survivors of a lost quorum may continue without an operator. Normally, the missing members must be
+//! proven dead.
 //!
 //! Another process that answers at a member's address is the proof that the member's own process has ended, and its
 //! memory with it. Silence proves nothing: the member may be paused or cut off.
@@ -15,8 +16,8 @@ use crate::engine::time::Now;
 const IN_SYNC_US: u64 = 1_500_000;
 
 impl Node {
-    /// Whether this node is a member of a cluster in which no leader can decide, and may continue only with proof about the
-    /// other members. With [`Survival::Takeover`] it needs none: see [`Node::tick_availability`].
+    /// Whether this node is a member of a cluster without a working leader, and needs proof about the other members to
+    /// continue. With [`Survival::Takeover`], no proof is needed: see [`Node::tick_availability`].
     pub(super) fn lacks_leader(&self) -> bool {
         let table = &self.facts.table;
         table.settings.survival != Survival::Takeover
@@ -27,8 +28,8 @@ impl Node {
             && !self.is_too_late(table)
     }
 
-    /// If too few members are left to commit anything, and all others are proven dead, the remaining ones continue as
-    /// after [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss); but only if their copies are certain
+    /// If the quorum is lost and all missing members are proven dead, the survivors continue as after
+    /// [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss). They only do so if their replicas are certain
     /// to be current, or they have none.
     pub(in crate::engine) fn tick_survival(&mut self, now: Now) {
         let table = self.facts.table.clone();
@@ -45,7 +46,8 @@ impl Node {
             .map(|member| member.node)
             .peekable();
         let silence = self.facts.config.mutation.is(Mutant::TakeSilenceForDeath);
-        // Those with data directories are waited for. Of three voters or more, an operator must give up even an emptied one.
+        // Wait for members that may return with their data directories. With three or more voters, only an operator can
+        // give up a member that had a directory, even if it was emptied.
         let is_voted_on = |node| table.has_store(node) && table.stores.voters.len() >= 3;
         let is_gone = |node| self.replaced.contains(&node) && !self.may_return(node) && !is_voted_on(node);
         if gone.peek().is_none() || !gone.all(|node| silence || is_gone(node)) {
@@ -67,11 +69,11 @@ impl Node {
                 true => Some(self.started_us),
                 false => next.filter_map(|(_, peer)| peer.began_by_us).max(),
             };
-            // A member that died before this node joined has never removed this node's copies.
+            // A member that died before this node joined can't have removed this node's replicas.
             let since_us = self.peers.answered_us(node).max(self.entered_us);
             began_us.is_some_and(|began_us| began_us <= since_us + IN_SYNC_US)
         };
-        // If fewer members are away than a write needs copies, they have acknowledged nothing among themselves.
+        // If fewer members are absent than a write needs replicas, they can't have acknowledged any write on their own.
         let away = table.members.values().filter(|member| member.weight > 0 && !self.answers(member.node));
         let could_write = away.count() >= table.copies_needed();
         if holds && could_write && !self.replaced.iter().all(was_in_sync) {
@@ -88,8 +90,8 @@ impl Node {
         self.facts.now = now;
     }
 
-    /// With [`Survival::Takeover`], the members that are left continue without a majority and without an operator, with
-    /// the copies that any of them has. If the others live after all, there are two clusters.
+    /// With [`Survival::Takeover`], the survivors continue with their replicas, without a majority or an operator. If
+    /// the other members are in fact alive, the cluster splits in two.
     pub(in crate::engine) fn tick_availability(&mut self, now: Now) {
         let table = &self.facts.table;
         if table.settings.survival != Survival::Takeover

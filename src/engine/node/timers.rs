@@ -1,4 +1,5 @@
-//! Work that is due when time has passed.
+//! The node's periodic work: repeating requests, expiring forwarded operations, updating its load, and taking over a
+//! small cluster.
 
 use super::{JOIN_REPEAT_US, Node};
 use crate::engine::controller::{self, Report};
@@ -13,7 +14,8 @@ use crate::engine::time::Now;
 use smallvec::SmallVec;
 
 impl Node {
-    /// Soon retries parked operations whose primary may only have lacked the newest partition table.
+    /// Schedules a retry of parked operations whose primary is reachable, because it may only have lacked the newest
+    /// partition table.
     pub(in crate::engine) fn tick_parked(&mut self) {
         for id in self.router.parked_partitions() {
             let Some(assignment) = self.facts.table.assignment(id) else { continue };
@@ -47,11 +49,12 @@ impl Node {
             if self.leaving && listed.is_some() {
                 self.report(Report::Leave);
             }
-            // A node that is cut off drops the request: it would be outdated when the node is back.
+            // A node that is cut off drops the request, which would be outdated by the time the node is reconnected.
             self.copies_wanted = self.copies_wanted.filter(|_| self.facts.sees_majority());
             if let Some(copies) = self.copies_wanted {
                 self.report(Report::SetCopies(copies));
-                // If the table has these numbers already, one report is enough: it replaces an earlier request.
+                // If the table already has these counts, one report is enough. It is needed to override an earlier
+                // request.
                 self.copies_wanted = Some(copies).filter(|wanted| *wanted != table.settings.copies());
             }
             self.notifications_wanted = self.notifications_wanted.filter(|_| self.facts.sees_majority());
@@ -112,12 +115,12 @@ impl Node {
         }
     }
 
-    /// Small clusters: the survivor takes over, as the next incarnation. Returns whether that is the way to continue, now or
-    /// soon.
+    /// Lets the survivor of a small cluster take over as a new incarnation. Returns whether a takeover has begun or is
+    /// pending.
     pub(in crate::engine) fn tick_takeover(&mut self, now: Now) -> bool {
         let me = self.facts.me;
         let table = self.facts.table.clone();
-        // The other node may write alone as soon as this one has asked to stop or to leave.
+        // Never take over after asking to stop or leave, because the other node may then write alone.
         let is_ending = self.leaving || self.stop.is_some();
         if table.incarnation.0 == 0 || self.leading || !table.members.contains_key(&me) || is_ending {
             self.leader_lost_us = None;
@@ -185,8 +188,8 @@ impl Node {
         load.snapshot_bytes = stats.snapshot_bytes_sent;
     }
 
-    /// Updates the list of other nodes that hold more than writes may fill: partitions with a copy there have no
-    /// room either.
+    /// Updates the list of peers whose memory is too full for writes. Partitions with a replica on such a peer count as
+    /// full too.
     pub(in crate::engine) fn look_for_full(&mut self) {
         let Node { facts, peers, .. } = self;
         let is_full = |bytes: u64, bytes_max: u64| {

@@ -1,5 +1,5 @@
-//! This node's part in Raft: its voter id, the processes behind the voter ids of others, and the voters that it orders while
-//! it leads.
+//! Connects this node to Raft: keeps its voter id, maps voter ids to processes, follows changes of leader, and chooses
+//! the voters while this node leads.
 
 use super::{Node, Output};
 use crate::engine::controller;
@@ -21,13 +21,13 @@ const RESTART_US: u64 = 10_000_000;
 pub struct Voting {
     /// This node's voter id.
     pub(super) me: VoterId,
-    /// What its Raft instance has reported last. It takes effect while the node is in that incarnation.
+    /// The latest report from this node's Raft instance. It only applies while the node is in the reported incarnation.
     pub(super) told: Leadership,
-    /// The voters in force, as the members that have their ids.
+    /// The current voters, mapped to the members that have their voter ids.
     pub(super) voters: Voters,
-    /// The voters as last ordered, and when.
+    /// The voter set that this leader last requested, and when.
     ordered: (Vec<VoterId>, u64),
-    /// The first version of the partition table in which this leader has seen that the cluster has had three members.
+    /// The first table version in which this leader saw `ever_three` set.
     three_since: Option<TableVersion>,
     /// Since when each voter has not answered this leader.
     absent_us: BTreeMap<VoterId, u64>,
@@ -55,8 +55,8 @@ impl Node {
         }
     }
 
-    /// The process that Raft's messages for a voter go to, and that alone may send messages in its name. The process of a
-    /// stale directory never is one.
+    /// The process that receives Raft messages for `voter`, and the only one that may send them in its name. A process
+    /// whose directory is refused as stale is never chosen.
     pub fn process_of(&self, voter: VoterId) -> NodeId {
         if voter == self.voting.me {
             return self.facts.me;
@@ -64,7 +64,7 @@ impl Node {
         let holders = self.linked_directories().filter(|(_, other)| {
             !other.is_refused() && other.store.is_some_and(|store| store.voter == voter)
         });
-        // The link to an earlier process lasts a while after its end.
+        // Prefer the newest link, because a link outlives its process for a while.
         let latest = holders.max_by_key(|&(node, _)| self.peers.get(node).map(|peer| peer.linked_us));
         latest.map_or(voter.first_process(), |(node, _)| node)
     }
@@ -73,8 +73,8 @@ impl Node {
         self.facts.table.member_of(voter).map_or(voter.first_process(), |member| member.node)
     }
 
-    /// Lets the Raft log of this node take part in an incarnation that is at this level, and in no other. Below level 4, the
-    /// other members only know this node by its process id.
+    /// Makes this node's Raft log take part in `incarnation`, which is at `level`, and in no other. Below level 4, the
+    /// node votes under its process id, because the other members only know it by that.
     pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
         if level < Level::DURABLE && incarnation.0 != 0 {
             self.voting.me = self.facts.me.as_voter();
@@ -90,7 +90,7 @@ impl Node {
         self.follow_leader(now);
     }
 
-    /// Acts on the leader and the voters that Raft has reported, if they are of the incarnation in force.
+    /// Acts on the leader and the voters that Raft has reported, if they belong to the current incarnation.
     pub(in crate::engine) fn follow_leader(&mut self, now: Now) {
         self.map_voters(now);
         let (me, Leadership { incarnation, term, leader, .. }) = (self.facts.me, &self.voting.told);
@@ -100,7 +100,7 @@ impl Node {
         // If this node was elected, that overrides the leader that others have reported.
         if leading || (leader.is_some() && term >= self.peers.term) {
             if self.peers.leader != leader && self.leaving {
-                // It has to know at once.
+                // Tell the new leader at once that this node is leaving.
                 self.last_report_us = 0;
             }
             self.peers.term = term;
@@ -126,7 +126,7 @@ impl Node {
         }
     }
 
-    /// Finds the members behind the voter ids, after either has changed.
+    /// Maps the voter ids to members again, after the voters or the members have changed.
     pub(super) fn map_voters(&mut self, now: Now) {
         let told = &self.voting.told;
         let none = Voters::default();
@@ -137,8 +137,9 @@ impl Node {
         self.controller.set_voters(now, self.voting.voters.all());
     }
 
-    /// Whether a member may still believe that the cluster is a pair, and take over. Until that is excluded, the only voter
-    /// stays the only one: after a restart it waits for all members, which a majority of three voters would not.
+    /// Whether a member may still believe that the cluster has two nodes, and so might take over. Until that is ruled
+    /// out, no voters are added: a sole voter waits for all members after a restart, but a majority of three voters
+    /// would not.
     fn may_be_taken_over(&mut self) -> bool {
         let table = &self.facts.table;
         if !table.ever_three || table.stores.of.is_empty() {
@@ -157,7 +158,7 @@ impl Node {
         if !self.leading || self.controller.holds_back() || table.voter_of(me) != self.voting.me {
             return;
         }
-        // The leader first: if a voter has to go, it is another one.
+        // Put the leader first, so that it is not the voter that gets dropped.
         let mut current = self.voting.voters.all();
         current.sort_by_key(|&node| node != me);
         if current.len() == 1 && self.stop.is_none() && !self.leaving && self.may_be_taken_over() {
@@ -165,7 +166,8 @@ impl Node {
         }
         // A node that died a moment ago is still linked: a set of voters must not depend on it.
         let lately_us = now_us.saturating_sub(self.facts.config.peers.lease_us);
-        // The only voter has no other that could lead in its place. While it is being replaced, there are two.
+        // A stopping leader hands its vote over if it is the only voter, because no other could lead in its place.
+        // There are two voters while that change is in progress.
         let stays = self.stop.is_none() || current.len() > 2;
         let mut absent_us = std::mem::take(&mut self.voting.absent_us);
         let alive = |node: NodeId| {

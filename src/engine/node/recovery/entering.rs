@@ -1,4 +1,5 @@
-//! How a node that has returned gets into its cluster, and whether it gives up data then.
+//! The last steps of recovery: a returned node that was elected admits itself, and a node that enters a cluster checks
+//! whether it must set its data aside.
 
 use super::roll_call::RollCall;
 use super::{Phase, Recovery};
@@ -19,7 +20,8 @@ impl Node {
         let Recovery { home, latest: table, .. } = self.recovery.as_ref()?;
         let (table, incarnation) = (table.clone(), home.table.incarnation);
         let running: Vec<NodeId> = self.linked_in(incarnation);
-        // Members that kept running have the cluster's time. Without them, it continues as the directory has it.
+        // Adopt the time of the members that kept running. If there are none, continue the time stored in the
+        // directory.
         if running.is_empty() {
             self.time.resume(now, incarnation, home.ahead_ms, home.latest_ms);
         } else if !self.time.join(now, incarnation) {
@@ -27,9 +29,10 @@ impl Node {
             return None;
         }
         self.facts.now = self.time.read(now);
-        // The entry that raised the level may have been in the log of another voter only.
+        // Raise the level again, because the original entry may only have been in another voter's log.
         let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
-        // All at once: while a dead primary counted as live, its in-sync replicas would be removed one by one.
+        // Mark all absent members down in one entry. While a dead primary counted as live, its in-sync replicas would
+        // be removed one by one.
         let gone = table.live_members().map(|member| member.node).filter(|&node| !self.has_checked(node));
         let earlier = self.processes().iter().copied().filter(|node| !table.members.contains_key(node));
         let gone = gone.chain(earlier).filter(|&node| node != self.facts.me);
@@ -37,7 +40,7 @@ impl Node {
         entry.push(TableChange::Enter(self.member.clone(), self.voter()));
         let is_own = |node: &NodeId| self.processes().contains(node);
         if table.live_members().all(|member| is_own(&member.node)) {
-            // No other node has a say in partitions that only this directory has.
+            // Partitions whose only replica is in this directory can return at once, without asking other nodes.
             let is_only_here = |held: &Assignment| {
                 held.epoch > Epoch(0) && held.former.is_empty() && held.ack_set().all(|node| is_own(&node))
             };
@@ -56,8 +59,8 @@ impl Node {
         Some(Phase::Entering { until_us: now.mono_us + PROPOSAL_US })
     }
 
-    /// The first partition table of a cluster is about to come into force. If this node has returned, and the cluster may lack
-    /// writes that its directory has, returns the directory's incarnation and the cause.
+    /// Ends recovery, just before the cluster's first table is installed. If the cluster may lack writes that this
+    /// node's directory has, returns the directory's incarnation and the reason.
     pub(in crate::engine) fn has_entered(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
         let recovery = self.recovery.take();
         self.reunion = Default::default();
@@ -87,8 +90,8 @@ impl Node {
             .then_some((home.table.incarnation, cause))
     }
 
-    /// A node that has returned notes the members at whose address another process answers. The driver has reported them
-    /// before this node was in the cluster, and doesn't report them again.
+    /// After recovery, finds the members at whose address another process answers. The driver reported them before this
+    /// node was in the cluster, and doesn't report them again.
     pub(in crate::engine) fn look_for_replaced(&mut self, now: Now) {
         if self.directories.own().is_none_or(|(own, _)| own.incarnation.0 == 0) {
             return;

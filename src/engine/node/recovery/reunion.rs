@@ -1,13 +1,14 @@
-//! Beginning a new incarnation where Raft can't continue the old one.
+//! Starts a new incarnation after a restart, in cases where Raft can't continue the old one.
 //!
-//! That is so below level 4, where no node uses its Raft log after a restart, and in a cluster of one or two nodes whose only
-//! voter has lost its log. The rule is conservative: *every member that the newest partition table lists as live must be
-//! there*, running or with its directory. Then none of them can have acted by a newer table. Nothing is inferred about absent
-//! members; only an operator can give them up.
+//! This happens below level 4, where no node uses its Raft log after a restart, and in a cluster of one or two nodes
+//! whose only voter has lost its log. The rule is conservative: *every member that the newest partition table lists as
+//! live must be present*, either still running or returned with its directory. Then none of them can have acted on a
+//! newer table. Nothing is inferred about absent members; only an operator can give them up.
 //!
-//! A member that still runs begins the incarnation, since it has its replicas in memory. Otherwise the node with the newest
-//! table does. It first asks the nodes that have returned ([`Message::Unite`]), as version 0.1.1 does. They write their
-//! consent to their journals, and only start or accept higher incarnations afterwards.
+//! The node that starts the incarnation is its *founder*. A member that kept running is preferred, since it has its
+//! replicas in memory. Otherwise the node with the newest table is the founder. It first asks the returned nodes for
+//! their consent ([`Message::Unite`]), as version 0.1.1 does. They write their consent to their journals, and only
+//! start or accept higher incarnations afterwards.
 
 use super::roll_call::RollCall;
 use super::{ASKING_US, PATIENCE_US, Phase, Recovery};
@@ -24,11 +25,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A consent is of use for this long after the founder has asked.
+/// A consent is valid for this long after the founder asked for it.
 const AGREED_US: u64 = 1_000_000;
-/// A node that has consented waits this long for the founder, before it consents to another or becomes one.
+/// A node that has consented waits this long for the founder, before it consents to another founder or becomes one.
 const BACKED_US: u64 = 5_000_000;
-/// Forming the next incarnation takes no longer.
+/// How long forming the next incarnation may take before the node goes back to waiting.
 const FORMING_US: u64 = 5_000_000;
 
 /// The consents between a founder and the nodes that have returned.
@@ -42,7 +43,7 @@ pub struct Reunion {
     backs: Option<(NodeId, u64)>,
 }
 
-/// Whether a cluster has a single voter, as it has at most two nodes.
+/// Whether the cluster is small enough to have a single voter, which normally means at most two nodes.
 fn is_small(table: &Table) -> bool {
     let nodes: BTreeSet<VoterId> = table.members.keys().map(|&node| table.voter_of(node)).collect();
     match table.level >= Level::DURABLE {
@@ -52,7 +53,8 @@ fn is_small(table: &Table) -> bool {
 }
 
 impl Node {
-    /// Begins the next incarnation, if Raft can't continue the directory's, everybody is there, and it is this node's turn.
+    /// Starts the next incarnation if Raft can't continue the directory's incarnation, all members are present, and
+    /// this node is first in line to be the founder.
     pub(super) fn try_reunion(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
         let recovery = self.recovery.as_ref()?;
         let table = &recovery.latest;
@@ -64,7 +66,8 @@ impl Node {
             false if guesses && table.ever_three && roll.absent().count() == 1 => {
                 recovery.has_lasted(now, PATIENCE_US)
             }
-            // Members without directories were restarted, too. A majority of them may have admitted others, though.
+            // Members without directories may have been restarted and lost. They must be a minority, because a majority
+            // could have admitted other members.
             false => {
                 let are_few = roll.lost.len() == roll.without_directory && roll.lost.len() <= roll.present;
                 roll.missing.is_empty() && (is_small(table) || are_few)
@@ -84,7 +87,8 @@ impl Node {
         self.found(now, incarnation, false)
     }
 
-    /// Whether no node of a small cluster can be elected, because a Raft log is gone and no other has the only vote.
+    /// Whether a small cluster can't elect a leader, because a Raft log is lost and no remaining log belongs to the
+    /// only voter.
     fn lacks_voter(&self, recovery: &Recovery, roll: &RollCall) -> bool {
         let others = self
             .other_returned()
@@ -112,7 +116,8 @@ impl Node {
         self.peers.get(first)?.quic
     }
 
-    /// Begins an incarnation from the directory's table. If members are given up, writes don't need copies on them.
+    /// Starts `incarnation` from the directory's table. If members `are_given_up`, writes no longer need replicas on
+    /// them.
     fn found(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
         let Recovery { home, latest, .. } = self.recovery.as_ref()?;
         let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
@@ -138,13 +143,13 @@ impl Node {
     /// returning.
     pub(in crate::engine) fn continue_without_missing(&mut self) -> Option<Result<usize, LossRefusal>> {
         let (now, recovery) = (self.facts.now, self.recovery.as_ref()?);
-        // A member that still runs has its copies in memory: it decides, and keeps them.
+        // A member that kept running has its replicas in memory. It must be the one to decide, so that it keeps them.
         let running = self.linked_members().find(|&(_, stated)| recovery.home.is_in(stated));
         let running = running.and_then(|(node, _)| self.peers.get(node)?.quic);
         let elects = self.is_durable(&recovery.latest)
             && self.has_voters(recovery)
             && (recovery.phase == Phase::Voting && !recovery.has_lasted(now, PATIENCE_US));
-        // At first, the node may not have found those yet that run.
+        // Just after its start, this node may not have discovered the running members yet.
         if !recovery.has_lasted(now, ASKING_US)
             || elects
             || !matches!(recovery.phase, Phase::Waiting | Phase::Voting)
@@ -156,7 +161,7 @@ impl Node {
         }
         let missing = self.roll_call(now, recovery).absent().count();
         tracing::warn!(missing, "an operator accepted the loss of the members that have not returned");
-        // If one of them returns and continues the cluster before it finds this node, the later incarnation counts.
+        // If a missing member returns and restarts the cluster before it finds this node, the higher incarnation wins.
         let incarnation =
             self.directories.latest_promised(self.former_incarnation()).decided_by(self.facts.me);
         let phase = self.found(now, incarnation, missing > 0)?;
@@ -164,8 +169,9 @@ impl Node {
         Some(Ok(missing))
     }
 
-    /// Below level 4: too few members run to elect a leader, and all others have returned. One of those that run begins the
-    /// next incarnation, and admits them. Returns whether that is the way to continue, now or soon.
+    /// Below level 4, handles the case that too few members kept running to elect a leader and all others have
+    /// returned. A running member starts the next incarnation and admits them. Returns whether such a reunion has begun
+    /// or is pending.
     pub(in crate::engine) fn tick_reunion(&mut self, now: Now) -> bool {
         let table = self.facts.table.clone();
         if !self.lacks_leader() || self.is_durable(&table) {
@@ -178,12 +184,13 @@ impl Node {
                 Some((node, _)) if table.members.contains_key(&node) => {}
                 Some((node, _)) => drop(returned.insert(node)),
                 None if self.processes().contains(&process) => {}
-                // It had no directory, and was restarted.
+                // The member had no directory, and was restarted.
                 None if self.replaced.contains(&process) && !self.may_return(process) => {}
                 None => return false,
             }
         }
-        // Members that were down may have returned, too. Those of 0.1.0 would drop their replicas in a new incarnation.
+        // Include returned members that the table lists as down. Don't proceed if a member runs 0.1.0, which would drop
+        // its replicas in a new incarnation.
         let waiting = self
             .other_returned()
             .filter(|(_, returned)| returned.incarnation.same_lineage(table.incarnation));
@@ -216,8 +223,8 @@ impl Node {
         true
     }
 
-    /// The partition table in this node's directory, if a member of that cluster lacks it. From level 4 on it may have
-    /// entries that are not committed, and only Raft hands tables on.
+    /// The table in this returning node's directory, if a member at `incarnation` and `version` lacks it. Always `None`
+    /// from level 4 on, where the table may contain uncommitted entries and only Raft distributes tables.
     pub(in crate::engine) fn table_lacked(
         &self,
         incarnation: Incarnation,
@@ -229,8 +236,8 @@ impl Node {
             .then(|| table.clone())
     }
 
-    /// The next incarnation, if these nodes, which have returned, have just consented that this one begins it. If not, they
-    /// are asked.
+    /// Returns the next incarnation if all `returned` nodes have recently consented to this node starting it. Otherwise
+    /// asks them, and returns `None`.
     fn unites_with(&mut self, now: Now, returned: &BTreeSet<NodeId>) -> Option<Incarnation> {
         let former = self.former_incarnation();
         let latest = self.directories.latest_promised(former);
@@ -252,7 +259,7 @@ impl Node {
         None
     }
 
-    /// A node that has returned consents that this one begins an incarnation.
+    /// Records a returned node's consent to this node starting `incarnation`.
     pub(in crate::engine) fn agreed_to_unite(
         &mut self,
         from: NodeId,
@@ -264,8 +271,8 @@ impl Node {
         }
     }
 
-    /// Another node asks this one, which has returned, whether it may begin an incarnation. Returns whether this node
-    /// consents, which has to be in the journal before the answer is sent.
+    /// Handles another node's request for consent to start `incarnation`. Returns whether this node consents. The
+    /// consent must be in the journal before the answer is sent.
     pub(in crate::engine) fn asked_to_unite(
         &mut self,
         from: NodeId,
@@ -274,7 +281,7 @@ impl Node {
     ) -> bool {
         let Some(stated) = self.peers.get(from).and_then(|peer| peer.stated) else { return false };
         let is_founder = match &self.recovery {
-            // A new node has no say, and version 0.1.1 asks it all the same.
+            // A new node's consent doesn't matter, but version 0.1.1 asks for it anyway.
             None => self.facts.table.incarnation.0 == 0,
             Some(Recovery { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
             Some(recovery) if stated.0 != 0 => recovery.home.is_in(stated),
@@ -289,7 +296,7 @@ impl Node {
             return false;
         }
         if !self.directories.promise(incarnation) {
-            // It has to propose a later one.
+            // Announce this node's promise, so that the founder proposes a higher incarnation.
             self.tell_directory(from);
             return false;
         }

@@ -1,5 +1,5 @@
-//! Which members of the directory's partition table are there. Members are recognised by their directories, never by their
-//! addresses.
+//! Determines which members of the directory's partition table are present. Members are recognized by their
+//! directories, never by their addresses.
 
 use super::Recovery;
 use crate::engine::ids::{Incarnation, NodeId};
@@ -9,12 +9,13 @@ use crate::engine::node::directories::{Returned, Store};
 use crate::engine::table::{Member, Table};
 use crate::engine::time::Now;
 
-/// After a new, empty directory has appeared at a member's address, the member's own may still return elsewhere for this long.
+/// When a new, empty directory appears at a member's address, wait this long for the member's real directory to return
+/// elsewhere.
 const EMPTIED_US: u64 = 8_000_000;
-/// The same if the empty directory is not new, so that its node may have come from another address.
+/// Like `EMPTIED_US`, for an empty directory that is not new, so that its node may have moved from another address.
 const DISPLACED_US: u64 = 30_000_000;
 
-/// The other members of a table, by whether they are there.
+/// The other members of a table, grouped by whether they are present.
 #[derive(Debug, Default)]
 pub(super) struct RollCall {
     /// How many members run, or have returned with their directories, and have checked this node's directory.
@@ -30,7 +31,7 @@ pub(super) struct RollCall {
 }
 
 impl RollCall {
-    /// The live members whose data is not there.
+    /// The live members whose data is unavailable: the missing and the lost ones.
     pub fn absent(&self) -> impl Iterator<Item = NodeId> {
         self.missing.iter().chain(&self.lost).copied()
     }
@@ -70,7 +71,7 @@ impl Node {
         roll
     }
 
-    /// The fault of [`Mutant::CountAddresses`].
+    /// Used only to inject the bug [`Mutant::CountAddresses`], which recognizes members by address.
     fn had_address(&self, table: &Table, member: &Member) -> bool {
         let mut own = self.processes().iter().filter_map(|process| table.members.get(process));
         member.quic == self.member.quic || own.any(|own| own.quic == member.quic)
@@ -105,7 +106,8 @@ impl Node {
                     let patience_us = if returned.processes.is_empty() { EMPTIED_US } else { DISPLACED_US };
                     is_at_address && is_out && has_stayed(patience_us)
                 }
-                // A copy with a newer table than this node's may be the latest state: only an operator can tell.
+                // A copied directory with a newer table than this node's may hold the latest state. Only an operator
+                // can tell.
                 incarnation => {
                     let was_member = other.store.is_some_and(|store| store.former == Some(voter));
                     returned.is_void()
@@ -124,7 +126,8 @@ impl Node {
         Fate::Unknown
     }
 
-    /// The linked nodes that have returned with a directory that speaks for a member, and are in no cluster at the moment.
+    /// The linked nodes that are in no cluster yet, and have returned with a member's directory that is neither a copy
+    /// nor stale.
     pub(super) fn other_returned(&self) -> impl Iterator<Item = (NodeId, &Returned)> {
         let is_out = |node| self.peers.get(node).is_some_and(|peer| peer.stated == Some(Incarnation(0)));
         let others =

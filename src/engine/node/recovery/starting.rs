@@ -11,7 +11,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// What the Raft log in a data directory has.
+/// The contents of the Raft log in a data directory.
 #[derive(Clone, Debug, Default)]
 pub struct StoredLog {
     /// The voter id that it belongs to.
@@ -26,10 +26,10 @@ pub struct StoredLog {
     pub writes: u64,
 }
 
-/// The cluster in the data directory.
+/// What the data directory records about the node's cluster.
 #[derive(Debug)]
 pub struct Home {
-    /// The newest partition table, of the journal or of the Raft log.
+    /// The newest partition table in the journal or the Raft log.
     pub table: Arc<Table>,
     /// The Raft log, if the node may use it.
     pub log: Option<StoredLog>,
@@ -41,7 +41,7 @@ pub struct Home {
     pub ahead_ms: i64,
     /// The cluster's time at the latest write.
     pub latest_ms: u64,
-    /// How far the directory reaches.
+    /// How far the directory's journal reaches.
     pub standing: Standing,
     /// Whether the directory is a copy or stale.
     pub is_copy: bool,
@@ -59,13 +59,13 @@ impl Home {
         })
     }
 
-    /// Whether the cluster is there, if it has members of this incarnation.
+    /// Whether `incarnation` is the directory's incarnation, or a later one of the same cluster.
     pub(super) fn is_in(&self, incarnation: Incarnation) -> bool {
         self.compare(incarnation).is_some_and(|order| order != Ordering::Less)
     }
 
-    /// How another incarnation compares with this one: it is earlier, the same or later. `None` if it is of another
-    /// cluster.
+    /// Whether `other` is earlier than, the same as, or later than the directory's incarnation. `None` if `other`
+    /// belongs to another cluster.
     pub(super) fn compare(&self, other: Incarnation) -> Option<Ordering> {
         let own = self.table.incarnation;
         if own.same_lineage(other) {
@@ -77,7 +77,8 @@ impl Home {
     }
 }
 
-/// Drops the oldest processes beyond the limit, except those that `table` lists: the others know the directory by them.
+/// Drops the oldest processes beyond `PROCESSES_MAX`. Keeps those that `table` lists, because other nodes recognize the
+/// directory by them.
 fn bounded(mut processes: Vec<NodeId>, table: Option<&Table>) -> Vec<NodeId> {
     let mut surplus = processes.len().saturating_sub(PROCESSES_MAX);
     processes.retain(|process| {
@@ -90,7 +91,7 @@ fn bounded(mut processes: Vec<NodeId>, table: Option<&Table>) -> Vec<NodeId> {
 }
 
 impl Node {
-    /// The data directory has a cluster, which these earlier processes were in.
+    /// Starts recovery from a data directory that holds a cluster. `processes` are the directory's earlier processes.
     pub(in crate::engine) fn returns(&mut self, home: Home, mut processes: Vec<NodeId>) {
         let (table, quic) = (home.table.clone(), self.member.quic);
         if home.is_copy {
@@ -141,7 +142,7 @@ impl Node {
         self.tick_recovery(now);
     }
 
-    /// This node has a data directory without a cluster, which these processes have used.
+    /// Starts with a data directory that holds no cluster. `processes` are the directory's earlier processes.
     pub(in crate::engine) fn begins_folder(&mut self, processes: Vec<NodeId>, standing: Standing) {
         let returned =
             Returned { is_whole: true, processes: bounded(processes, None), ..Returned::default() };
