@@ -12,13 +12,14 @@ pub struct EngineConfig {
     pub peers: PeerConfig,
     /// Key and value sizes that this node accepts as primary.
     pub limits: Limits,
-    /// Maximum memory for entries in bytes, backups included; 0 is no limit.
+    /// Maximum memory for entries in bytes, including the replicas that this node is not the primary of; 0 is no limit.
     pub bytes_max: u64,
     /// Which entries are evicted when the limit is reached.
     pub eviction: Eviction,
-    /// How long an operation waits for a primary, a copy or a handover.
+    /// How long an operation waits for a primary, for enough replicas or for the end of a handover.
     pub op_timeout_us: u64,
-    /// The same timeout at a node that has lost the majority: its client may reach another node.
+    /// Replaces `op_timeout_us` on a node that has lost the quorum, because its client may be able to reach another
+    /// node.
     pub minority_timeout_us: u64,
     /// Maximum bytes of unacknowledged records of one partition; beyond it, writes wait.
     pub tail_bytes_max: usize,
@@ -30,7 +31,8 @@ pub struct EngineConfig {
     pub resend_us: u64,
     /// A follower that lacks records for this long is reported to the controller.
     pub lag_us_max: u64,
-    /// So is a follower that this node has no link to for this long, if the controller is linked.
+    /// A follower whose link to this node has been down for this long is also reported, if the link to the controller
+    /// is up.
     pub unlinked_us_max: u64,
     /// Bytes of one snapshot chunk.
     pub chunk_bytes: usize,
@@ -40,30 +42,30 @@ pub struct EngineConfig {
     pub snapshot_bytes_per_s: u64,
     /// A snapshot without progress for this long starts over.
     pub snapshot_timeout_us: u64,
-    /// A handover that takes longer is withdrawn.
+    /// A handover that takes longer than this is cancelled.
     pub handover_us_max: u64,
     /// Time between two comparisons of digests.
     pub digest_period_us: u64,
     /// Maximum number of parked and forwarded operations; further ones are refused.
     pub waiting_max: usize,
-    /// Maximum number of expired entries deleted at a time, in all the partitions whose turn it is.
+    /// Maximum number of expired entries that one sweep deletes, summed over all partitions that it visits.
     pub sweep_budget: usize,
     /// Whether the node's data is kept in a [journal](super::journal).
     pub keeps_journal: bool,
-    /// The data of a member with a data folder is copied elsewhere once the member has been down for this long.
+    /// If a member with a data directory has been down for this long, its replicas are rebuilt on other nodes.
     pub rebuild_after_us: u64,
-    /// Keeps the cluster at its level, so that earlier builds may return.
+    /// Keeps the cluster at its current level, so that nodes can still be rolled back to earlier builds.
     pub holds_level: bool,
-    /// The level is raised once all members have supported the next one for this long: a node that is restarted in
-    /// between may come back as the earlier build.
+    /// The level is raised once all members have supported the next level for this long. Until then, a node can be
+    /// restarted with the earlier build.
     pub level_after_us: u64,
     /// Number of lanes: groups of partitions that different threads may work on at the same time. Drivers have one
     /// thread and one lane; the simulator has up to four lanes.
     pub lanes: usize,
-    /// Maximum delay between the first and the last lane that gets a new partition table; 0 where one thread gives it
-    /// to all at once.
+    /// Maximum delay between the first and the last lane that receives a new partition table. It is 0 if one thread
+    /// installs the table in all lanes at once.
     pub lane_lag_us_max: u64,
-    /// A bug put in on purpose; none without the feature `mutants`.
+    /// A bug that is injected on purpose to check the tests. Without the feature `mutants` there is none.
     pub mutation: Mutation,
 }
 

@@ -1,12 +1,12 @@
 //! The engine of one node: it takes all events as inputs, and returns all actions for the driver as [`Output`].
 //!
-//! It passes each input on to the [`Node`] or to the [lane](super::lane) of a partition, and carries values between
-//! them. Its code is in `interface/`, one job per file.
+//! The engine passes each input to the [`Node`] or to the [lane](super::lane) that holds the affected partition, and
+//! carries values between the node and the lanes. Most of its methods are in `interface/`, with one topic per file.
 //!
-//! Call order, for drivers and the simulator: any number of inputs ([`Engine::frame`],
-//! [`Engine::submit`], …), then [`Engine::flush`], then [`Engine::poll`] until it is empty.
-//! [`Engine::tick`] is due at [`Engine::next_wake_us`] at the latest. Read `now` *after* the input that it comes with
-//! was received: the lease check of a read relies on it.
+//! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
+//! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
+//! [`Engine::next_wake_us`]. The `now` of an input must be read *after* that input was received, because the lease
+//! check for reads relies on it.
 
 mod availability;
 mod compacting;
@@ -54,11 +54,11 @@ pub enum Output {
     Send(NodeId, Class, Bytes),
     /// Send a gossip datagram.
     Datagram(NodeId, SocketAddr, Bytes),
-    /// An operation is answered.
+    /// Pass the reply of a pending operation to its client.
     Complete(Ticket, ReplyBytes),
-    /// A message for the connection of this number, which subscribes to it.
+    /// Deliver a published message to the subscribed connection with this number.
     Deliver(u64, Arc<Delivery>),
-    /// A member was unreachable: messages for the connection of this number may have been lost until now.
+    /// A member was unreachable, so the subscribed connection with this number may have missed messages up to now.
     MayHaveMissed(u64),
     /// Propose an entry to the Raft log (only while leading).
     Propose(TableEntry),
@@ -70,18 +70,18 @@ pub enum Output {
     Voters(Vec<VoterId>),
     /// Start a Raft log with this node as the only voter, from this partition table; drop any earlier log.
     Form(Box<Table>),
-    /// Take part in Raft under this voter id, and only in the group of this incarnation; 0 means none yet. Leave any other
-    /// group for good. A data directory's Raft log is resumed if it has this voter id, and emptied if not. A node with a
-    /// directory takes no part in Raft before the first of these orders.
+    /// Take part in Raft under this voter id, and only in the Raft group of this incarnation (0 means no group yet).
+    /// Leave any other group permanently. The Raft log in the data directory is resumed if it has this voter id, and is
+    /// emptied otherwise. A node with a data directory takes no part in Raft before the first `JoinLog`.
     JoinLog(VoterId, Incarnation),
     /// The partition table changed.
     TableChanged,
     /// This node has left: the partition table no longer names it.
     Left,
-    /// This other node uses a copy of the same data folder. This node must end.
+    /// The given node uses a copy of this node's data directory. This process must exit.
     Twin(NodeId),
-    /// This node continued alone with a data directory that a peer has now found stale. It must end; the next process joins
-    /// as a new node.
+    /// This node continued alone with a data directory that a peer has now found to be stale. This process must exit,
+    /// and the next process joins as a new node.
     Stale,
     /// The other members have removed this node while it was unreachable. Its id is never used again: only a new
     /// process can join.
@@ -96,18 +96,20 @@ pub struct Engine {
     installing: Option<Installation>,
     tick_us: u64,
     last_slow_us: u64,
-    /// The journal of the data folder, while it is being read and until its copies are in the partitions.
+    /// The state replayed from the journal. It exists from the start of the replay until its replicas have been moved
+    /// into the partitions.
     replay: Option<Box<Replay>>,
     rewriting: Rewriting,
-    /// Data that was given up, until the driver has set it aside.
+    /// Describes data that this node has discarded, until the driver fetches it in order to set the journal aside.
     giving_way: Option<GivingWay>,
-    /// Copies from other nodes that were written to the journal: after which position, and by which attempt they came.
+    /// Replicas that were received from other nodes and written to the journal, but are not synced yet. Each item has
+    /// the journal position before the last write, the partition, and the snapshot attempt that built the replica.
     written: Vec<(Position, PartitionId, u64)>,
-    /// How far the cluster's time was ahead of the machine's wall clock when that was last written.
+    /// The offset of the cluster's time from the machine's wall clock, as last written to the journal.
     journaled_ahead_ms: i64,
-    /// Whether nothing was due before the next slow tick at the last check.
+    /// True if the last check found no work due before the next slow tick.
     at_rest: bool,
-    /// Buffer for a reply that is sent elsewhere.
+    /// A reusable buffer for the replies of forwarded and parked operations.
     scratch: Vec<u8>,
 }
 
@@ -115,7 +117,7 @@ const CANNOT_WAIT: &str =
     "ERR No command can wait for a key until all nodes of the cluster run ringdove 0.1.1 or later";
 const TICK_US: u64 = 20_000;
 const SLOW_TICK_US: u64 = 100_000;
-/// Time between two ticks of a single node at rest.
+/// Time between two ticks of a node that is alone and idle.
 const REST_TICK_US: u64 = 250_000;
 
 impl Engine {
@@ -139,7 +141,7 @@ impl Engine {
 
     // ---- Between the node and its lanes ----
 
-    /// Sends the lanes the facts that have changed.
+    /// Updates the lanes' view of the node (`Facts`) and of its peers, if either has changed.
     #[inline(always)]
     fn inform(&mut self) {
         if self.node.has_news || self.node.peers.has_news() {
@@ -161,7 +163,7 @@ impl Engine {
         }
     }
 
-    /// A partition, and the state that it shares with others of its lane. The lane gets changed facts first.
+    /// Returns a partition and the shared state of its lane, after updating the lanes' facts.
     #[inline(always)]
     fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
         self.inform();
@@ -170,7 +172,7 @@ impl Engine {
         Some((partition, lane))
     }
 
-    /// The lanes, to be entered one after the other.
+    /// Returns all lanes, after updating their facts and their time.
     fn lanes(&mut self) -> &mut Lanes {
         self.inform();
         let now = self.node.facts.now;
@@ -178,8 +180,8 @@ impl Engine {
         &mut self.lanes
     }
 
-    /// Collects the output of the lanes. Where lanes may be busy, it doesn't wait for them: the rest is collected
-    /// later.
+    /// Collects the output of the lanes. If `lane_lag_us_max` is not 0, some lanes are treated as busy and skipped, and
+    /// a later call collects their output.
     fn collect(&mut self) {
         let Node { facts, .. } = &self.node;
         let (is_prompt, turn) = (facts.config.lane_lag_us_max == 0, facts.now.mono_us >> 9);
@@ -203,13 +205,13 @@ impl Engine {
     /// The link to a peer came up.
     pub fn link_up(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
         self.node.facts.now = now;
-        // Output that waits in the lanes is for the previous link.
+        // Any output that is still queued in the lanes was meant for the previous link.
         self.collect_all();
         let node = &mut self.node;
         if node.peers.get(peer).is_some() {
             node.may_have_missed();
         }
-        // The peer is alive, even if another process was found at its address: two nodes may report the same one.
+        // The peer is alive, even if another process was found at its address: two nodes may report the same address.
         node.replaced.remove(&peer);
         node.peers.link_up(peer, now.mono_us);
         node.peers.met(peer, quic);
@@ -269,7 +271,7 @@ impl Engine {
         self.install(table.clone());
         // A leader that enters an incarnation has just started its controller with this table.
         if self.node.leading && [before.incarnation, self.node.facts.table.incarnation] == [incarnation; 2] {
-            // Before the controller decides again, and though some lanes may not have the table yet.
+            // This must happen before the controller's next decision, even if some lanes don't have the table yet.
             self.node.drop_outdated_joins(before.level, table.level);
             self.node.controller.table_applied(now, table.clone());
             self.node.push_table(Some(&before), &table);
@@ -280,7 +282,7 @@ impl Engine {
     /// The Raft leader and the voters, as this node's Raft instance reports them.
     pub fn leadership(&mut self, now: Now, leadership: Leadership) {
         self.node.facts.now = now;
-        // A new leader begins with the latest table, which is not sent to it again.
+        // A new leader must start from the latest table, which it will not receive again.
         self.finish_installing();
         self.node.leadership(now, leadership);
         self.node.tick_recovery(now);
@@ -289,7 +291,8 @@ impl Engine {
 
     /// Runs an operation of a local client, here or at its primary.
     ///
-    /// `Done`, `Failed`: the reply was appended to `out`. `Pending`: it comes as [`Output::Complete`].
+    /// If the result is `Done` or `Failed`, the reply has been appended to `out`. If it is `Pending`, the reply arrives
+    /// later as [`Output::Complete`].
     #[inline(always)]
     pub fn submit(&mut self, now: Now, ticket: Ticket, op: &Op<'_>, out: &mut Vec<u8>) -> Submitted {
         self.node.facts.now = now;
@@ -336,14 +339,15 @@ impl Engine {
         Submitted::Pending(0)
     }
 
-    /// The client of this sink is gone: its operations that wait for keys end, wherever they are.
+    /// Cancels the blocked operations (such as `BLPOP`) of the connection `sink`, whose client is gone. This includes
+    /// operations that were forwarded to other nodes.
     pub fn stop_waiting(&mut self, now: Now, sink: u64) {
         self.node.facts.now = now;
         self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Local(ticket) if ticket.sink == sink));
         self.settle();
     }
 
-    /// Ends the operations that wait for keys, of those that are gone.
+    /// Cancels the blocked operations whose reply destination satisfies `is_gone`.
     fn unblock(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) {
         for lane in self.lanes().lanes_mut() {
             lane.each(|partition, state| partition.unblock(state, is_gone));
@@ -356,11 +360,11 @@ impl Engine {
         self.tick_us + if self.at_rest { REST_TICK_US } else { TICK_US }
     }
 
-    /// Time has passed.
+    /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
         self.node.facts.now = now;
         self.tick_us = now.mono_us;
-        // A change of the Raft leader alone doesn't count as news: the lanes get it with this tick.
+        // A change of the Raft leader alone does not set `has_news`, so each tick sets it to update the lanes.
         self.node.has_news = true;
         if self.node.started_us == 0 {
             self.node.started_us = now.mono_us;
@@ -388,7 +392,8 @@ impl Engine {
         self.settle();
     }
 
-    /// Frees a little memory of deleted collections and elements, and of copies that were given up. Returns whether there was any.
+    /// Frees a small part of the memory of deleted collections, deleted elements and discarded replicas. Returns false
+    /// if there was nothing to free.
     pub fn free_some(&mut self) -> bool {
         self.lanes.lanes_mut().iter_mut().any(|lane| lane.free_some())
     }
@@ -399,8 +404,9 @@ impl Engine {
         self.lanes.lanes().iter().any(|lane| lane.has_chunk_due(now.mono_us))
     }
 
-    /// Reads and sends one chunk of a snapshot, if one is due. Returns whether one was. No other input sends chunks: an input may
-    /// make room for hundreds, and requests would wait for all of them.
+    /// Reads and sends one snapshot chunk if one is due, and returns whether it did. No other method sends chunks,
+    /// because a single input can open the window for hundreds of chunks, and client requests would have to wait for
+    /// all of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
         self.node.facts.now = now;
         let was_due = self.has_chunk_due(now) && self.lanes().lanes_mut().iter_mut().any(Lane::send_chunk);
@@ -440,7 +446,7 @@ impl Engine {
 /// The result of an attempt to run an operation.
 pub(super) enum Attempt {
     Answered,
-    /// With an error of the engine itself.
+    /// The engine answered with an error of its own, instead of a reply from the partition.
     Failed(Fate),
     Waiting(usize),
     NotNow(Unavailable),
@@ -452,7 +458,7 @@ pub(super) fn append_error(out: &mut Vec<u8>, error: &str) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Lanes will run on threads of their own.
+/// Checks that the engine is `Send`, because lanes are meant to run on their own threads in the future.
 const _: () = {
     const fn is_send<T: Send>() {}
     is_send::<Engine>();

@@ -1,7 +1,7 @@
-//! The pure core of ringdove.
+//! The core of ringdove: a state machine without I/O. Start reading at `interface.rs`.
 //!
-//! **Architecture Invariant:** nothing below this folder knows tokio, sockets, clocks, threads,
-//! locks or ambient randomness. Time and entropy are arguments; results are values.
+//! **Architecture Invariant:** no code in this directory uses Tokio, sockets, clocks, threads, locks or global random
+//! number generators. It receives time and entropy as arguments, and returns its results as values.
 
 pub mod client_wire;
 pub mod command;

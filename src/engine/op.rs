@@ -1,4 +1,7 @@
-//! Operations: commands that clients send to partitions.
+//! Operations: client commands that are addressed to one partition.
+//!
+//! An `Op` borrows its arguments and is what the engine executes. An `OwnedOp` is the encoded form, which is used to
+//! queue an operation or to forward it to another node. This module also defines the types for replies and outcomes.
 
 use super::command::{self, CommandSpec, Flags};
 use super::database::{Places, Spread};
@@ -33,19 +36,20 @@ pub struct Op<'a> {
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,
-    /// For exactly-once writes.
+    /// The tag by which the primary recognizes a retry of an exactly-once write.
     pub exactly_once: Option<RequestTag>,
-    /// Whether it is an exactly-once write that was sent before, to a node that never reported its outcome.
+    /// True if this is an exactly-once write that was sent before, to a node that never reported its outcome.
     pub may_have_run: bool,
     /// The [`KeyRef::hash`] of its first key, if it is already known.
     pub key_hash: Option<u64>,
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
-    /// Large values that need no copy.
+    /// Large arguments and reply values, which are passed without copying.
     pub long: Option<&'a Long>,
 }
 
-/// The large values of an operation and of its reply, where they need not be copied.
+/// Holds the large arguments of an operation, and at most one large value of its reply, so that they need not be
+/// copied.
 #[derive(Default)]
 pub struct Long {
     args: Vec<LongValue>,
@@ -55,24 +59,25 @@ pub struct Long {
 }
 
 impl Long {
-    /// For an operation with these large values among its arguments.
+    /// Creates a `Long` for an operation that has these large arguments.
     pub fn of(args: Vec<LongValue>) -> Long {
         Long { args, ..Long::default() }
     }
 
-    /// An argument, if it is a large value that can be stored without a copy.
+    /// Returns the `LongValue` behind `arg`, if `arg` is a large argument that can be stored without copying.
     #[inline]
     pub fn value(&self, arg: &[u8]) -> Option<&LongValue> {
         if arg.len() < LONG_BYTES_MIN { None } else { self.args.iter().find(|value| value.is(arg)) }
     }
 
-    /// Sets whether the reply may store a large value here instead of writing it.
+    /// Sets whether the command may store a large reply value here instead of copying it to the output buffer.
     #[inline]
     pub fn open(&self, is_open: bool) {
         self.is_open.set(is_open);
     }
 
-    /// Stores a value of the reply. Returns false if it has to be written instead.
+    /// Stores a large value of the reply. Returns false if that is not allowed, in which case the caller must copy the
+    /// value to the output buffer.
     pub fn leave(&self, splice: impl FnOnce() -> Splice) -> bool {
         let is_open = self.is_open.replace(false);
         if is_open {
@@ -94,17 +99,17 @@ impl std::fmt::Debug for Long {
     }
 }
 
-/// A value to insert between other bytes.
+/// A large value that is to be inserted into a buffer of replies when the buffer is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Splice {
-    /// Number of bytes before it.
+    /// The offset in the buffer at which the value belongs.
     pub at: usize,
     /// The value.
     pub bytes: Bytes,
 }
 
 impl<'a> Op<'a> {
-    /// An operation with defaults for the rest: not exactly-once, its key not hashed, no large values.
+    /// Creates an operation without an exactly-once tag, a precomputed key hash or large values.
     pub fn new(
         spec: &'static CommandSpec,
         partition: PartitionId,
@@ -116,14 +121,14 @@ impl<'a> Op<'a> {
         Op { spec, partition, map, proto, exactly_once, may_have_run, key_hash, args, long }
     }
 
-    /// How long it may wait for its key, in microseconds.
+    /// How long the operation may block, in microseconds; 0 if its command is not a blocking command.
     #[inline]
     pub fn wait_us(&self) -> u64 {
         if self.spec.flags.has(Flags::BLOCKING) { command::wait_ms(self.spec, self.args) * 1_000 } else { 0 }
     }
 
-    /// Bytes of its arguments, for which room is made. This may be much less than the [size](CommandSpec::size) of
-    /// the value that it writes, most of which exists already.
+    /// The total length of the arguments, which is the amount of memory that eviction frees for a write. This may be
+    /// much less than the [size](CommandSpec::size) of the resulting value, most of which may exist already.
     #[inline]
     pub fn bytes(&self) -> usize {
         let mut bytes = 0;
@@ -137,14 +142,14 @@ impl<'a> Op<'a> {
 /// The outcome of an operation that has been answered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Fate {
-    /// Its partition has answered it. The reply is the result, which may be an error of the command itself.
+    /// The partition has answered the operation. The reply is the result, which may be an error of the command itself.
     #[default]
     Answered,
-    /// It did not run, and won't.
+    /// The operation did not run, and never will.
     NotRun(Unavailable),
-    /// It is unknown whether it ran.
+    /// It is unknown whether the operation ran.
     InDoubt,
-    /// It was sent again, and the partition no longer remembers whether it had run before.
+    /// The operation is a retry, and the partition no longer remembers whether an earlier attempt ran.
     Forgotten,
 }
 
@@ -165,7 +170,8 @@ pub const IN_DOUBT: Failure =
 pub const FORGOTTEN: Failure =
     Failure { fate: Fate::Forgotten, error: "INDOUBT The retried request is no longer remembered" };
 
-/// An encoded reply with the fate of its operation. Most are short: they wait without an allocation.
+/// An encoded reply, with the outcome of its operation. Short replies, which are the most common, are stored inline
+/// without an allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplyBytes {
     bytes: SmallVec<[u8; 24]>,
@@ -173,28 +179,28 @@ pub struct ReplyBytes {
 }
 
 impl ReplyBytes {
-    /// An empty reply, to be appended to, of an operation that is answered.
+    /// Creates an empty reply with the outcome `Fate::Answered`.
     #[inline(always)]
     pub fn new() -> ReplyBytes {
         ReplyBytes::default()
     }
 
-    /// The answer of a partition.
+    /// Creates a reply from the answer of a local partition.
     #[inline(always)]
     pub fn from_slice(bytes: &[u8]) -> ReplyBytes {
         ReplyBytes { bytes: SmallVec::from_slice(bytes), fate: Fate::Answered }
     }
 
-    /// A reply from another node, as the answer of one of its partitions.
+    /// Creates a reply from the answer that another node has sent for a forwarded operation.
     pub fn from_node(bytes: &[u8]) -> ReplyBytes {
-        // `ForwardOutcome` has no value for this error of the engine itself, so it is recognized by its text.
+        // `ForwardOutcome` has no variant for `FORGOTTEN`, so that error is recognized by its text.
         let is_forgotten =
             bytes.first() == Some(&b'-') && bytes.trim_ascii_end()[1..] == *FORGOTTEN.error.as_bytes();
         let fate = if is_forgotten { FORGOTTEN.fate } else { Fate::Answered };
         ReplyBytes { bytes: SmallVec::from_slice(bytes), fate }
     }
 
-    /// A reply with a known fate.
+    /// Creates a reply with the given outcome.
     pub fn of(fate: Fate, bytes: Vec<u8>) -> ReplyBytes {
         ReplyBytes { bytes: bytes.into(), fate }
     }
@@ -204,7 +210,7 @@ impl ReplyBytes {
         self.fate
     }
 
-    /// Appends to it.
+    /// Appends bytes to the reply.
     #[inline(always)]
     pub fn extend_from_slice(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
@@ -248,13 +254,13 @@ pub enum Submitted {
     Done,
     /// An error of the engine itself has been appended to the output.
     Failed(Fate),
-    /// The reply will come as a completion of the ticket. This many bytes of it are held in memory already: callers
-    /// that submit one operation after another should count them.
+    /// The reply will arrive later, as a completion of the ticket. The number says how many bytes of the reply are
+    /// already held in memory. Callers that submit many operations in a row should count these bytes.
     Pending(usize),
 }
 
 impl Submitted {
-    /// For an operation whose reply has been appended to the output.
+    /// The result for an operation with this outcome, whose reply has been appended to the output.
     pub fn of(fate: Fate) -> Submitted {
         if fate == Fate::Answered { Submitted::Done } else { Submitted::Failed(fate) }
     }
@@ -283,9 +289,9 @@ const FLAG_EXACTLY_ONCE: u8 = 2;
 const FLAG_WRITES: u8 = 4;
 const FLAG_MAY_HAVE_RUN: u8 = 8;
 const FLAG_RELAY: u8 = 16;
-/// It may wait for a key.
+/// The operation may block until a key is written.
 const FLAG_WAITS: u8 = 32;
-/// Running it again changes nothing more.
+/// The operation is idempotent: running it again has no further effect.
 const FLAG_REPEATABLE: u8 = 64;
 const HEAD: usize = 5;
 const FLAGS_AT: usize = 4;
@@ -304,7 +310,8 @@ pub struct OpenedOp<'a> {
 }
 
 impl OpenedOp<'_> {
-    /// Whether its arguments are complete, and all its keys belong to its partition, one of `count`.
+    /// Whether the operation is valid in a cluster of `count` partitions: no key lacks its value, the partition exists,
+    /// and all keys belong to that partition.
     pub fn fits(&self, count: u16) -> bool {
         let pairs = self.spec.keys.step != 2 || self.args.len() % 2 == 1;
         let spread = Spread { map: self.map, partitions: count };
@@ -312,7 +319,7 @@ impl OpenedOp<'_> {
         pairs && self.partition.0 < count && keys.all(|key| spread.partition(key) == self.partition)
     }
 
-    /// As the operation to run.
+    /// Returns the operation in the form that the engine executes.
     pub fn as_op(&self) -> Op<'_> {
         Op {
             exactly_once: self.exactly_once,
@@ -325,8 +332,8 @@ impl OpenedOp<'_> {
 type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 
 impl OwnedOp {
-    /// Encodes an operation. The map has the name of its database in place of its own number: by the time when the
-    /// operation runs, databases may have been swapped.
+    /// Encodes an operation. The map is encoded as the name of its database instead of its own id, because databases
+    /// may be swapped before the operation runs.
     pub fn new(op: &Op<'_>, places: &Places) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
         let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body);
@@ -359,12 +366,13 @@ impl OwnedOp {
         self.encoded[..2].copy_from_slice(&partition.0.to_le_bytes());
     }
 
-    /// Notes that it was sent to a node that never reported its outcome.
+    /// Records that the operation was sent to a node that never reported its outcome.
     pub fn set_may_have_run(&mut self) {
         self.encoded[FLAGS_AT] |= FLAG_MAY_HAVE_RUN;
     }
 
-    /// Sets whether a receiver that isn't the primary should forward it: the sender has no link to the primary.
+    /// Sets whether a receiver that isn't the primary should forward the operation. A sender asks for this when it has
+    /// no link to the primary.
     pub fn set_relay(&mut self, relay: bool) {
         let others = self.encoded[FLAGS_AT] & !FLAG_RELAY;
         self.encoded[FLAGS_AT] = others | if relay { FLAG_RELAY } else { 0 };
@@ -381,7 +389,7 @@ impl OwnedOp {
 pub struct EncodedOp<'a>(pub &'a [u8]);
 
 impl<'a> EncodedOp<'a> {
-    /// Copies it.
+    /// Copies the bytes into an `OwnedOp`.
     pub fn to_owned(self) -> OwnedOp {
         OwnedOp { encoded: self.0.to_vec() }
     }
@@ -395,7 +403,7 @@ impl<'a> EncodedOp<'a> {
         self.has(FLAG_WRITES)
     }
 
-    /// Whether it may wait for its key.
+    /// Whether the operation may block until a key is written.
     pub fn waits(self) -> bool {
         self.has(FLAG_WAITS)
     }
@@ -410,7 +418,7 @@ impl<'a> EncodedOp<'a> {
         self.has(FLAG_RELAY)
     }
 
-    /// Whether it may be sent again without having an effect twice.
+    /// Whether the operation can be sent again without taking effect twice.
     pub fn may_repeat(self) -> bool {
         self.has(FLAG_EXACTLY_ONCE) || self.has(FLAG_REPEATABLE)
     }
@@ -423,8 +431,8 @@ impl<'a> EncodedOp<'a> {
         }
     }
 
-    /// The partition of its database, if that is kept together, and not in the partition that the operation names: it was
-    /// swapped since.
+    /// Returns the new partition of the operation, if its database is stored in a single partition and has been swapped
+    /// to another one since the operation was encoded.
     #[inline]
     pub fn moved_to(self, table: &Table) -> Option<PartitionId> {
         let name = self.0.get(2..4).map_or(MapId(0), |bytes| MapId(u16::from_le_bytes([bytes[0], bytes[1]])));
@@ -436,7 +444,7 @@ impl<'a> EncodedOp<'a> {
         (partition != self.partition()).then_some(partition)
     }
 
-    /// Its first argument after the name, mostly a key. The rest is not checked.
+    /// The first argument after the command name, which is usually a key. The rest of the operation is not validated.
     pub fn first_key(self, places: &Places) -> Option<KeyRef<'a>> {
         let mut rest = Reader(self.0.get(2..)?);
         let map = places.named(MapId(rest.u16()?));
@@ -450,9 +458,9 @@ impl<'a> EncodedOp<'a> {
         Some(KeyRef::new(map, argument()?))
     }
 
-    /// Decodes it.
+    /// Decodes the operation.
     ///
-    /// `None` when the bytes aren't an operation, or name a command unknown here.
+    /// Returns `None` if the bytes are malformed, or name a command that this node doesn't know.
     pub fn open(self, places: &Places) -> Option<OpenedOp<'a>> {
         let mut rest = Reader(self.0);
         let partition = PartitionId(rest.u16()?);
@@ -469,7 +477,7 @@ impl<'a> EncodedOp<'a> {
             None
         };
         let count = rest.u32()? as usize;
-        // Each argument takes four bytes at least: a false count can't make us reserve more than was sent.
+        // Each argument takes at least four bytes. This check keeps a false count from reserving more than was sent.
         if count == 0 || count > rest.0.len() / 4 {
             return None;
         }
@@ -517,6 +525,6 @@ pub struct Lookup<'a> {
     pub key: (PartitionId, u64),
     /// The name of the element.
     pub name: &'a [u8],
-    /// Where it will probably end, if that is far away in memory.
+    /// The likely position of the element in the collection, if the lookup is expected to miss the cache.
     pub hint: Option<Hint>,
 }

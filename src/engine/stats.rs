@@ -1,4 +1,4 @@
-//! Counters, for metrics and alarms. All since the start of the process.
+//! Counters for metrics and alarms. All of them count from the start of the process.
 
 /// Counters of one engine.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -11,7 +11,7 @@ pub struct Stats {
     pub misses: u64,
     /// Operations forwarded to another primary.
     pub forwarded: u64,
-    /// Operations that had to wait for a route, a copy or a handover.
+    /// Operations that had to wait for a route, for enough replicas or for the end of a handover.
     pub parked: u64,
     /// Operations that were refused, as they could not run before their timeout.
     pub expired_patience: u64,
@@ -53,32 +53,32 @@ pub struct Stats {
     pub invariant_alarms: u64,
     /// Invalid messages of other nodes, by reason.
     pub refused: Refused,
-    /// Writes executed here, acknowledged or not, that the later incarnation joined did not have;
-    /// they are dropped.
+    /// Writes that were executed here, acknowledged or not, and were dropped because this node joined a later
+    /// incarnation that did not have them.
     pub divergent: u64,
     /// Partitions recovered from an eligible replica on this node.
     pub recovered: u64,
 }
 
-/// Well-formed messages that were refused and had no effect. A few of `epoch`, `sender` and
-/// `unasked` are normal around failovers: messages that were in flight arrive late.
+/// Counts of messages from other nodes that were refused and had no effect, by reason. Small counts of `epoch`,
+/// `sender` and `unasked` are normal around failovers, because messages that were in flight arrive late.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Refused {
     /// Bodies that don't decode or fail their checksum.
     pub malformed: u64,
-    /// Of another incarnation of the cluster.
+    /// Messages from another incarnation of the cluster.
     pub incarnation: u64,
-    /// Of an epoch that is over, or one not known here.
+    /// Messages for an epoch that has ended, or that this node doesn't know.
     pub epoch: u64,
-    /// Impossible sequences, times and versions: beyond those that were sent, or overflowing.
+    /// Messages with impossible sequence numbers, times or versions: higher than any that were sent, or overflowing.
     pub sequence: u64,
-    /// Answers that were never awaited, or no longer are.
+    /// Answers that this node never asked for, or no longer waits for.
     pub unasked: u64,
-    /// Of a partition that the cluster doesn't have.
+    /// Messages for a partition that the cluster doesn't have.
     pub partition: u64,
-    /// From a node that is not entitled to send it.
+    /// Messages from a node that is not entitled to send them.
     pub sender: u64,
-    /// Larger than what is allowed.
+    /// Messages that exceed a size limit.
     pub oversize: u64,
 }
 

@@ -26,7 +26,7 @@ use smallvec::SmallVec;
 
 /// Bytes of a frame before its kind.
 pub const LENGTH_BYTES: usize = 4;
-/// The most arguments of one request.
+/// The maximum number of arguments in one request.
 pub const ARGS_MAX: usize = 1 << 20;
 /// The longest name of a map, in bytes.
 pub const MAP_NAME_BYTES_MAX: usize = 255;
@@ -43,7 +43,7 @@ const PONG: u8 = 20;
 const MESSAGE: u8 = 21;
 const MAY_HAVE_MISSED: u8 = 22;
 
-/// On the wire, the partition of a request that names none.
+/// The value of the partition field in a request that names no partition.
 const NO_PARTITION: u16 = u16::MAX;
 
 /// The arguments of a command, borrowed from the frame.
@@ -93,7 +93,7 @@ pub enum ToNode<'a> {
         /// Comes back in the pong.
         id: u64,
     },
-    /// Send every message of these channels from now on. Ends with the connection.
+    /// Subscribe to a channel or a pattern. The subscription ends with the connection.
     Subscribe {
         /// Identifies the request within its connection, as [`RequestHead::id`] does.
         id: u64,
@@ -107,34 +107,34 @@ pub enum ToNode<'a> {
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// It ran; the reply says how (a RESP error is a reply too).
+    /// The request ran, and the reply is its result, which may be a RESP error.
     Ok,
-    /// It did not run: the partition is changing its primary.
+    /// The request did not run, because the partition is changing its primary.
     TryAgain {
         /// When to ask again, in milliseconds.
         retry_ms: u32,
     },
-    /// It did not run: another node is the primary.
+    /// The request did not run, because another node is the primary.
     Moved {
         /// The version of the partition table that names the primary.
         table_version: TableVersion,
     },
-    /// It may or may not have run.
+    /// The request may or may not have run.
     InDoubt,
-    /// It did not run; with [`Refusal::Forgotten`] it may have run earlier.
+    /// The request did not run. With [`Refusal::Forgotten`], an earlier attempt may have run.
     Refused(Refusal),
 }
 
-/// The explanation of [`Refusal::ClusterDown`] for an offline partition that is not expected back: the client needn't try
-/// again. Clients of version 0.1.0 ignore it.
+/// The text that accompanies [`Refusal::ClusterDown`] if the partition is offline and is not expected to recover, so
+/// that the client need not retry. Clients of version 0.1.0 ignore it.
 pub const OFFLINE: &str = "OFFLINE";
 
 /// Why a request was not run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// Fewer live copies than a write needs.
+    /// The partition has fewer live replicas than a write needs.
     NoReplicas,
-    /// No majority, or no primary.
+    /// The node has no quorum, or the partition has no primary.
     ClusterDown,
     /// The request names a map that was never opened.
     UnknownMap,
@@ -144,7 +144,8 @@ pub enum Refusal {
     TooLarge,
     /// The node is about to stop.
     ShuttingDown,
-    /// A repeated write that may have run: its outcome is no longer remembered. Repeating it again doesn't help.
+    /// The request is a retried write that may have run, but whose outcome is no longer remembered. Further retries
+    /// don't help.
     Forgotten,
 }
 
@@ -183,7 +184,7 @@ pub enum FromNode<'a> {
         /// The message.
         payload: &'a [u8],
     },
-    /// Messages may have been lost until now.
+    /// The client may have missed messages of its subscriptions up to now.
     MayHaveMissed,
 }
 
@@ -201,7 +202,7 @@ pub enum WireError {
     /// A frame of a kind this side doesn't know.
     #[error("a frame of unknown kind {0}")]
     UnknownKind(u8),
-    /// A frame that ends too early, or too late.
+    /// A frame whose body is shorter or longer than its fields require.
     #[error("a frame of kind {0} whose length doesn't fit its content")]
     Length(u8),
     /// A field holds a value it can't have.
@@ -209,8 +210,8 @@ pub enum WireError {
     Value(u8),
 }
 
-/// Splits the first frame off `input`: its kind and body, and how many bytes of input it took.
-/// `None` if it isn't complete yet.
+/// Splits the first frame off `input`. Returns the frame and the number of input bytes that it occupies, or `None` if
+/// the frame is not complete yet.
 ///
 /// # Errors
 /// If the frame is empty, or longer than `frame_bytes_max` (kind and body).
@@ -240,7 +241,7 @@ pub const fn frame_bytes_max(value_bytes_max: u32) -> usize {
 /// The first bytes of a request's frame: its length, its kind and its id.
 pub type RequestFront = [u8; LENGTH_BYTES + 1 + size_of::<u64>()];
 
-/// The id of the request with these first bytes, of any kind; `None` for a frame that gets no
+/// Extracts the request id from the first bytes of a frame. Returns `None` for kinds of frames that get no
 /// [response](FromNode::Response).
 pub fn request_id(front: &RequestFront) -> Option<u64> {
     let id = front.last_chunk()?;
@@ -260,8 +261,9 @@ pub struct RawFrame<'a> {
 }
 
 impl<'a> RawFrame<'a> {
-    /// A preview of a request, to prefetch its key: the partition that it names, the [`KeyRef::hash`] of its first
-    /// argument after the name, and whether it is tagged, as writes are. The rest of the frame is not checked.
+    /// Peeks at a request in order to prefetch its key. Returns the partition that the request names, the
+    /// [`KeyRef::hash`] of its first argument after the command name, and whether it has an exactly-once tag, which
+    /// indicates a write. The rest of the frame is not validated.
     pub fn outlook(self) -> Option<(PartitionId, u64, bool)> {
         let mut body = Body { kind: self.kind, rest: self.body };
         let (head, _) = (self.kind == REQUEST).then(|| body.head())?.ok()?;
@@ -271,7 +273,8 @@ impl<'a> RawFrame<'a> {
         Some((partition, key.hash, head.exactly_once.is_some()))
     }
 
-    /// If the frame is invalid only because it exceeds a limit: the id of the request, and how to refuse it.
+    /// For a frame that failed to decode only because it exceeds a limit, returns the request id, the refusal and an
+    /// explanation.
     #[cold]
     pub fn beyond_limits(self) -> Option<(u64, Refusal, String)> {
         let mut body = Body { kind: self.kind, rest: self.body };
@@ -294,7 +297,7 @@ impl<'a> RawFrame<'a> {
     /// Decodes a client's frame.
     ///
     /// # Errors
-    /// If it isn't one.
+    /// If the frame is malformed, or is not of a kind that clients send.
     pub fn to_node(self) -> Result<ToNode<'a>, WireError> {
         let mut body = Body { kind: self.kind, rest: self.body };
         let frame = match self.kind {
@@ -324,7 +327,7 @@ impl<'a> RawFrame<'a> {
     /// Decodes a node's frame.
     ///
     /// # Errors
-    /// If it isn't one.
+    /// If the frame is malformed, or is not of a kind that nodes send.
     pub fn from_node(self) -> Result<FromNode<'a>, WireError> {
         let mut body = Body { kind: self.kind, rest: self.body };
         let frame = match self.kind {

@@ -4,7 +4,8 @@
 //!
 //! - [`frame`] encodes frames, and decodes them without copying;
 //! - [`view`] is the part of the partition table that clients need;
-//! - [`session`] is the node's side of one connection: bytes in, operations out, replies back.
+//! - [`session`] is the node's side of one connection, which turns received bytes into operations and encodes their
+//!   replies.
 
 pub mod frame;
 pub mod session;

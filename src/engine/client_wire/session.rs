@@ -1,8 +1,8 @@
 //! The node's side of one client connection, as a pure state machine.
 //!
-//! Bytes go in ([`ClientSession::receive`]) and become calls of a [`ClientHost`]; outcomes come
-//! back in any order ([`ClientSession::complete`]); bytes go out ([`ClientSession::take_output`]).
-//! A driver is a loop around these:
+//! [`ClientSession::receive`] turns received bytes into calls to a [`ClientHost`]. The host reports outcomes in any
+//! order through [`ClientSession::complete`], and [`ClientSession::take_output`] yields the bytes to send. A driver
+//! runs this loop:
 //!
 //! 1. while [`ClientSession::wants_input`], read from the stream and `receive`;
 //! 2. when operations are done, `complete` each, then `receive(&[], …)` once: it handles requests that were
@@ -12,7 +12,7 @@
 //! 5. if the session [is behind](ClientSession::is_behind) after that, `receive(&[], …)` at once: received
 //!    requests are waiting.
 //!
-//! When `wants_input` says no and the driver stops reading, QUIC's flow control stops the client.
+//! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
 use super::frame::{self, FromNode, Outcome, Refusal, Request, ToNode, WireError};
 use crate::engine::hashed_map::HashedMap;
@@ -36,11 +36,11 @@ pub struct Ticket(pub u64);
 pub struct SessionLimits {
     /// The longest frame accepted, in bytes. Bounds the largest value a client can write: longer requests are refused.
     pub frame_bytes_max: usize,
-    /// Operations submitted and not yet complete.
+    /// Maximum number of operations that are submitted and not yet complete.
     pub in_flight_max: usize,
-    /// Bytes of the requests of those operations. One request is always accepted.
+    /// Maximum total size of the requests of those operations, in bytes. A single request may exceed it.
     pub in_flight_bytes_max: usize,
-    /// Bytes of replies not yet taken, beyond which no further request is begun.
+    /// No further request is started while this many bytes of replies are waiting to be taken.
     pub output_bytes_max: usize,
 }
 
@@ -57,8 +57,8 @@ impl Default for SessionLimits {
 
 /// The node as a session sees it: it runs the client's requests.
 pub trait ClientHost {
-    /// These keys, by partition and [`KeyRef::hash`](crate::engine::store::KeyRef::hash), will probably be
-    /// accessed next: their memory may be prefetched.
+    /// Announces keys that will probably be accessed next, so that the host can prefetch their memory. Each key is
+    /// given as its partition and its [`KeyRef::hash`](crate::engine::store::KeyRef::hash).
     fn prefetch(&mut self, _keys: &[(PartitionId, u64)], _writes: bool) {}
     /// Run a command. If it finishes at once, return its outcome, and append its reply to `reply` as
     /// [`ClientSession::complete`] takes it. Otherwise call `complete` with the ticket later. The arguments are only
@@ -86,13 +86,13 @@ pub struct ClientSession {
     output: Vec<u8>,
     /// The cluster view to send with the next output; a newer one replaces it.
     view: Option<Arc<[u8]>>,
-    /// By ticket.
+    /// The operations in progress, by ticket.
     in_flight: HashedMap<InFlight>,
     in_flight_bytes: usize,
     next_ticket: u64,
     /// Whether the last call of [`ClientSession::receive`] ended without room for more requests.
     held_back: bool,
-    /// Bytes still to be received, and skipped, of a request that was refused for its length.
+    /// The number of bytes that are still to be received and skipped, of a request that was refused as too long.
     refused_bytes: usize,
 }
 
@@ -146,7 +146,8 @@ impl ClientSession {
         self.has_room()
     }
 
-    /// Whether requests may have waited for room and there is some now, mostly because earlier replies were taken.
+    /// True if the last `receive` stopped at a limit and there is room again, usually because the output has been
+    /// taken. Requests may then be waiting in the input buffer.
     pub fn is_behind(&self) -> bool {
         self.held_back && self.has_room()
     }
@@ -166,7 +167,7 @@ impl ClientSession {
         }
     }
 
-    /// Whether there is room for a message in the output. If not, there is after [`ClientSession::take_output`].
+    /// Whether the output has room for a published message. There is always room after [`ClientSession::take_output`].
     pub fn takes_messages(&self) -> bool {
         self.output.len() < RETAINED_BYTES_MAX
     }
@@ -269,8 +270,8 @@ impl ClientSession {
         Ok(taken)
     }
 
-    /// Refuses the request at the front of `input` if it is invalid only for its length. Returns how many bytes to
-    /// drop: none if too little of the request has arrived. The rest is skipped as it arrives.
+    /// Refuses the request at the front of `input` if its only fault is its length. Returns the number of bytes to drop
+    /// from `input`, or 0 if the request's id has not arrived yet. The rest of the request is skipped as it arrives.
     #[inline(never)]
     fn refuse_long(&mut self, input: &[u8], error: WireError) -> Result<usize, WireError> {
         let WireError::FrameTooLong { bytes, .. } = error else { return Err(error) };
@@ -287,8 +288,8 @@ impl ClientSession {
         Ok(there)
     }
 
-    /// Lets the host prefetch the keys of the next requests in `input` that there is room for. Returns how many
-    /// bytes these take.
+    /// Lets the host prefetch the keys of the next requests in `input`, as many as may be started now. Returns the
+    /// number of bytes that these requests occupy.
     fn look_ahead(&self, input: &[u8], host: &mut impl ClientHost) -> usize {
         let (mut keys, mut writes) = (ArrayVec::<_, REQUESTS_AHEAD>::new(), false);
         let mut seen = 0;
@@ -461,7 +462,7 @@ mod tests {
         }
     }
 
-    /// Such a request used to end the connection, and all other requests with it.
+    /// A request that exceeds a limit must not close the connection, which would fail all other requests too.
     #[test]
     fn requests_beyond_other_limits_are_refused_alone() {
         let long_name = "m".repeat(300);
@@ -544,8 +545,7 @@ mod tests {
         assert!(session.wants_input());
     }
 
-    /// When large replies were requested together, the later ones arrived only after the client had sent something
-    /// else.
+    /// Requests that are queued behind large replies must run without the client having to send anything more.
     #[test]
     fn requests_behind_large_replies_run_once_those_are_taken() {
         let limits = SessionLimits { output_bytes_max: 100, ..SessionLimits::default() };

@@ -5,7 +5,7 @@ use crate::engine::table::{MemberStatus, Table};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// The most members a view names.
+/// The maximum number of members in a view.
 pub const MEMBERS_MAX: usize = 65_535;
 
 /// In [`ClusterView::primaries`]: the partition has no live primary.
@@ -57,13 +57,13 @@ impl ClusterView {
         ClusterView { incarnation: table.incarnation, version: table.version, members, primaries }
     }
 
-    /// As bytes.
+    /// Encodes the view.
     pub fn encode(&self) -> Vec<u8> {
         // Writing plain numbers and addresses to memory has no way to fail.
         postcard::to_stdvec(self).unwrap_or_default()
     }
 
-    /// From bytes.
+    /// Decodes a view.
     ///
     /// # Errors
     /// If the bytes aren't a view, or name impossible members or partitions.

@@ -1,4 +1,5 @@
-//! Availability: the partitions that this node can serve, and those that it could not for longer than the timeout.
+//! Tracks which partitions this node cannot serve, and for how long. Once an outage has lasted longer than the
+//! operation timeout, operations on the partition are refused at once instead of being parked.
 
 use super::Engine;
 use crate::engine::ids::{Epoch, PartitionId};
@@ -7,16 +8,17 @@ use crate::engine::message::Unavailable;
 use crate::engine::mutants::Mutant;
 
 impl Engine {
-    /// Checks which partitions are not served at this node.
+    /// Updates the record of partitions that this node cannot serve.
     pub(super) fn look_for_outages(&mut self) {
         let node = &mut self.node;
         node.router.relays.retain(|to| node.facts.table.is_live(to) && !node.peers.linked(to));
         let looked_at: Vec<PartitionId> = match node.reaches_all() {
-            // Only partitions with parked operations, or that were not served before, can be unavailable then.
+            // If all members are reachable, a partition can only be unavailable if it has parked operations or was
+            // unavailable before.
             true => node.outages.partitions().chain(node.router.parked_partitions()).collect(),
             false => node.facts.table.partition_ids().collect(),
         };
-        // Updates the lanes' facts, which the partitions judge by.
+        // This call updates the lanes' facts, on which `obstacle` depends.
         self.lanes();
         let unserved = looked_at.iter().filter_map(|&id| Some((id, self.obstacle(id)?)));
         let unserved: Vec<(PartitionId, Unavailable)> = unserved.collect();
@@ -29,8 +31,8 @@ impl Engine {
         }
     }
 
-    /// The set of live members has changed: partitions that they can serve will be served soon, so operations wait
-    /// again.
+    /// Handles a change in the set of live members. Partitions with a live primary should be served soon, so their
+    /// outages are forgotten, and their operations are parked again instead of being refused.
     pub(super) fn expect_service(&mut self) {
         let node = &mut self.node;
         node.live_members_changed();
@@ -52,8 +54,8 @@ impl Engine {
         (!is_reached).then_some(Unavailable::NoPrimary)
     }
 
-    /// The reason for refusing an operation that can't run now, instead of parking it: its partition has not been
-    /// served for as long as operations wait, and still isn't.
+    /// Returns the reason to refuse an operation instead of parking it, if its partition is unavailable and has been so
+    /// for at least the operation timeout.
     pub(super) fn given_up(&self, id: PartitionId) -> Option<Unavailable> {
         let reason = self.obstacle(id)?;
         let Facts { config, .. } = &self.node.facts;

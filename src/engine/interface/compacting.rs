@@ -1,4 +1,5 @@
-//! The work that compaction has ahead of it, from which a driver budgets its disk, and the limits that result.
+//! The engine's part in managing disk space. It reports the remaining compaction work, from which the driver budgets
+//! the disk, and it restricts writes when the disk of this node or of a replica is full.
 
 use super::Engine;
 use crate::engine::ids::NodeId;
@@ -6,13 +7,14 @@ use crate::engine::journal::rewriting::Turn;
 use crate::engine::journal::{Position, Rewriting};
 use crate::engine::message::Message;
 
-/// Bytes that writing a partition takes beside its entries, roughly.
+/// The approximate number of journal bytes that a partition takes in addition to its entries.
 const PARTITION_BYTES: u64 = 128;
-/// Another node's disk counts as full for this long after it said so. The message that ends this may be lost with a link.
+/// Another node's disk counts as full for this long after its last report. The state has to expire, because the message
+/// that clears it may be lost when a link fails.
 const FULL_FOR_US: u64 = 2_000_000;
 
 impl Engine {
-    /// The partitions in the order in which they are written again if the driver calls [`Engine::turn_to_oldest`].
+    /// The partitions, in the order in which compaction rewrites them if the driver calls [`Engine::turn_to_oldest`].
     pub fn compaction_turns(&self) -> Vec<Turn> {
         self.rewriting.turns(self.lanes.iter().map(|partition| match &partition.copy {
             Some(copy) => (copy.shard.bytes() + PARTITION_BYTES, copy.is_saved),
@@ -34,13 +36,14 @@ impl Engine {
         true
     }
 
-    /// Bytes that compaction has written of the partition that it is in the middle of. A restart would write them again.
+    /// The number of bytes that compaction has written for its current partition. They would be written again after a
+    /// restart.
     pub fn compacted_of_partition(&self) -> u64 {
         self.rewriting.done_bytes()
     }
 
-    /// Sets whether there is no room on the disk. Then only commands that need no room are executed, both here and by the
-    /// primaries of this node's replicas.
+    /// Sets whether the disk is full. While it is full, only commands that need no space are executed, both by this
+    /// node and by the primaries of this node's replicas.
     pub fn set_disk_full(&mut self, is_full: bool) {
         if self.node.facts.is_disk_full != is_full {
             self.node.facts.is_disk_full = is_full;
@@ -56,7 +59,7 @@ impl Engine {
         }
     }
 
-    /// Another node tells whether its disk is full.
+    /// Handles another node's report on whether its disk is full.
     pub(super) fn told_disk_full(&mut self, from: NodeId, is_full: bool) {
         let facts = &mut self.node.facts;
         facts.full_disks.retain(|(node, _)| *node != from);
@@ -66,7 +69,7 @@ impl Engine {
         self.node.has_news = true;
     }
 
-    /// Repeats that this node's disk is full, and forgets the full disks of nodes that have stopped saying so.
+    /// Repeats the report that this node's disk is full, and expires the reports that other nodes have not repeated.
     pub(super) fn tick_full_disks(&mut self) {
         if self.node.facts.is_disk_full {
             self.tell_disk_full();

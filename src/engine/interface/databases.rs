@@ -1,4 +1,5 @@
-//! The sizes of the databases.
+//! Measures the databases: their keys, their expiring keys and their memory. Each node measures the partitions that it
+//! is the primary of, and learns the other figures from its peers.
 
 use super::Engine;
 use crate::engine::database::{DATABASES, Spread};
@@ -8,22 +9,23 @@ use crate::engine::node::Led;
 use crate::engine::store::{Arena, Shard};
 use std::collections::BTreeMap;
 
-/// A map in the partitions of a node.
+/// The totals of one map over the partitions of this node.
 #[derive(Clone, Copy, Default)]
 struct Count {
     /// Keys in the partitions that the node is the primary of.
     led: u64,
-    /// Keys in all copies.
+    /// Keys in all replicas on this node.
     held: u64,
-    /// Bytes of the index for the led ones.
+    /// Index bytes for the keys counted in `led`.
     index_bytes: u64,
 }
 
-/// Entries of a partition that are read to tell apart the expiring keys of its databases.
+/// How many entries of a partition are sampled to divide its expiring keys among its databases.
 const SAMPLE_ENTRIES: usize = 1_024;
 
-/// Keys of a map that expire at some time. A shard counts them only for all its maps together. If it has other maps, and
-/// more than [`SAMPLE_ENTRIES`] entries, this is an estimate within the bounds that the count sets.
+/// Counts the keys of `map` that have an expiry time. A shard only keeps the total for all its maps. If the shard has
+/// other maps and more than [`SAMPLE_ENTRIES`] entries, the result is an estimate, clamped to the range that the total
+/// allows.
 fn expiring_in(shard: &Shard, arena: &Arena, map: MapId) -> u64 {
     let (keys, all) = (shard.len_of(map), shard.expiring());
     let (least, most) = (all.saturating_sub(shard.len() - keys), all.min(keys));
@@ -39,7 +41,7 @@ fn expiring_in(shard: &Shard, arena: &Arena, map: MapId) -> u64 {
 }
 
 impl Engine {
-    /// Measures the databases that this node leads, if it is time to.
+    /// Measures the databases in the partitions that this node is the primary of, if a measurement is due.
     pub(super) fn look_at_databases(&mut self) {
         if self.node.measures_databases() {
             let led = self.led_databases();
@@ -59,14 +61,15 @@ impl Engine {
                 count.held += keys;
                 if is_led && keys > 0 {
                     count.led += keys;
-                    // Entries that are still being freed count as entries only.
+                    // Entries that are still being freed must not count as index bytes.
                     let index_bytes = shard.bytes().saturating_sub(shard.entry_bytes());
                     count.index_bytes += index_bytes * keys / shard.len() as u64;
                 }
             }
             entry_bytes += if is_led { shard.entry_bytes() } else { 0 };
         }
-        // The bytes of a named map's entries are known for all copies together. The rest is that of map 0.
+        // The arena only knows a named map's bytes for all replicas together, so they are divided in proportion to the
+        // keys. The bytes that belong to no named map belong to map 0.
         let bytes_of = |map: MapId, count: &Count| {
             let bytes = self.lanes.sum(|lane| lane.state.memory.arena.map_bytes(map));
             (u128::from(bytes) * u128::from(count.led) / u128::from(count.held.max(1))) as u64
@@ -95,8 +98,8 @@ impl Engine {
             .collect()
     }
 
-    /// Keys that expire at some time, of each database in the partitions that this node is the primary of. Those of named
-    /// maps count for database 0.
+    /// For each database, the number of keys with an expiry time in the partitions that this node is the primary of.
+    /// Keys of named maps count towards database 0.
     pub fn expiring_of_databases(&self) -> [u64; DATABASES as usize] {
         let mut expiring = [0; DATABASES as usize];
         for lane in self.lanes.lanes() {
@@ -113,12 +116,13 @@ impl Engine {
         expiring
     }
 
-    /// The databases that this node leads; of database 0, its part.
+    /// The sizes of the databases that this node is the primary of. For database 0, only this node's share is counted.
     pub fn own_databases(&self) -> &[DatabaseLoad] {
         self.node.databases()
     }
 
-    /// All databases with keys, as last told by their primaries. With the node that has it, if it is kept together.
+    /// The sizes of all databases that have keys, as last reported by their primaries. A database that is stored in a
+    /// single partition comes with its primary.
     pub fn databases(&self) -> Vec<(DatabaseLoad, Option<NodeId>)> {
         let mut all = BTreeMap::<u8, (DatabaseLoad, Option<NodeId>)>::new();
         let table = self.table();
@@ -138,7 +142,7 @@ impl Engine {
                 sum.bytes += load.bytes;
                 continue;
             };
-            // After a failover, two nodes may tell of it for a moment.
+            // After a failover, two nodes may briefly report the same database.
             if table.assignment(table.partition_of(slot)).is_some_and(|assignment| assignment.primary == node)
             {
                 all.insert(load.number, (*load, Some(node)));

@@ -1,4 +1,5 @@
-//! Frames of other nodes: decoded a few messages ahead, handled one message at a time, answered per batch.
+//! Handles frames from other nodes. Messages are decoded in groups so that their keys can be prefetched, and are then
+//! handled one at a time. Each batch of records gets one acknowledgement.
 
 use super::Engine;
 use crate::engine::ids::{Incarnation, NodeId, PartitionId};
@@ -7,11 +8,12 @@ use crate::engine::time::Now;
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 
-/// Messages of a frame that are decoded before the first is acted upon.
+/// The maximum number of messages that are decoded before the first of them is handled.
 pub(super) const AHEAD_MAX: usize = 64;
 
 impl Engine {
-    /// A frame from a peer. Broken or foreign ones are counted and dropped.
+    /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation, are counted and
+    /// dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
         self.node.facts.now = now;
         let Some((incarnation, mut rest)) = message::open(frame) else {
@@ -21,7 +23,8 @@ impl Engine {
         self.node.peers.heard(from, now.mono_us);
         self.node.peers.stated(from, now.mono_us, incarnation);
         self.node.membership.link_live(from, now.mono_us);
-        // The history of a stale directory has forked from this node's: only its announcements are read.
+        // If the sender's data directory is stale, its history has forked from this node's. Only the messages in which
+        // the sender describes itself are handled then.
         let is_refused = incarnation.0 != 0 && self.node.directories.refuses(from);
         let foreign = incarnation != self.node.facts.table.incarnation;
         let mut batch: Option<(message::Batch, Vec<(PartitionId, Refusal)>)> = None;
@@ -52,8 +55,8 @@ impl Engine {
         self.settle();
     }
 
-    /// Handles a frame's next message; `foreign` is the frame's incarnation if it isn't this node's. The
-    /// batch that the message belongs to is answered when the next one begins, or the frame ends.
+    /// Handles the next message of a frame. `foreign` is the frame's incarnation if it differs from this node's. The
+    /// current `batch` is acknowledged when the next batch begins or the frame ends.
     fn take_message(
         &mut self,
         from: NodeId,
@@ -128,11 +131,11 @@ impl Engine {
     }
 }
 
-/// Decodes the next messages of a frame, at most [`AHEAD_MAX`], so that the memory that they need can be
-/// prefetched together. Ends after a message that isn't of the hot path: it may be large.
+/// Decodes the next messages of a frame, at most [`AHEAD_MAX`], so that their memory can be prefetched together. Stops
+/// after any message that is not on the hot path, because such a message may be large.
 ///
 /// # Errors
-/// The message after those taken doesn't decode.
+/// If a message fails to decode. The messages before it are in `ahead`.
 #[inline(always)]
 fn decode_ahead<'a>(
     rest: &mut &'a [u8],

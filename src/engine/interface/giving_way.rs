@@ -1,9 +1,10 @@
-//! Tells the driver when this node gives up its data, so that the driver can keep the journal for an operator.
+//! Tells the driver when this node discards its data, so that the driver can preserve the journal for an operator.
 
 use super::Engine;
 use crate::engine::ids::Incarnation;
 
-/// This node gives up data that no other node may have, because another incarnation of the cluster replaces its own.
+/// A notice that this node discards its data, because another incarnation of the cluster replaces its own. It is
+/// possible that no other node has this data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GivingWay {
     /// The incarnation in which the data was written.
@@ -17,8 +18,8 @@ pub struct GivingWay {
 }
 
 impl Engine {
-    /// Returns the data that this node has given up since the last call. A driver calls this before it writes the
-    /// [unwritten](Engine::unwritten) items: the journal written so far still has the data, and those items drop it.
+    /// Returns the notice of discarded data, if there has been one since the last call. A driver must call this before
+    /// it writes the [unwritten](Engine::unwritten) items, because those items delete the data from the journal.
     #[inline]
     pub fn take_giving_way(&mut self) -> Option<GivingWay> {
         self.giving_way.take()

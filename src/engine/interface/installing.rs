@@ -7,17 +7,18 @@ use crate::engine::mutants::Mutant;
 use crate::engine::table::Table;
 use std::sync::Arc;
 
-/// A partition table that not all lanes have yet. Until they have it, the node uses and announces the one before:
-/// once a deposed primary announces the new table, the other nodes rely on it to read no more, in any of its lanes.
+/// A partition table that some lanes don't have yet. Until all lanes have it, the node uses and announces the previous
+/// table. Once a deposed primary announces the new table, other nodes assume that none of its lanes still serves reads
+/// of the old epoch.
 pub(super) struct Installation {
     before: Arc<Table>,
     table: Arc<Table>,
-    /// When each lane gets it; `None` once it has it.
+    /// For each lane, the time at which it receives the table; `None` if it already has the table.
     due_us: Vec<Option<u64>>,
 }
 
 impl Engine {
-    /// Another node has sent a whole table.
+    /// Handles a complete partition table from another node.
     pub(super) fn table_received(&mut self, from: NodeId, table: Table) {
         self.finish_installing();
         let Some(is_foreign) = self.node.wants_table(from, &table) else { return };
@@ -51,7 +52,7 @@ impl Engine {
         }
     }
 
-    /// Installs a table if it is newer than the one in force.
+    /// Installs a table if it supersedes the current one.
     pub(super) fn install(&mut self, table: Arc<Table>) {
         let is_next = table.supersedes(&self.node.facts.table) && !self.node.is_too_late(&table);
         if self.node.is_foreign(table.incarnation) || is_next {
@@ -59,7 +60,7 @@ impl Engine {
         }
     }
 
-    /// Installs a table, whatever the one in force is.
+    /// Installs a table without comparing it with the current one.
     fn install_other(&mut self, table: Arc<Table>) {
         self.finish_installing();
         let before = self.node.facts.table.clone();
@@ -67,7 +68,7 @@ impl Engine {
             self.enter_incarnation(&table);
         }
         self.node.prepares_for(&table);
-        // From here on a deposed primary gets no lease. The lanes receive those that it still has together with the
+        // From now on, a deposed primary gets no new lease. The lanes learn of its remaining leases together with the
         // table.
         let mut epochs = self.lanes.iter().zip(&table.partitions);
         let has_ended = epochs.any(|(partition, assignment)| assignment.epoch > partition.epoch);
@@ -80,7 +81,8 @@ impl Engine {
             self.node.peers.table_version = table.version;
         }
         let now_us = self.node.facts.now.mono_us;
-        // Operations on a swapped database have the map that the node's table names: no lane may be ahead of it.
+        // Operations are mapped to databases by the node's table, so no lane may install a swap of databases before the
+        // node does.
         let may_lag = before.incarnation == table.incarnation && before.places == table.places;
         let lag_us = match may_lag {
             true => self.node.facts.config.lane_lag_us_max,
@@ -140,8 +142,8 @@ impl Engine {
                 "other nodes have continued the cluster without this one",
             );
             let mut divergent = 0;
-            // After several takeovers only the last survivor is known. The first one may have begun with fewer
-            // records than the last one had acknowledged here.
+            // After several takeovers, only the last survivor is known. The first survivor may have started with fewer
+            // records than the last one had acknowledged to this node.
             let survivor = table.carried_by.filter(|_| !table.incarnation.skips_from(former));
             for lane in self.lanes().lanes_mut() {
                 lane.each(|partition, state| {
@@ -160,8 +162,8 @@ impl Engine {
             }
         }
         if keeps_copies {
-            // The replies that wait belong to the previous incarnation: a fencing token in them may be
-            // smaller than one that the other side of a split has given since (seed 720018).
+            // Replies that are still held back belong to the previous incarnation. A fencing token in them may be
+            // smaller than one that the other side of a network split has issued since.
             for lane in self.lanes().lanes_mut() {
                 lane.each(|partition, state| {
                     partition.flush(state);
@@ -180,12 +182,12 @@ impl Engine {
             self.lanes.replace_partitions(table.settings.partitions);
         }
         self.restore_copies(table);
-        // The time precedes the table: a node that continues with the table needs both.
+        // Write the time to the journal before the table, because a node that restarts from this table needs both.
         let now = self.node.facts.now;
         self.journal_time(now, 1);
     }
 
-    /// This node leaves its cluster, and looks for one as after its start.
+    /// Abandons the current cluster. The node then looks for a cluster as it does at startup.
     pub(super) fn forget_cluster(&mut self, reason: &str) {
         let nothing = self.node.forgets_cluster(reason);
         self.install_other(Arc::new(nothing));

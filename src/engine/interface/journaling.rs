@@ -1,4 +1,5 @@
-//! The journal: what a driver writes to disk, and reads at the next start.
+//! The engine's interface to the journal. At startup, the driver passes in the frames that it reads from disk. While
+//! the node runs, the driver takes the items to write, drives compaction, and reports what has been synced.
 
 use super::Engine;
 use crate::engine::ids::{Level, PartitionId};
@@ -8,18 +9,19 @@ use crate::engine::partition::Partition;
 use crate::engine::store::PreparedBlock;
 use crate::engine::time::Now;
 
-/// Smaller changes of the cluster's time against the machine's wall clock aren't written, in milliseconds.
+/// The offset between the cluster's time and the wall clock is journaled again once it has changed by this many
+/// milliseconds.
 const TIME_MS_MIN: u64 = 100;
 
 impl Engine {
     // ---- At the start ----
 
-    /// The node has a data folder, which is about to be read: until [`Engine::resume`], clients are told to wait.
+    /// Prepares to replay the journal of a data directory. Until [`Engine::resume`], clients are told to wait.
     pub fn begin_replay(&mut self) {
         self.replay = Some(Box::default());
     }
 
-    /// Parts of the journal may be missing: the node continues with the rest.
+    /// Allows the replay to continue if parts of the journal are missing.
     pub fn accept_gaps(&mut self) {
         self.replay.iter_mut().for_each(|replay| replay.accepts_gaps = true);
     }
@@ -36,22 +38,22 @@ impl Engine {
         }
     }
 
-    /// Takes memory for the next entries from `prepared`, as far as it lacks some.
+    /// Gives a preallocated block from `prepared` to each lane whose arena has none in reserve.
     pub fn stock(&mut self, prepared: impl Fn() -> Option<PreparedBlock>) {
         self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.memory.arena.stock(&prepared));
     }
 
-    /// Whether the journal is a copy, as an earlier start has found, and the node has been in no cluster since.
+    /// True if an earlier start found that the journal was copied, and the node has not been in a cluster since.
     pub fn is_copied(&self) -> bool {
         self.replay.as_ref().is_some_and(|replay| !replay.originals.is_empty())
     }
 
-    /// Whether the journal has no partition table: nothing in it can be used.
+    /// True if the journal has no partition table, which makes its contents unusable.
     pub fn lacks_table(&self) -> bool {
         self.replay.as_ref().is_some_and(|replay| replay.table.is_none())
     }
 
-    /// Whether segments are missing in a journal whose first one begins at this position.
+    /// True if the journal's oldest segment begins at `first`, but earlier segments are still needed.
     pub fn lacks_segments(&self, first: Position) -> bool {
         let removed_before = self.replay.as_ref().and_then(|replay| replay.removed_before);
         removed_before.is_some_and(|before| first > before)
@@ -59,8 +61,9 @@ impl Engine {
 
     // ---- While the node runs ----
 
-    /// Items that have to be written before anything that the engine has put out since they were added. Call it until
-    /// it returns `None`, and [clear](Buffer::clear) each buffer.
+    /// Returns a buffer of journal items that are not written yet. The driver must write these items before it acts on
+    /// any output that the engine produced after them. Call this until it returns `None`, and [clear](Buffer::clear)
+    /// each buffer.
     #[inline]
     pub fn unwritten(&mut self) -> Option<&mut Buffer> {
         let mut buffers =
@@ -68,19 +71,19 @@ impl Engine {
         buffers.find(|buffer| !buffer.is_empty())
     }
 
-    /// The buffer for items of the whole node, if there is a journal.
+    /// The buffer for items that concern the whole node; `None` if the node keeps no journal.
     pub(super) fn journal(&mut self) -> Option<&mut Buffer> {
         self.lanes.lanes_mut().first_mut()?.state.journal.as_deref_mut()
     }
 
-    /// Bytes that are to be written.
+    /// The number of journal bytes that are waiting to be written.
     #[inline]
     pub fn unwritten_bytes(&self) -> usize {
         let buffers = self.lanes.lanes().iter().filter_map(|lane| lane.state.journal.as_deref());
         buffers.map(Buffer::len).sum()
     }
 
-    /// A segment begins at this position: it can be read without those before it.
+    /// Appends the items that start a new segment, so that the segment can be read without the earlier ones.
     pub fn begin_segment(&mut self, now: Now) {
         for lane in self.lanes.lanes_mut() {
             lane.journal_table();
@@ -97,7 +100,8 @@ impl Engine {
         self.journal_time(now, 0);
     }
 
-    /// Notes which incarnation another node may have begun with this one's consent, unless a later one is known.
+    /// Journals the incarnation that this node has allowed another node to start, unless this node already knows that
+    /// incarnation or a later one.
     pub(super) fn journal_promise(&mut self) {
         let (incarnation, present) = (self.node.directories.promised(), self.node.former_incarnation());
         if incarnation > present
@@ -108,14 +112,16 @@ impl Engine {
         }
     }
 
-    /// Notes that the segments before this position are no longer needed. They may be removed once that is on the disk.
+    /// Journals that the segments before this position are no longer needed. The driver may remove them once this item
+    /// is synced.
     pub fn journal_removed(&mut self, before: Position) {
         if let Some(journal) = self.journal() {
             journal.push(&Item::Removed { before });
         }
     }
 
-    /// Notes the cluster's time against the machine's wall clock, if they have moved by this many milliseconds.
+    /// Journals the offset between the cluster's time and the wall clock, if it has changed by at least `ms_min`
+    /// milliseconds.
     pub(super) fn journal_time(&mut self, now: Now, ms_min: u64) {
         let ahead_ms = self.node.time_ahead_ms(now);
         if (ahead_ms - self.journaled_ahead_ms).unsigned_abs() < ms_min {
@@ -127,12 +133,13 @@ impl Engine {
         }
     }
 
-    /// Adds an item without news: its frame records what is on the disk.
+    /// Appends an item with no new information, so that the driver writes a frame. That frame records how much of the
+    /// journal is synced.
     pub fn journal_mark(&mut self, now: Now) {
         self.journal_time(now, 0);
     }
 
-    /// The level of the cluster that the journal has, or of the one that this node would form.
+    /// The cluster level recorded in the journal, or else the level at which this node would form a cluster.
     pub fn journaled_level(&self) -> Level {
         let table = self.replay.as_ref().and_then(|replay| replay.table.as_ref());
         table.map_or_else(|| self.node.first_level(), |table| table.level)
@@ -142,8 +149,8 @@ impl Engine {
         self.journal_time(now, TIME_MS_MIN);
     }
 
-    /// Appends about `bytes_max` bytes of a partition that was written long ago. `at` is the end of what has been
-    /// written.
+    /// Runs one step of compaction: appends about `bytes_max` bytes of the partition whose turn it is. `at` is the
+    /// current end of the journal.
     pub fn rewrite(&mut self, at: Position, bytes_max: usize) {
         if self.rewriting.turn().is_none() {
             self.rewriting = Rewriting::new(vec![Position::default(); self.lanes.len()]);
@@ -169,14 +176,15 @@ impl Engine {
         }
     }
 
-    /// Whether earlier segments are needed for records that a learner has received. To write partitions again would not help
-    /// then.
+    /// True if the oldest segments hold data that compaction cannot rewrite, such as records that a learner has
+    /// received. Further compaction would not free these segments.
     pub fn needs_segments(&self) -> bool {
         let partition = self.rewriting.earliest().and_then(|index| self.lanes.get(index));
         partition.is_some_and(Partition::needs_segments)
     }
 
-    /// Gives up the records for which segments are needed: the disk is more important.
+    /// Drops from the journal the data that keeps the oldest segments alive (see `needs_segments`), because disk space
+    /// is more important.
     pub fn let_segments_go(&mut self) {
         let Some(index) = self.rewriting.earliest() else { return };
         if let Some((partition, lane)) = self.lanes.enter(PartitionId(index as u16)) {
@@ -184,25 +192,26 @@ impl Engine {
         }
     }
 
-    /// Whether a copy that came from another node is being written.
+    /// True if compaction is writing a replica that was received from another node.
     fn is_saving(&self) -> bool {
         let turn = self.rewriting.turn().filter(|_| self.rewriting.reads());
         let partition = turn.and_then(|turn| self.lanes.get(turn));
         partition.is_some_and(|partition| partition.copy.as_ref().is_some_and(|copy| !copy.is_saved))
     }
 
-    /// Whether copies came from other nodes that are yet to be written. Their senders wait for that.
+    /// True if replicas that were received from other nodes have yet to be written to the journal. Their senders wait
+    /// for that.
     #[inline]
     pub fn has_unsaved(&self) -> bool {
         self.lanes.lanes().iter().any(|lane| !lane.state.unsaved.is_empty()) || self.is_saving()
     }
 
-    /// Whether such copies are written and may not be on the disk yet.
+    /// True if replicas that were received from other nodes have been written, but may not be synced yet.
     pub fn has_unsynced(&self) -> bool {
         !self.written.is_empty()
     }
 
-    /// Everything in the journal before this position is on the disk.
+    /// Tells the engine that the journal is synced up to this position.
     pub fn synced(&mut self, synced: Position) {
         for (_, id, attempt) in self.written.extract_if(.., |(at, ..)| *at < synced) {
             let copy = self.lanes.enter(id).and_then(|(partition, _)| partition.copy.as_mut());
@@ -210,31 +219,31 @@ impl Engine {
         }
     }
 
-    /// The position in the journal before which nothing is needed once everything written so far is on the disk.
+    /// The oldest journal position that is still needed once everything written so far is synced.
     pub fn needed_from(&self) -> Position {
         self.rewriting.needed_from()
     }
 
-    /// Tells the other nodes whether this node's disk falls behind with the journal. Returns whether replies needn't wait for
-    /// it, as each write is soon on another node's disk.
+    /// Tells the other nodes whether this node's disk is falling behind with the journal. Returns true if the disk is
+    /// behind but replies need not wait for it, because each write soon reaches the disk of another node.
     pub fn set_disk_late(&mut self, is_late: bool) -> bool {
         self.node.set_disk_late(is_late);
         is_late && self.node.others_keep_up()
     }
 
-    /// The node stops on purpose: nothing is executed any more.
+    /// Journals that the node is stopping cleanly. No operation may be executed after this call.
     pub fn end_journal(&mut self) {
         if let Some(journal) = self.journal() {
             journal.push(&Item::Stopped);
         }
     }
 
-    /// Keys that the journal had, those that have expired since included.
+    /// The number of keys replayed from the journal, including keys that have expired since.
     pub fn loaded_keys(&self) -> usize {
         self.replay.as_ref().map_or(0, |replay| replay.keys())
     }
 
-    /// Whether the data in the journal is still being read, or waits for the rest of the cluster.
+    /// True while the journal is being read, or while its data waits for the rest of the cluster.
     pub fn is_loading(&self) -> bool {
         self.replay.is_some()
     }

@@ -1,4 +1,4 @@
-//! Read access for drivers, status pages and the simulator.
+//! Read-only queries of the engine's state, for drivers, status pages and the simulator.
 
 use super::Engine;
 use crate::engine::config::EngineConfig;
@@ -28,7 +28,7 @@ impl Engine {
     pub fn member(&self) -> &Member {
         &self.node.member
     }
-    /// The partition table in force here; of incarnation 0 before the node is part of a cluster.
+    /// The current partition table of this node. Its incarnation is 0 until the node is part of a cluster.
     pub fn table(&self) -> &Arc<Table> {
         &self.node.facts.table
     }
@@ -49,7 +49,7 @@ impl Engine {
     pub fn membership_counters(&self) -> MembershipCounters {
         self.node.membership.counters()
     }
-    /// Whether gossip takes `node` for alive.
+    /// Whether gossip considers `node` alive.
     pub fn is_alive(&self, node: NodeId) -> bool {
         node == self.me() || self.node.membership.is_alive(node)
     }
@@ -65,15 +65,15 @@ impl Engine {
     pub fn voter(&self) -> VoterId {
         self.node.voter()
     }
-    /// The voters, as the members that have their ids.
+    /// The Raft voters, identified by the members that hold their voter ids.
     pub fn voters(&self) -> Voters {
         self.node.voters()
     }
-    /// The process that Raft's messages for a voter go to, and that alone may send messages in its name.
+    /// The process that receives the Raft messages for `voter`. Only this process may send messages as that voter.
     pub fn process_of(&self, voter: VoterId) -> NodeId {
         self.node.process_of(voter)
     }
-    /// The partitions here.
+    /// The lanes, which hold this node's partitions.
     pub fn partitions(&self) -> &Lanes {
         &self.lanes
     }
@@ -85,7 +85,7 @@ impl Engine {
     pub fn bytes_held(&self) -> u64 {
         self.lanes.sum(|lane| lane.state.memory.arena.bytes_held())
     }
-    /// Bytes up to which a node with a memory bound of `bytes_max` takes new writes.
+    /// The memory usage in bytes up to which a node with the limit `bytes_max` accepts new writes.
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
         self.node.facts.bytes_writable(bytes_max)
     }
@@ -115,7 +115,7 @@ impl Engine {
         }
         keys
     }
-    /// Keys that expire at some time, in the partitions that this node is the primary of.
+    /// The number of keys with an expiry time, in the partitions that this node is the primary of.
     pub fn keys_expiring(&self) -> u64 {
         self.sum_led(|copy| copy.shard.expiring())
     }
@@ -124,7 +124,7 @@ impl Engine {
         self.led().map(|copy| of(copy) as u64).sum()
     }
 
-    /// The copies that this node is the primary of.
+    /// This node's replicas of the partitions that it is the primary of.
     fn led(&self) -> impl Iterator<Item = &Copy> {
         let led = self.lanes.iter().filter(|partition| partition.is_primary());
         led.filter_map(|partition| partition.copy.as_ref())
@@ -138,7 +138,8 @@ impl Engine {
     pub fn sees_majority(&self) -> bool {
         self.node.facts.sees_majority()
     }
-    /// Whether a Raft leader can commit entries, or could a moment ago: elections take their time.
+    /// Whether a Raft leader can commit entries. This stays true for a short time without a leader, to allow for an
+    /// election.
     pub fn can_decide(&self) -> bool {
         self.node.can_decide()
     }
@@ -146,8 +147,8 @@ impl Engine {
     pub fn maintains(&self, peer: NodeId) -> bool {
         self.node.maintained.contains_key(&peer)
     }
-    /// Whether to accept a link with a node of this incarnation. Settled clusters have no links with each other,
-    /// except with a member that was away when an operator accepted its loss.
+    /// Whether to accept a link with a node of this incarnation. Nodes of two established clusters don't link with each
+    /// other. The exception is a member that was away when an operator accepted its loss.
     pub fn accepts_link(&self, theirs: Incarnation) -> bool {
         self.node.accepts_link(theirs)
     }
@@ -159,20 +160,21 @@ impl Engine {
     pub fn publications(&self) -> usize {
         self.node.publications()
     }
-    /// The cluster's settings, with the numbers of copies that were last asked for here.
+    /// The cluster's settings, with the replica counts that were last requested through this node.
     pub fn settings(&self) -> ClusterSettings {
         self.node.settings()
     }
-    /// A reading of the machine's clocks with the cluster's time in place of its wall clock. Changes nothing.
+    /// Returns `reading` with the wall clock replaced by the cluster's time. Unlike `clocks`, this changes no state.
     pub fn cluster_now(&self, reading: Now) -> Now {
         self.node.cluster_now(reading)
     }
-    /// Whether the time is that of a cluster, and not the wall clock of this machine.
+    /// True if this node uses a cluster's time instead of the machine's wall clock.
     pub fn has_cluster_time(&self) -> bool {
         self.node.has_cluster_time()
     }
-    /// The reason why a node whose program supports levels up to `level_max` can't be in this cluster. `incarnation`
-    /// is that node's: if this node would still abandon its own cluster for it, there is no obstacle.
+    /// The reason why a node whose build supports levels up to `level_max` cannot be in this cluster, if there is one.
+    /// `incarnation` is that node's incarnation. Returns `None` if this node would still abandon its own cluster for
+    /// that incarnation.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         self.node.outdated(level_max, incarnation)
     }
@@ -180,7 +182,8 @@ impl Engine {
     pub fn level_max(&self) -> Level {
         self.node.level_max()
     }
-    /// The obstacle to the next level that this node supports. `None` if there is no obstacle, or no such level.
+    /// What keeps the cluster from moving to the next level. `None` if nothing does, or if this node supports no higher
+    /// level.
     pub fn level_obstacle(&self) -> Option<LevelObstacle> {
         self.node.level_obstacle()
     }
@@ -188,7 +191,7 @@ impl Engine {
     pub fn waits_for(&self) -> Option<Reason> {
         self.node.waits_for()
     }
-    /// The members that a node which returns with its data folder waits for, for humans.
+    /// Human-readable names of the members that this node waits for after a restart with its data directory.
     pub fn missing_members(&self) -> Vec<String> {
         self.node.missing_members()
     }
@@ -196,17 +199,18 @@ impl Engine {
     pub fn is_leaving(&self) -> bool {
         self.node.is_leaving()
     }
-    /// Partitions that still name this node, for the progress of leaving.
+    /// The number of partitions that are still assigned to this node. It shows the progress of leaving.
     pub fn held(&self) -> usize {
         self.node.held()
     }
-    /// Data that would be lost with this node: no other member that is up and stays has a complete copy of it.
+    /// The data that would be lost with this node, because no other member that is up and not leaving has a complete
+    /// replica.
     pub fn only_here(&self) -> OnlyHere {
         only_here(&self.node, &self.lanes)
     }
 
-    /// Whether every copy that this node should hold is in sync. In a cluster that has just returned, partitions may still be
-    /// waiting for their copies.
+    /// Whether every replica that this node should hold is in sync. Just after a cluster has restarted, this is also
+    /// false while any partition is offline, because that partition may still be waiting for its replicas.
     pub fn is_ready(&self) -> bool {
         let (me, table) = (self.me(), self.table());
         let may_wait = self.node.has_just_entered() && table.partition_ids().any(|id| table.is_dead(id));
@@ -221,8 +225,8 @@ impl Engine {
             && table.partitions.iter().all(|assignment| assignment.epoch.0 > 0)
     }
 
-    /// Whether learners are making copies that a served partition lacks. Those that only stand in for a member which is
-    /// expected back with its data directory don't count: they don't copy for a long time.
+    /// Whether learners are rebuilding missing replicas of a partition that is being served. Stand-ins for a member
+    /// that is expected back with its data directory don't count, because their snapshots are deferred for a long time.
     pub fn restores_copies(&self) -> bool {
         self.table().restoring().any(|held| !self.awaits_member(held))
     }

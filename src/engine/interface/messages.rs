@@ -1,4 +1,4 @@
-//! Handling of other engines' messages, one at a time.
+//! Dispatches each message from another node to the partition or to the part of the node that handles it.
 
 use super::Engine;
 use crate::engine::ids::NodeId;
@@ -106,7 +106,7 @@ impl Engine {
             Message::Build { version, holds_level } => {
                 self.node.peers.builds.told(from, version, holds_level);
             }
-            // Its program is too old for this cluster: the link is about to be closed.
+            // The joining node's build is too old for this cluster, and its link is about to be closed.
             Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}
             Message::Join { member, relayed } => {
                 if self.node.leading {
@@ -134,9 +134,10 @@ impl Engine {
             Message::Sealed(sealed) if self.node.leading => {
                 self.node.controller.sealed(now, from, sealed);
             }
-            // For a leader that is none any more, and for a node that has a newer partition table than this one.
+            // Ignore `Sealed` if this node is no longer the leader, and `TablePull` if there is no newer table to send
+            // now.
             Message::Sealed(_) | Message::TablePull { .. } => {}
-            // `Engine::frame` handles batches and records, the partition the others.
+            // `Engine::frame` handles batches and records. The other messages were passed to their partition above.
             Message::Batch(_)
             | Message::Records(_)
             | Message::Attach { .. }
@@ -155,7 +156,7 @@ impl Engine {
         }
     }
 
-    /// An answer to a batch: notifies each partition whether its records were accepted.
+    /// Handles the acknowledgement of a batch: tells each partition whether its records were accepted.
     fn acked(&mut self, from: NodeId, ack: Ack) {
         if ack.refused.len() > self.lanes.len() {
             self.node.stats.refused.oversize += 1;
@@ -176,7 +177,7 @@ impl Engine {
         }
         self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.look_for_events());
         for (id, refusal) in ack.refused {
-            // If the first was sent in the current attempt, all were.
+            // The partition's first mark is enough: if it belongs to the current attempt, so do all later marks.
             let mark = marks.iter().find(|mark| mark.partition == id);
             match (self.enter(id), mark) {
                 (Some((partition, lane)), Some(mark)) => partition.refused(lane, from, mark.attempt, refusal),

@@ -1,4 +1,4 @@
-//! Prefetching of what the operations and records of a batch need, so that their cache misses overlap.
+//! Prefetches the memory that a batch of operations or records will access, so that their cache misses overlap.
 
 use super::Engine;
 use super::frames::AHEAD_MAX;
@@ -13,15 +13,16 @@ use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 
 impl Engine {
-    /// Prefetches what operations on these keys (partition and [`KeyRef::hash`](crate::engine::store::KeyRef::hash))
-    /// will read, one level of pointers after the other, so that the cache misses of a batch overlap. Changes
-    /// nothing.
+    /// Prefetches the memory that operations on these keys will read. Each key is given as its partition and its
+    /// [`KeyRef::hash`](crate::engine::store::KeyRef::hash). Pointers are followed one level at a time for all keys, so
+    /// that the cache misses overlap. No state changes.
     pub fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
-        // Operations with another primary are sent there, whether there is a copy here or not.
+        // Skip partitions with another primary: their operations are forwarded even if this node has a replica.
         self.prefetch_where(keys, writes, Partition::is_primary);
     }
 
-    /// As [`Engine::prefetch`], and after it, for elements of large collections: gives their lookups hints.
+    /// Finds the likely positions of elements in large collections, and stores them as hints in `lookups`. Call this
+    /// after [`Engine::prefetch`].
     pub fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
         let mut last = (None, None);
         Elements::find_hints(lookups.iter_mut().flatten().filter_map(|Lookup { key, name, hint }| {
@@ -32,7 +33,8 @@ impl Engine {
         }));
     }
 
-    /// Passes its hint to the lookup of the next command, and prefetches the piece for that of the command after it.
+    /// Passes the hint of `next`, the command that is about to run, to its collection. Also prefetches the leaf that
+    /// `later`, the command after it, will access.
     pub fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
         let hinted = |lookup: Option<&Lookup<'_>>| lookup.and_then(|it| Some((it.key, it.hint?)));
         let mut known = None;

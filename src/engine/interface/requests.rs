@@ -1,4 +1,5 @@
-//! Requests of operators, of clients' connections and of the node's own start, except operations.
+//! Requests to the engine other than operations on keys. They come from operators, from client connections, and from
+//! the code that starts and stops the node.
 
 use super::Engine;
 use crate::engine::config::EngineConfig;
@@ -22,7 +23,7 @@ impl Engine {
     pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
         change(&mut self.node.facts.config);
         self.node.has_news = true;
-        // The next write checks for room before anything else is done.
+        // Update the lanes now, because the very next write must be checked against the new memory limit.
         self.inform();
     }
 
@@ -36,23 +37,24 @@ impl Engine {
         self.node.random()
     }
 
-    /// Turns a reading of the machine's clocks into the `now` of an input: replaces the wall clock by the
-    /// cluster's time. Drivers pass every reading through here, before the input that it comes with.
+    /// Converts a reading of the machine's clocks into the `now` of an input, by replacing the wall clock with the
+    /// cluster's time. Drivers must pass every reading through this method before they use it for an input.
     ///
-    /// A virtual machine that was frozen can't notice it by its boot-time clock, which stood still as well: it may
-    /// hold read leases that have run out everywhere else. When its wall clock is set right, that shows as a step.
+    /// The boot-time clock of a virtual machine stops while the machine is frozen, so the node may afterwards rely on
+    /// read leases that have expired everywhere else. The freeze only becomes visible as a step of the wall clock, when
+    /// that clock is corrected.
     pub fn clocks(&mut self, reading: Now) -> Now {
         self.node.clocks(reading)
     }
 
-    /// Notes what `peer` reports in its hello: the newest level that it supports, and the cluster's time, 0 if it
-    /// has none. Call it before [`Engine::link_up`]; without it the peer is sent only messages of the first level.
+    /// Records the contents of `peer`'s hello: the newest level that it supports, and its cluster's time (0 if it has
+    /// none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent messages of the first level.
     pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
         self.node.greeted(now, peer, level, incarnation, wall_ms);
     }
 
-    /// `peer` reports that it no longer knows the link: its process was restarted, or this node was silent for
-    /// longer than any lease from it lasts.
+    /// Ends the lease from `peer`, which has reported that it no longer knows the link. Either the peer was restarted,
+    /// or this node was silent for longer than any lease from the peer lasts.
     pub fn lease_ended(&mut self, peer: NodeId) {
         self.node.peers.end_lease(peer);
     }
@@ -70,43 +72,44 @@ impl Engine {
         self.node.hold_level(holds);
     }
 
-    /// Asks for a named map to be defined, if the partition table [takes](crate::engine::table::Table::takes_map) it.
-    /// Once it is defined, the table lists it.
+    /// Requests the definition of a named map, if the partition table [accepts](crate::engine::table::Table::takes_map)
+    /// it. The map appears in the table once it is defined.
     pub fn define_map(&mut self, now: Now, definition: MapDefinition) {
         self.node.facts.now = now;
         self.node.define_map(definition);
         self.settle();
     }
 
-    /// Asks for other numbers of copies; the table shows them when they are agreed on. False if some member doesn't
-    /// support that yet, or there is no leader to decide it now.
+    /// Requests new replica counts, which appear in the partition table once they are committed. Returns false if some
+    /// member doesn't support this yet, or if there is currently no Raft leader.
     pub fn set_copies(&mut self, copies: CopyCounts) -> bool {
         let can = self.node.set_copies(copies);
         self.settle();
         can
     }
 
-    /// The events of keys that are published, as last asked for here.
+    /// The classes of keyspace notifications that are published, including a change that was requested through this
+    /// node and is still pending.
     pub fn notifications(&self) -> Classes {
         self.node.notifications()
     }
 
-    /// Asks for other events of keys to be published. False if some member doesn't support that yet, or there is no
-    /// leader to decide it now.
+    /// Requests a change to the classes of keyspace notifications. Returns false if some member doesn't support this
+    /// yet, or if there is currently no Raft leader.
     pub fn set_notifications(&mut self, classes: Classes) -> bool {
         let can = self.node.set_notifications(classes);
         self.settle();
         can
     }
 
-    /// Whether the changes that this node has asked for are in the partition tables of all members that it has a link
-    /// to. Those that haven't shown that are asked.
+    /// Whether the changes that this node has requested are in the partition tables of all linked members. Sends a
+    /// heartbeat to each member that is not known to have the current table, to learn its version.
     pub fn is_agreed_everywhere(&mut self) -> bool {
         self.node.is_agreed_everywhere()
     }
 
-    /// Asks for two databases to be swapped, and returns the number of the request. It is done when the partition table
-    /// has that number for this node.
+    /// Requests a swap of two databases, and returns the number of the request. The swap is complete when the partition
+    /// table records that number for this node.
     ///
     /// # Errors
     /// See [`SwapRefusal`].
@@ -116,41 +119,42 @@ impl Engine {
         number
     }
 
-    /// Asks no longer for a swap.
+    /// Withdraws the swap request with this number.
     pub fn drop_swap(&mut self, number: u64) {
         self.node.drop_swap(number);
     }
 
-    /// Notes that there are seeds, before the first of them has answered.
+    /// Records that this node was given seeds. Call this before the first seed has answered.
     pub fn has_seeds(&mut self) {
         self.node.has_seeds();
     }
 
-    /// The node has no cluster yet, and has dialled its seeds. Forms a cluster if that is due, and returns the next
-    /// step.
+    /// Handles the result of dialling the seeds, while the node has no cluster yet. Forms a cluster if that is due, and
+    /// returns the next step.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> Outlook {
         self.node.seeds_answered(now, seeds, settings)
     }
 
-    /// Forms a cluster of this one node. It begins to serve once `needed` nodes, this one included, have answered in
-    /// it; until then this node abandons it for any other that it meets.
+    /// Forms a cluster that consists of this node. The cluster starts to serve once `needed` nodes, including this one,
+    /// have answered in it. Until then, this node abandons the cluster for any other cluster that it meets.
     ///
-    /// A cluster formed for a single node serves at once. It is still provisional for a minute, while no other node
-    /// joins: so a node that is restarted with the options of its first start returns to its cluster.
+    /// A cluster that needs only one node serves at once. It still remains provisional for a minute, unless another
+    /// node joins. This lets a node that is restarted with the options of its first start return to its old cluster.
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
         self.node.form(now, incarnation, settings, needed);
     }
 
-    /// Begins to leave: partitions are handed over; [`Output::Left`](super::Output::Left) follows.
+    /// Starts to leave the cluster. The node hands over its partitions, and then emits
+    /// [`Output::Left`](super::Output::Left).
     pub fn leave(&mut self, now: Now) {
         self.node.facts.now = now;
         self.node.begin_leaving();
         self.tick_membership(now);
     }
 
-    /// The node is about to stop, and will return with its data: others become primary of its partitions. Returns how many
-    /// handovers and answers it still waits for. Call it every few milliseconds: after 0, clients of other nodes don't
-    /// notice the stop.
+    /// Prepares a stop from which the node will return with its data, by making other nodes the primaries of its
+    /// partitions. Returns the number of handovers and answers that are outstanding. Call this every few milliseconds.
+    /// Once it returns 0, the node can stop without affecting the clients of other nodes.
     pub fn prepare_stop(&mut self, now: Now) -> usize {
         self.node.facts.now = now;
         let left = self.node.prepare_stop();
@@ -159,7 +163,7 @@ impl Engine {
         left
     }
 
-    /// The node stops now: the others needn't find out by its silence.
+    /// Announces through gossip that this node is stopping, so that the other nodes need not wait for a timeout.
     pub fn says_goodbye(&mut self, now: Now) {
         self.node.facts.now = now;
         self.node.membership.leave(now);
@@ -167,8 +171,8 @@ impl Engine {
         self.settle();
     }
 
-    /// As [`Engine::leave`], if another member is up. Returns how many partitions still name this node; `None` if it can't
-    /// leave.
+    /// Like [`Engine::leave`], but only if another member is up. Returns the number of partitions that are still
+    /// assigned to this node, or `None` if the node cannot leave.
     pub fn leave_for_good(&mut self, now: Now) -> Option<usize> {
         let me = self.me();
         if !self.node.is_leaving() {
@@ -184,10 +188,10 @@ impl Engine {
 
     /// An operator accepts a loss. Returns the number of partitions or members that are lost.
     ///
-    /// *Partitions:* those without a complete copy continue from the best old copy, or empty.
+    /// *Partitions:* each partition without a complete replica continues from its best outdated replica, or empty.
     ///
-    /// *Members:* this node and those that it reaches continue as a new incarnation with all their data, without a
-    /// majority. If the others are still running, there are two separate clusters from then on.
+    /// *Members:* this node and the nodes that it reaches continue with all their data as a new incarnation, without a
+    /// quorum. If the other members are still running, there are two separate clusters from then on.
     ///
     /// # Errors
     /// [`LossRefusal`]: nothing has changed.
@@ -196,23 +200,24 @@ impl Engine {
         if self.is_reading() {
             return Err(LossRefusal::TooEarly);
         }
-        // Another incarnation begins with the table in force: no lane may have a later one.
+        // The new incarnation starts from the node's current table, so no lane may have a later one.
         self.finish_installing();
         let accepted = self.node.accept_loss(loss);
         self.settle();
         accepted
     }
 
-    /// The subscriptions at this node, to be changed.
+    /// Mutable access to the subscriptions at this node.
     pub fn registry_mut(&mut self) -> &mut Registry {
         self.node.registry_mut()
     }
 
-    /// Hands a message to all subscribers in the cluster. The reply is their number, as far as members can be reached.
+    /// Publishes a message to all subscribers in the cluster. The reply is the number of subscribers on reachable
+    /// members.
     ///
-    /// `Done`, `Failed`: the reply was appended to `out`. `Pending`: it comes as
-    /// [`Output::Complete`](super::Output::Complete). Each subscriber receives the messages of one connection in the
-    /// order in which they were published.
+    /// If the result is `Done` or `Failed`, the reply has been appended to `out`. If it is `Pending`, the reply arrives
+    /// later as [`Output::Complete`](super::Output::Complete). Each subscriber receives the messages of one connection
+    /// in the order in which they were published.
     pub fn publish(
         &mut self,
         now: Now,

@@ -1,4 +1,5 @@
-//! The identity of a data directory: continuing with it after the journal has been read, and the notes that keep it checkable.
+//! Resumes a node from its data directory after the journal has been replayed. Also journals the notes about this
+//! node's directory and those of its peers, by which a stale directory is recognized.
 
 use super::Engine;
 use crate::engine::ids::{Level, NodeId, VoterId};
@@ -28,18 +29,20 @@ pub struct Arrival {
 /// Whether a Raft log belongs to this journal, and has every vote that was cast under its voter id.
 fn is_intact(log: &StoredLog, replay: &Replay, table: &Table, is_moved: bool) -> bool {
     let is_own = match replay.own {
-        // The files of a running node's backup are copied one after the other.
+        // A backup of a running node copies the files one at a time, so the Raft log of a moved directory may be older
+        // than its journal.
         Some(own) => own.voter == log.voter && (log.writes >= own.log_writes || is_moved),
         // Below level 4, a voter id is that of the last process.
         None => table.members.contains_key(&log.voter.first_process()),
     };
-    // A node that was killed while it began a later incarnation has left the earlier group, and has no table of the new one.
+    // A node that was killed while it started a later incarnation has left the old Raft group, but has no table of the
+    // new group. Such a log is unusable.
     is_own && (log.incarnation <= table.incarnation || log.table.is_some())
 }
 
 impl Engine {
-    /// The whole journal has been read. The node continues or joins the cluster that was in it. Returns whether there was
-    /// any; if not, the node looks for a cluster as usual.
+    /// Finishes the replay of the journal. If the journal records a cluster that this node belongs to, the node
+    /// continues or rejoins that cluster, and the result is true. Otherwise the node looks for a cluster as usual.
     pub fn resume(&mut self, now: Now, arrival: Arrival) -> bool {
         self.node.facts.now = now;
         let Arrival { condition, end, log, is_moved } = arrival;
@@ -72,7 +75,8 @@ impl Engine {
         let lists_own = |table: &Table| processes.iter().any(|node| table.members.contains_key(node));
         let Some(mut table) = replay.table.take().filter(lists_own) else {
             self.replay = None;
-            // A cluster may have admitted one of them that never heard of it.
+            // Keep the ids of earlier processes, because a cluster may have admitted one of them without that process
+            // learning of it.
             self.journal_processes([node]);
             self.node
                 .begins_folder(if condition == Condition::Copied { Vec::new() } else { processes }, standing);
@@ -97,8 +101,9 @@ impl Engine {
         {
             table = logged.clone();
         }
-        // A node that runs alone has no other data than the copy. But other nodes may have joined the original later.
-        // The copy continues as another cluster, so that they don't take it for a later incarnation of theirs.
+        // If the node ran alone, the copied directory is the only data that it can use. However, other nodes may have
+        // joined the original after it was copied. The copy therefore continues as a separate cluster, so that those
+        // nodes don't mistake it for a later incarnation of their own.
         let is_alone = !is_stale
             && !self.node.is_given_seeds()
             && table.members.keys().all(|member| processes.contains(member));
@@ -119,7 +124,7 @@ impl Engine {
         true
     }
 
-    /// Notes that these processes have used the directory, the last of which is this one.
+    /// Journals that these processes have used the directory. The last of them is the current process.
     fn journal_processes(&mut self, processes: impl IntoIterator<Item = NodeId>) {
         self.with_marks(|marks, journal| {
             processes.into_iter().for_each(|node| journal.push(&Item::Process { node }));
@@ -127,7 +132,7 @@ impl Engine {
         });
     }
 
-    /// Puts the copies from the journal into the partitions, which are new, before they get their roles.
+    /// Moves the replayed replicas into the newly created partitions, before the partitions are given their roles.
     pub(super) fn restore_copies(&mut self, table: &Table) {
         if table.incarnation.0 == 0 || self.node.facts.table.incarnation.0 != 0 {
             return;
@@ -146,21 +151,21 @@ impl Engine {
             (partition.learnt, partition.learnt_since) = learnt;
             match is_whole {
                 true => {
-                    // Their last uses before the stop are unknown, also by the clock.
+                    // It is unknown when the entries were last used before the restart, so idle times count from now.
                     lane.memory.arena.begin_uses(now);
                     copy.is_back = true;
                     partition.copy = Some(copy);
                 }
-                // It was on its way from another node.
+                // The replica is incomplete, because it was still being received from another node.
                 false => lane.condemn(copy.shard),
             }
         }
     }
 
-    /// Another node has news about its data directory, or about this node's.
+    /// Handles a message from another node about its data directory, or about this node's directory.
     pub(super) fn store_news(&mut self, from: NodeId, news: StoreNews) {
         match news {
-            // The notes to check it against are in the journal. The sender asks again.
+            // The notes needed for the check are in the journal, which is still being read. The sender will ask again.
             StoreNews::Opened(_) if self.is_reading() => {}
             StoreNews::Opened(store) => self.node.check_store(from, *store),
             StoreNews::Checked { is_stale } => {
@@ -179,8 +184,8 @@ impl Engine {
             }
             StoreNews::IsSeed => self.node.is_seed_of(from),
             StoreNews::Reached(progress) => {
-                // A note is written with the records that it came with. Alone, it waits for the next tick: a write of its own
-                // would delay replies.
+                // Write the note now only if other items are waiting to be written. Otherwise it waits for the next
+                // tick, because a separate write would delay replies.
                 if self.node.told_progress(from, progress) && self.unwritten_bytes() > 0 {
                     self.journal_notes();
                 }
@@ -188,14 +193,14 @@ impl Engine {
         }
     }
 
-    /// The Raft log of `voter` has synced this many changes.
+    /// Records that the Raft log of `voter` has synced this many changes.
     pub fn log_written(&mut self, voter: VoterId, writes: u64) {
         if self.node.marks.log_written(voter, writes) {
             self.with_marks(|marks, journal| marks.write_own(journal));
         }
     }
 
-    /// Notes that this process is in a cluster of level 4 or later, once it is.
+    /// Journals that this process has entered a cluster of level 4 or later. Does nothing until that is the case.
     pub(super) fn journal_entry(&mut self) {
         let (table, voter) = (self.table(), self.voter());
         if table.incarnation.0 != 0 && table.level >= Level::DURABLE && self.node.marks.enter(voter) {
@@ -216,7 +221,7 @@ impl Engine {
         }
     }
 
-    /// Tells the peers how far the journal has come.
+    /// Tells the peers how far this node's journal has been written and synced.
     pub(super) fn report_progress(&mut self) {
         let (mut written, mut synced, mut is_written) = (Position(0), Position(0), true);
         for buffer in self.lanes.lanes().iter().filter_map(|lane| lane.state.journal.as_deref()) {

@@ -1,4 +1,5 @@
-//! Operations run here, are forwarded to their primary, or are parked (queued) until they can run.
+//! Routes operations. Each operation runs on this node, is forwarded to its primary, or is parked (queued) until it can
+//! run.
 
 use super::{Attempt, Engine, append_error};
 use crate::engine::ids::PartitionId;
@@ -48,7 +49,8 @@ impl Engine {
         }
     }
 
-    /// Makes room for a write that runs here, and runs it. If there is still too little, its reply says so.
+    /// Tries to free memory for a write, and then runs the write again. If there is still too little memory, the reply
+    /// is an error.
     #[cold]
     fn attempt_with_room(
         &mut self,
@@ -65,7 +67,7 @@ impl Engine {
         attempt
     }
 
-    /// Runs an operation that waited; answers it or parks it again.
+    /// Retries a parked operation, which is then answered or parked again.
     pub(super) fn run(&mut self, mut parked: Parked) {
         if let ReplyTo::Local(_) = parked.reply_to
             && let Some(partition) = parked.op.encoded().moved_to(&self.node.facts.table)
@@ -149,7 +151,7 @@ impl Engine {
             (Attempt::Answered | Attempt::Failed(_), _) => {
                 self.node.answer(reply_to, ForwardOutcome::Done, &out);
             }
-            // Replies that wait count towards the room for further ones.
+            // Collect now, because replies that are held back count against the link's room for further replies.
             (Attempt::Waiting(_), ReplyTo::Node(..)) => self.collect(),
             _ => {}
         }
@@ -167,8 +169,8 @@ impl Engine {
     fn not_now(&mut self, parked: Parked) {
         let partition = parked.op.encoded().partition();
         let wants_relay = parked.op.encoded().wants_relay();
-        // The node that forwarded an operation routes it again by itself. Only the primary parks for it, or a
-        // relay if its link to the primary has no room.
+        // A node that forwarded an operation routes it again by itself. Only two nodes park an operation on behalf of
+        // another node: the primary, and a relay whose link to the primary is full.
         let parks_for_others =
             self.leads(partition) || (wants_relay && parked.reason == Unavailable::ChangingHands);
         let given_up = self.given_up(partition);

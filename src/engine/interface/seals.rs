@@ -1,4 +1,6 @@
-//! Orders of the controller, and promises to it.
+//! Executes the orders of the controller, in particular seals. A seal is a replica's promise to accept no more records
+//! of an epoch. It is reported to the controller once the leases that this node granted to the old primary have
+//! expired.
 
 use super::Engine;
 use crate::engine::controller::{Order, Report, Sealed, SealedPartition};
@@ -38,8 +40,8 @@ impl Engine {
         salvage: bool,
     ) {
         let Engine { lanes, node, .. } = self;
-        // Only the next epoch can be promised: a promise that no epoch ever reaches would close the partition for
-        // good. A node that is some partition tables behind asks for them, and receives the order again.
+        // Promise at most the next epoch, because a promise of an epoch that is never reached would close the partition
+        // forever. If this node's table is outdated, it requests the newer table and receives the order again.
         let before = partitions.len();
         partitions.retain(|&(id, epoch)| {
             lanes.get(id.index()).is_some_and(|partition| epoch <= partition.epoch.next())
@@ -70,7 +72,7 @@ impl Engine {
         self.tick_seals();
     }
 
-    /// Reports the promises whose leases have run out to the controller.
+    /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
         let (me, now) = (self.node.facts.me, self.node.facts.now);
         let ready: Vec<PendingSeal> =
@@ -133,7 +135,7 @@ mod tests {
         });
     }
 
-    /// A process doesn't know which leases the one before it has granted.
+    /// A process doesn't know which leases the previous process granted, so it has to wait for a full lease period.
     fn promises_wait(config: EngineConfig) {
         let me = NodeId(1);
         let start = Now { mono_us: 100_000_000, wall_ms: 1_700_000_000_000 };

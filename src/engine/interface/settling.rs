@@ -1,4 +1,5 @@
-//! Settling: follow-up work of inputs.
+//! The follow-up work after an input: collecting the output of the lanes and the controller, and retrying parked
+//! operations.
 
 use super::Engine;
 use crate::engine::controller::ControllerOutput;
@@ -6,7 +7,7 @@ use crate::engine::message::Message;
 use crate::engine::mutants::Mutant;
 
 impl Engine {
-    /// Does the follow-up work of inputs; each piece can cause more.
+    /// Does the follow-up work of an input. It runs in several rounds, because each step can cause more work.
     pub(super) fn settle(&mut self) {
         self.collect();
         self.run_held();

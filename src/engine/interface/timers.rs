@@ -1,4 +1,4 @@
-//! Work that is done a few times a second.
+//! The slow tick: periodic work that runs a few times per second.
 
 use super::Engine;
 use crate::engine::lane::Survey;
@@ -34,7 +34,7 @@ impl Engine {
         self.node.tick_time();
         self.tick_membership(now);
         if self.installing.is_none() {
-            // Another incarnation begins with this table: no lane may have a later one.
+            // A new incarnation starts from the node's current table, so no lane may have a later one.
             if !self.node.tick_takeover(now) && !self.node.tick_reunion(now) {
                 self.node.tick_survival(now);
             }
@@ -49,7 +49,8 @@ impl Engine {
         self.node.tick_directories(now);
     }
 
-    /// Repeats joining, leaving, reporting and voting until the partition table shows the result.
+    /// Repeats this node's requests (to join, to leave, to report and to change voters) until the partition table shows
+    /// their result.
     pub(super) fn tick_membership(&mut self, now: Now) {
         let Engine { node, lanes, .. } = self;
         node.tick_wishes(now);
@@ -77,10 +78,13 @@ impl Engine {
         self.node.update_load(&all, used, &stats);
     }
 
-    /// `node`, which may be this one, uses `bytes` of `bytes_max`. If it is nearly full, this node evicts its share:
-    /// of the partitions that it is the primary of and that have a copy there, the same fraction as has to be evicted
-    /// there of everything. The other primaries with copies there receive the same figures and do the same. If only
-    /// the full node evicted entries, its own keys would make room for those of others until none were left.
+    /// Evicts this node's share of entries if `node`, which uses `bytes` of `bytes_max`, is nearly full. `node` may be
+    /// this node.
+    ///
+    /// The full node has to free some fraction of its memory. This node evicts the same fraction of the partitions that
+    /// it is the primary of and that have a replica on `node`. The other primaries receive the same figures and do the
+    /// same. If only the full node evicted entries, it would evict its own keys in favour of its replicas of other
+    /// primaries' keys, until none of its own were left.
     pub(super) fn share_room(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
         let me = self.node.facts.me;
         if node == me {
