@@ -1,5 +1,5 @@
-//! `ringdove accept-loss`: an operator gives up lost members and partitions. One command at any node is enough: it asks
-//! the node that decides, repeats that until the node is sure, and prints the result.
+//! `ringdove accept-loss`: lets an operator give up lost members and partitions. The command can be sent to any node.
+//! It follows redirects to the node that makes the decision, retries until that node can decide, and prints the result.
 
 use super::client::{Connection, reply_of};
 use super::{Failure, Outcome};
@@ -11,10 +11,11 @@ use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-/// Timeout: the other members must be silent for some seconds, and then a leader must be elected.
+/// How long to keep retrying. The missing members must first be silent for some seconds, and then a leader must be
+/// elected.
 const PATIENCE: Duration = Duration::from_secs(40);
 const RETRY: Duration = Duration::from_millis(500);
-/// The text before the address of the node that decides, in a refusal.
+/// In an error reply that redirects, the text that precedes the address of the deciding node.
 const REFERRAL: &str = "(QUIC: ";
 
 #[derive(Args)]

@@ -1,14 +1,14 @@
-//! The allocator of the program, and the thread that returns its free memory to the system.
+//! The program's global allocator, and a thread that returns free memory to the operating system.
 //!
-//! That takes 0.2 s for each GB. Left alone, mimalloc does it on the first thread that frees anything a second later: while a
-//! large collection shrank, the node's thread stood still for 12 to 32 ms in each second.
+//! Returning memory takes 0.2 s per GB. By default, mimalloc waits a second and then does this work on the next thread
+//! that frees anything. That stalled the node's thread for 12 to 32 ms per second while a large collection shrank.
 
 use std::time::Duration;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Shorter than mimalloc's own delay, so that this thread comes first.
+/// Shorter than mimalloc's own delay, so that the background thread does the work before any other thread would.
 const RETURN_PERIOD: Duration = Duration::from_millis(600);
 
 #[allow(unsafe_code, reason = "the crate `mimalloc` links this function, but has no wrapper for it")]
@@ -19,12 +19,12 @@ unsafe extern "C" {
 
 /// Returns all free memory to the system.
 fn return_free_memory() {
-    // A thread that has allocated nothing collects nothing.
+    // `mi_collect` does nothing on a thread that has never allocated.
     drop(std::hint::black_box(Box::new(0u8)));
     mi_collect(true);
 }
 
-/// Starts the thread. If the system refuses, mimalloc returns memory by itself.
+/// Starts the background thread. If it cannot be started, mimalloc returns memory by itself.
 pub fn start_returning_memory() {
     let run = || {
         loop {

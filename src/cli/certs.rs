@@ -1,4 +1,4 @@
-//! `ringdove certs`.
+//! `ringdove certs`: creates a certificate authority, and issues certificates for nodes and clients.
 
 use super::Outcome;
 use clap::Subcommand;

@@ -1,8 +1,8 @@
-//! `ringdove get`, `set` and the like: one command over QUIC, for people and scripts.
+//! `ringdove get`, `set` and similar subcommands, which send commands over QUIC for interactive use and for scripts.
 //!
-//! Values are written to standard output unchanged, but text without a line end gets one, and on a terminal every
-//! value does. Exit codes: 0 if there was a result, 1 if there was none (no such key, condition not met) or the
-//! command failed. The reason goes to standard error.
+//! Values are written to standard output unchanged, except that a newline is appended to text that lacks one, and to
+//! every value if the output is a terminal. The exit code is 0 if there was a result. It is 1 if there was none (no
+//! such key, condition not met) or if the command failed, and the reason then goes to standard error.
 
 use super::{Failure, Outcome, accept_loss, backup, block_on, leave};
 use clap::{Args, Subcommand};
@@ -49,7 +49,7 @@ impl Connection {
         Ok(ClientConfig::new(seeds).trust(self.trust()?).deadline(self.timeout()).tell_offline())
     }
 
-    /// The trust from the flags, or else from the environment.
+    /// Loads the credentials named by the flags, or else by the environment.
     ///
     /// Fails if the secret or the certificates can't be used.
     pub fn trust(&self) -> Result<Trust, Failure> {
@@ -65,7 +65,7 @@ impl Connection {
         self.timeout.into()
     }
 
-    /// The same, with another node's address.
+    /// A copy of these settings that connects to `quic` instead.
     pub fn to(&self, quic: HostPort) -> Connection {
         Connection { quic: vec![quic], ..self.clone() }
     }
@@ -400,7 +400,7 @@ fn scan(at: &At<ScanArgs>) -> Outcome {
     })
 }
 
-/// Compares the value here and swaps by version at the cluster, so that a write in between makes the swap fail.
+/// Compares the value on the client, and then swaps by version, so that any write in between makes the swap fail.
 fn cas(at: &At<CasArgs>) -> Outcome {
     let CasArgs { key, expected, value } = &at.what;
     with_client(&at.connection, async |client| {

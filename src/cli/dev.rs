@@ -64,7 +64,8 @@ async fn cluster(args: DevArgs) -> Outcome {
 /// A running child. Dropping it kills the process.
 struct DevNode {
     child: Child,
-    /// Held open: when it closes, the child knows that this process has ended.
+    /// The child's standard input. It is kept open because the child exits when the pipe closes, which happens when
+    /// this process ends.
     _lifeline: ChildStdin,
     at: Listening,
 }
@@ -85,7 +86,8 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
         command.args(&args.flags);
         // The child is not the process that systemd waits for.
         command.env_remove("NOTIFY_SOCKET");
-        // Its own process group, or Ctrl-C would reach it before we can stop the nodes in order.
+        // Give the child its own process group, so that Ctrl-C does not reach it before this process can stop the nodes
+        // cleanly.
         command.process_group(0).kill_on_drop(true).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()
     };
     let mut nodes = vec![ready(spawn(1, None)?).await?];
@@ -101,9 +103,9 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
     Ok(nodes)
 }
 
-/// Waits for a child's ready line; what it prints later is passed on.
+/// Waits for a child's ready line, and forwards the child's later output to standard output.
 async fn ready(mut child: Child) -> Result<DevNode, Failure> {
-    // Taken out of the child, as waiting for the child would close it.
+    // Take the pipes out of `child`, because `Child::wait` would close its standard input.
     let (Some(stdout), Some(lifeline)) = (child.stdout.take(), child.stdin.take()) else {
         return Err(Failure("a node has no pipes to it".to_owned()));
     };

@@ -1,4 +1,4 @@
-//! `ringdove leave`: a node hands its partitions over and leaves the cluster for good.
+//! `ringdove leave`: makes a node hand over its partitions and leave the cluster permanently.
 
 use super::client::Connection;
 use super::one_node::OneNode;
@@ -12,7 +12,7 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 const ASK_AGAIN: Duration = Duration::from_millis(500);
-/// The id of the request for the node's last reply.
+/// The id of the `LEFT` request, which the node answers last, to say whether it has left.
 const LAST: u64 = 0;
 
 #[derive(Args)]
@@ -44,7 +44,7 @@ async fn leave(node: &mut OneNode, patience: Duration) -> Result<(), Failure> {
                     writeln!(io::stderr(), "{partitions} partitions to hand over")?;
                 }
             }
-            // It has left just now, and its last reply follows.
+            // The node has just left, and its reply to `LEFT` follows.
             (_, Reply::Error(_)) if held.is_some() => {}
             (_, Reply::Error(refusal)) => return Err(Failure(refusal)),
             _ => return Err(Failure("RD.LEAVE answered something else than a number".to_owned())),
@@ -55,7 +55,7 @@ async fn leave(node: &mut OneNode, patience: Duration) -> Result<(), Failure> {
     }
 }
 
-/// The meaning of the node's last reply.
+/// Turns the node's reply to `LEFT` into the result of the command.
 fn verdict(reply: Reply) -> Result<(), Failure> {
     match reply {
         Reply::Simple(_) => Ok(()),

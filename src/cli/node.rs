@@ -1,4 +1,4 @@
-//! `ringdove node`.
+//! `ringdove node`: loads the configuration, runs one node, and handles signals and shutdown.
 
 use super::printing;
 use super::ready::Listening;
@@ -36,10 +36,10 @@ pub struct NodeArgs {
     exit_with_stdin: bool,
 }
 
-/// More than a node takes to stop after its handover has finished or timed out.
+/// An upper bound on the time that a node takes to stop after its handover has finished or timed out.
 const STOP_TIME: Duration = Duration::from_secs(10);
 
-/// How often the service manager is told that a node still reads its data folder.
+/// How often the service manager is notified that the node is still loading its data directory.
 const LOADING_PERIOD: Duration = Duration::from_secs(10);
 
 const EXAMPLES: &str = "\
@@ -74,7 +74,7 @@ fn start(args: NodeArgs) -> Outcome {
     // The node's tasks share their state without locks, so all of them live on this thread.
     let runtime = ringdove::drivers::runtime()?;
     let outcome = runtime.block_on(serve(config, args.exit_with_stdin));
-    // Without waiting for a DNS lookup of a seed that is still in progress.
+    // Do not wait for a DNS lookup of a seed that is still in progress.
     runtime.shutdown_background();
     outcome
 }
@@ -126,7 +126,7 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
         std::future::pending::<()>().await;
     };
     let (mut end_reason, mut left) = (node.core().end_reason(), node.core().left());
-    // Nothing may be borrowed while the node stops.
+    // These futures return owned values, so that no watch channel stays borrowed while the node stops.
     let ended = async { end_reason.wait_for(Option::is_some).await.map(|reason| reason.clone()) };
     let has_left = async { left.wait_for(|left| *left).await.map(drop) };
     tokio::select! {
@@ -154,12 +154,13 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
     if node.core().keeps_data() {
         tokio::select! {
             _ = node.drain(|_| ()) => {}
-            // Nothing is lost if clients have to wait until the others notice.
+            // A second signal skips the handover. No data is lost, but clients wait until the other nodes notice the
+            // stop.
             () = signals.next() => {}
         }
         let is_saved = tokio::select! {
             is_saved = node.stop() => is_saved,
-            // The disk may be stuck.
+            // A signal also ends this wait, because the disk may be stuck.
             () = signals.next() => false,
         };
         if !is_saved {
@@ -220,7 +221,7 @@ async fn orphaned(watched: bool) {
     let _dropped = end.await;
 }
 
-/// The flags that the commands suggested at start need besides addresses.
+/// The flags, other than addresses, that belong in the example commands printed at startup.
 struct Hints {
     /// The credentials for QUIC connections to this cluster.
     credentials: &'static str,
@@ -237,7 +238,7 @@ impl Hints {
         };
         let tls = match config.resp_tls {
             RespTls::Off => "",
-            // Signed by an authority that clients don't know.
+            // The certificate is signed by an authority that Redis clients do not know.
             RespTls::NodeCertificate => " --tls --insecure",
             RespTls::Files { .. } => " --tls",
         };

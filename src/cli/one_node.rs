@@ -1,5 +1,5 @@
-//! A connection to exactly one node, for commands that must not reach another. The library's client takes any node that
-//! answers.
+//! A connection to one specific node, for commands such as `leave` that must not reach any other node. The library's
+//! client is unsuitable for these commands, because it uses any node that answers.
 
 use super::Failure;
 use super::client::Connection;
@@ -18,10 +18,10 @@ use tokio::time::{Instant, timeout};
 /// Time limit of one attempt to connect, and the pause before the next.
 const DIAL_TIME: Duration = Duration::from_secs(2);
 const DIAL_PAUSE: Duration = Duration::from_millis(250);
-/// The longest frame that is taken from the node, in bytes: more than a view of the largest cluster.
+/// The maximum size of a frame from the node, in bytes. It exceeds the size of the view of the largest cluster.
 const FRAME_BYTES_MAX: usize = 16 << 20;
 
-/// The connection. It is never dialled again, so it ends with the node's process.
+/// A connection to one node. It never reconnects, so it ends when the node's process does.
 pub struct OneNode {
     dialer: ClientDialer,
     link: ClientConnection,
@@ -79,7 +79,7 @@ impl OneNode {
         let _lost = self.link.send.write_all(&request).await;
     }
 
-    /// The next reply with the id of its request, or why there is none. Nothing is lost if the wait is cancelled.
+    /// Returns the next reply and the id of its request. This method is cancel safe.
     pub async fn reply(&mut self) -> Result<(u64, Reply), Failure> {
         loop {
             while let Some((raw, taken)) = frame::split(&self.input, FRAME_BYTES_MAX)? {
@@ -109,8 +109,9 @@ impl OneNode {
     }
 }
 
-/// Whether the addresses of a name are those of one node at most, given who answers at each. A silent address may be
-/// that of another node, unless it is the only one of its IP version: a node needn't listen on both of `localhost`.
+/// Whether the addresses of a host name belong to at most one node, given the node that answered at each address. An
+/// address that did not answer may belong to another node, unless it is the only address of its IP version: a node need
+/// not listen on both the IPv4 and the IPv6 address of `localhost`.
 fn is_one_node(answers: &[(SocketAddr, Option<NodeId>)]) -> bool {
     let nodes: BTreeSet<NodeId> = answers.iter().filter_map(|(_, node)| *node).collect();
     let is_alone = |address: &SocketAddr| {

@@ -1,5 +1,5 @@
-//! Output of a command while nodes run. A thread that serves must never wait for the reader of the output, so all of
-//! it goes through the queues of [`output`], including panics and the reason of a failure.
+//! Output handling for subcommands that run nodes. A node's thread must never block on a slow reader of its output, so
+//! all output goes through the queues of [`output`], including panic reports and the final error message.
 
 use super::Outcome;
 use ringdove::drivers::output;
@@ -10,10 +10,11 @@ use std::time::Duration;
 
 /// Timeout for writing the last lines.
 const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
-/// The same for the report of a panic, after which the process may end at once or continue.
+/// Timeout for writing the report of a panic, after which the process may either exit at once or continue.
 const PANIC_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// Runs a command that runs nodes.
+/// Runs a subcommand that runs nodes. Panics and errors are reported through the output queues, which are flushed at
+/// the end.
 pub fn beside_nodes(run: impl FnOnce() -> Outcome) -> Outcome {
     std::panic::set_hook(Box::new(report));
     let _last_lines = LastLines;

@@ -1,4 +1,5 @@
-//! Progress on standard error: on a terminal one line that is overwritten, else one line per step, or now and then.
+//! Progress reports on standard error. On a terminal, a single line is overwritten. Otherwise a new line is printed for
+//! each step, and periodically during long work.
 
 use ringdove::drivers::terminal;
 use std::io::Write;

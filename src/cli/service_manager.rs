@@ -25,22 +25,22 @@ impl ServiceManager {
         }))
     }
 
-    /// The node is about to serve, but not within `time`, perhaps.
+    /// Reports that the node is still starting, and extends the start timeout by `time`.
     pub fn starting(&self, time: Duration) {
         self.tell(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
     }
 
-    /// The node serves, or serves again after [`reloading`](Self::reloading).
+    /// Reports that the node is serving, either for the first time or after [`reloading`](Self::reloading).
     pub fn ready(&self) {
         self.tell("READY=1");
     }
 
-    /// The node reads its files again.
+    /// Reports that the node is reloading its certificate and password files.
     pub fn reloading(&self) {
         self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={}", process::monotonic_us()));
     }
 
-    /// The node leaves, which takes `time` at most.
+    /// Reports that the node is stopping, and extends the stop timeout by `time`.
     pub fn stopping(&self, time: Duration) {
         self.tell(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", time.as_micros()));
     }

@@ -3,7 +3,7 @@
 use std::io;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// The signals that ask a process to stop. They are caught from [`Signals::catch`] on.
+/// The signals that ask a process to stop: SIGINT and SIGTERM. They are caught once [`Signals::catch`] has been called.
 pub struct Signals {
     interrupt: Signal,
     terminate: Signal,
@@ -27,7 +27,7 @@ impl Signals {
     }
 }
 
-/// SIGHUP, which from now on no longer ends the process. Needs a running runtime.
+/// Returns a stream of SIGHUP signals, which then no longer end the process. Needs a running runtime.
 pub fn hangups() -> io::Result<Signal> {
     signal(SignalKind::hangup())
 }

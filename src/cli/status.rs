@@ -1,4 +1,4 @@
-//! `ringdove status`.
+//! `ringdove status`: fetches the cluster's status from a node's admin server, and prints it as text or JSON.
 
 use super::{Failure, Outcome, block_on, http};
 use ringdove::config::{ByteSize, HostPort, visible};
@@ -61,7 +61,8 @@ fn show(body: &[u8], json: bool) -> Result<(String, Health), Failure> {
     if !json {
         return Ok((render(&status), status.health));
     }
-    // The unchanged answer: a later version may have fields that this one doesn't know.
+    // Print the node's JSON rather than the parsed status, because a later version may send fields that this one
+    // doesn't know.
     let value: serde_json::Value = serde_json::from_slice(body).map_err(unreadable)?;
     Ok((format!("{value:#}\n"), status.health))
 }
@@ -120,7 +121,7 @@ fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     }
 }
 
-/// The members' versions, if they differ or keep the level down.
+/// Writes the members' versions if they differ, and the reason if the cluster's level cannot be raised.
 fn versions(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let mut names: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in status.members.iter().filter(|member| !member.version.is_empty()) {
@@ -211,7 +212,7 @@ fn replication(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     Ok(())
 }
 
-/// The part of the memory that is reserved.
+/// Writes how much memory new writes may fill, if the rest is reserved for the replicas of a lost node.
 fn memory(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let own = status.member(&status.node).filter(|own| (1..own.bytes_max).contains(&own.bytes_writable));
     let Some(own) = own else { return Ok(()) };
@@ -222,7 +223,7 @@ fn memory(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     )
 }
 
-/// The databases that have keys, unless that is only number 0.
+/// Writes the databases that have keys, unless only database 0 has any.
 fn databases(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     if status.databases.iter().all(|database| database.number == 0 && database.node.is_none()) {
         return Ok(());

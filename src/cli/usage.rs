@@ -1,4 +1,4 @@
-//! Refusals of the command line.
+//! Error messages for invalid command lines.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use ringdove::config::{place_of_secret, visible};
@@ -8,7 +8,7 @@ pub fn refuse(error: clap::Error) -> ! {
     explained(error).exit()
 }
 
-/// The same error, with a hint where one helps, and without secrets and invisible characters.
+/// Adds a hint to the error where one helps, removes secrets from it, and escapes invisible characters.
 fn explained(mut error: clap::Error) -> clap::Error {
     if let Some(ContextValue::String(argument)) = error.get(ContextKind::InvalidArg)
         && error.kind() == ErrorKind::UnknownArgument

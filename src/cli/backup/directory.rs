@@ -31,7 +31,7 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
         eprintln!("ringdove: this data was set aside because {}", visible(set.reason()));
     }
     let source = &inspected.source;
-    // With gaps accepted, incomplete replicas count as complete. So they are accepted only if there is damage.
+    // Accepting gaps makes incomplete replicas count as complete, so accept gaps only if the journal is really damaged.
     let is_damaged = skips_damage && matches!(source.scan(false, drop), Err(FolderError::Journal { .. }));
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let (mut rebuilding, mut applied) = (Rebuilding::new(now_ms, is_damaged), Ok(()));
@@ -72,7 +72,7 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
     rebuilding.finish().ok_or_else(no_data)
 }
 
-/// Words an error for someone who makes a backup. The remedies of [`FolderError`] are for starting a node.
+/// Rewords an error for a user who is making a backup. The advice in [`FolderError`] is meant for starting a node.
 fn explain(error: FolderError) -> Failure {
     Failure(match error {
         FolderError::InUse { path, owner } => format!(

@@ -1,4 +1,4 @@
-//! `ringdove restore`.
+//! `ringdove restore`: validates a backup or a Redis dump file, and then loads it into a running cluster.
 
 use super::patiently;
 use super::source::Source;
@@ -22,10 +22,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::UNIX_EPOCH;
 
-/// Entries on their way at the same time, and their bytes.
+/// Limits on the number of entries in flight, and on their total size.
 const AT_ONCE: usize = 256;
 const BYTES_AT_ONCE: usize = 64 << 20;
-/// Longer collections are created piece by piece.
+/// Collections larger than this are restored with several commands instead of one `RESTORE`.
 const PIECE_BYTES: usize = 64 << 10;
 
 #[derive(Args)]
@@ -41,16 +41,16 @@ pub struct LoadArgs {
     skip_unsupported: bool,
 }
 
-/// What a file has.
+/// A summary of a file's contents.
 #[derive(Default)]
 struct Contents {
     keys: u64,
     bytes: u64,
-    /// Its databases with their keys.
+    /// The number of keys in each database.
     databases: BTreeMap<u64, u64>,
-    /// Its named maps by their databases.
+    /// The named maps, by their database numbers in the file.
     maps: BTreeMap<u64, NamedMap>,
-    /// What ringdove doesn't have.
+    /// The number of items of each kind that ringdove does not support.
     others: BTreeMap<&'static str, u64>,
 }
 
@@ -58,7 +58,7 @@ struct Contents {
 #[derive(Default)]
 struct Loaded {
     keys: u64,
-    /// Those of them that had expired: they only delete a key of their name.
+    /// How many of `keys` had already expired. Restoring such a key only deletes any existing key of that name.
     expired: u64,
 }
 
@@ -66,7 +66,7 @@ struct Loaded {
 #[derive(Clone, Copy)]
 struct Target {
     map: MapId,
-    /// Whether keys of this map expire unless they are told not to.
+    /// True if the map has a default time to live, which has to be removed from keys that should not expire.
     expires: bool,
 }
 
@@ -86,7 +86,7 @@ impl LoadArgs {
         }
     }
 
-    /// Reads the whole file, so that a damaged one changes nothing.
+    /// Validates the whole file before anything is loaded, so that a damaged file changes nothing.
     fn check(&self, source: &mut Source) -> Result<Contents, Failure> {
         let (mut reader, mut contents) = (self.reader(source)?, Contents::default());
         while let Some(part) = reader.next_part().map_err(|error| self.failed(&error))? {

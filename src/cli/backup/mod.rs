@@ -11,11 +11,11 @@ pub use save::{SaveArgs, save};
 use ringdove::Error;
 use std::time::{Duration, Instant};
 
-/// How long a command is repeated while the cluster recovers, beyond the client's own deadline.
+/// How long a command is retried while the cluster recovers, beyond the client's own deadline.
 const PATIENCE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// Runs a command that may be repeated, until it succeeds, fails for good or has taken too long.
+/// Retries a command until it succeeds, fails permanently, or `PATIENCE` runs out. The command must be safe to repeat.
 async fn patiently<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
     let began = Instant::now();
     loop {

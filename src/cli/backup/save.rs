@@ -1,4 +1,4 @@
-//! `ringdove backup`.
+//! `ringdove backup`: writes all keys of a running cluster, or of a data directory, to a file in Redis's dump format.
 
 use super::{directory, patiently};
 use crate::cli::client::Connection;
@@ -21,7 +21,7 @@ use std::time::SystemTime;
 
 /// Keys per page; long values make pages shorter.
 const PAGE_KEYS: &[u8] = b"1000";
-/// Bits of a cursor below those of the partition.
+/// The number of low bits of a cursor that are below the partition number.
 const CURSOR_BITS: u32 = 32;
 
 #[derive(Args)]
@@ -79,7 +79,7 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
     } else {
         let wanted = behind_links(&args.file).map_err(failed)?;
         block_on(async {
-            // Caught, so that the unfinished file is removed.
+            // Catch signals so that an interrupted backup removes its unfinished file.
             let mut signals = Signals::catch()?;
             let unfinished = Unfinished::create(&wanted).map_err(failed)?;
             let (saved, file) = tokio::select! {
@@ -110,7 +110,7 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("its symbolic links form a loop"))
 }
 
-/// A file that gets its name when it is complete, and is removed otherwise.
+/// A file with a temporary name. It is renamed when it is complete, and removed otherwise.
 struct Unfinished {
     file: File,
     path: PathBuf,
@@ -135,7 +135,7 @@ impl Unfinished {
 
 impl Drop for Unfinished {
     fn drop(&mut self) {
-        // It is gone if it has got its name.
+        // Removal fails harmlessly if the file has already been renamed.
         let _gone = fs::remove_file(&self.path);
     }
 }
@@ -171,7 +171,7 @@ async fn copy<W: Write>(connection: &Connection, out: W) -> Result<(Saved, W), F
                         keys += 1;
                     }
                 }
-                // Each page defines the maps of its entries.
+                // Every page repeats the definitions of the maps that it uses, so write each definition only once.
                 _ if is_map(record) => {
                     if maps.insert(record.clone()) {
                         writer.entry(*database, record)?;
@@ -223,8 +223,8 @@ async fn page(client: &Client, cursor: &[u8]) -> Result<Page, Failure> {
     Ok((next, records.collect::<Result<_, _>>()?))
 }
 
-/// Reads a large collection in pieces: other requests run in between. If it changes again and again meanwhile, reads it at
-/// once. `None` if the key is gone.
+/// Reads a large collection in pieces, so that other requests can run in between. Starts over if the collection
+/// changes, and reads it in a single request after `TRIES` attempts. Returns `None` if the key no longer exists.
 async fn large(client: &Client, database: u16, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
     const PIECE_BYTES: &str = "262144";
     const ALL_BYTES: &str = "9223372036854775807";
@@ -239,7 +239,7 @@ async fn large(client: &Client, database: u16, key: &[u8]) -> Result<Option<Vec<
             let reply = patiently(async || client.call(map_of(database), &command).await).await;
             let reply = match reply.map_err(|error| failed(error.to_string()))? {
                 Reply::Null if entry.is_empty() => return Ok(None),
-                // It has changed.
+                // The collection has changed, so start over.
                 Reply::Null => break,
                 reply => reply,
             };

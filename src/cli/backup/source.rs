@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The input. Reading it is the first reading.
+/// The input of a restore. Its `Read` implementation serves the first pass, and `again` prepares the second.
 pub struct Source {
     input: File,
     /// The copy of the bytes read so far, unless the input can be read again.
@@ -29,7 +29,7 @@ impl Source {
         Ok(Source { input, spool })
     }
 
-    /// The input for the second reading, at its beginning.
+    /// Returns the input for the second pass, rewound to its beginning.
     pub fn again(self) -> io::Result<File> {
         let mut file = self.spool.unwrap_or(self.input);
         file.rewind()?;

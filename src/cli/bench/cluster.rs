@@ -1,4 +1,5 @@
-//! The keys of each primary of a cluster, from one CLUSTER SLOTS: Redis and ringdove answer it alike.
+//! Finds out which primary serves which keys, with a single `CLUSTER SLOTS`. Redis Cluster and ringdove reply in the
+//! same format.
 
 use super::super::Failure;
 use super::plan::key_bytes;
@@ -12,8 +13,8 @@ use std::sync::Arc;
 
 /// Maximum number of primaries that can be loaded.
 const PRIMARIES_MAX: usize = 1_000;
-/// Maximum number of keys to examine to find one for each primary: a primary of a single slot has some 60
-/// of them.
+/// The maximum number of keys examined to find one key for each primary. Even a primary with a single slot serves about
+/// 60 of that many keys.
 const KEYS_TRIED: u64 = 1_000_000;
 
 /// The keys that one primary serves.
@@ -40,8 +41,8 @@ impl Slots {
     }
 }
 
-/// The primaries of the cluster that a port belongs to. Each serves at least one of `keys` keys, so that
-/// random ones can be drawn for it.
+/// Asks a server for the primaries of its cluster. Each primary must serve at least one of the `keys` keys, so that its
+/// clients can draw random keys for it.
 ///
 /// Fails if the port doesn't answer, its answer is malformed, or some slot has no primary.
 pub async fn primaries(asked: &RespTarget, keys: u64) -> Result<Vec<RespTarget>, Failure> {
@@ -53,8 +54,8 @@ pub async fn primaries(asked: &RespTarget, keys: u64) -> Result<Vec<RespTarget>,
     Ok(addresses.into_iter().zip(0..).map(target).collect())
 }
 
-/// Reads an answer to CLUSTER SLOTS: the primaries, and the slots that they serve. A primary without a host
-/// is at `host`.
+/// Parses a reply to `CLUSTER SLOTS` into the primaries' addresses and the primary of each slot. `host` is used for a
+/// primary whose host is omitted.
 fn table(reply: &Reply, host: &str) -> Result<(Vec<HostPort>, Slots), Failure> {
     let malformed = || Failure("a malformed answer to CLUSTER SLOTS".to_owned());
     let Reply::Array(ranges) = reply else { return Err(malformed()) };
@@ -94,7 +95,7 @@ fn range(reply: &Reply, host: &str) -> Option<(RangeInclusive<usize>, HostPort)>
     let address = HostPort { host: host.to_owned(), port: (*port).try_into().ok()? };
     let slots = usize::try_from(*first).ok()?..=usize::try_from(*last).ok()?;
     let is_within = slots.start() <= slots.end() && *slots.end() < SLOT_COUNT.into();
-    // An address is validated only when it is parsed.
+    // Format and parse the address, because only parsing validates it.
     is_within.then_some((slots, address.to_string().parse().ok()?))
 }
 

@@ -1,14 +1,16 @@
 //! `ringdove bench`: a load generator.
 //!
-//! Each client keeps `--pipeline` commands in flight and sends the next batch when the last one is
-//! answered, or, with `--rate`, when it is due. A command's latency is that of its batch, from the
-//! write, or from the time when that was due, to the last reply.
+//! Each client sends batches of `--pipeline` commands. It sends the next batch when the previous one has been answered
+//! or, with `--rate`, when the next one is due. A command's latency is that of its batch: the time from the write (with
+//! `--rate`, from when the write was due) to the last reply.
+//!
+//! The submodules are:
 //! - `plan`: keys, values and the mix of commands;
 //! - `cluster`: the primary of each key, to load a whole cluster;
-//! - `resp`: load over a Redis port, ringdove's or another's;
+//! - `resp`: load over RESP, against ringdove or another server;
 //! - `quic`: load over ringdove's own client;
 //! - `pace`: timing at a given rate;
-//! - `report`: figures and their output;
+//! - `report`: measurements and their output;
 //! - `compare`: ringdove compared with Redis, with this and other loads.
 
 mod cluster;
@@ -151,7 +153,7 @@ fn run_load(args: LoadArgs) -> Outcome {
 /// The target of a load.
 #[derive(Clone)]
 enum Target {
-    /// One port for all keys, or all primaries of a cluster, each for its own.
+    /// Either one server for all keys, or all primaries of a cluster, each for the keys that it serves.
     Resp(Arc<[RespTarget]>),
     Quic(Box<Connection>),
 }

@@ -143,7 +143,8 @@ impl Ops {
         Ops { random: seed }
     }
 
-    /// The next batch, of keys that `is_served`; empty when the budget is spent. There must be such keys.
+    /// Replaces `batch` with the next commands, using only keys for which `is_served` is true. At least one such key
+    /// must exist. The batch is empty when the budget is spent.
     pub fn next_batch(
         &mut self,
         plan: &Plan,

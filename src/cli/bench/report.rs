@@ -1,4 +1,4 @@
-//! Figures of a load, and their output.
+//! Collects the latencies and errors of a benchmark, and formats them as text or JSON.
 
 use super::super::Failure;
 use super::plan::{Op, Plan};
@@ -17,7 +17,7 @@ pub struct Measured {
     pub elapsed: Duration,
 }
 
-/// The shortest and the longest latency that are recorded, in nanoseconds: others count as these.
+/// The range of recorded latencies, in nanoseconds. Values outside the range are clamped to it.
 const LATENCY_NS: [u64; 2] = [100, 60_000_000_000];
 /// Maximum number of different errors, so that a server that invents new ones can't fill our
 /// memory.

@@ -18,17 +18,17 @@ use tokio::net::TcpStream;
 
 /// Time limit for one command of [`RespTarget::ask`].
 const ASK_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum size of its answer, in bytes: one range of slots of a Redis Cluster with a few replicas takes
-/// some 300, and there are at most 16,384 ranges.
+/// The maximum size of the reply to such a command, in bytes. In `CLUSTER SLOTS`, a slot range with a few replicas
+/// takes about 300 bytes, and there are at most 16,384 ranges.
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 const ANSWER_LIMITS: ReplyLimits = ReplyLimits { bulk_bytes_max: 1 << 10, entries_max: SLOT_COUNT as usize };
 
-/// A Redis port, its authentication, and the keys that it is asked for.
+/// A RESP server under load: its address, its `AUTH` command, and the keys that are sent to it.
 #[derive(Clone)]
 pub struct RespTarget {
     pub address: HostPort,
     greeting: Arc<[u8]>,
-    /// All keys if there is none.
+    /// The keys that the server serves; `None` means all keys.
     share: Option<Share>,
 }
 
@@ -48,7 +48,7 @@ impl RespTarget {
         RespTarget { address, share: Some(share), ..self.clone() }
     }
 
-    /// Whether it is asked for a key.
+    /// Whether commands for this key are sent to this server.
     pub fn serves(&self, key: u64) -> bool {
         self.share.as_ref().is_none_or(|share| share.holds(key))
     }
