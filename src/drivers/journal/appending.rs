@@ -1,7 +1,8 @@
-//! Appends to the segments, and only within space that is reserved for them.
+//! Appends frames to the segment files, writing only to disk space that was reserved beforehand.
 //!
-//! The space for the present segment and for the next one is reserved in advance, so that the node can go on for a while
-//! when another program fills the disk. A write that goes beyond it reserves more first. If that fails, nothing is written.
+//! Space for the current segment and the next one is reserved in advance, so that the node can continue for a while if
+//! another program fills the disk. A write that exceeds the reservation first extends it. If that fails, nothing is
+//! written.
 
 use super::disk;
 use super::folder::{Folder, FolderError, failed};
@@ -19,11 +20,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// A segment ends when less than this is left of its reserved space, so that only long writes need more.
+/// A segment ends when it has less reserved space left than this, so that only large writes need to extend the
+/// reservation.
 const LEFT_BYTES_MIN: u64 = 1 << 20;
 /// A segment that outgrows its reserved space gets this much more at once.
 const GROWTH_BYTES: u64 = 4 << 20;
-/// The end of the reserved space stays unused, so that the next start can begin a segment on a disk that is full.
+/// This much reserved space is left unused, so that a restarted node can begin a segment even on a full disk.
 const RESTART_BYTES: u64 = 256 << 10;
 
 /// The segments of a running node.
@@ -35,19 +37,20 @@ pub(super) struct Appender {
     /// The segments in use. The last one is written to.
     segments: VecDeque<Segment>,
     file: Arc<SegmentFile>,
-    /// The level in its head.
+    /// The cluster level in the current segment's header.
     level: Level,
-    /// The number of the next segment. Its file, the spare, is made as soon as the present one is in use.
+    /// The number of the next segment. Its file, the *spare*, is created as soon as the current segment is in use.
     next: u64,
     /// How many chores the syncer was given.
     chores: u64,
-    /// The spare belongs to the syncer until that has done this many chores.
+    /// Only the syncer may use the spare until the syncer has completed this many chores.
     spare_from: u64,
     end: Position,
 }
 
 impl Appender {
-    /// Begins a segment after those that were found. That also works on a full disk, where users may want to delete keys.
+    /// Begins a new segment after the existing ones. This works even on a full disk, so that users can still delete
+    /// keys.
     pub fn start(folder: &Folder, found: Found, level: Level) -> Result<Appender, FolderError> {
         let Found { segments, end, next, .. } = found;
         let (directory, store) = (folder.journal(), folder.store());
@@ -73,7 +76,7 @@ impl Appender {
         self.end
     }
 
-    /// The level in the head of the present segment.
+    /// The cluster level in the current segment's header.
     pub fn level(&self) -> Level {
         self.level
     }
@@ -93,7 +96,7 @@ impl Appender {
         self.segments.back().map_or(self.end, |segment| segment.base)
     }
 
-    /// The position at which the journal begins once nothing before `needed_from` is needed.
+    /// The start of the oldest segment that must be kept if nothing before `needed_from` is needed.
     pub fn base_for(&self, needed_from: Position) -> Position {
         let count = self.segments.partition_point(|segment| segment.base <= needed_from);
         self.segments.get(count.saturating_sub(1)).map_or(self.end, |segment| segment.base)
@@ -124,7 +127,7 @@ impl Appender {
         self.syncer.ask_for(chore);
     }
 
-    /// Whether the syncer has done all chores: none is about to take or to free space.
+    /// True if the syncer has completed all chores, so that it is not about to allocate or free disk space.
     pub fn is_idle(&self) -> bool {
         self.progress().borrow().chores_done == self.chores
     }
@@ -136,7 +139,7 @@ impl Appender {
         (*number == self.next && progress.chores_done >= self.spare_from).then(|| file.clone())
     }
 
-    /// Has the syncer make the file of the next segment, or reserve the space that this file still lacks.
+    /// Asks the syncer to create the next segment's file, or to complete that file's reservation.
     pub fn prepare_spare(&mut self) {
         let is_asked = self.progress().borrow().chores_done < self.spare_from;
         if !is_asked && self.spare().is_none_or(|spare| spare.reserved_bytes() < SEGMENT_BYTES) {
@@ -155,7 +158,7 @@ impl Appender {
         let spare = self.spare();
         let reserved = self.file.allocated_bytes().saturating_sub(self.in_segment())
             + spare.map_or(0, |spare| spare.allocated_bytes());
-        // A quota shows only in a reservation that fails.
+        // `statvfs` doesn't report quotas. Only a failed reservation reveals that one is exhausted.
         let is_exhausted = self.progress().borrow().is_out_of_space;
         Some(reserved + if is_exhausted { 0 } else { disk::room(&self.directory)?.free_bytes })
     }
@@ -163,7 +166,7 @@ impl Appender {
     /// Writes the frames of a buffer, either all or none of them. Everything before `synced` is on the disk.
     ///
     /// # Errors
-    /// The system's. After one for which [`disk::is_full`] holds, the buffer can be written later.
+    /// Any I/O error. If [`disk::is_full`] is true for the error, the write can be retried later.
     pub fn write(&mut self, buffer: &mut Buffer, synced: Position) -> io::Result<()> {
         let offset = self.in_segment();
         let needed = offset + buffer.len() as u64 + if offset < RESTART_BYTES { 0 } else { RESTART_BYTES };
@@ -192,15 +195,16 @@ impl Appender {
                 && self.spare().is_some_and(|spare| spare.reserved_bytes() >= 2 * LEFT_BYTES_MIN))
     }
 
-    /// Begins the next segment. Returns false if its file or the space for its beginning isn't there yet.
+    /// Switches to the next segment. Returns false if its file doesn't exist yet, or if too little space can be
+    /// reserved for it.
     ///
     /// # Errors
-    /// The system's. Nothing can be written any more.
+    /// An I/O error, after which the journal can't be written any more.
     pub fn begin_segment(&mut self, level: Level) -> io::Result<bool> {
         let Some(file) = self.spare() else { return Ok(false) };
         let used = self.in_segment();
         if file.reserve(LEFT_BYTES_MIN).is_err() {
-            // The only space that is left may be that of the present segment.
+            // The current segment's reservation may be the only space left, so try to release its unused part.
             let has_enough = self.file.reserved_bytes() >= used + 2 * LEFT_BYTES_MIN;
             if !has_enough || self.file.trim(used).and_then(|()| file.reserve(LEFT_BYTES_MIN)).is_err() {
                 return Ok(false);
@@ -220,8 +224,8 @@ impl Appender {
         Ok(true)
     }
 
-    /// Removes the segments before a position, once everything written so far is on the disk. A segment for whose number
-    /// `keeper` names a directory is moved there.
+    /// Removes the segments before `base`, after syncing everything written so far. If `keeper` returns a directory for
+    /// a segment's number, the segment is moved there instead of being deleted.
     pub fn remove_before<'a>(&mut self, base: Position, keeper: impl Fn(u64) -> Option<&'a Path>) {
         let count = self.segments.partition_point(|segment| segment.base < base);
         let old = self.segments.drain(..count).map(|Segment { path, number, .. }| {

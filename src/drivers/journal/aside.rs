@@ -1,11 +1,13 @@
-//! Data that is set aside: the journal as it was when the node gave way to another incarnation of its cluster.
+//! Preserves the journal for the operator when a node drops its data to join another incarnation of its cluster ("gives
+//! way").
 //!
-//! Each set is a directory `aside/NAME` in the data directory. It has hard links to the segments, and a description that
-//! says which segments belong to it and where it ends: the node goes on writing to the last one. No data is copied. Where
-//! the file system has no hard links, a segment stays in the journal and is moved to the set when compaction has replaced it.
+//! Each preserved journal is called a *set*, and is stored under `aside/NAME` in the data directory. A set contains
+//! hard links to the segments, so no data is copied. A description file lists the segments and the end position, which
+//! is needed because the node keeps appending to the last segment. On file systems without hard links, a segment stays
+//! in the journal until compaction has replaced it, and is then moved to the set.
 //!
-//! The description is written last and removed first, so a directory without one is a leftover of a crash. A set has no file
-//! `store`, so no node starts on it and changes the files that it shares with the journal.
+//! The description is written last and removed first, so a directory without one was left by a crash. A set has no
+//! `store` file, so that no node can start on it and modify the files that it shares with the journal.
 
 use super::folder::{FolderError, JOURNAL, failed};
 use super::reading::Source;
@@ -22,7 +24,7 @@ use std::time::UNIX_EPOCH;
 
 /// The most sets that are kept.
 pub const SETS_MAX: usize = 4;
-/// Older sets are given up while all of them take more than one part in this many of the disk.
+/// Older sets are deleted while all sets together take more than `1 / DISK_PARTS` of the disk.
 pub const DISK_PARTS: u64 = 4;
 
 const ASIDE: &str = "aside";
@@ -87,14 +89,15 @@ impl Set {
         self.description.unix_s
     }
 
-    /// The length of its journal.
+    /// The size of the set's journal, in bytes.
     pub fn bytes(&self) -> u64 {
         self.description.end.saturating_sub(self.description.base)
     }
 
     /// Its journal, for reading. The node may be running.
     pub fn source(&self) -> Source {
-        // A segment without a link moves from the journal to a set, so it is found in this order even while it moves.
+        // A segment that could not be hard-linked may move from the journal to a set at any time. This search order
+        // finds it even during the move.
         let mut directories = vec![self.path.clone()];
         let own = self.path.canonicalize().unwrap_or_default();
         if let Some(data) = own.parent().filter(|parent| parent.ends_with(ASIDE)).and_then(Path::parent) {
@@ -117,7 +120,7 @@ fn directories_in(data: &Path) -> Vec<PathBuf> {
 /// Removes a set.
 ///
 /// # Errors
-/// The system's.
+/// If the directory can't be removed.
 pub fn discard(path: &Path) -> io::Result<()> {
     let _may_be_missing = fs::remove_file(path.join(DESCRIPTION));
     fs::remove_dir_all(path)
@@ -129,12 +132,12 @@ pub(super) struct Aside {
     data: PathBuf,
     /// The oldest comes first.
     sets: VecDeque<Set>,
-    /// The position before which the journal was last set aside.
+    /// The position at which the journal ended when it was last set aside.
     end: Position,
 }
 
 impl Aside {
-    /// Finds the sets of a store whose journal has this end, and removes what a crash has left of others.
+    /// Finds the sets that belong to `store`, whose journal ends at `end`. Deletes incomplete sets left by a crash.
     pub fn open(data: &Path, store: StoreId, end: Position) -> Aside {
         let mut sets = Vec::new();
         for path in directories_in(data) {
@@ -164,7 +167,7 @@ impl Aside {
         self.end.min(Position(self.sets.back().map_or(0, |set| set.description.end)))
     }
 
-    /// Bytes of all sets. Those that several sets share count once.
+    /// The total size of all sets. Bytes that several sets share are counted once.
     pub fn bytes(&self) -> u64 {
         let (mut bytes, mut counted_until) = (0, 0);
         for Set { description, .. } in &self.sets {
@@ -174,18 +177,18 @@ impl Aside {
         bytes
     }
 
-    /// The directory to which a segment has to be moved when the journal no longer needs it. That is the newest set that
-    /// includes it, because older ones are given up first.
+    /// The set directory to move a segment to once the journal no longer needs it; `None` if no set lacks the segment.
+    /// The newest set that includes the segment is chosen, because older sets are deleted first.
     pub fn lacking(&self, number: u64) -> Option<&Path> {
         let includes = |set: &&Set| set.description.segments.binary_search(&number).is_ok();
         let set = self.sets.iter().rev().find(includes)?;
         (!segments::path_of(&set.path, number).exists()).then_some(&set.path)
     }
 
-    /// Sets the journal aside, which consists of these segments and has this end. `link` makes a hard link.
+    /// Creates a set from the journal that consists of `segments` and ends at `end`. `link` creates a hard link.
     ///
     /// # Errors
-    /// The system's. Nothing is set aside then.
+    /// Any I/O error, in which case nothing is set aside.
     pub fn add(
         &mut self,
         why: &GivingWay,
@@ -227,7 +230,7 @@ impl Aside {
         Ok(set)
     }
 
-    /// Whether there are more sets than the bounds allow on a disk of this size. The newest one may have any size.
+    /// True if the sets are too many, or too large for a disk of this size. The newest set may have any size.
     pub fn exceeds_bounds(&self, disk_bytes: Option<u64>) -> bool {
         let is_large = disk_bytes.is_some_and(|disk_bytes| self.bytes() > disk_bytes / DISK_PARTS);
         self.sets.len() > SETS_MAX || (self.sets.len() > 1 && is_large)
@@ -238,7 +241,7 @@ impl Aside {
         self.sets.pop_front()
     }
 
-    /// Takes the sets off the list that an operator has deleted.
+    /// Removes from the list any sets that an operator has deleted.
     pub fn forget_deleted(&mut self) {
         self.sets.retain(|set| !matches!(set.path.join(DESCRIPTION).try_exists(), Ok(false)));
     }

@@ -1,41 +1,44 @@
-//! Divides the disk between new writes and compaction.
+//! Divides disk space between new writes and compaction. `compacting` acts on the result.
 //!
-//! Compaction needs free space before it frees any: it writes partitions again, the oldest first, and can remove a segment
-//! only when no partition needs it any more. The *headroom* is the space that would be left at the tightest moment if
-//! compaction ran from now on without any other writes.
+//! Compaction needs free space before it can free any: it rewrites partitions, oldest first, and can remove a segment
+//! only when no partition needs it any more. The *headroom* is the free space that would remain at peak disk usage if
+//! compaction ran from now on without any other writes. The *pace* is the number of bytes that compaction writes for
+//! each byte of other writes.
 //!
-//! The invariant is that the headroom stays positive, so compaction can always finish. Compaction itself never reduces the
-//! headroom. Writes do, so each of them pays for enough compaction to get past the tightest moment in time, and writes
-//! that need space are refused before the headroom is used up.
+//! The invariant is that the headroom stays positive, so compaction can always finish. Compaction itself never reduces
+//! the headroom, but other writes do. Each write therefore triggers enough compaction to get past the peak before space
+//! runs out, and writes that need space are refused before the headroom is used up.
 
 use super::segments::SEGMENT_BYTES;
 
-/// With less headroom, writes that need space are refused. The rest is for deletes, and for writes that are under way.
+/// With less headroom than this, writes that need space are refused. The remainder is for deletes and writes in
+/// progress.
 pub const HEADROOM_BYTES_MIN: i64 = 16 << 20;
-/// Compaction is paced to keep this much headroom, and twice the largest recent write.
+/// Compaction is paced to keep this much headroom, plus twice the largest recent write.
 const HEADROOM_BYTES_WANTED: i64 = 32 << 20;
-/// Compaction keeps the wanted headroom with at most this pace. A higher one is used only to keep the minimum.
+/// The highest pace used to keep the wanted headroom. A higher pace is used only to keep the minimum headroom.
 const PACE_MAX: i64 = 16;
-/// A disk that has room for twice the entries and this much is as large as the manual prescribes, roughly.
+/// The manual requires a disk of roughly twice the size of the live data plus this much.
 const PRESCRIBED_BYTES: i64 = 128 << 20;
-/// Paces are computed for at least this much room, which bounds them.
+/// A lower bound on the free space from which a pace is computed, which keeps the pace finite.
 const ROOM_BYTES_MIN: i64 = 1 << 20;
-/// From this pace on, the space is scarce.
+/// If this pace or a higher one is needed, space counts as scarce.
 const PACE_HIGH: i64 = 8;
 
-/// The moment at which compaction has written a partition, and has not yet removed the segments that it needed.
+/// A peak in disk usage: compaction has rewritten a partition, but has not yet removed the segments that the partition
+/// needed.
 #[derive(Clone, Copy, Debug)]
 pub struct Stage {
-    /// Bytes of the present journal that can't be removed before then.
+    /// Bytes of the current journal that can't be removed before this stage.
     pub kept_bytes: u64,
-    /// Bytes that compaction writes from now until then.
+    /// Bytes that compaction writes between now and this stage.
     pub written_bytes: u64,
 }
 
 /// The sizes from which a budget is computed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sizes {
-    /// Bytes that the journal may take, including those that it has.
+    /// The disk space available to the journal in bytes, including the space that it already uses.
     pub capacity_bytes: u64,
     /// Bytes of all entries.
     pub live_bytes: u64,
@@ -45,7 +48,7 @@ pub struct Sizes {
     pub write_bytes: u64,
 }
 
-/// What the space on the disk allows and requires.
+/// How much headroom the disk has, and how fast compaction must run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Budget {
     /// The headroom. It is negative if compaction can't finish, for example because another program has taken the space.
@@ -70,10 +73,11 @@ impl Budget {
         let (capacity, live, partition) =
             (signed(sizes.capacity_bytes), signed(sizes.live_bytes), signed(sizes.partition_bytes));
         let wanted = HEADROOM_BYTES_WANTED + 2 * signed(sizes.write_bytes);
-        // At a constant pace p, the journal reaches (live + partition) * (1 + 1/p) bytes and a part of a segment.
+        // At a constant pace p, the journal peaks at (live + partition) * (1 + 1/p) bytes, plus part of a segment.
         let round = live + partition;
         let steady_room = capacity - wanted - signed(SEGMENT_BYTES) - round;
-        // A partition whose compaction is interrupted by a crash is written from its beginning again.
+        // If a crash interrupts the rewrite of a partition, the rewrite starts over. Allow for that if the disk is
+        // large enough.
         let for_restart = if (steady_room - partition) * PACE_HIGH >= round { partition } else { 0 };
         let (mut headroom_bytes, mut present_pace) = (capacity, 0);
         let mut necessary_pace = pace(round, steady_room.max(HEADROOM_BYTES_MIN));
@@ -90,7 +94,8 @@ impl Budget {
         if capacity >= 2 * live + PRESCRIBED_BYTES {
             chosen_pace = chosen_pace.max(necessary_pace);
         }
-        // Writes that are never refused, such as EXPIRE, must not use up the rest before a round has freed their space.
+        // Writes that are never refused, such as EXPIRE, must not use up the remaining headroom before a round of
+        // compaction has freed space.
         if headroom_bytes < HEADROOM_BYTES_MIN {
             chosen_pace = chosen_pace.max(4 * live / headroom_bytes.max(ROOM_BYTES_MIN));
         }
@@ -103,7 +108,7 @@ impl Budget {
     }
 }
 
-/// The pace at which compaction writes `work` bytes while other writes take at most `room`; 0 if it can still wait.
+/// The pace needed to compact `work` bytes before other writes use up `room` bytes; 0 if compaction can still wait.
 fn pace(work: i64, room: i64) -> i64 {
     match room {
         ..=0 => i64::MAX,

@@ -1,8 +1,11 @@
 //! Decides when the journal is compacted, and when writes are refused for lack of space.
 //!
-//! Compaction runs for three reasons. Writes pay for it when the journal is much longer than the live data, or when the
-//! [budget](super::budget) of the disk requires that. It runs between requests, as fast as it can, when the disk is nearly
-//! full. And it runs slowly in the background when a long journal gets few writes.
+//! Compaction runs in three ways:
+//!
+//! - Each write "pays" for a proportional amount of compaction, if the journal is much larger than the live data or the
+//!   disk's [budget](super::budget) requires it.
+//! - When the disk is nearly full, compaction runs between requests as fast as it can.
+//! - When a large journal gets few writes, compaction runs slowly in the background.
 
 use super::Journal;
 use super::budget::{Budget, HEADROOM_BYTES_MIN, Sizes, Stage};
@@ -11,36 +14,38 @@ use crate::engine::node::Engine;
 use crate::engine::time::Now;
 use std::time::{Duration, Instant};
 
-/// Partitions are written again in steps of this size: other requests wait meanwhile.
+/// The size of one compaction step. Requests wait while a step runs.
 const STEP_BYTES: u64 = 64 << 10;
-/// Smaller steps aren't worth it.
+/// Compaction is deferred until at least this many bytes are owed.
 const STEP_BYTES_MIN: u64 = 16 << 10;
-/// The journal may be this much longer than the live data before partitions are written again.
+/// The journal may exceed the live data by this much before compaction starts.
 const SLACK_BYTES: u64 = 128 << 20;
-/// What writing all partitions again takes beside their entries.
+/// The allowance for the overhead of rewriting all partitions, in addition to their entries.
 const HEADS_BYTES: u64 = 4 << 20;
-/// Room for records that learners have received, beside twice the live data.
+/// The allowance for records that learners have received, in addition to twice the live data.
 const RECEIVED_BYTES_MAX: u64 = 1 << 30;
-/// The longest time for which one write compacts, so that other nodes don't take this one for dead. It doesn't apply when
-/// a few more such writes would leave compaction no room.
+/// The longest time that one write may spend on compaction, so that other nodes don't declare this node dead. The limit
+/// is ignored if a few more such writes would leave compaction no space.
 const PAYING_MAX: Duration = Duration::from_millis(400);
-/// Compaction leaves this much headroom alone, for deletes.
+/// Compaction leaves this much headroom for deletes.
 const DELETES_BYTES: i64 = 2 << 20;
 /// Once writes are refused, they are accepted again when the headroom is this much above its minimum.
 const RECOVERY_BYTES: i64 = 4 << 20;
-/// Another round on a nearly full disk is worthwhile when this much was written or deleted since the last one began.
+/// On a nearly full disk, another round starts only if this much was written or deleted since the last round began.
 const CHANGED_BYTES_MIN: u64 = 1 << 20;
-/// The budget is computed again after an eighth of the headroom was written, within these bounds.
+/// The budget is recomputed each time an eighth of the headroom has been written. These are the bounds of that
+/// interval.
 const SURVEY_BYTES: (i64, i64) = (256 << 10, 8 << 20);
-/// With more headroom than this, the length of single writes is not checked.
+/// With more headroom than this, the size of individual writes is not checked.
 const WRITE_BYTES_CHECKED: i64 = 1 << 30;
 
-/// The state of these decisions.
+/// The state that controls the pace of compaction and the refusal of writes.
 #[derive(Debug)]
 pub(super) struct Pacing {
-    /// Bytes that the journal may take, as last measured; `None` if the system doesn't say.
+    /// The disk space available to the journal at the last measurement; `None` if the operating system doesn't report
+    /// it.
     capacity_bytes: Option<u64>,
-    /// Whether data that was set aside has been given up since then.
+    /// True if data that was set aside is being deleted, and the freed space has not been measured yet.
     awaits_space: bool,
     budget: Budget,
     /// The budget is computed again when the journal reaches this position.
@@ -53,13 +58,13 @@ pub(super) struct Pacing {
     written_bytes: u64,
     /// The largest recent write.
     write_bytes: u64,
-    /// The round that runs because the disk is nearly full.
+    /// The round of compaction that is running because the disk is nearly full.
     round: Option<Round>,
     /// The last such round, if it went through all partitions.
     last_round: Option<Round>,
 }
 
-/// The moment at which a round of compaction began. It is complete when all earlier segments are removed.
+/// The state at the start of a round of compaction. The round is complete when all segments before `end` are removed.
 #[derive(Clone, Copy, Debug)]
 struct Round {
     end: Position,
@@ -85,12 +90,12 @@ impl Default for Pacing {
 }
 
 impl Pacing {
-    /// The segment that has this position has to end, so that it can be removed.
+    /// A segment that begins before this position must be closed, so that the current round can remove it.
     pub fn closes_before(&self) -> Position {
         self.round.map_or(Position(0), |round| round.end)
     }
 
-    /// Lets large writes count less as time passes. It is called once a second.
+    /// Decays the size of the largest recent write. Called once a second.
     pub fn age(&mut self) {
         self.write_bytes -= self.write_bytes / 64;
     }
@@ -118,7 +123,8 @@ impl Journal {
         self.is_stalled || self.pacing.round.is_some()
     }
 
-    /// Measures the space that the journal may take. While the syncer takes or frees space, the result is only a lower bound.
+    /// Measures the disk space available to the journal. While the syncer allocates or frees space, the result is only
+    /// a lower bound.
     pub(super) fn measure(&mut self) {
         let (is_exact, own_bytes) = (self.appender.is_idle(), self.kept_bytes(Position(0)));
         let measured = self.appender.room_bytes().map(|room| room.saturating_add(own_bytes));
@@ -127,8 +133,8 @@ impl Journal {
         self.pacing.awaits_space &= !is_exact;
     }
 
-    /// Bytes of the journal that stay when nothing before a position is needed. Those that are also set aside don't count:
-    /// removing their segments frees no space.
+    /// The size of the journal after removing the segments that precede `needed_from`. Bytes that are also set aside
+    /// don't count, because removing their segments frees no space.
     fn kept_bytes(&self, needed_from: Position) -> u64 {
         let base = self.appender.base_for(needed_from).max(self.aside.end());
         self.appender.end().0.saturating_sub(base.0)
@@ -179,7 +185,8 @@ impl Journal {
         Budget::new(sizes, stages.chain([stage(Position(0), 0)]))
     }
 
-    /// Begins or ends the round for a nearly full disk. A disk that is full of live data is not compacted again and again.
+    /// Starts or ends a round of compaction for a nearly full disk. A disk that is full of live data is not compacted
+    /// repeatedly.
     fn plan_round(&mut self, live_bytes: u64) {
         let pacing = &mut self.pacing;
         if let Some(round) = pacing.round.take_if(|round| self.appender.first_base() >= round.end) {
@@ -197,7 +204,7 @@ impl Journal {
         }
     }
 
-    /// Does the compaction that a write of this many bytes has to pay for, after ending the segment if that is due.
+    /// Runs the compaction owed for a write of `bytes` bytes, after switching to the next segment if that is due.
     pub(super) fn pay_for(&mut self, engine: &mut Engine, now: Now, bytes: u64) {
         self.pacing.written_bytes += bytes;
         self.pacing.write_bytes = self.pacing.write_bytes.max(bytes);
@@ -212,7 +219,7 @@ impl Journal {
         if self.pacing.owed_bytes < STEP_BYTES_MIN {
             return;
         }
-        // What the budget requires is done at once. The rest is spread over later writes, one step for each.
+        // Compaction that the budget requires runs now. The rest is spread over later writes, one step per write.
         let later_bytes = self.pacing.owed_bytes.saturating_sub((bytes * required).max(STEP_BYTES));
         let may_pause = self.pacing.budget.headroom_bytes.saturating_sub_unsigned(2 * bytes) > 0;
         let (began, from) = (Instant::now(), self.appender.end());
@@ -236,12 +243,12 @@ impl Journal {
         }
     }
 
-    /// Bytes that all segments have beside the live data.
+    /// The number of bytes by which the journal exceeds the live data.
     fn surplus(&self, engine: &Engine) -> u64 {
         self.bytes().saturating_sub(engine.bytes_used())
     }
 
-    /// The pace that keeps the journal, and with it the next start, short on a disk of any size.
+    /// The pace that keeps the journal small, and therefore restarts fast, regardless of the disk's size.
     fn pace_for_length(&self, engine: &Engine) -> u64 {
         let enough = engine.bytes_used() + SLACK_BYTES;
         match self.surplus(engine) {
@@ -252,8 +259,8 @@ impl Journal {
         }
     }
 
-    /// Writes the items that waited for space, and takes a step of compaction if the disk is nearly full. Returns whether
-    /// it took one.
+    /// Writes any items that were waiting for space, and takes a compaction step if the disk is nearly full. Returns
+    /// true if it took a step.
     pub fn catch_up(&mut self, engine: &mut Engine, now: Now) -> bool {
         if !self.is_behind() {
             return false;
@@ -264,8 +271,8 @@ impl Journal {
         may_step && self.rewrite(engine, now)
     }
 
-    /// Takes a step of compaction although clients write little, if the journal is damaged or far longer than the live data.
-    /// Returns whether it took one.
+    /// Takes a background compaction step if the journal is damaged or far larger than the live data. Returns true if
+    /// it took a step.
     pub fn shorten(&mut self, engine: &mut Engine, now: Now) -> bool {
         let live_bytes = engine.bytes_used() + engine.bytes_used() / 4 + HEADS_BYTES;
         self.appender.segments().len() > 1
@@ -273,8 +280,8 @@ impl Journal {
             && self.rewrite(engine, now)
     }
 
-    /// Before the node stops, takes a step towards the end of the partition that is being compacted, if the next start would
-    /// lack the space to begin that partition again. Returns whether it took one.
+    /// During shutdown, continues the rewrite in progress by one step if a restarted node would lack the space to start
+    /// that rewrite over. Returns true if it took a step.
     pub fn finish_partition(&mut self, engine: &mut Engine, now: Now) -> bool {
         let done_bytes = engine.compacted_of_partition();
         done_bytes > 0
@@ -283,18 +290,19 @@ impl Journal {
             && self.rewrite(engine, now)
     }
 
-    /// Writes a part of a partition again. Returns false if that is impossible or useless at present.
+    /// Takes one compaction step. Returns false if that is currently impossible or useless.
     pub fn rewrite(&mut self, engine: &mut Engine, now: Now) -> bool {
         self.step(engine, now, STEP_BYTES).is_some()
     }
 
-    /// Writes about this many bytes of a partition again, and removes the segments that are no longer needed. Returns how
-    /// many bytes it wrote, or `None` if it can't take a step.
+    /// Rewrites about `bytes` bytes of a partition, and removes the segments that are no longer needed. Returns the
+    /// number of bytes written, or `None` if no step is possible.
     fn step(&mut self, engine: &mut Engine, now: Now, bytes: u64) -> Option<u64> {
         if !self.write_buffers(engine) || self.pacing.budget.headroom_bytes < DELETES_BYTES {
             return None;
         }
-        // Copies that came from other nodes are written first, and for the first time.
+        // Replicas received from other nodes are written first. They are new to the journal, so they don't count as
+        // compaction.
         let compacts = !engine.has_unsaved();
         if !engine.turn_to_oldest() || (compacts && !self.frees_oldest(engine)) {
             return None;
@@ -311,8 +319,8 @@ impl Journal {
         Some(written)
     }
 
-    /// Whether compaction can free the oldest segments. Records that a learner has received are written only once, so they
-    /// keep their segments until the journal is far too long or the space is scarce.
+    /// True if compaction can free the oldest segments. A learner's records are never rewritten, so they pin their
+    /// segments. This method gives up those records if the journal is far too large or space is scarce.
     fn frees_oldest(&mut self, engine: &mut Engine) -> bool {
         if !engine.needs_segments() {
             return true;

@@ -1,31 +1,31 @@
-//! Figures about compaction: how much of the journal was written again, and since when.
+//! Compaction statistics: how many bytes were rewritten, and how long runs of compaction take.
 
 use std::time::{Duration, Instant};
 
-/// Steps that are no further apart than this belong to one run. The engine takes a step with some of the writes, and none
-/// without them.
+/// Steps that are closer together than this belong to the same run. Gaps are normal, because only some writes trigger a
+/// step.
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// The steps so far.
+/// Collects statistics about compaction steps.
 #[derive(Debug, Default)]
 pub struct Compaction {
     bytes: u64,
     latest: Option<Run>,
-    /// How long the run before took.
+    /// The duration of the run before `latest`.
     before: Option<Duration>,
 }
 
-/// Steps that follow each other.
+/// A series of compaction steps without a long pause.
 #[derive(Debug)]
 struct Run {
     began: Instant,
     stepped: Instant,
 }
 
-/// Figures for people and monitoring.
+/// Compaction statistics for status output and metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CompactionStatus {
-    /// Bytes written again in all.
+    /// Total bytes rewritten.
     pub bytes: u64,
     /// How long the present run has taken so far; `None` while there is none.
     pub running: Option<Duration>,
@@ -48,7 +48,7 @@ impl Compaction {
         }
     }
 
-    /// The figures at this time.
+    /// The statistics as of `now`.
     pub fn status(&self, now: Instant) -> CompactionStatus {
         let is_running = |run: &&Run| now.duration_since(run.stepped) < PAUSE_MAX;
         let running = self.latest.as_ref().filter(is_running).map(|run| now.duration_since(run.began));

@@ -1,26 +1,26 @@
-//! Room on the disk with the data folder.
+//! Reports the size and free space of the disk that holds the data directory.
 
 use std::io;
 use std::path::Path;
 
-/// The room on a disk, as far as this process may use it.
+/// The disk space that is available to this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskRoom {
-    /// Bytes in all.
+    /// The total size, in bytes.
     pub bytes: u64,
     /// Bytes that are free.
     pub free_bytes: u64,
 }
 
-/// The room on the disk with this folder; `None` if the system doesn't say.
+/// The space on the disk that holds `folder`; `None` if the operating system doesn't report it.
 pub fn room(folder: &Path) -> Option<DiskRoom> {
     let disk = rustix::fs::statvfs(folder).ok()?;
-    // Some of it may be reserved for the system.
+    // Some blocks may be reserved for the superuser.
     let reserved = disk.f_bfree.saturating_sub(disk.f_bavail);
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     let room =
         DiskRoom { bytes: bytes(disk.f_blocks.saturating_sub(reserved)), free_bytes: bytes(disk.f_bavail) };
-    // File systems without blocks have no room to tell of.
+    // File systems that report no blocks have no meaningful size.
     (room.bytes > 0).then_some(room)
 }
 

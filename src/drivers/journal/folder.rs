@@ -1,4 +1,4 @@
-//! A data folder: its lock and its id.
+//! Creates, opens and locks a data directory, and reads its id.
 
 use super::place::Past;
 use crate::config::text::{cleaned, visible_path};
@@ -9,52 +9,52 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
-/// The format of the folder that this build writes, and the newest that it reads.
+/// The directory format that this build writes, and the newest that it reads.
 const FORMAT: u32 = 1;
 pub(super) const STORE: &str = "store";
 pub(super) const LOCK: &str = "lock";
 pub(super) const JOURNAL: &str = "journal";
-/// Files that may be in a new folder: a file system of its own begins with one.
+/// Files that a directory may contain and still count as empty. For example, a new file system contains `lost+found`.
 const HARMLESS: [&str; 3] = ["lost+found", LOCK, NEW_STORE];
-/// The file of [`STORE`] until it is complete.
+/// The temporary name of the [`STORE`] file while it is being written.
 const NEW_STORE: &str = "store.new";
 
-/// Why a folder can't be used. Each message names it, and the remedy where there is one.
+/// Why a data directory can't be used. Each message names the path, and a remedy if there is one.
 #[derive(Debug, thiserror::Error)]
 pub enum FolderError {
-    /// The system refuses something.
+    /// An I/O operation failed.
     #[error("{}: cannot {what}: {error}{}", visible_path(path), remedy(error))]
     Io {
-        /// The file or folder.
+        /// The file or directory.
         path: PathBuf,
-        /// The attempt.
+        /// The operation that failed.
         what: &'static str,
         /// The reason.
         error: io::Error,
     },
-    /// Another process uses it.
+    /// Another process has locked the directory.
     #[error("{} is in use by another node{owner}: stop that one, or use another folder", visible_path(path))]
     InUse {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
-        /// Its process, as text; may be empty.
+        /// A description of the process that holds the lock; may be empty.
         owner: String,
     },
-    /// It has other files.
+    /// The directory is not empty, and is not a data directory.
     #[error("{} is no data folder of ringdove, and isn't empty: use an empty or a new folder", visible_path(.0))]
     Foreign(PathBuf),
-    /// A later build has written it.
+    /// A newer build wrote the directory, in a newer format.
     #[error(
         "{} has format {format}, and this program reads formats up to {FORMAT}: install the version that wrote it",
         visible_path(path)
     )]
     Newer {
-        /// The folder.
+        /// The directory.
         path: PathBuf,
         /// Its format.
         format: u32,
     },
-    /// The description of the folder is damaged.
+    /// The file that describes the directory is damaged.
     #[error("{}: {reason}: restore the file, or the whole folder, from a backup", visible_path(path))]
     Damaged {
         /// The file.
@@ -83,7 +83,7 @@ pub enum FolderError {
         /// The fault.
         reason: String,
     },
-    /// The journal has no file at all, though a node has used the folder.
+    /// The journal has no segments, although a node has used the directory.
     #[error("{}: the files of the journal are missing. {RESTORE}", visible_path(.0))]
     NoJournal(PathBuf),
     /// The first segments are gone.
@@ -94,15 +94,15 @@ pub enum FolderError {
     },
 }
 
-/// The remedy for a damaged folder.
+/// The remedy for a damaged directory.
 pub(in crate::drivers) const RESTORE: &str = "If other nodes have the data, start this one with an empty folder: it copies everything from them. If not, \
                        restore the folder from a backup";
 
-/// Another one, for the end of that sentence.
+/// An alternative remedy, which continues the last sentence of `RESTORE`.
 const SKIP: &str =
     ", or make a copy of it and start once with --data-damaged: that loses only what can't be read";
 
-/// What to do about a file that the system refuses to open or to write, as the end of a sentence.
+/// Advice for an I/O error, to be appended to its message.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
@@ -117,28 +117,28 @@ fn remedy(error: &io::Error) -> &'static str {
     }
 }
 
-/// Adds the file and the attempt to an error.
+/// Returns a function that adds the path and the failed operation to an I/O error.
 pub(super) fn failed(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> FolderError {
     let path = path.to_owned();
     move |error| FolderError::Io { path, what, error }
 }
 
-/// A data folder that belongs to this process.
+/// A data directory that this process has locked.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
     store: StoreId,
-    /// Its last use.
+    /// What is known about the directory's previous use.
     past: Past,
     /// Locked until the process ends.
     _lock: File,
 }
 
 impl Folder {
-    /// Takes a folder for this process, and makes it if it doesn't exist.
+    /// Opens and locks a data directory, creating it if it doesn't exist.
     ///
     /// # Errors
-    /// See [`FolderError`]. Nothing in it has changed then.
+    /// See [`FolderError`]. The directory's data is unchanged after an error.
     pub fn open(path: &Path) -> Result<Folder, FolderError> {
         make_folder(path)?;
         let store_path = path.join(STORE);
@@ -156,7 +156,7 @@ impl Folder {
         Ok(Folder { path: path.to_owned(), store, past, _lock: lock })
     }
 
-    /// Its last use.
+    /// What is known about the directory's previous use.
     pub fn past(&self) -> &Past {
         &self.past
     }
@@ -171,13 +171,13 @@ impl Folder {
         self.store
     }
 
-    /// The folder of the segments.
+    /// The subdirectory that holds the segments.
     pub fn journal(&self) -> PathBuf {
         self.path.join(JOURNAL)
     }
 }
 
-/// Makes a folder that only this user can read, unless it exists.
+/// Creates a directory that only this user can read, unless it exists.
 fn make_folder(path: &Path) -> Result<(), FolderError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed(path, "make this folder"))
 }
@@ -208,7 +208,7 @@ fn lock(path: &Path) -> Result<File, FolderError> {
         Err(TryLockError::WouldBlock) => return Err(in_use(path, &mut file)),
         Err(TryLockError::Error(error)) => return Err(failed(&file_path, "lock")(error)),
     }
-    // For the message to the next process. The lock alone counts.
+    // The process id is only for the error message of another process. The lock doesn't depend on it.
     let _only_a_hint = file.set_len(0).and_then(|()| write!(file, "process {}", std::process::id()));
     Ok(file)
 }

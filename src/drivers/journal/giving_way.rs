@@ -1,4 +1,5 @@
-//! Sets the journal [aside](super::aside) when the node gives way, and gives such data up when it exceeds its bounds.
+//! Sets the journal [aside](super::aside) when the node drops its data to join another incarnation, and deletes old
+//! sets when they exceed their limits.
 
 use super::syncing::Chore;
 use super::{Journal, disk};
@@ -9,8 +10,8 @@ use std::fs;
 impl Journal {
     /// Sets aside the journal as it is written so far.
     ///
-    /// This waits for the disk on the node's thread, because the set has to be there before the items that drop the data
-    /// are. It writes one small file, at a moment at which the node has no partitions to serve.
+    /// This blocks the node's thread on the disk, because the set must exist before the items that drop the data are
+    /// written. That is acceptable: it writes one small file, at a time when the node has no partitions to serve.
     #[cold]
     pub(super) fn set_aside(&mut self, why: &GivingWay) {
         let (keys, reason) = (why.keys, why.reason);
@@ -40,7 +41,7 @@ impl Journal {
         self.bound_aside();
     }
 
-    /// Gives up the oldest sets while there are too many, or while they are too large.
+    /// Deletes the oldest sets while there are too many, or while they are too large.
     pub(super) fn bound_aside(&mut self) {
         self.aside.forget_deleted();
         if self.aside.sets().len() > 1 {
@@ -51,7 +52,7 @@ impl Journal {
         }
     }
 
-    /// Gives up the oldest set. Returns whether there was one.
+    /// Asks the syncer to delete the oldest set. Returns false if there is none.
     pub(super) fn give_up_oldest(&mut self, reason: &str) -> bool {
         let Some(set) = self.aside.take_oldest() else { return false };
         tracing::warn!(

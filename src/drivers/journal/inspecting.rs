@@ -8,14 +8,14 @@ use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
 
-/// A journal that is only read.
+/// A journal that is open for reading only.
 #[derive(Debug)]
 pub struct Inspected {
     /// Its files.
     pub source: Source,
     /// The description, if it is data that was set aside.
     pub set: Option<Set>,
-    /// Keeps nodes from starting on the directory meanwhile.
+    /// Prevents nodes from starting on the directory while it is being read.
     _lock: Option<File>,
 }
 

@@ -1,15 +1,18 @@
-//! The journal on disk: a data folder, its segments, and the threads that read and sync them.
+//! Stores the journal in a data directory. `engine::journal` defines the format; this module manages the files and the
+//! threads that read and sync them.
 //!
-//! - [`folder`]: the folder, its lock and its id, and [`place`]: its last use.
-//! - [`segments`]: the files in it, and [`segment_file`]: one of them.
-//! - [`reading`]: passes everything to the engine at the start, through the buffer of a `segment_reader`.
-//! - [`replaying`]: the progress of that, and [`preparing`]: memory for it.
-//! - [`writing`]: writes what the engine has done, before any reply to it leaves, and `appending`: reserves space for that.
-//! - `compacting`: decides when to compact, by the `budget` of the disk, and [`compaction`]: its figures.
-//! - [`syncing`]: a thread for everything that waits for the disk, and [`synced_mark`]: how far it has come.
-//! - [`aside`]: data that is kept for an operator, and `giving_way`: when it is kept and given up.
-//! - [`inspecting`]: opens a directory for a backup.
-//! - [`disk`]: the room on it.
+//! - [`folder`] opens and locks the directory. [`place`] detects copies and reboots.
+//! - [`segments`] names and creates the segment files. [`segment_file`] writes to one of them.
+//! - [`reading`] reads the journal at startup, through a buffered `segment_reader`.
+//! - [`replaying`] tracks the progress of the replay. [`preparing`] preallocates memory for the replay.
+//! - [`writing`] writes the engine's changes before their replies are sent. `appending` reserves disk space for those
+//!   writes.
+//! - `compacting` decides when to compact, based on the disk's `budget`. [`compaction`] keeps statistics.
+//! - [`syncing`] runs blocking disk operations on a thread. [`synced_mark`] records how far the journal is synced.
+//! - [`aside`] preserves data that the node would otherwise discard. `giving_way` decides when to keep and delete that
+//!   data.
+//! - [`inspecting`] opens a directory read-only for a backup.
+//! - [`disk`] reports free disk space.
 
 mod appending;
 pub mod aside;
@@ -36,7 +39,7 @@ pub mod writing;
 pub use folder::{Folder, FolderError};
 pub use writing::Journal;
 
-/// When data is synced: forced from the system's memory to the disk.
+/// When the journal is synced, that is, flushed from the page cache to the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SyncPolicy {
     /// Before the reply to a write.
@@ -44,7 +47,7 @@ pub enum SyncPolicy {
     /// Once a second.
     #[default]
     EverySecond,
-    /// When the system does it.
+    /// Whenever the operating system chooses to.
     Never,
 }
 

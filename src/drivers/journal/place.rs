@@ -1,4 +1,4 @@
-//! Where and in which boot of the machine a data directory was last used.
+//! Detects whether a data directory was copied, or the machine rebooted, since the directory was last used.
 
 use super::folder::Folder;
 use super::segment_file::simulates_power_cuts;
@@ -9,15 +9,15 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
 const PLACE: &str = "place";
-/// The file of [`PLACE`] until it is complete.
+/// The temporary name of the [`PLACE`] file while it is being written.
 const NEW_PLACE: &str = "place.new";
-/// When that file was made, in it: each use of the folder makes another one, so a copy has the wrong time, whichever of
-/// the files were copied.
+/// The key under which the `PLACE` file stores its own creation time. Every start recreates the file, so in a copy the
+/// stored time differs from the actual one, whichever files were copied.
 const OWN_TIME: &str = "file";
 
 impl Folder {
-    /// Records where the folder is and that this process uses it. What isn't written by itself is lost with the machine's
-    /// boot, as it should.
+    /// Records the creation time of the `PLACE` file and the machine's boot id. The file is not synced: if a reboot
+    /// loses it, the next start correctly assumes a different boot.
     pub fn record_use(&self) {
         let record = || -> io::Result<()> {
             let new_path = self.path().join(NEW_PLACE);
@@ -36,9 +36,10 @@ impl Folder {
         }
     }
 
-    /// A write or a sync has failed: the system may drop unsynced bytes, as it does at a boot. The next start has to know.
+    /// Records that a write or sync failed, by erasing the boot id. The operating system may drop unsynced bytes after
+    /// such a failure, so the next start must act as if the machine had rebooted.
     pub fn record_failure(&self) {
-        // In place: the time at which the file was made has to stay.
+        // Truncate the file in place, to preserve its creation time.
         let place = self.path().join(PLACE);
         let recorded = fs::read_to_string(&place).and_then(|text| match text.split_once("\nboot = ") {
             Some((before, _)) => File::options().write(true).open(&place)?.set_len(before.len() as u64 + 1),
@@ -50,19 +51,21 @@ impl Folder {
     }
 }
 
-/// The last use of a folder: whether its data may be old, or lack the end.
+/// What is known about the previous use of a data directory. It shows whether the data may be outdated or lack its
+/// latest writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Past {
-    /// Whether its files are copies of those that the node wrote.
+    /// True if the directory's files are copies of those that the node wrote.
     pub is_copy: bool,
-    /// Whether the machine has been running ever since: then the system has everything that was written.
+    /// True if the machine has not rebooted since, so that even unsynced writes are intact.
     pub is_same_boot: bool,
-    /// Whether a node has used it.
+    /// True if a node has used the directory before.
     pub was_used: bool,
 }
 
 impl Past {
-    /// Reads the record of the last use. Missing fields count as harmless: not all file systems know when a file was made.
+    /// Reads the record of the previous use. A missing creation time doesn't count as a copy, because not all file
+    /// systems report one.
     pub(super) fn read(path: &Path) -> Past {
         let place = path.join(PLACE);
         let text = fs::read_to_string(&place).unwrap_or_default();
@@ -79,13 +82,13 @@ impl Past {
     }
 }
 
-/// When a file was made, in nanoseconds.
+/// The creation time of a file, in nanoseconds since the Unix epoch.
 fn made(path: &Path) -> Option<String> {
     let made = fs::metadata(path).and_then(|metadata| metadata.created()).ok()?;
     Some(made.duration_since(std::time::UNIX_EPOCH).ok()?.as_nanos().to_string())
 }
 
-/// Identifies the time since the machine has started.
+/// The kernel's id for the current boot.
 fn boot_id() -> Option<String> {
     Some(fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?.trim().to_owned())
 }

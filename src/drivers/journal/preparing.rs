@@ -1,12 +1,13 @@
-//! Memory for the entries of a long journal. A thread takes it from the system ahead of the replay, which would spend up to
-//! half of its time in page faults.
+//! Preallocates memory for the replay of a large journal. A thread maps the memory ahead of the replay, which would
+//! otherwise spend up to half of its time in page faults.
 
 use crate::engine::store::PreparedBlock;
 use std::sync::mpsc::{Receiver, sync_channel};
 
-/// Fewer entries are replayed in a moment, and their nodes may have no memory to spare for the blocks.
+/// Preallocation starts once this much data is loaded. Less data replays quickly anyway, and a small node may have no
+/// memory to spare.
 pub const LOADED_BYTES_MIN: u64 = 512 << 20;
-/// Blocks that are prepared ahead.
+/// The maximum number of blocks that are prepared in advance.
 const AHEAD_MAX: usize = 8;
 
 /// Prepares blocks until the receiver is dropped.

@@ -13,7 +13,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
-/// Frames are passed on when they have this many bytes together.
+/// Frames are passed to the caller in batches of at least this many bytes.
 const BATCH_BYTES: usize = 256 << 10;
 const HEAD_BYTES: u64 = SEGMENT_HEAD_BYTES as u64;
 
@@ -35,7 +35,7 @@ pub struct Found {
     pub damaged_bytes: u64,
     /// Everything before this position was on the disk when the last frames were written.
     synced: Position,
-    /// Files that are not part of the journal: they were never used, or follow its end.
+    /// Files that are not part of the journal, because they were never used or lie beyond its end.
     unused: Vec<PathBuf>,
 }
 
@@ -47,7 +47,8 @@ pub struct Source {
     /// The numbers of the segments, in order.
     pub(super) numbers: Vec<u64>,
     pub(super) store: StoreId,
-    /// Whether unsynced bytes may have gaps, as after a power cut. Otherwise any frame after a gap shows damage.
+    /// True if the unsynced part may have gaps, as after a power cut. Otherwise a valid frame after a gap proves
+    /// damage.
     pub(super) may_have_gaps: bool,
     /// The journal is known to have reached this position.
     pub(super) reached: Position,
@@ -86,8 +87,8 @@ impl Source {
         result
     }
 
-    /// Reads all segments without changing any file, and passes their frames on in batches: only complete operations, in
-    /// order. If it `skips_damage`, it continues after damaged bytes.
+    /// Reads all segments without changing any file, and passes their frames to `pass_on` in order, in batches that
+    /// contain only complete operations. With `skips_damage`, reading continues after damaged bytes.
     ///
     /// # Errors
     /// The journal is damaged before its end, or can't be read.
@@ -98,7 +99,7 @@ impl Source {
     ) -> Result<Found, FolderError> {
         let mut found = Found { next: self.numbers.last().map_or(1, |last| last + 1), ..Found::default() };
         let mut batch = Batch::default();
-        // Where the last segment ends, and its file with its base, if bytes may follow there.
+        // Where the previous segment ends. If more bytes may follow there, also its reader and base position.
         let mut last: Option<(End, Option<(SegmentReader, Position)>)> = None;
         let mut has_ended = false;
         for (index, &number) in self.numbers.iter().enumerate() {
@@ -109,7 +110,8 @@ impl Source {
                 base = Some(self.base_before(index + 1, file.file_bytes).unwrap_or(found.end));
             }
             let Some(base) = base else {
-                // Made ahead and never used, or the machine lost power before its head was on the disk.
+                // The file was created in advance and never used, or the machine lost power before its header was
+                // synced.
                 let used = file.written_from(0)?;
                 let end = End { path: file.path.clone(), at: 0, position: found.end };
                 if used > 0 && found.segments.is_empty() && number > 1 {
@@ -127,7 +129,7 @@ impl Source {
                 && !skips_damage
                 && (has_ended || base != found.end)
             {
-                // This segment reached the disk, and what comes before it did not.
+                // This segment reached the disk, but the end of the previous one did not.
                 self.check(end, &mut file, base, HEAD_BYTES)?;
                 has_ended = true;
                 found.torn_bytes += file.written_from(0)?;
@@ -180,8 +182,8 @@ impl Source {
         self.until.is_none_or(|until| position < until)
     }
 
-    /// Checks that nothing is missing at the journal's `end` that was once on the disk: a later frame would say so. The
-    /// frames of `later` from the offset `at` on follow that end.
+    /// Checks that `end` is the real end of the journal rather than a damaged spot. Searches `later` from offset `at`
+    /// for a frame which proves that the data at `end` was once on disk.
     fn check(
         &self,
         end: &End,
@@ -202,14 +204,14 @@ impl Source {
         }
     }
 
-    /// Where a segment of this length begins, according to the head of the segment after it, which has this index.
+    /// Infers the base position of a segment of length `len` from the header of the next segment, which is at `index`.
     fn base_before(&self, index: usize, len: u64) -> Option<Position> {
         let mut next = self.open(*self.numbers.get(index)?).ok()?;
         let next = SegmentHead::decode(next.bytes(0, HEAD_BYTES).ok()?).ok()?;
         Some(Position(next.base.0.checked_sub(len)?))
     }
 
-    /// The head of a segment; `None` if it has none.
+    /// The header of a segment; `None` if it is missing or damaged.
     fn head_of(&self, file: &mut SegmentReader, number: u64) -> Result<Option<SegmentHead>, FolderError> {
         let head = match SegmentHead::decode(file.bytes(0, HEAD_BYTES)?) {
             Ok(head) => head,
@@ -259,9 +261,10 @@ pub fn read(
     Ok(found)
 }
 
-/// Cuts off what follows the last complete operation: its room is free, and the next segment continues there. From now on,
-/// everything that was read counts as being on the disk. So what may be in the system's memory only is written again, as
-/// after a failed sync the system would not write it by itself.
+/// Truncates the journal after its last complete operation, which frees the space and lets the next segment continue
+/// there. Everything that was read counts as synced from now on, so bytes that may be only in the page cache are
+/// rewritten and synced. Syncing alone is not enough, because the operating system doesn't retry the pages of a failed
+/// sync.
 fn settle(found: &Found) -> Result<(), FolderError> {
     let ends = found.segments.iter().skip(1).map(|next| next.base).chain([found.end]);
     for (Segment { path, base, .. }, end) in found.segments.iter().zip(ends) {
@@ -290,7 +293,7 @@ fn settle(found: &Found) -> Result<(), FolderError> {
 struct Batch {
     frames: Vec<PlacedItems>,
     bytes: usize,
-    /// How many of them are complete operations.
+    /// The number of leading frames that form complete operations.
     complete: usize,
 }
 

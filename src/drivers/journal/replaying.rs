@@ -1,4 +1,4 @@
-//! How far the start of a node has read its journal.
+//! Tracks the progress of the journal's replay at startup.
 
 use super::folder::{Folder, FolderError, failed};
 use super::segments;
@@ -7,7 +7,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// The reading of a journal, from its beginning on.
+/// The progress of a replay.
 #[derive(Clone, Debug)]
 pub struct Replaying {
     path: PathBuf,
@@ -21,7 +21,7 @@ pub struct Replaying {
 }
 
 impl Replaying {
-    /// The journal of this folder is about to be read.
+    /// Starts tracking the replay of this directory's journal.
     ///
     /// # Errors
     /// If the system refuses to list its segments.
@@ -35,20 +35,20 @@ impl Replaying {
         Ok(Replaying { path, began: Instant::now(), bytes, first: None, read_bytes: 0, took: None })
     }
 
-    /// A frame with this many bytes has been replayed.
+    /// Records that the frame at `at`, with `bytes` bytes, has been replayed.
     pub fn has_replayed(&mut self, at: Position, bytes: usize) {
         let first = *self.first.get_or_insert(at);
         self.read_bytes = at.after(bytes).0 - first.0;
     }
 
-    /// Everything has been read.
+    /// Records that the replay has finished.
     pub fn end(&mut self) {
         self.took = Some(self.began.elapsed());
-        // The last segments had room that was not used.
+        // The initial total included unused reserved space in the last segments.
         self.bytes = self.read_bytes;
     }
 
-    /// The data folder.
+    /// The data directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -58,7 +58,7 @@ impl Replaying {
         self.took.is_some()
     }
 
-    /// Bytes to read. While it is read, unused room in the last segments counts, too.
+    /// The total bytes to read. Until the replay ends, this includes unused reserved space in the last segments.
     pub fn bytes(&self) -> u64 {
         self.bytes
     }

@@ -1,7 +1,7 @@
-//! The file of a segment.
+//! Reserves space in a segment's file, writes to the file and syncs it.
 //!
-//! Tests can't cut the power. But a process that keeps everything to itself until it is told to sync leaves the same on the
-//! disk when it is killed: with the feature `sim`, `UNSYNCED_IN_PROCESS` makes it do so.
+//! Tests can't cut the power, so they simulate it. With the `sim` feature and `UNSYNCED_IN_PROCESS` set, writes stay in
+//! the process's memory until the next sync. Killing the process then loses all unsynced data, as a power cut may.
 
 use std::fs::File;
 use std::io;
@@ -14,7 +14,7 @@ use std::sync::{Mutex, PoisonError};
 #[cfg(feature = "sim")]
 pub const UNSYNCED_IN_PROCESS: &str = "UNSYNCED_IN_PROCESS";
 
-/// Whether the end of a process stands for a power cut, after which the machine has booted again.
+/// True if the end of a process is treated as a power cut followed by a reboot.
 pub(super) fn simulates_power_cuts() -> bool {
     #[cfg(feature = "sim")]
     return std::env::var_os(UNSYNCED_IN_PROCESS).is_some();
@@ -32,7 +32,7 @@ pub struct SegmentFile {
     file: File,
     /// Space is reserved up to this offset. Only one thread at a time changes it.
     reserved_bytes: AtomicU64,
-    /// Writes that the file has only after the next sync, each with its offset.
+    /// Writes that are held back until the next sync, to simulate power cuts.
     #[cfg(feature = "sim")]
     held: Option<Mutex<Vec<Write>>>,
 }
@@ -53,7 +53,8 @@ impl SegmentFile {
         self.reserved_bytes.load(Ordering::Relaxed)
     }
 
-    /// The space that the file takes on the disk. That is less than it has reserved where the file system can't reserve any.
+    /// The disk space that the file occupies. This is less than `reserved_bytes` on file systems that can't reserve
+    /// space.
     pub fn allocated_bytes(&self) -> u64 {
         self.file.metadata().map_or(0, |metadata| metadata.blocks().saturating_mul(512))
     }
@@ -61,7 +62,7 @@ impl SegmentFile {
     /// Reserves space up to an offset.
     ///
     /// # Errors
-    /// The system's. The reserved space is the same as before then.
+    /// Any I/O error, in which case the reservation is unchanged.
     pub fn reserve(&self, bytes: u64) -> io::Result<()> {
         let before = self.reserved_bytes();
         if bytes > before {
@@ -72,20 +73,20 @@ impl SegmentFile {
         Ok(())
     }
 
-    /// Frees the space from an offset on, where nothing was written.
+    /// Truncates the file to `bytes`, which releases its unused reserved space.
     ///
     /// # Errors
-    /// The system's.
+    /// If the file can't be truncated.
     pub fn trim(&self, bytes: u64) -> io::Result<()> {
         self.file.set_len(bytes)?;
         self.reserved_bytes.store(bytes, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Writes within the reserved space. The system has the bytes when this returns.
+    /// Writes within the reserved space. The bytes are in the page cache when this returns, but not yet synced.
     ///
     /// # Errors
-    /// The system's.
+    /// Any I/O error.
     pub fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         debug_assert!(offset + bytes.len() as u64 <= self.reserved_bytes(), "the space is reserved");
         #[cfg(feature = "sim")]
@@ -101,10 +102,10 @@ impl SegmentFile {
         self.file.metadata().is_ok_and(|metadata| metadata.nlink() == 0)
     }
 
-    /// Waits until the disk has everything.
+    /// Blocks until all writes are on disk.
     ///
     /// # Errors
-    /// The system's. It is unknown then what the disk has.
+    /// Any I/O error, after which it is unknown which writes are on disk.
     pub fn sync(&self) -> io::Result<()> {
         #[cfg(feature = "sim")]
         if let Some(held) = &self.held {

@@ -1,4 +1,4 @@
-//! Reads the file of a segment through a small buffer, so that a start needs little memory beside the entries.
+//! Reads a segment file through a small buffer, so that replay needs little memory in addition to the entries.
 
 use super::folder::{FolderError, failed};
 use crate::engine::journal::frame::FRAME_HEAD_BYTES;
@@ -19,7 +19,7 @@ pub(super) struct StoredFrame {
     pub goes_on: bool,
     /// See [`Frame::synced`].
     pub synced: Position,
-    /// Its length, including its head.
+    /// The size of the frame, including its header.
     pub bytes: u64,
 }
 
@@ -88,7 +88,7 @@ impl SegmentReader {
     ) -> Result<Option<u64>, FolderError> {
         let (mut from, end) = (at + 1, at + self.written_from(at)?);
         while from < end {
-            // Short stretches are mostly in the window already, also after a false candidate.
+            // A short range is usually in the window already, even after a false candidate, so it needs no new read.
             let bytes = self.bytes(from, (end - from).min(4_096) + FRAME_HEAD_BYTES as u64 - 1)?;
             let count = (bytes.len() + 1).saturating_sub(FRAME_HEAD_BYTES) as u64;
             let is_candidate = |offset: &u64| {
@@ -104,7 +104,7 @@ impl SegmentReader {
         Ok(None)
     }
 
-    /// Counts the bytes from an offset on, without the zeros at the end, where nothing was written.
+    /// The number of bytes from offset `at` to the end of the file, excluding the trailing zeros of unused space.
     pub fn written_from(&mut self, at: u64) -> Result<u64, FolderError> {
         const ZEROS: [u8; 4_096] = [0; 4_096];
         let mut end = self.file_bytes;

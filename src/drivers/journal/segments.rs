@@ -1,4 +1,4 @@
-//! The files of the journal.
+//! Names, lists and creates segment files, and reserves disk space for them.
 
 use super::disk;
 use super::folder::{FolderError, failed};
@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 
 /// The space that is reserved for a segment in advance. Only a long write or a slow disk makes a segment longer.
 pub const SEGMENT_BYTES: u64 = 32 << 20;
-/// Reservations in advance leave this much of the disk to the other files of the directory, such as the Raft log.
+/// Advance reservations leave this much disk space free for the directory's other files, such as the Raft log.
 const FREE_BYTES_MIN: u64 = 20 << 20;
-/// This much is reserved for a segment even if it leaves less.
+/// This much is reserved for a segment even if that leaves less than `FREE_BYTES_MIN` free.
 const SHORT_SEGMENT_BYTES: u64 = 4 << 20;
-/// Less than this is not reserved in advance, and this much always stays free for small files.
+/// The smallest advance reservation. This much space also always stays free for small files.
 const RESERVED_BYTES_MIN: u64 = 64 << 10;
 
 /// A segment in use.
@@ -29,15 +29,15 @@ pub struct Segment {
     pub base: Position,
 }
 
-/// The file of a segment.
+/// The path of the segment with this number.
 pub fn path_of(folder: &Path, number: u64) -> PathBuf {
     folder.join(format!("{number:012}.log"))
 }
 
-/// The numbers of the segments in a folder, in order.
+/// The numbers of the segments in a directory, in ascending order.
 ///
 /// # Errors
-/// If the folder can't be read.
+/// If the directory can't be read.
 pub fn numbers(journal: &Path) -> Result<Vec<u64>, FolderError> {
     let read = || -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
@@ -52,10 +52,10 @@ pub fn numbers(journal: &Path) -> Result<Vec<u64>, FolderError> {
     read().map_err(failed(journal, "read this folder"))
 }
 
-/// Makes the empty file of a segment, which only this user can read. Its head is written when it is used.
+/// Creates an empty segment file that only this user can read. The header is written when the segment is first used.
 ///
 /// # Errors
-/// The system's. No file is left then, so the call can be repeated.
+/// Any I/O error. No file is left behind, so the call can be retried.
 pub fn create(path: &Path) -> io::Result<SegmentFile> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     // Without this, the file may be missing after a power cut.
@@ -64,8 +64,8 @@ pub fn create(path: &Path) -> io::Result<SegmentFile> {
     Ok(SegmentFile::new(file))
 }
 
-/// Reserves the space for a whole segment in the file at `path`, or as much of it as there is. Returns whether the system
-/// refused space that it reports as free, as it does under a quota.
+/// Reserves space for a whole segment in the file at `path`, or as much as is available. Returns true if the file
+/// system refused space that it reports as free, as happens under a quota.
 pub fn reserve(file: &SegmentFile, path: &Path) -> bool {
     let disk = path.parent().and_then(disk::room);
     let (free_bytes, reserved) = (disk.map_or(u64::MAX, |disk| disk.free_bytes), file.reserved_bytes());

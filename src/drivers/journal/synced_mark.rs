@@ -1,8 +1,9 @@
-//! How far the journal was synced, in a file of its own.
+//! Records in a separate file how far the journal has been synced.
 //!
-//! Frames reveal damage before them, but nothing in the journal reveals that its end is missing: a deleted or shortened last
-//! segment, or segments that were restored without the rest of the folder. The mark does. It is written after a sync, so it
-//! is never ahead of the disk; it may be behind, or missing.
+//! A valid frame reveals damage that precedes it, but nothing in the journal reveals a missing end. That can result
+//! from a deleted or truncated last segment, or from segments that were restored without the rest of the directory. The
+//! mark detects these cases. It is written after a sync, so it is never ahead of the disk, but it may be behind or
+//! missing.
 
 use super::folder::Folder;
 use crate::engine::journal::{Position, StoreId};
@@ -23,14 +24,14 @@ pub struct SyncedMark {
 }
 
 impl SyncedMark {
-    /// The mark of a folder; `None` if it has none and none can be made, as on a full disk.
+    /// Opens or creates the mark of a data directory; `None` if that fails, as on a full disk.
     pub fn open(folder: &Folder) -> Option<SyncedMark> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
         Some(SyncedMark { file: options.open(folder.path().join(NAME)).ok()?, store: folder.store() })
     }
 
-    /// The position in the mark of a data directory, which is not changed; `None` if it has no valid mark.
+    /// Reads the mark of a data directory without modifying anything; `None` if there is no valid mark.
     pub fn read(path: &Path, store: StoreId) -> Option<Position> {
         SyncedMark { file: File::open(path.join(NAME)).ok()?, store }.get()
     }
@@ -52,16 +53,16 @@ impl SyncedMark {
         (bytes == self.encode(position)).then_some(position)
     }
 
-    /// Everything before this position is on the disk.
+    /// Records that everything before `position` is on disk.
     pub fn advance(&self, position: Position) {
         // A mark that stays behind is still true.
         let _behind = self.file.write_all_at(&self.encode(position), 0);
     }
 
-    /// The journal is about to be cut at this position.
+    /// Moves the mark back to `position` if it is further ahead. Call this before truncating the journal there.
     ///
     /// # Errors
-    /// The system's. The journal must not be cut then.
+    /// Any I/O error, in which case the journal must not be truncated.
     pub fn cut(&self, position: Position) -> io::Result<()> {
         if self.get().is_some_and(|synced| synced > position) {
             self.file.write_all_at(&self.encode(position), 0)?;

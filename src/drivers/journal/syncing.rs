@@ -1,4 +1,5 @@
-//! A thread for everything that waits for the disk: syncing, making segments, removing old ones.
+//! The syncer: a thread that syncs, creates and removes segments, so that the node's thread doesn't block on the disk.
+//! It runs tasks in the order of their submission.
 
 use super::segment_file::SegmentFile;
 use super::synced_mark::SyncedMark;
@@ -13,12 +14,12 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// The longest wait for the thread at the end.
+/// How long dropping the `Syncer` waits for its thread.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A task for the thread.
 enum Task {
-    /// Sync the file, which has everything up to this position that earlier ones don't have.
+    /// Sync `file`. Together with the earlier segments, it holds the journal up to `end`.
     Sync { file: Arc<SegmentFile>, end: Position, asked: Instant },
     /// Take or free space.
     Chore(Chore),
@@ -30,9 +31,9 @@ pub type OldSegment = (PathBuf, Option<PathBuf>);
 /// A task that takes or frees space on the disk.
 #[derive(Debug)]
 pub enum Chore {
-    /// Make the file of the segment with this number unless it is there, and reserve space for it.
+    /// Create the file for the segment with this number unless it exists, and reserve space for it.
     Prepare(u64, PathBuf),
-    /// Free the reserved space of a segment that has ended with this length.
+    /// Truncate a closed segment to this length, which releases its unused reserved space.
     Trim(Arc<SegmentFile>, u64),
     /// Remove segments from the journal.
     Remove(Vec<OldSegment>),
@@ -49,9 +50,9 @@ pub struct Progress {
     pub as_of: Instant,
     /// How long the last sync took, in microseconds.
     pub took_us: u64,
-    /// Why nothing is synced any more.
+    /// The error of a failed sync, after which nothing more is synced.
     pub failure: Option<Arc<str>>,
-    /// The last file of a segment that was made, with its number.
+    /// The most recently created segment file, with its number.
     pub spare: Option<(u64, Arc<SegmentFile>)>,
     /// Whether the system refused space for that file although it reports free space.
     pub is_out_of_space: bool,
@@ -59,7 +60,7 @@ pub struct Progress {
     pub chores_done: u64,
 }
 
-/// The thread, as its user sees it.
+/// A handle to the syncer thread.
 #[derive(Debug)]
 pub struct Syncer {
     tasks: Option<mpsc::Sender<Task>>,
@@ -71,7 +72,7 @@ impl Syncer {
     /// Starts the thread. Everything before `synced` is on the disk.
     ///
     /// # Errors
-    /// If the system allows no further thread.
+    /// If the thread can't be spawned.
     pub fn start(synced: Position, mark: Option<SyncedMark>) -> io::Result<Syncer> {
         let (tasks, receiver) = mpsc::channel();
         let as_of = Instant::now();
@@ -92,17 +93,17 @@ impl Syncer {
 
     fn ask(&self, task: Task) {
         if let Some(tasks) = &self.tasks {
-            // The thread ends only with this value.
+            // The thread runs until the `Syncer` is dropped, so sending doesn't fail.
             let _ended = tasks.send(task);
         }
     }
 
-    /// Syncs a file that has everything up to `end`.
+    /// Queues a sync of `file`, which holds the journal up to `end`.
     pub fn sync(&self, file: &Arc<SegmentFile>, end: Position) {
         self.ask(Task::Sync { file: file.clone(), end, asked: Instant::now() });
     }
 
-    /// Does a chore after everything that was asked for before.
+    /// Queues a chore, which runs after all earlier tasks.
     pub fn ask_for(&self, chore: Chore) {
         self.ask(Task::Chore(chore));
     }
@@ -114,8 +115,8 @@ impl Syncer {
 }
 
 impl Drop for Syncer {
-    /// Waits for the tasks that were asked for, so that the next user of the folder finds it at rest. But the disk may be
-    /// stuck.
+    /// Waits for the queued tasks, so that they can't interfere with the next user of the directory. The wait has a
+    /// timeout, because the disk may hang.
     fn drop(&mut self) {
         self.tasks = None;
         let since = Instant::now();
@@ -177,7 +178,7 @@ impl Chores {
             }
             // If this fails, the space is freed when the segment is removed.
             Chore::Trim(file, bytes) => drop(file.trim(bytes)),
-            // What replaces them may not be on the disk.
+            // After a failed sync, the data that replaces these segments may not be on disk.
             Chore::Remove(_) if progress.borrow().failure.is_some() => {}
             Chore::Remove(segments) => {
                 self.old.extend(segments);

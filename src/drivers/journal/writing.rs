@@ -1,4 +1,5 @@
-//! Appends the changes of the engine to the journal, before any reply to it leaves.
+//! Appends the engine's changes to the journal before their replies are sent, and decides whether those replies must
+//! wait for a sync.
 
 use super::SyncPolicy;
 use super::appending::Appender;
@@ -21,9 +22,9 @@ use tokio::sync::watch;
 /// With [`SyncPolicy::EverySecond`], no write is acknowledged while an earlier one has waited longer than this for the
 /// disk.
 const UNSYNCED_MAX: Duration = Duration::from_secs(2);
-/// The other nodes are told that this one's disk falls behind when a write has waited longer than this.
+/// Once a write has been unsynced for longer than this, the node tells its peers that its disk is lagging.
 const LATE_FROM: Duration = Duration::from_millis(1_500);
-/// How often that is looked at.
+/// How often the node checks whether its disk is lagging.
 const LOOK_EVERY_US: u64 = 100_000;
 /// How often a write that has found no space is tried again.
 const RETRY_EVERY_US: u64 = 2_000;
@@ -38,31 +39,32 @@ pub struct Journal {
     pub(super) aside: Aside,
     /// Whether the engine has items for which no space could be reserved. They stay in its buffers, and replies wait.
     pub(super) is_stalled: bool,
-    /// When writing them was last tried.
+    /// When the stalled items were last retried.
     retried_us: u64,
     /// The position up to which a sync was asked for.
     asked: Position,
-    /// The end when a frame was last written after everything before it was synced. Only such a frame proves that.
+    /// The journal's end after `tick` last appended a frame to a fully synced journal. Only such a frame proves to a
+    /// later reader that the earlier frames were synced.
     noted: Position,
-    /// When the oldest data was written that was not on the disk then.
+    /// When the oldest unsynced data was written, or an earlier time.
     unsynced_since: Instant,
-    /// Whether the disk falls behind.
+    /// True if the disk is lagging: see `LATE_FROM`.
     is_late: bool,
-    /// Whether it does, and the disks of other nodes have each write soon.
+    /// True if this disk is lagging but other nodes sync each write promptly, so that replies needn't wait.
     others_keep_up: bool,
-    /// When that was last looked at.
+    /// When `is_late` and `others_keep_up` were last updated.
     looked_us: u64,
     pub(super) compaction: Compaction,
-    /// Segments before this position are damaged: everything in them is written again, and then they are removed.
+    /// Segments before this position are damaged. Compaction rewrites their data and then removes them.
     pub(super) damaged_before: Option<Position>,
     /// Why nothing can be written any more.
     failure: Option<Arc<str>>,
 }
 
-/// Figures for people and monitoring.
+/// The state of the journal, for status output and metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JournalStatus {
-    /// The data folder.
+    /// The data directory.
     pub path: PathBuf,
     /// When data is synced.
     pub policy: SyncPolicy,
@@ -76,11 +78,11 @@ pub struct JournalStatus {
     pub synced_ms: u64,
     /// How long the last sync took, in microseconds.
     pub sync_us: u64,
-    /// Figures about compaction.
+    /// Compaction statistics.
     pub compaction: CompactionStatus,
-    /// The room on the disk, if the system says.
+    /// The disk's size and free space, if the operating system reports them.
     pub disk: Option<DiskRoom>,
-    /// Whether someone has deleted the folder.
+    /// True if the current segment was deleted while the node was running.
     pub is_removed: bool,
     /// Why nothing can be written any more.
     pub failure: Option<Arc<str>>,
@@ -93,7 +95,7 @@ pub struct JournalStatus {
 }
 
 impl Journal {
-    /// Continues the journal of a folder after the segments found there. `level` is that of the cluster.
+    /// Continues the journal in `folder` after the segments in `found`. `level` is the cluster's level.
     ///
     /// # Errors
     /// If no segment can be made.
@@ -127,13 +129,13 @@ impl Journal {
         Ok(journal)
     }
 
-    /// The folder.
+    /// The data directory.
     pub fn folder(&self) -> &Folder {
         &self.folder
     }
 
-    /// Writes the changes of the engine since the last call. Returns the position that a reply to it has to wait for, if
-    /// it has to wait.
+    /// Writes the engine's changes since the last call. If replies must wait for a sync, returns the position that the
+    /// sync has to reach.
     #[inline]
     pub fn write(&mut self, engine: &mut Engine, now: Now) -> Option<Position> {
         let has_written = engine.unwritten().is_some();
@@ -143,7 +145,8 @@ impl Journal {
         self.owes(has_written)
     }
 
-    /// The position that replies have to wait for: to writes, or to anything.
+    /// The position that must be synced before a reply is sent, or `None` if the reply needn't wait. `is_write` is true
+    /// for the reply to a write.
     pub fn owes(&self, is_write: bool) -> Option<Position> {
         let progress = self.appender.progress().borrow();
         let is_behind = || progress.synced < self.end();
@@ -199,7 +202,7 @@ impl Journal {
         self.others_keep_up = engine.set_disk_late(is_late || !self.syncs());
     }
 
-    /// How long the oldest data has waited that is not on the disk.
+    /// How long the oldest unsynced data has been waiting.
     fn unsynced_for(&self, progress: &Progress) -> Duration {
         match progress.synced < self.end() {
             true => self.unsynced_since.max(progress.as_of).elapsed(),
@@ -247,7 +250,7 @@ impl Journal {
         self.appender.end().0 - self.appender.first_base().0
     }
 
-    /// Whether data is synced, except by the system.
+    /// True if the node syncs the journal itself, rather than leaving that to the operating system.
     pub fn syncs(&self) -> bool {
         self.policy != SyncPolicy::Never
     }
@@ -257,8 +260,8 @@ impl Journal {
         self.is_stalled
     }
 
-    /// Goes over to the next segment, if it is time for that and its file is there. A segment has to begin with the partition
-    /// table, so none begins while other items are unwritten.
+    /// Switches to the next segment if that is due and its file is ready. A segment must begin with the partition
+    /// table, so there is no switch while other items are unwritten.
     pub(super) fn change_segment(&mut self, engine: &mut Engine, now: Now) {
         let (table, present) = (engine.table(), self.appender.level());
         let level = if table.incarnation == Incarnation(0) { present } else { table.level };
@@ -278,7 +281,7 @@ impl Journal {
         }
     }
 
-    /// Notes which segments there are, so that a missing one is noticed at the next start.
+    /// Records where the oldest segment begins, so that the next start can detect a missing segment.
     pub fn note_beginning(&mut self, engine: &mut Engine) {
         engine.journal_removed(self.appender.first_base());
         self.write_buffers(engine);
@@ -316,8 +319,8 @@ impl Journal {
         }
     }
 
-    /// The position after everything written. While items wait for space, it lies within them: a sync reaches it only after
-    /// they are written.
+    /// The position after everything written. While items are waiting for space, the result is one byte further, so
+    /// that a sync reaches it only after those items are written.
     pub fn end(&self) -> Position {
         self.appender.end().after(usize::from(self.is_stalled))
     }
@@ -337,7 +340,7 @@ impl Journal {
         self.appender.is_removed()
     }
 
-    /// Figures for people and monitoring.
+    /// The state of the journal, for status output and metrics.
     pub fn status(&self) -> JournalStatus {
         let failure = self.failure();
         let progress = self.appender.progress().borrow();

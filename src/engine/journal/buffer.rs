@@ -1,4 +1,4 @@
-//! Items that are to be written, in frames.
+//! Collects journal items into frames until the driver writes them to disk.
 
 use super::frame::{self, FRAME_HEAD_BYTES, Position, StoreId};
 use super::item::Item;
@@ -6,18 +6,18 @@ use crate::engine::ids::{Epoch, PartitionId, Sequence};
 use crate::engine::partition::log::RecordLog;
 use smallvec::SmallVec;
 
-/// A frame ends after the item with which it exceeds this. A record may be longer.
+/// A frame ends with the item that takes it past this size. A single record may be larger.
 const FRAME_BYTES_MAX: usize = if cfg!(test) { 512 } else { 8 << 20 };
 /// The largest buffer that is kept for reuse.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 
-/// Items that are to be written, in frames whose heads are still empty.
+/// Items that are waiting to be written, grouped into frames. `seal` fills in the frame headers.
 #[derive(Debug, Default)]
 pub struct Buffer {
     bytes: Vec<u8>,
     frames: SmallVec<[Begun; 1]>,
-    /// Whether the frames have changes that other nodes may rely on. Notes about peers, compaction and other housekeeping
-    /// don't count: two idle nodes would keep reporting them to each other.
+    /// True if the frames contain changes that other nodes may rely on. Notes about peers, compaction and other
+    /// housekeeping don't count, because two idle nodes would otherwise keep reporting them to each other.
     has_changes: bool,
     /// The end of the frames that were sealed last.
     sealed: Position,
@@ -30,7 +30,7 @@ pub struct Buffer {
 #[derive(Clone, Copy, Debug)]
 struct Begun {
     at: usize,
-    /// Whether the operation of its last item continues in the next frame.
+    /// True if the operation in the frame's last item continues in the next frame.
     goes_on: bool,
 }
 
@@ -57,7 +57,8 @@ impl Buffer {
         item.encode(&mut self.bytes);
     }
 
-    /// A position that the journal has reached once these frames are written. It grows with each change.
+    /// The position that the journal must reach to contain all complete changes so far, including buffered ones. It
+    /// grows with each change.
     pub fn changed_until(&self) -> Position {
         match self.ends_with_change() {
             true => self.sealed.after(self.bytes.len()),
@@ -70,18 +71,18 @@ impl Buffer {
         self.synced
     }
 
-    /// Whether the frames have changes, and no unfinished operation, which a start would cut off.
+    /// True if the frames contain changes and don't end in an unfinished operation, which a restart would truncate.
     fn ends_with_change(&self) -> bool {
         self.has_changes && self.frames.last().is_some_and(|last| !last.goes_on)
     }
 
-    /// Appends an item to the frame of the one before: a crash keeps both or neither.
+    /// Appends an item to the same frame as the previous item, so that a crash keeps both or neither.
     pub fn push_joined(&mut self, item: &Item<'_>) {
         debug_assert!(!self.frames.is_empty());
         item.encode(&mut self.bytes);
     }
 
-    /// Appends the records of a message, whose operation continues in the next one if `goes_on`.
+    /// Appends the records of one message. `goes_on` is true if their operation continues in the next message.
     #[inline]
     pub fn part(&mut self, item: &Item<'_>, goes_on: bool) {
         if goes_on || self.frames.last().is_some_and(|last| last.goes_on) {
@@ -98,8 +99,8 @@ impl Buffer {
         frame::open(&mut self.bytes);
     }
 
-    /// Appends the records of an operation: those of the log from number `from` on. `first` is the sequence of the
-    /// first one.
+    /// Appends the records of an operation, which are those in `log` from index `from` on. `first` is the sequence
+    /// number of the first of these records.
     #[inline]
     pub fn operation(
         &mut self,
@@ -147,8 +148,8 @@ impl Buffer {
         }
     }
 
-    /// Completes the frames, which are about to be written at this position of the journal. Everything before `synced`
-    /// is on the disk. Returns their bytes.
+    /// Fills in the frame headers and returns the bytes to write at position `at`. Everything before `synced` is
+    /// already on disk.
     pub fn seal(&mut self, store: StoreId, at: Position, synced: Position) -> &[u8] {
         for index in 0..self.frames.len() {
             let Begun { at: start, goes_on } = self.frames[index];
@@ -163,7 +164,7 @@ impl Buffer {
         &self.bytes
     }
 
-    /// The frames are written, or given up.
+    /// Empties the buffer after its frames were written or abandoned.
     pub fn clear(&mut self) {
         self.frames.clear();
         self.has_changes = false;

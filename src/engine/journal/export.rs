@@ -27,9 +27,9 @@ pub struct Rebuilding {
 pub struct Coverage {
     /// The partitions of the cluster.
     pub partitions: usize,
-    /// Those of which the journal has a complete replica.
+    /// The number of partitions for which the journal has a complete replica.
     pub held: usize,
-    /// Those of the complete replicas that were not in sync, so they may lack later writes.
+    /// The number of complete replicas that were not in sync, and so may lack later writes.
     pub stale: usize,
     /// Replicas that were still being copied from another node. They are left out.
     pub incomplete: usize,
@@ -44,14 +44,14 @@ pub struct Export {
     cursor: u64,
     /// The cluster's time, in milliseconds.
     now_ms: u64,
-    /// The databases in the file of the maps that were seen so far.
+    /// The database number that the backup file uses for each map seen so far.
     databases: BTreeMap<MapId, u16>,
     coverage: Coverage,
     keys: u64,
 }
 
 impl Rebuilding {
-    /// Begins without any data. If it `accepts_gaps`, parts of the journal may be missing.
+    /// Starts with no data. With `accepts_gaps`, the replay tolerates missing parts of the journal.
     pub fn new(wall_ms: u64, accepts_gaps: bool) -> Rebuilding {
         let mut replay = Replay::default();
         replay.accepts_gaps = accepts_gaps;
@@ -70,12 +70,13 @@ impl Rebuilding {
         Ok(())
     }
 
-    /// Whether segments are missing in a journal whose first one begins at this position.
+    /// True if segments that are still needed are missing, given that the first existing segment begins at `first`.
     pub fn lacks_segments(&self, first: Position) -> bool {
         self.replay.removed_before.is_some_and(|before| first > before)
     }
 
-    /// The whole journal has been applied. Returns `None` if it has no partition table of a cluster.
+    /// Starts the export after the whole journal has been applied. Returns `None` if the journal has no partition table
+    /// of a cluster.
     pub fn finish(self) -> Option<Export> {
         let Rebuilding { lanes, mut replay, wall_ms } = self;
         let table = replay.table.take().filter(|table| !table.partitions.is_empty())?;
@@ -125,7 +126,7 @@ impl Export {
     /// Writes some more entries. Locks and entries that have expired are left out, as in the backup of a running cluster.
     ///
     /// # Errors
-    /// Those of the file.
+    /// If writing to the file fails.
     pub fn step<W: Write>(&mut self, file: &mut FileWriter<W>) -> io::Result<()> {
         let Some((id, shard)) = self.shards.last() else { return Ok(()) };
         let mut records: Vec<(u16, Vec<u8>)> = Vec::new();

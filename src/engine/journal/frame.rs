@@ -1,6 +1,7 @@
 //! Segments and frames: the outer layers of the journal's format.
 //!
-//! All numbers are little-endian. A *position* counts the bytes of the whole journal, from its first segment on.
+//! All numbers are little-endian. A *position* is a byte offset in the whole journal, counted across all segments,
+//! including removed ones.
 //!
 //! | segment head | |
 //! |---|---|
@@ -20,24 +21,24 @@
 //! | `synced u64` | everything before this position was on the disk when the frame was written |
 //! | | items |
 //!
-//! The checksum contains the position, so that the remains of other data on a disk never pass for a frame.
+//! The checksum covers the position, so that leftover data on the disk is never mistaken for a frame.
 
 use crate::engine::ids::Level;
 use std::fmt;
 
 /// The format that this build writes, and the newest that it reads.
 pub const FORMAT: u16 = 1;
-/// Bytes of a segment's head.
+/// The size of a segment header, in bytes.
 pub const SEGMENT_HEAD_BYTES: usize = 44;
-/// Bytes of a frame's head.
+/// The size of a frame header, in bytes.
 pub const FRAME_HEAD_BYTES: usize = 17;
 
 const MAGIC: &[u8; 8] = b"ringdove";
 const GOES_ON: u8 = 1;
-/// Where the bytes begin that the checksum of a frame covers.
+/// The offset in a frame at which the checksummed bytes begin.
 const CHECKED_FROM: usize = 8;
 
-/// A data folder, by its random id.
+/// The random id of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreId(pub u64);
 
@@ -64,26 +65,26 @@ impl fmt::Display for Position {
     }
 }
 
-/// The head of a segment.
+/// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHead {
     /// The level of the cluster when the segment began.
     pub level: Level,
-    /// The data folder that it belongs to.
+    /// The data directory that the segment belongs to.
     pub store: StoreId,
-    /// Its number.
+    /// The segment's number, counted from 1.
     pub number: u64,
     /// The position of its first byte.
     pub base: Position,
 }
 
-/// Why a file is no segment that this build can read.
+/// Why this build can't read a file as a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentFault {
-    /// The head is incomplete or damaged.
+    /// The header is incomplete or damaged.
     #[error("it has no valid head")]
     Damaged,
-    /// A later build has written it.
+    /// A newer build wrote the segment, in a newer format.
     #[error(
         "its format is {0}, and this program reads formats up to {FORMAT}: install the version that wrote it"
     )]
@@ -97,7 +98,7 @@ pub enum SegmentFault {
 }
 
 impl SegmentHead {
-    /// The head in bytes.
+    /// Encodes the header.
     pub fn encode(&self) -> [u8; SEGMENT_HEAD_BYTES] {
         let mut bytes = [0; SEGMENT_HEAD_BYTES];
         bytes[..8].copy_from_slice(MAGIC);
@@ -111,7 +112,7 @@ impl SegmentHead {
         bytes
     }
 
-    /// Reads the head at the start of a segment.
+    /// Reads the header at the start of a segment.
     ///
     /// # Errors
     /// See [`SegmentFault`].
@@ -143,12 +144,12 @@ fn number_at(bytes: &[u8], at: usize) -> u64 {
     bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |number| u64::from_le_bytes(*number))
 }
 
-/// Reserves the head of a frame, which [`seal`] fills in.
+/// Reserves space for a frame header, which [`seal`] fills in.
 pub(super) fn open(out: &mut Vec<u8>) {
     out.extend_from_slice(&[0; FRAME_HEAD_BYTES]);
 }
 
-/// Fills in the head of a frame, which begins with the reserved bytes.
+/// Fills in the header of `frame`, which must begin with the bytes that `open` reserved.
 pub(super) fn seal(frame: &mut [u8], store: StoreId, at: Position, goes_on: bool, synced: Position) {
     let len = u32::try_from(frame.len() - FRAME_HEAD_BYTES).expect("the buffer ends a frame far below 4 GiB");
     frame[..4].copy_from_slice(&len.to_le_bytes());
@@ -171,7 +172,8 @@ fn checksum(store: StoreId, at: Position, checked: &[u8]) -> u32 {
 pub struct Frame<'a> {
     /// Its items, encoded.
     pub items: &'a [u8],
-    /// Whether the operation of its last item continues in the next frame. Neither takes effect alone.
+    /// True if the operation in the last item continues in the next frame. The frames of one operation take effect
+    /// together or not at all.
     pub goes_on: bool,
     /// Everything before this position was on the disk when the frame was written.
     pub synced: Position,
@@ -180,14 +182,14 @@ pub struct Frame<'a> {
 /// Why there is no valid frame at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FrameFault {
-    /// The bytes end before the frame does, or are still unused.
+    /// The input ends before the frame does, or contains only the zeros of unused space.
     Ends,
     /// The checksum is wrong.
     Damaged,
 }
 
 impl<'a> Frame<'a> {
-    /// Bytes of the frame, its head included.
+    /// The size of the frame in bytes, including its header.
     pub fn len(&self) -> usize {
         FRAME_HEAD_BYTES + self.items.len()
     }
@@ -219,13 +221,14 @@ impl<'a> Frame<'a> {
         Ok(Frame { items: &frame[FRAME_HEAD_BYTES..], goes_on: head[8] & GOES_ON != 0, synced })
     }
 
-    /// The length of the frame with this head, including the head, if the frame turns out to be valid.
+    /// The frame size that this header claims, including the header itself. The checksum is not verified.
     pub fn claimed_bytes(head: &[u8; FRAME_HEAD_BYTES]) -> u64 {
         FRAME_HEAD_BYTES as u64 + u64::from(u32::from_le_bytes([head[0], head[1], head[2], head[3]]))
     }
 
-    /// Whether these bytes at position `at` can be the head of a frame that was written when everything before `synced` was on
-    /// the disk. That is hardly ever so by chance, so a search after damaged bytes needs to compute few checksums.
+    /// True if these bytes at position `at` could be the header of a frame that was written after the journal had been
+    /// synced up to `synced`. Random bytes rarely pass this test, so a search for the next frame after damage computes
+    /// few checksums.
     pub fn may_begin(head: &[u8; FRAME_HEAD_BYTES], at: Position, synced: Position) -> bool {
         head[8] <= GOES_ON && head[..4] != [0; 4] && (synced.0..=at.0).contains(&number_at(head, 9))
     }

@@ -81,29 +81,31 @@ pub enum Item<'a> {
         /// The records.
         records: &'a [u8],
     },
-    /// All of a partition follows, in parts.
+    /// Compaction starts to rewrite the partition. Its full contents follow in several items.
     Begins {
         /// The partition.
         partition: PartitionId,
     },
-    /// Entries of a partition. Those of collections leave the elements that are there: the journal may end before the
-    /// rest of a large one. Without records it is the mark of [`Item::spoilt`].
+    /// Entries of a partition. Replaying the entry of a collection keeps the elements that are already present, because
+    /// the journal may end before the rest of a large collection. An item without records is the marker made by
+    /// [`Item::spoilt`].
     Entries {
         /// The partition.
         partition: PartitionId,
-        /// The last record that they include.
+        /// The sequence number of the last record that these entries reflect.
         as_of: Sequence,
         /// The entries as records.
         records: &'a [u8],
     },
-    /// The exactly-once state of a partition, in place of the one that is there.
+    /// The exactly-once state of a partition, which replaces the previous state.
     Replies {
         /// The partition.
         partition: PartitionId,
         /// The state, encoded.
         state: &'a [u8],
     },
-    /// All of the partition was written since the rewriting began.
+    /// Compaction has finished rewriting the partition. Replay checks its result against the entry count and the
+    /// digest.
     Ends {
         /// The partition.
         partition: PartitionId,
@@ -121,9 +123,9 @@ pub enum Item<'a> {
         /// Negative if it is behind.
         ahead_ms: i64,
     },
-    /// The node stopped on purpose: nothing follows from this process.
+    /// The node shut down cleanly. This process wrote nothing after this item.
     Stopped,
-    /// The node has no copy of the partition any more, or another one, which follows.
+    /// The node has dropped its replica of the partition. A new replica may follow.
     Gone {
         /// The partition.
         partition: PartitionId,
@@ -133,7 +135,7 @@ pub enum Item<'a> {
         /// The partition.
         partition: PartitionId,
     },
-    /// The copy has reached this record by [entries](Item::Entries) from another node.
+    /// The replica has caught up to record `last` by receiving [entries](Item::Entries) from another node.
     Reached {
         /// The partition.
         partition: PartitionId,
@@ -142,35 +144,40 @@ pub enum Item<'a> {
         /// The clock that versions its entries.
         clock: Version,
     },
-    /// A process that uses the data folder, also if it never gets as far as a partition table.
+    /// A process has started to use the data directory. This is recorded even if the process never receives a partition
+    /// table.
     Process {
         /// Its id.
         node: NodeId,
     },
-    /// What precedes is an old copy: the processes in it may have written more elsewhere.
+    /// The directory was copied, and the preceding items may be outdated: their processes may have written more to the
+    /// original.
     Copied,
-    /// The segments before a position are no longer needed, and may have been removed; no others.
+    /// The segments before a position are no longer needed and may have been removed. All later segments must exist.
     Removed {
         /// The base of the first segment that is needed.
         before: Position,
     },
-    /// Another copy takes the place of the one that is here. Entries that both have are not written again.
+    /// A new replica replaces the current one. Entries that both replicas have are listed in `Kept` items instead of
+    /// being written again.
     Replaced {
         /// The partition.
         partition: PartitionId,
     },
-    /// Entries of the replaced copy that the present one has, too.
+    /// Entries that the new replica reuses from the replaced one.
     Kept {
         /// The partition.
         partition: PartitionId,
         /// For each entry the hash of its key and its version.
         entries: &'a [u8],
     },
-    /// The node is a learner of the partition: until its copy is complete, it has only the records after this one.
+    /// The node is a learner of the partition. Until its replica is complete, it has only the records that follow
+    /// `after`.
     Learns {
         /// The partition.
         partition: PartitionId,
-        /// The last record before those that follow. [`Sequence::MAX`] until the primary has attached the learner.
+        /// The last record before those that the learner receives. [`Sequence::MAX`] until the primary has attached the
+        /// learner.
         after: Sequence,
     },
     /// Records that a learner has received: see [`Item::Records`].
@@ -186,23 +193,24 @@ pub enum Item<'a> {
         /// The records.
         records: &'a [u8],
     },
-    /// The learner's records no longer count.
+    /// The records that the node received as a learner are no longer valid.
     Unlearned {
         /// The partition.
         partition: PartitionId,
     },
     /// The identity of this directory, and the process that writes to it.
     Own(OwnNote),
-    /// How far another node's directory has come.
+    /// How far another node's journal reaches.
     Peer(PeerNote),
-    /// The node has agreed that another node begins this incarnation. It only starts or accepts higher incarnations.
+    /// This node has allowed another node to start this incarnation. This node will only start or accept higher
+    /// incarnations.
     Promised {
         /// The incarnation.
         incarnation: Incarnation,
     },
 }
 
-/// Why bytes are no item.
+/// Why an item can't be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ItemError {
     /// The bytes end before the item does.
@@ -214,8 +222,8 @@ pub enum ItemError {
 }
 
 impl<'a> Item<'a> {
-    /// The mark of a copy whose collections may lack elements of their versions: learners must not take its entries. It
-    /// holds until [`Item::Reached`] or [`Item::Ends`].
+    /// A marker for a replica whose collections may lack elements that their versions imply, so that learners must not
+    /// reuse its entries. The marker applies until the next [`Item::Reached`] or [`Item::Ends`].
     pub fn spoilt(partition: PartitionId, as_of: Sequence) -> Item<'a> {
         Item::Entries { partition, as_of, records: &[] }
     }

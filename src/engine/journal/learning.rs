@@ -1,4 +1,4 @@
-//! Rebuilds the records that a node had received as a learner, before its copy was complete.
+//! Rebuilds, during replay, the records that a node received as a learner before its replica was complete.
 
 use crate::engine::ids::{Epoch, NodeId, Sequence, TableVersion};
 use crate::engine::lane::LaneState;
@@ -10,14 +10,14 @@ use crate::engine::partition::snapshot::Staging;
 #[derive(Default)]
 pub(super) struct Learning {
     learnt: Option<Learnt>,
-    /// Whether its copy has taken the place of an earlier one, and is being written.
+    /// True if the learner's replica has replaced an earlier one, and the replay has not reached its end yet.
     is_written: bool,
-    /// The attachment of the learner, by the partition table.
+    /// The table version that identifies the learner's attachment.
     since: Option<TableVersion>,
 }
 
 impl Learning {
-    /// The learner receives all records after this one.
+    /// Starts collecting the records that follow `after`. `Sequence::MAX` means that the learner is not attached yet.
     pub fn begin(&mut self, state: &mut LaneState, epoch: Epoch, after: Sequence) {
         self.end(state);
         self.is_written = false;
@@ -27,7 +27,7 @@ impl Learning {
         });
     }
 
-    /// Adds records. If they don't follow the others, those are of no use.
+    /// Adds records. If they don't continue the records collected so far, all records are discarded.
     pub fn take(&mut self, state: &mut LaneState, message: &Records<'_>) {
         let Some(Learnt::Records(staging)) = &mut self.learnt else { return };
         if staging.records(state, message).is_err() {
@@ -36,17 +36,17 @@ impl Learning {
         while staging.copy.shard.free_cut(&mut state.memory.arena) {}
     }
 
-    /// The copy that follows is the learner's.
+    /// Notes that the replica which follows in the journal is the one that the learner received.
     pub fn replace(&mut self) {
         self.is_written = self.learnt.is_some();
     }
 
-    /// Whether there are records that earlier items have.
+    /// True if the learner has state that was rebuilt from earlier journal items.
     pub fn has_records(&self) -> bool {
         self.learnt.is_some()
     }
 
-    /// All of the copy has been read.
+    /// Notes that the whole replica has been read. If it is the learner's, it supersedes the collected records.
     pub fn complete(&mut self, state: &mut LaneState) {
         if std::mem::take(&mut self.is_written) {
             self.end(state);
@@ -54,14 +54,14 @@ impl Learning {
         }
     }
 
-    /// The records no longer count.
+    /// Discards the collected records.
     pub fn end(&mut self, state: &mut LaneState) {
         if let Some(Learnt::Records(staging)) = self.learnt.take() {
             state.memory.condemn(staging.copy.shard);
         }
     }
 
-    /// The partition table names this attachment of the learner, or none.
+    /// Notes the learner's attachment according to the partition table. A change of attachment discards the records.
     pub fn attached(&mut self, state: &mut LaneState, since: Option<TableVersion>) {
         if self.since != since {
             self.end(state);

@@ -1,9 +1,10 @@
-//! Marks: how far the history of a data directory reaches.
+//! Marks record how far the journal of a data directory reaches, so that peers can detect an outdated directory.
 //!
-//! A directory can't tell by itself whether it was set back to a backup. So each node tells the others how far its journal has
-//! come ([`Progress`]), together with the records and acknowledgements that it sends, and they write that to their own
-//! journals ([`PeerNote`]). A node that starts again announces what its directory has ([`Standing`]). If that is less than any
-//! peer has noted, the directory is *stale*: neither its vote nor its replicas count.
+//! A node can't tell by itself whether its directory was restored from a backup. Each node therefore reports its
+//! journal position ([`Progress`]) along with the records and acknowledgements that it sends, and its peers store that
+//! report in their own journals ([`PeerNote`]). A restarting node announces how far its directory reaches
+//! ([`Standing`]). If any peer has noted a later position, the directory is *stale*, and neither its vote nor its
+//! replicas count.
 
 use super::Position;
 use crate::engine::ids::{NodeId, VoterId};
@@ -12,7 +13,8 @@ use serde::{Deserialize, Serialize};
 /// A point in the history of a data directory. Later points compare as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Mark {
-    /// The number of the process, counted by the directory. Positions alone would repeat after a power cut.
+    /// Counts the processes that have used the directory. Positions alone are ambiguous, because they repeat after a
+    /// power cut.
     pub run: u32,
     /// A position in the journal.
     pub position: u64,
@@ -25,7 +27,7 @@ impl Mark {
     }
 }
 
-/// How far the journal of a running node has come.
+/// How far a running node has written and synced its journal.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// The journal has everything before this mark as long as the machine keeps running.
@@ -34,17 +36,18 @@ pub struct Progress {
     pub synced: Mark,
 }
 
-/// What a data directory had when its node was last in the cluster.
+/// How far a data directory's journal reached when its node was last in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
     /// The end of its journal.
     pub mark: Mark,
-    /// Whether it claims to have everything that was written; after a power cut it only has what was synced.
+    /// True if the directory claims to have everything that was written. After a power cut it only claims what was
+    /// synced.
     pub is_whole: bool,
 }
 
 impl Standing {
-    /// Whether the directory lacks something that it had reported.
+    /// True if the directory ends before a position that its node reported earlier.
     pub fn lacks(&self, reported: &Progress) -> bool {
         self.mark < if self.is_whole { reported.written } else { reported.synced }
     }
@@ -55,12 +58,13 @@ impl Standing {
 pub struct OwnNote {
     /// The voter id of the directory.
     pub voter: VoterId,
-    /// The number of the process that writes.
+    /// The run number of the writing process, as in `Mark::run`.
     pub run: u32,
-    /// How many changes the Raft log of this voter id has synced. A log file with fewer is older than the journal.
+    /// The number of changes that the Raft log has synced under this voter id. A Raft log with fewer changes is older
+    /// than the journal.
     pub log_writes: u64,
-    /// The standing that the process started with, until it is in its cluster and a peer has checked the directory. So the
-    /// directory keeps its standing, however often the node is started without a peer.
+    /// The standing that the process started with. It is kept until the node has rejoined its cluster and a peer has
+    /// checked the directory, so that restarts without a peer don't advance the standing.
     pub waits_with: Option<Standing>,
     /// Whether a peer has found the directory stale.
     pub is_stale: bool,
@@ -71,7 +75,7 @@ pub struct OwnNote {
 pub struct PeerNote {
     /// The voter id of the directory.
     pub voter: VoterId,
-    /// The process that has reported.
+    /// The process that sent the report.
     pub process: NodeId,
     /// Its latest report.
     pub progress: Progress,

@@ -1,23 +1,26 @@
-//! The journal: a node's data on disk, as a sequence of changes.
+//! The journal: a node's data on disk, stored as an append-only sequence of changes.
 //!
-//! A driver writes what the engine appends to [`Buffer`]s, byte by byte, and passes it back after a restart. The files
-//! are *segments*, which are read one after the other. A segment consists of a head and of *frames*; a frame has a
-//! checksum and contains *items* ([`Item`]): the records of operations, partition tables, and parts of partitions.
+//! The engine appends changes to [`Buffer`]s. The driver in `drivers::journal` writes those bytes to disk unchanged,
+//! and passes them back after a restart. The files are called *segments* and are read in order. A segment consists of a
+//! header followed by *frames*. Each frame has a checksum and contains *items* ([`Item`]): the records of operations,
+//! partition tables, and parts of partitions.
 //!
-//! Records alone would grow for ever. So each partition is written again from time to time, in small steps between the
-//! records of operations ([`Rewriting`]). Once all partitions have been written since some position, the segments
-//! before it are no longer needed. There is no other file with data, and no moment at which everything is copied.
+//! Compaction keeps the journal from growing forever. It appends the full contents of each partition in turn, in small
+//! steps between the records of operations ([`Rewriting`]). Once every partition has been rewritten after some
+//! position, the segments before that position are no longer needed. There is no separate snapshot file, and the data
+//! is never copied all at once.
 //!
-//! Reading the journal in order gives the state at its end ([`Replay`]). While the first segments are read, a part of it
-//! may be missing, as it was written before them; nothing is ever there that was not. Each missing part comes later, when
-//! its partition was written again.
+//! Reading the journal in order rebuilds the state at its end ([`Replay`]). Early in the replay, the state may lack
+//! data that was written to segments that have since been removed, but it never contains data that did not exist. The
+//! missing data arrives later, where compaction rewrote its partition.
 //!
-//! - [`frame`]: heads and checksums of segments and frames.
+//! - [`frame`]: headers and checksums of segments and frames.
 //! - [`item`]: the contents of frames.
-//! - [`buffer`]: items that are to be written.
-//! - [`marks`]: how far a directory has come, by which other nodes recognise an old one.
-//! - [`rewriting`]: writes partitions again.
-//! - [`replay`]: rebuilds the partitions at the start of a node, and `learning` the records of learners.
+//! - [`buffer`]: items that are waiting to be written.
+//! - [`marks`]: how far a directory's journal reaches, which lets other nodes detect a stale directory.
+//! - [`rewriting`]: compaction.
+//! - [`replay`]: rebuilds the partitions at startup. `learning` rebuilds the records that the node received as a
+//!   learner.
 //! - [`export`]: turns a journal into a backup file.
 
 pub mod buffer;
@@ -31,14 +34,15 @@ pub mod rewriting;
 #[cfg(test)]
 mod tests;
 
-/// The condition of a data folder whose node starts again.
+/// How complete a data directory is when its node restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// It has everything that the node wrote.
+    /// The directory has everything that the node wrote.
     Whole,
-    /// The machine has started since, or the journal's end is torn: unless the node stopped by itself, the last moments may be missing.
+    /// The machine has rebooted, or the journal ends in a torn write. The latest writes may be missing, unless the node
+    /// shut down cleanly.
     AfterBoot,
-    /// It is a copy, perhaps an old one.
+    /// The directory may be outdated: it is damaged, or it is a copy that was opened without `--data-moved`.
     Copied,
 }
 

@@ -1,4 +1,4 @@
-//! Rebuilds partitions from the journal, at the start of a node.
+//! Rebuilds the partitions at startup by applying the journal's items in order.
 
 use super::Position;
 use super::item::{Item, ItemError};
@@ -17,14 +17,14 @@ use crate::engine::table::Table;
 use crate::engine::time::Now;
 use std::collections::BTreeMap;
 
-/// The partitions as far as the journal has been read.
+/// The state that has been rebuilt from the journal so far.
 #[derive(Default)]
 pub struct Replay {
     /// The last partition table.
     pub table: Option<Table>,
-    /// The processes that have used the data folder and may be in that table, in order.
+    /// The processes that have used the data directory and may be listed in `table`, oldest first.
     pub processes: Vec<NodeId>,
-    /// The processes whose data this was until it was copied. They may have written more elsewhere.
+    /// The processes that used the directory before it was copied. They may have written more to the original.
     pub originals: Vec<NodeId>,
     /// How far the cluster's time was ahead of the machine's wall clock, in milliseconds.
     pub ahead_ms: i64,
@@ -36,9 +36,9 @@ pub struct Replay {
     pub peers: BTreeMap<VoterId, PeerNote>,
     /// The position before which segments may have been removed, if the journal says so.
     pub removed_before: Option<Position>,
-    /// Whether the last process stopped on purpose, after it had written everything.
+    /// True if the last process shut down cleanly, after writing everything.
     pub is_stopped: bool,
-    /// Whether parts of the journal may be missing: the rest counts as complete.
+    /// True if the replay tolerates missing parts of the journal, and treats what remains as complete.
     pub accepts_gaps: bool,
     /// Whether the journal has been read to its end.
     pub is_read: bool,
@@ -47,20 +47,20 @@ pub struct Replay {
 
 struct Restored {
     copy: Copy,
-    /// The copy before, while entries may still be taken from it.
+    /// The previous replica, kept while the new one may still reuse its entries.
     replaced: Option<Copy>,
     learning: Learning,
-    /// Whether all items of the copy have been read: none was in a removed segment.
+    /// True if all items of the replica have been read, because none of them was in a removed segment.
     is_known: bool,
-    /// Whether entries were taken from a copy that was in a removed segment.
+    /// True if the replica reused entries from a previous replica whose segments were removed.
     lacks_kept: bool,
-    /// Whether it has everything that the node had.
+    /// True if the rebuilt replica has everything that the node had.
     is_whole: bool,
-    /// Where its present rewriting began, if that has been read.
+    /// The position of the `Begins` item of the rewrite in progress, if that item has been read.
     begun_at: Option<Position>,
-    /// The epoch in which the partition was empty, as that began.
+    /// The partition's `Assignment::origin` at the time when that rewrite began.
     origin: Epoch,
-    /// Nothing of it is needed before this position.
+    /// The partition needs no part of the journal before this position.
     needed_from: Position,
 }
 
@@ -106,24 +106,24 @@ pub enum ReplayError {
     /// An item is about a partition that the table doesn't have, or precedes the first table.
     #[error("{0} is in no partition table")]
     Partition(PartitionId),
-    /// Records are missing, or are there twice.
+    /// Records are missing or duplicated.
     #[error("record {found} of {partition} follows record {last}")]
     Order {
         /// The partition.
         partition: PartitionId,
-        /// The last record before.
+        /// The last record that was applied.
         last: Sequence,
         /// The one that was read.
         found: Sequence,
     },
-    /// A partition isn't what it was when it was written.
+    /// The replayed entry count or digest differs from the recorded one.
     #[error("{partition} has {found} entries after replay, and had {written}")]
     Differs {
         /// The partition.
         partition: PartitionId,
-        /// Its entries now.
+        /// The number of entries after replay.
         found: u64,
-        /// Its entries when they were written.
+        /// The number of entries that the journal recorded.
         written: u64,
     },
 }
@@ -154,7 +154,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Takes the next items, and prefetches the entries that their first records change: those are all over the memory.
+    /// Looks ahead through `items` and prefetches the entry that each item's first record changes, because those
+    /// entries are scattered across memory.
     fn prefetch(&self, lanes: &Lanes, items: &mut &[u8]) {
         let [lane] = lanes.lanes() else { return };
         let keys = std::iter::from_fn(|| Item::decode(items).ok()).filter_map(|item| {
@@ -206,7 +207,7 @@ impl Replay {
             Item::Records { partition, epoch, first, count, records } => {
                 let Restored { copy, learning, .. } = self.partition(partition)?;
                 let state = &mut lanes.lane_of(partition).state;
-                // The first records that are read may follow others that are no longer needed.
+                // The first records may start at any sequence number, because compaction may have removed earlier ones.
                 let is_next = first > copy.last && (copy.last == Sequence(0) || first == copy.last.next());
                 if !is_next && !accepts_gaps {
                     return Err(ReplayError::Order { partition, last: copy.last, found: first });
@@ -215,12 +216,13 @@ impl Replay {
                     .map_err(|error| ReplayError::Record(partition, error))?;
                 copy.last = Sequence(first.0.saturating_add(u64::from(count)).saturating_sub(1));
                 copy.epoch = copy.epoch.max(epoch);
-                // Until the new copy is written, the records before it are needed.
+                // The learner's records are needed until the new replica is completely written.
                 learning.take(state, &received(partition, epoch, first, count, records));
             }
             Item::Entries { partition, records, .. } => {
                 let Restored { copy, begun_at, .. } = self.partition(partition)?;
-                // Those of another node's copy may be incomplete. Earlier builds wrote no mark before them.
+                // Entries outside a rewrite come from another node's replica and may be incomplete. Older builds wrote
+                // no `Item::spoilt` marker before them.
                 copy.is_spoilt |= records.is_empty() || begun_at.is_none();
                 copy.replay(&mut lanes.lane_of(partition).state.memory.arena, now, records)
                     .map_err(|error| ReplayError::Record(partition, error))?;
@@ -255,10 +257,11 @@ impl Replay {
                     if !is_equal && (*is_known || !may_differ) && !accepts_gaps {
                         return Err(ReplayError::Differs { partition, found, written: entries });
                     }
-                    // If the kept entries were in earlier segments, all of it follows once more.
+                    // If the reused entries were in removed segments, the whole partition follows again later.
                     (*is_whole, *is_known) = (is_equal, is_equal);
                     copy.is_spoilt = false;
-                    // The items don't say its epoch. If the node isn't in sync, the copy is only known not to be void.
+                    // The items don't record the replica's epoch. Unless the node is in sync, we only know that the
+                    // replica is not older than the partition's origin.
                     copy.epoch = copy.epoch.max(*origin);
                     if is_equal {
                         learning.complete(&mut lanes.lane_of(partition).state);
@@ -287,14 +290,15 @@ impl Replay {
     }
 
     fn used_by(&mut self, node: NodeId) {
-        // The folder was moved after all.
+        // If this process counted as an original, the directory was moved rather than copied.
         self.originals.retain(|&original| original != node);
         if !self.processes.contains(&node) {
             self.processes.push(node);
         }
     }
 
-    /// Replaces the copy of a partition by an empty one of the present epoch, which has everything if `is_whole`.
+    /// Replaces a partition's replica with an empty one in the current epoch. `is_whole` is true if the empty replica
+    /// is complete.
     fn begin(
         &mut self,
         lanes: &mut Lanes,
@@ -309,7 +313,7 @@ impl Replay {
         match is_whole {
             true => former.learning.end(&mut lanes.lane_of(id).state),
             false => {
-                // Until the copy that follows is complete, the records that the learner has received are needed.
+                // The learner's records are needed until the replica that follows is complete.
                 partition.learning = std::mem::take(&mut former.learning);
                 partition.learning.replace();
                 if partition.learning.has_records() {
@@ -325,7 +329,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Another copy takes the place of that of a partition, and takes entries from it.
+    /// Starts a new replica of a partition, and keeps the old one so that its entries can be reused.
     fn replace(&mut self, lanes: &mut Lanes, id: PartitionId) -> Result<(), ReplayError> {
         let epoch = self.epoch_of(id);
         let restored = self.partition(id)?;
@@ -338,7 +342,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Takes these entries from the replaced copy.
+    /// Moves the listed entries from the replaced replica to the new one.
     fn keep(&mut self, lanes: &mut Lanes, id: PartitionId, entries: &[u8]) -> Result<(), ReplayError> {
         let Restored { copy, replaced: Some(replaced), .. } = self.partition(id)? else {
             self.partition(id)?.lacks_kept = true;
@@ -383,7 +387,8 @@ impl Replay {
             let is_void = copy.epoch != Epoch(0) && copy.epoch < assignment.origin;
             let is_unknown = copy.epoch == Epoch(0) && copy.last == Sequence(0) && copy.shard.is_empty();
             if is_void || is_unknown {
-                // The partition began empty, perhaps again. An earlier process may still be in sync, and its copy gone.
+                // The partition started or restarted empty. An earlier process may still be listed as in sync although
+                // its replica is gone.
                 let had_copy = is_void || assignment.isr.contains(&node);
                 let void = std::mem::replace(copy, Copy::empty(Epoch(0)));
                 lanes.lane_of(id).state.memory.condemn(void.shard);
@@ -398,7 +403,7 @@ impl Replay {
         Ok(())
     }
 
-    /// Notes what the partition table says about the copies of the known processes.
+    /// Updates learner attachments and replica epochs from the table's assignments to this directory's processes.
     fn take_assignments(&mut self, lanes: &mut Lanes) {
         let Some(table) = &self.table else { return };
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {
@@ -417,18 +422,18 @@ impl Replay {
         clocks.max().unwrap_or_default()
     }
 
-    /// For each partition, a position before which nothing of it is needed.
+    /// For each partition, the earliest journal position that it still needs.
     pub fn needed_from(&self) -> Vec<Position> {
         self.partitions.iter().map(|restored| restored.needed_from).collect()
     }
 
-    /// Entries read.
+    /// The number of entries rebuilt so far.
     pub fn keys(&self) -> usize {
         self.partitions.iter().map(|restored| restored.copy.shard.len()).sum()
     }
 
-    /// The copies, everything in them being committed, whether each of them has everything that the node had, and what it
-    /// had received as a learner.
+    /// Returns the rebuilt replicas, with all their records marked as committed. Each comes with a flag that is true if
+    /// it has everything that the node had, and with what the node had received as a learner.
     pub(in crate::engine) fn into_copies(
         self,
     ) -> impl Iterator<Item = (PartitionId, Copy, bool, (Option<Learnt>, Option<TableVersion>))> {
@@ -436,7 +441,7 @@ impl Replay {
         (0..).map(PartitionId).zip(self.partitions).flat_map(move |(id, restored)| {
             let Restored { mut copy, replaced, learning, is_whole, .. } = restored;
             copy.commit = copy.last;
-            // Entries were being taken from a replaced copy.
+            // The journal ended while entries were still being moved out of a replaced replica.
             let replaced = replaced.map(|copy| (id, copy, false, (None, None)));
             replaced.into_iter().chain([(id, copy, is_whole || accepts_gaps, learning.into_learnt())])
         })

@@ -1,4 +1,5 @@
-//! Writes partitions again, one after the other and in small steps, so that old segments are no longer needed.
+//! Compaction: rewrites the partitions into the journal, one at a time and in small steps, so that old segments can be
+//! removed. The driver decides when to take a step.
 
 use super::{Buffer, Item, Position};
 use crate::engine::ids::{PartitionId, Sequence};
@@ -7,7 +8,7 @@ use crate::engine::partition::saving::SharedKey;
 use crate::engine::partition::snapshot::source::Reader;
 use crate::engine::store::{Arena, EntryView, KeyRef};
 
-/// Bytes of a kept entry: two numbers.
+/// The size of one entry in an `Item::Kept`: a key hash and a version.
 pub const KEPT_BYTES: usize = 16;
 
 /// One partition in a round of compaction.
@@ -15,27 +16,29 @@ pub const KEPT_BYTES: usize = 16;
 pub struct Turn {
     /// Bytes of the partition, estimated.
     pub bytes: u64,
-    /// Those of them that are still to be written in this round.
+    /// Bytes of the partition that remain to be written in this round.
     pub left_bytes: u64,
     /// The journal is needed from this position on until the partition is written.
     pub needed_from: Position,
 }
 
-/// The partition that is being written again, and where the others were last.
+/// The progress of compaction: the partition being rewritten, and the part of the journal that each partition still
+/// needs.
 #[derive(Debug, Default)]
 pub struct Rewriting {
     /// The partition whose turn it is.
     turn: usize,
-    /// How far it has been read, and the position at which that began.
+    /// The scan of that partition, and the journal position at which its rewrite began.
     reading: Option<(Reader, Position)>,
-    /// Bytes of entries that were written since then.
+    /// Bytes of entries written since that rewrite began.
     done_bytes: u64,
-    /// For each partition, a position before which nothing of it is needed.
+    /// For each partition, the earliest journal position that it still needs.
     needed_from: Vec<Position>,
 }
 
 impl Rewriting {
-    /// For each partition, nothing before a position is needed. The one that was written the longest time ago comes first.
+    /// Takes the earliest journal position that each partition needs. Compaction starts with the partition that was
+    /// rewritten least recently.
     pub fn new(needed_from: Vec<Position>) -> Rewriting {
         let turn = (0..needed_from.len()).min_by_key(|&index| needed_from[index]).unwrap_or_default();
         Rewriting { turn, reading: None, done_bytes: 0, needed_from }
@@ -71,7 +74,7 @@ impl Rewriting {
         if self.reads() { self.done_bytes } else { 0 }
     }
 
-    /// Writes the partition next that needs the earliest segments, unless another one has been written in part.
+    /// Selects the partition that needs the oldest segments, unless a rewrite is in progress.
     pub fn turn_to_oldest(&mut self) {
         if !self.reads() {
             let in_turn = (self.turn..self.needed_from.len()).chain(0..self.turn);
@@ -79,8 +82,9 @@ impl Rewriting {
         }
     }
 
-    /// The next round: first the copies that are not in the journal yet, then the partition that has been written in part,
-    /// then the others, the oldest first. `partitions` gives the bytes of each one, and whether it is in the journal.
+    /// Plans the next round of compaction. Replicas that are not in the journal yet come first, then the partly
+    /// rewritten partition, then the others, oldest first. `partitions` yields the size of each partition in bytes, and
+    /// whether it is in the journal.
     pub fn turns(&self, partitions: impl Iterator<Item = (u64, bool)>) -> Vec<Turn> {
         let turns = partitions.enumerate().map(|(index, (bytes, is_saved))| {
             let is_begun = self.reads() && index == self.turn;
@@ -104,20 +108,20 @@ impl Rewriting {
         (self.turn, self.reading) = (partition.index(), None);
     }
 
-    /// Writes the partition from its beginning: it has another copy now.
+    /// Restarts the current rewrite, because the partition's replica was replaced.
     pub fn start_again(&mut self) {
         self.reading = None;
     }
 
-    /// Also writes the large collections of these keys.
+    /// Adds the large collections with these keys to the rewrite in progress.
     pub(in crate::engine) fn add(&mut self, keys: impl Iterator<Item = SharedKey>) {
         if let Some((reader, _)) = &mut self.reading {
             keys.for_each(|(map, key)| reader.add(map, key));
         }
     }
 
-    /// Appends about `bytes_max` bytes of the partition whose turn it is. `at` is a position before which everything
-    /// else in the buffer will be written, or has been. Returns whether that was the rest of the partition.
+    /// Appends about `bytes_max` bytes of the current partition to `buffer`. `at` is a journal position at or before
+    /// the appended items. Returns true if this step completed the partition.
     pub(in crate::engine) fn step(
         &mut self,
         partition: &Partition,
@@ -128,7 +132,7 @@ impl Rewriting {
     ) -> bool {
         let id = partition.id;
         if !self.reads() && partition.is_unattached() {
-            // Otherwise it would be unknown after a restart whether it has lost records.
+            // Without this item, a restarted node couldn't tell whether it had lost the learner's records.
             buffer.push(&Item::Learns { partition: id, after: Sequence::MAX });
         }
         let Some(copy) = &partition.copy else {
@@ -136,7 +140,8 @@ impl Rewriting {
             return false;
         };
         if copy.is_used_up || (!self.reads() && partition.needs_segments()) {
-            // The next copy refers to entries of this one in the journal, and a learner's records are written only once.
+            // The old segments must stay: the next replica refers to this replica's entries in them, or they hold a
+            // learner's records, which are never rewritten.
             self.end_turn(None);
             return false;
         }
@@ -181,13 +186,14 @@ impl Rewriting {
         if copy.is_spoilt {
             buffer.push_joined(&Item::spoilt(id, copy.last));
         }
-        // Kept entries are in earlier segments.
+        // A replica that reuses entries still needs the earlier segments that contain them.
         let begun_at = copy.kept.is_none().then_some(*begun_at);
         self.end_turn(begun_at);
         true
     }
 
-    /// Turns to the next partition. This one needs no segments before `begun_at`, if that is known.
+    /// Moves on to the next partition. If `begun_at` is given, the current partition no longer needs segments before
+    /// that position.
     fn end_turn(&mut self, begun_at: Option<Position>) {
         self.reading = None;
         if let Some(begun_at) = begun_at {
