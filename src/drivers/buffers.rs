@@ -1,9 +1,9 @@
-//! A spare buffer for connections, which have one of their own only while it holds data.
+//! A spare buffer that connections share. A connection owns a buffer only while that buffer holds data.
 
 use std::cell::Cell;
 
-/// The memory of an empty buffer, for the next connection that needs one. It is then still in the processor's caches,
-/// which couldn't hold a separate buffer for each of many connections.
+/// Keeps one empty buffer for the next connection that needs one. A reused buffer is still in the CPU caches, which
+/// could not hold a separate buffer for each of many connections.
 pub struct SpareBuffer {
     empty: Cell<Vec<u8>>,
     bytes_max: usize,

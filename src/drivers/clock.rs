@@ -1,4 +1,4 @@
-//! Reads the clocks of the machine for the engine, which knows the cluster's time
+//! Reads the machine's clocks. The engine derives the cluster's time from them
 //! ([`Engine::clocks`](crate::engine::node::Engine::clocks)).
 
 use crate::engine::time::Now;
@@ -13,10 +13,10 @@ const BOOT: rustix::time::ClockId = rustix::time::ClockId::Boottime;
 #[cfg(not(any(target_os = "linux", target_os = "android")))]
 const BOOT: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
-/// Two clocks that are read one after the other agree within this, in microseconds, unless the process was paused in
-/// between or one of them was stepped.
+/// The tolerance for reading both clocks back to back, in microseconds. A larger difference means that the process was
+/// paused between the readings, or that a clock was stepped.
 const TOGETHER_US: i64 = 2_000;
-/// Readings that are tried until two are close together.
+/// The maximum number of attempts to read both clocks within `TOGETHER_US`.
 const TRIES: usize = 10;
 
 /// Reads the boot-time clock and the wall clock of the machine. Clones share their state.
@@ -60,8 +60,8 @@ impl Clock {
         boot_us()
     }
 
-    /// The cluster's time for nodes of the first released build, which take it from hellos, in milliseconds since
-    /// the Unix epoch: 0 until [`Clock::lead`].
+    /// The cluster's time in milliseconds since the Unix epoch, or 0 until [`Clock::lead`] is called. Hellos carry this
+    /// time, because nodes of the first release take the cluster's time from them.
     pub fn leading_ms(&self) -> u64 {
         match self.0.cluster_offset_ms.load(Relaxed) {
             0 => 0,

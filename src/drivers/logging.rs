@@ -14,7 +14,7 @@ pub fn init(config: &NodeConfig) {
     let lines = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(output::stderr)
-        // It would write its errors to standard error itself, and wait for that.
+        // Otherwise the subscriber would write its own errors directly to standard error, which may block.
         .log_internal_errors(false);
     // If a subscriber is set already, it belongs to the embedding program.
     if config.log_json {
@@ -29,9 +29,9 @@ pub fn init(config: &NodeConfig) {
     };
 }
 
-/// The directives of a filter. A level alone applies to ringdove; messages of its dependencies
-/// below a warning have to be requested, as in `info,openraft=debug`. Openraft warns of every
-/// request that a dead peer doesn't answer, which ringdove logs once by itself.
+/// Expands a filter into tracing directives. A bare level applies only to ringdove. More verbose messages from
+/// dependencies must be requested explicitly, as in `info,openraft=debug`. openraft is limited to errors, because it
+/// warns about every request that a dead peer doesn't answer, and ringdove already logs that once.
 fn directives(filter: &str) -> String {
     let is_detailed = filter.contains(['=', ',']);
     let filter = log_filter::translated(filter);

@@ -59,7 +59,7 @@ struct Shared {
 struct Queue {
     lines: VecDeque<Line>,
     bytes: usize,
-    /// Lines that did not fit since the last one that did.
+    /// The number of lines dropped since the last line that was queued.
     dropped: u64,
     is_writing: bool,
 }
@@ -75,7 +75,7 @@ impl Output {
     pub fn start(stream: impl AsFd + Send + 'static) -> Output {
         let shared = Arc::new(Shared::default());
         let queue = shared.clone();
-        // Without the thread the queue fills up, and the lines are dropped: no reason to end a node.
+        // If the thread can't start, the queue fills up and lines are dropped. That is no reason to stop the node.
         let _thread = thread::Builder::new().name("output".to_owned()).spawn(move || write(&queue, &stream));
         Output(shared)
     }
@@ -116,7 +116,7 @@ impl Output {
     }
 }
 
-/// For log lines, which come in one call each.
+/// Used by the log subscriber, which passes one whole line per call.
 impl Write for &Output {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
         self.put(text.to_vec());

@@ -13,20 +13,21 @@ pub fn raise_files_max() {
     let _as_before = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum });
 }
 
-/// Files that are reserved for the rest of the process if there are enough: links to other nodes, name lookups and
-/// the admin server need some.
+/// File descriptors that are withheld from Redis clients if the limit allows. Links to other nodes, name lookups and
+/// the admin server need them.
 const SPARE_FILES: u64 = 200;
 /// Files that a node has open without any connection, or opens occasionally.
 const OWN_FILES: u64 = 24;
-/// Connections to the admin server at once; more wait in the kernel, and take no files.
+/// The maximum number of concurrent connections to the admin server. Further ones wait in the kernel's backlog, where
+/// they use no file descriptors.
 const GUESTS_MAX: u64 = 128;
 
-/// How many of `wanted` Redis clients this process has files for.
+/// The number of Redis clients that the open file limit allows, up to `wanted`.
 pub fn clients_max(wanted: u32) -> u32 {
     files_max().map_or(wanted, |files| u64::from(wanted).min(files_for_clients(files)) as u32)
 }
 
-/// How many connections to the admin server this process has files for.
+/// The number of connections to the admin server that the open file limit allows.
 pub fn guests_max() -> usize {
     files_max().map_or(GUESTS_MAX, files_for_guests) as usize
 }
@@ -52,8 +53,8 @@ pub fn memory_max() -> Option<u64> {
     container.chain(machine).min()
 }
 
-/// The files with the limits of this process's control group and of those around it, from `/proc/self/cgroup`: a service
-/// manager sets them there.
+/// The paths of the memory limits of this process's cgroup and its ancestors, where service managers set them. `groups`
+/// is the contents of `/proc/self/cgroup`.
 fn control_group_limits(groups: &str) -> Vec<String> {
     let group = groups.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or_default();
     let ends =
@@ -85,7 +86,7 @@ pub struct Usage {
     pub cpu_system_us: u64,
 }
 
-/// Reads `/proc/self`; zeros where there is none.
+/// Reads the usage from `/proc/self`. Returns zeros on systems without it.
 pub fn usage() -> Usage {
     let page_bytes = rustix::param::page_size() as u64;
     let tick_us = 1_000_000 / rustix::param::clock_ticks_per_second().max(1);

@@ -1,11 +1,11 @@
-//! Limits the log lines about frequent events: each line has the number of events since the one before.
+//! Rate-limits log lines about frequent events. Each line reports the number of events since the previous line.
 
 use std::cell::Cell;
 
 /// Minimum time between two lines, in microseconds.
 const LINE_EVERY_US: u64 = 60_000_000;
 
-/// Counts one kind of event between its lines.
+/// Counts the events of one kind between log lines.
 #[derive(Default)]
 pub struct Tally {
     unlogged: Cell<u64>,

@@ -8,7 +8,7 @@ pub fn moves_cursor(stream: &impl IsTerminal) -> bool {
     stream.is_terminal() && !is_dumb(env::var("TERM").ok().as_deref())
 }
 
-/// Whether text on `stream` may be coloured: `NO_COLOR` (<https://no-color.org>) says no.
+/// True if text on `stream` may be coloured. Setting `NO_COLOR` (<https://no-color.org>) disables colours.
 pub fn shows_colours(stream: &impl IsTerminal) -> bool {
     moves_cursor(stream) && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
 }

@@ -1,4 +1,4 @@
-//! Long work shares the node's thread with requests, in turns.
+//! Time slices for long-running tasks, so that they share the node's thread with requests.
 
 use crate::engine::time::TURN_US;
 use std::time::{Duration, Instant};
@@ -6,8 +6,9 @@ use std::time::{Duration, Instant};
 /// The longest turn, however long other tasks have taken.
 const TURN_MAX: Duration = Duration::from_millis(1);
 
-/// The turn of a task that works in small steps. It lasts half as long as the other tasks took before it, and at least
-/// [`TURN_US`]: few requests hardly notice the work, and many don't starve it.
+/// The time slice of a task that works in small steps. A slice lasts half as long as the other tasks ran before it, and
+/// at least [`TURN_US`]. Under light load the task therefore barely delays requests, and under heavy load it is not
+/// starved.
 pub struct Turn {
     left: Duration,
 }

@@ -4,8 +4,8 @@ use std::cell::Cell;
 use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
-/// Wakes one task, which may not have gone to sleep yet: as `tokio::sync::Notify` for one waiter,
-/// without its locks, since a connection is woken for every reply.
+/// Wakes one task, even if that task has not started waiting yet. It works like `tokio::sync::Notify` with a single
+/// waiter, but takes no locks, because a connection is woken for every reply.
 #[derive(Default)]
 pub struct Wake {
     is_due: Cell<bool>,

@@ -104,7 +104,8 @@ impl Authority {
     }
 }
 
-/// A new random key. It is written without its public half, as OpenSSL 3.0 reads no file with both (RFC 8410, 7).
+/// Generates a random key. It is encoded without its public key, because OpenSSL 3.0 can't read a file that has both
+/// (RFC 8410, 7).
 fn new_key() -> Result<KeyPair, rcgen::Error> {
     let mut seed = Zeroizing::new([0; 32]);
     SystemRandom::new().fill(&mut *seed).map_err(|_| rcgen::Error::RingUnspecified)?;

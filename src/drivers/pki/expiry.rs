@@ -13,16 +13,14 @@ const NOTICE_TIME: Duration = Duration::from_secs(30 * DAY.as_secs());
 /// Later than any certificate expires: X.509 has years of four digits.
 const FOR_EVER: Duration = Duration::from_secs(1 << 40);
 
-/// The time until which peers that trust `roots` accept `chain`: the end of its first certificate,
-/// or of one between that and the root if it comes earlier. The dates of the roots themselves don't
-/// count. `None` if the first certificate can't be read.
+/// The time until which peers that trust `roots` accept `chain`. This is the earliest expiry of the leaf certificate
+/// and its intermediates; the dates of the roots don't count. `None` if the leaf certificate can't be parsed.
 pub(super) fn accepted_until(roots: &RootCertStore, chain: &[CertificateDer<'_>]) -> Option<SystemTime> {
     let (first, intermediates) = chain.split_first()?;
     let first = ParsedCertificate::try_from(first).ok()?;
     let algorithms = provider().signature_verification_algorithms.all;
-    // Verification for a date after the end fails with the end of one expired certificate.
-    // Verification for that end finds a certificate of the chain that expires earlier, if there is
-    // one.
+    // Verifying at a far future date fails with the expiry date of one certificate. Verifying again at that date
+    // reveals any certificate in the chain that expires earlier.
     let mut last = None;
     for _ in chain {
         let at = UnixTime::since_unix_epoch(last.unwrap_or(FOR_EVER));
@@ -36,7 +34,7 @@ pub(super) fn accepted_until(roots: &RootCertStore, chain: &[CertificateDer<'_>]
     last.map(|last| SystemTime::UNIX_EPOCH + last)
 }
 
-/// The end of a certificate, with a daily reminder from 30 days before it.
+/// The expiry date of a certificate, with a daily reminder during the last 30 days.
 #[derive(Clone, Debug, Default)]
 pub struct Expiry {
     at: Option<SystemTime>,
@@ -54,12 +52,12 @@ pub enum Reminder {
 }
 
 impl Expiry {
-    /// A certificate that ends at `at`; `None` if the end isn't known.
+    /// Tracks a certificate that expires at `at`, which is `None` if the date is unknown.
     pub fn new(at: Option<SystemTime>) -> Expiry {
         Expiry { at, ..Expiry::default() }
     }
 
-    /// When it ends.
+    /// When the certificate expires.
     pub fn at(&self) -> Option<SystemTime> {
         self.at
     }

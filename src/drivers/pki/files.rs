@@ -1,7 +1,7 @@
 //! Certificate files, for clusters that use certificates instead of a secret.
 //!
-//! [`init`] makes an authority; [`issue`] makes a folder for one node or client, ready to be
-//! copied to its machine; [`load`] reads such a folder. Keys are readable by their owner only.
+//! [`init`] creates a certificate authority. [`issue`] creates a directory for one node or client, ready to be copied
+//! to its machine, and [`load`] reads such a directory. Keys are readable by their owner only.
 
 use super::authority::{Authority, Issued};
 use super::expiry::accepted_until;
@@ -45,7 +45,7 @@ pub enum FilesError {
         /// The reason why it is refused.
         reason: String,
     },
-    /// The name isn't allowed for a folder.
+    /// The name can't be used as a directory name.
     #[error("a name is 1 to 64 letters, digits, '-', '_' or '.', and starts with none of the last")]
     Name,
     /// The certificate can't be used.
@@ -53,10 +53,10 @@ pub enum FilesError {
     Tls(#[from] TlsError),
 }
 
-/// A path for messages. A setting may hold a private key itself by mistake, in place of its file or folder.
+/// Formats a path for messages without revealing a private key that was mistakenly given in place of the path.
 fn shown(path: &Path) -> String {
     let shown = shown_path(path);
-    // Of a folder's files, only the folder is from the setting.
+    // For a file in the certificate directory, only the directory part comes from the setting.
     match path.ends_with(CA_CERTIFICATE) && !shown.ends_with(CA_CERTIFICATE) {
         true => format!("{CA_CERTIFICATE} in the folder of certificates {}", shown.display()),
         false => shown.display().to_string(),
@@ -73,11 +73,12 @@ pub fn init(dir: &Path) -> Result<(), FilesError> {
     write(dir, CA_CERTIFICATE, CA_KEY, &issued)
 }
 
-/// Issues a certificate for one node or client from the authority in `dir` and writes it to `dir/name`: `ca.pem` with
-/// `node.pem` and `node.key`, or `client.pem` and `client.key`. Returns that folder. Never overwrites one.
+/// Issues a certificate for one node or client from the authority in `dir`. Writes `ca.pem` to `dir/name`, together
+/// with `node.pem` and `node.key`, or `client.pem` and `client.key`. Returns that directory. Never overwrites existing
+/// files.
 ///
 /// # Errors
-/// [`FilesError`]: no authority in `dir`, a name that isn't allowed for a folder, a folder that exists.
+/// [`FilesError`] if `dir` has no authority, `name` is not allowed, or the files already exist.
 pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     if !(1..=64).contains(&name.len()) || name.starts_with('.') || !name.bytes().all(allowed) {
@@ -90,7 +91,7 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
     let authority = Authority::from_pem(&certificate, &key)
         .map_err(|error| FilesError::Content { path: ca_path.clone(), reason: error.to_string() })?;
     let issued = authority.issue(role, name, SystemTime::now(), ISSUED_VALIDITY).map_err(sign_failed)?;
-    // The certificate and the key of an authority made with other tools may not belong together: notice before
+    // If the authority was created with other tools, its certificate and key may not match. Detect that before
     // deployment.
     let key = PrivateKeyDer::from_pem_slice(issued.key.serialize_pem().as_bytes())
         .map_err(|error| FilesError::Content { path: dir.join(CA_KEY), reason: error.to_string() })?;
@@ -104,9 +105,9 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
     Ok(folder)
 }
 
-/// Reads a folder as [`issue`] writes it (or as you made it yourself): `ca.pem` (one authority or several) and, for a
-/// node, `node.pem` (a chain, the node's certificate first) with `node.key`. For a client, `client.pem` and
-/// `client.key` are preferred if they are there.
+/// Reads a directory in the layout that [`issue`] writes. `ca.pem` holds one or more authorities. A node also needs
+/// `node.key` and `node.pem`, which is a chain that starts with the node's certificate. A client uses `client.pem` and
+/// `client.key` if they exist, and otherwise the node's files.
 ///
 /// # Errors
 /// [`FilesError`]: a file missing or malformed, or a certificate that peers would refuse.

@@ -1,12 +1,11 @@
 //! Trust: which nodes and clients may connect, and in which role.
 //!
-//! There are two ways to set it up. Either one cluster [`Secret`] is the whole public-key
-//! infrastructure: every node derives the same certificate authority from it and signs its own
-//! short-lived certificate. Or a folder holds issued certificates ([`files`]). Both make a
-//! [`Trust`], from which TLS 1.3 configurations are made in which each side verifies the other.
+//! There are two ways to set up trust. With a cluster [`Secret`], every node derives the same certificate authority
+//! from the secret and signs its own short-lived certificate. Alternatively, a directory holds issued certificates
+//! ([`files`]). Both produce a [`Trust`], which creates TLS 1.3 configurations with mutual authentication.
 //!
-//! A certificate carries its role in its name: [`NODE_NAME`] or [`CLIENT_NAME`]. Only a node's
-//! certificate may serve, and only it may introduce itself as a node.
+//! The name in a certificate determines its role: [`NODE_NAME`] or [`CLIENT_NAME`]. Only the holder of a node
+//! certificate may accept connections or introduce itself as a node.
 //!
 //! Certificates in files expire: [`Expiry`] gives reminders before that, and [`Watch`] notices new
 //! files.

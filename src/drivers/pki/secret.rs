@@ -12,7 +12,7 @@ pub const SECRET_BYTES_MIN: usize = 16;
 /// The longest secret accepted, in bytes.
 pub const SECRET_BYTES_MAX: usize = 4_096;
 
-/// Public, so it protects nothing: for loopback addresses only.
+/// The built-in development secret. It is public and protects nothing, so it is for loopback addresses only.
 const DEVELOPMENT: &[u8] = b"ringdove development secret, for loopback only";
 
 /// The secret that a cluster's nodes and clients share. Wiped from memory when dropped; never
@@ -23,7 +23,7 @@ const DEVELOPMENT: &[u8] = b"ringdove development secret, for loopback only";
 #[derive(Clone)]
 pub struct Secret(Zeroizing<Vec<u8>>);
 
-/// Why a secret is refused. Never holds any of it.
+/// Why a secret is refused. The error never contains any part of the secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
     /// The file can't be read.
@@ -34,13 +34,13 @@ pub enum SecretError {
         /// The I/O error.
         error: io::Error,
     },
-    /// Too short to be secret.
+    /// The secret is shorter than `SECRET_BYTES_MIN`.
     #[error(
         "the secret has {0} bytes, at least {SECRET_BYTES_MIN} are needed \
          (for example: openssl rand -hex 32)"
     )]
     TooShort(usize),
-    /// Too long to be one.
+    /// The secret is longer than `SECRET_BYTES_MAX`.
     #[error("the secret has more than {SECRET_BYTES_MAX} bytes")]
     TooLong,
 }

@@ -69,7 +69,7 @@ impl Trust {
     /// Trust in all nodes and clients that know `secret`.
     ///
     /// # Errors
-    /// [`TlsError`] if the cryptography library refuses the derived key (it doesn't).
+    /// [`TlsError`] if the cryptography library rejects the derived key, which is not expected to happen.
     pub fn from_secret(secret: &Secret) -> Result<Trust, TlsError> {
         let authority = Authority::from_seed(&secret.derive(b"certificate authority, ed25519"))?;
         let mut roots = RootCertStore::empty();

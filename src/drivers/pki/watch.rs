@@ -8,9 +8,9 @@ use std::time::SystemTime;
 #[derive(Debug)]
 pub struct Watch {
     files: Vec<PathBuf>,
-    /// As they were when they were last read.
+    /// The state of the files when they were last read.
     read: Vec<Stamp>,
-    /// As they were at the last call of [`Watch::look`].
+    /// The state of the files at the last call of [`Watch::look`].
     seen: Vec<Stamp>,
 }
 
@@ -24,8 +24,8 @@ impl Watch {
         Watch { files, read: seen.clone(), seen }
     }
 
-    /// Whether the files differ from those that were read, and haven't changed since the last call:
-    /// while several files are being replaced, they must not be read.
+    /// True if the files have changed since they were read, but not since the previous call. The second condition
+    /// avoids reading the files while only some of them have been replaced.
     pub fn look(&mut self) -> bool {
         let before = std::mem::replace(&mut self.seen, stamps(&self.files));
         self.seen == before && self.seen != self.read

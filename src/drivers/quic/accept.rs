@@ -66,7 +66,7 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
             }
             // Usual after restarts: nodes dial the addresses that they know.
             Ok(Err(DownReason::Closed(Some(CloseCode::Itself | CloseCode::WrongNode), _))) => return,
-            // It says so itself.
+            // This node refused the link because it is busy, which it reports elsewhere.
             Ok(Err(_)) if shared.handler().is_some_and(|handler| handler.is_busy().is_some()) => return,
             Ok(Err(reason)) => {
                 shared.note_refusal(RefusalKind::Hello, addr, &reason);
@@ -84,13 +84,14 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
     }
 }
 
-/// The handshake up to the dialler's hello.
+/// Performs the handshake, up to reading and checking the dialler's hello.
 async fn shake(shared: &Shared, incoming: Incoming) -> Result<Opened, DownReason> {
     let connection = incoming.accept()?.await?;
     let Some((opened, _role)) = handshake::read_dialler(&connection).await else {
         return Err(why_closed(&connection));
     };
-    // Before anything tells that this is a new process: others would take the data of the last one for lost.
+    // Refuse before revealing this process's id. Peers that saw a new id would consider the previous process's data
+    // lost.
     if opened.hello.role == Role::Node
         && let Some(reason) = shared.handler().and_then(|handler| handler.is_busy())
     {

@@ -1,10 +1,10 @@
-//! Decides which incoming handshakes begin. Each costs processor time before the peer is
-//! authenticated, and a peer without the secret can ask for any number of them: members must not
-//! wait behind those. A peer counts as known if this node maintains a link to its address.
+//! Rate-limits incoming handshakes. A handshake costs CPU time before the peer is authenticated, and anyone can request
+//! any number of them, so cluster members must not have to wait behind strangers. A peer counts as known if this node
+//! maintains a link to its address.
 
-/// Handshakes with unknown peers and clients that may begin per second, once the first burst is
-/// used up. At up to a millisecond each, they leave most of the processor's time; and it is enough
-/// for clients, which stay connected.
+/// The number of handshakes per second that unknown peers and clients may start after the initial burst. A handshake
+/// takes up to a millisecond, so this leaves most of the CPU free. The rate suffices for clients, because they stay
+/// connected.
 const STRANGERS_PER_S: u64 = 200;
 const US_PER_S: u64 = 1_000_000;
 
@@ -22,9 +22,9 @@ pub(super) enum Verdict {
 /// A peer or client that dials this node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Dialler {
-    /// It has proved that its address is its own.
+    /// True if the dialler has proved that it receives packets at its source address.
     pub(super) proved: bool,
-    /// Its address is that of a peer which this node keeps a link with.
+    /// True if this node maintains a link to the dialler's address.
     pub(super) known: bool,
 }
 
@@ -34,8 +34,8 @@ pub(super) struct Admission {
     /// Maximum number of handshakes in progress with unknown diallers. The same number again is
     /// reserved for known peers.
     max: usize,
-    /// A token bucket: the handshakes with unknown diallers that may begin now, in microseconds of
-    /// [`STRANGERS_PER_S`]; at most `max` handshakes.
+    /// A token bucket for handshakes with unknown diallers, measured in microseconds. It refills at [`STRANGERS_PER_S`]
+    /// handshakes per second, and holds at most `max` handshakes.
     saved_us: u64,
     at_us: u64,
 }

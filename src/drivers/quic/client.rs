@@ -1,4 +1,4 @@
-//! The connections of clients: dialling one (the client library) and holding one (either side).
+//! Client connections: dialling a node, and the established connection that both sides use.
 
 use super::handshake::{self, CloseCode, DialError, Opened};
 use super::hello::{Hello, Introduction, NAME_BYTES_MAX};
@@ -21,9 +21,9 @@ pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 /// A connection between a client and a node, hellos exchanged.
 ///
-/// `send` and `recv` are the two halves of the first stream, at the byte after the hellos. The
-/// client may open more bidirectional streams on `connection`. A node that is done with it must
-/// [close](ClientConnection::hang_up) it; on a client's side, dropping all of it does.
+/// `send` and `recv` are the two halves of the first stream, positioned just after the hellos. The client may open more
+/// bidirectional streams on `connection`. A node must [close](ClientConnection::hang_up) the connection explicitly. A
+/// client can simply drop all its handles.
 #[derive(Debug)]
 pub struct ClientConnection {
     /// The hello of the other side.
@@ -80,7 +80,7 @@ impl ClientDialer {
         let config = transport::client_config(tls, TIMEOUTS).map_err(invalid)?;
         let any_v6 = SocketAddr::from((Ipv6Addr::UNSPECIFIED, 0));
         let any_v4 = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-        // A machine without IPv6 can't bind the address that serves both.
+        // The IPv6 wildcard address also serves IPv4, but a machine without IPv6 can't bind it.
         let socket = transport::bind(any_v6).or_else(|_| transport::bind(any_v4))?;
         let bound = socket.local_addr()?;
         let endpoint = Endpoint::new(
@@ -104,7 +104,8 @@ impl ClientDialer {
         Ok(ClientDialer { endpoint, config, introduction: Introduction::of(hello) })
     }
 
-    /// Keeps connections on which nothing is received for at least `silence`, 10 minutes at most. 10 s if not called.
+    /// Sets how long a connection survives without receiving anything. The idle timeout is at least 10 s, which is the
+    /// default, and at most 10 minutes.
     pub fn silence_max(mut self, silence: Duration) -> ClientDialer {
         let idle_timeout =
             silence.saturating_add(TIMEOUTS.keep_alive).clamp(TIMEOUTS.idle_timeout, SILENCE_MAX);

@@ -318,8 +318,8 @@ pub(super) fn misdirected(ours: NodeId, theirs: &Hello) -> Option<(CloseCode, &'
     }
 }
 
-/// Why two nodes refuse each other if their clusters have different names. A node without a cluster name matches all
-/// of them, so that the nodes of a running cluster can be given the name one after the other.
+/// Returns the reason to refuse a link if the two nodes have different cluster names. An empty name matches every name,
+/// so that a running cluster can be given a name one node at a time.
 pub(super) fn of_other_clusters(dialled: &str, dialling: &str) -> Option<String> {
     let differ = !dialled.is_empty() && !dialling.is_empty() && dialled != dialling;
     differ.then(|| {

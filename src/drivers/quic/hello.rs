@@ -91,16 +91,17 @@ impl Hello {
     }
 }
 
-/// A hello with the fields that builds after the first released one append to it. A build that
-/// doesn't know them ignores them; from such a build they are missing.
+/// A hello together with the fields that were added after the first release. Older builds ignore these fields and don't
+/// send them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Introduction {
     pub(super) hello: Hello,
     /// The name of the cluster that the sender belongs to, at most [`CLUSTER_BYTES_MAX`] bytes; empty if it
     /// was given none.
     pub(super) cluster: String,
-    /// The number that a dialling node gave this connection, counting from 1, which the answer repeats; otherwise 0.
-    /// Handshakes may end in a different order on each side, so both rank the links of one dialler by it.
+    /// The number that the dialling node gave this connection, counting from 1. The accepting node echoes it. It is 0
+    /// if there is no such number. Handshakes may finish in a different order on each side, so both sides use this
+    /// number to rank the links of one dialler.
     pub(super) serial: u64,
 }
 
@@ -140,14 +141,14 @@ fn appended<T: Default + DeserializeOwned>(bytes: &[u8]) -> Result<(T, &[u8]), H
     postcard::take_from_bytes(bytes).map_err(|_| HelloError::Malformed)
 }
 
-/// Puts the length before a hello. Only the names have no fixed bound, and the mesh bounds them at its start;
-/// the peer would refuse an oversize hello.
+/// Prepends the length to an encoded hello. Only the names vary in length, and the mesh checks them at startup, because
+/// the peer would refuse an oversized hello.
 fn with_length(body: &[u8]) -> Vec<u8> {
     let body = &body[..body.len().min(HELLO_BYTES_MAX)];
     [&(body.len() as u16).to_le_bytes(), body].concat()
 }
 
-/// Why a build that speaks these versions and this one can't be in one cluster.
+/// Explains why this build can't share a cluster with a build that supports versions `min` to `max`.
 fn apart(min: u16, max: u16) -> String {
     match min > Level::NEWEST.0 {
         true => Level(min).outdates(Level::NEWEST),

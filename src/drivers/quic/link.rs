@@ -18,8 +18,8 @@ use tokio::task::spawn_local;
 
 /// Chunks taken from a stream in one read.
 const CHUNKS_PER_READ: usize = 64;
-/// How long a duplicate link is still read before its dialler closes it: by then the other side
-/// uses the preferred one.
+/// How long a duplicate link is still read before its dialler closes it. By then the other side has switched to the
+/// preferred link.
 const RETIREMENT: Duration = Duration::from_millis(500);
 /// The timeout for sending the frames still queued on a duplicate link.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -263,7 +263,7 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
             && let Some(handler) = shared.handler()
         {
             if class == Class::Bulk {
-                // One read may have hundreds of thousands of elements.
+                // One read may contain hundreds of thousands of elements, so handle one frame per step.
                 turn.step(|| handler.frames(peer, class, &mut vec![frames.remove(0)])).await;
             } else {
                 turn.step(|| handler.frames(peer, class, &mut frames)).await;
@@ -295,7 +295,7 @@ async fn serve_requests(shared: Rc<Shared>, link: Rc<Link>) {
 
 async fn serve_request(shared: Rc<Shared>, link: Rc<Link>, mut send: SendStream, mut recv: RecvStream) {
     let bound = shared.config.request_bytes_max;
-    // Dropping the streams ends the request for the peer. Its body was lost or too long.
+    // Reading fails if the body was lost or too long. Dropping the streams then ends the request for the peer.
     let Ok(body) = recv.read_to_end(bound).await else {
         return;
     };

@@ -10,8 +10,8 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::task::{AbortHandle, spawn_local};
 
-/// The delay before the node with the higher id dials first. When two nodes learn of each other at the same time, the
-/// other one has mostly dialled by then, so that rarely both do.
+/// How long the node with the higher id waits before its first dial. If two nodes learn of each other at the same time,
+/// the lower id has usually connected by then, which avoids most duplicate links.
 const HEAD_START: Duration = Duration::from_millis(250);
 
 /// A peer to which a link is kept.
@@ -72,7 +72,7 @@ async fn run(shared: Rc<Shared>, peer: NodeId, maintained: Rc<Maintained>) {
             }
             continue;
         }
-        // Dials this node's own address too: another node may be there after all.
+        // Dial even if the address is this node's own, because another node may answer there.
         match shared.dial(addr, Some(peer)).await {
             Ok(_) => {}
             Err(DialError::Closed) => return,
@@ -89,7 +89,7 @@ async fn run(shared: Rc<Shared>, peer: NodeId, maintained: Rc<Maintained>) {
     }
 }
 
-/// Doubles from the lower to the upper bound, with a quarter of jitter either way.
+/// The redial delay, which doubles with each failure from `min` up to `max`, with 25% of jitter either way.
 fn backoff((min, max): (Duration, Duration), failures: u32) -> Duration {
     let doubled = min.saturating_mul(1 << failures.saturating_sub(1).min(16));
     doubled.min(max).mul_f64(rand::random_range(0.75..1.25))

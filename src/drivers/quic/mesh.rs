@@ -58,9 +58,9 @@ pub struct MeshConfig {
     pub queue_bytes_max: [usize; 3],
     /// The longest request or answer, in bytes.
     pub request_bytes_max: usize,
-    /// Maximum number of handshakes in progress with unknown peers and clients, and of those that may begin at once.
-    /// From half of that on, they must prove their address first. The same number again is reserved for peers to
-    /// which links are maintained.
+    /// The maximum number of concurrent handshakes with unknown peers and clients, which is also their burst limit.
+    /// Once half of the limit is in use, diallers must prove their address first. The same number again is reserved for
+    /// peers to which links are maintained.
     pub handshakes_max: usize,
     /// Maximum number of client connections.
     pub clients_max: usize,
@@ -124,7 +124,7 @@ pub trait Links {
     /// The reason, which is sent to the peer.
     fn accepts(&self, hello: &Hello) -> Result<(), Refusal>;
 
-    /// Why this node can't be linked with any other for now.
+    /// The reason why this node temporarily refuses links from all other nodes; `None` if it accepts them.
     fn is_busy(&self) -> Option<&'static str> {
         None
     }
@@ -132,7 +132,7 @@ pub trait Links {
     /// Everything queued for `peer` in the bulk class has been handed to QUIC: there is room.
     fn bulk_drained(&self, _peer: NodeId) {}
 
-    /// While redialling `peer`, another node was found at its address: its process is gone.
+    /// Called when redialling `peer` finds another node at its address, which means that the process of `peer` is gone.
     fn replaced(&self, _peer: NodeId, _addr: SocketAddr) {}
 }
 
@@ -193,7 +193,7 @@ impl Mesh {
     /// Binds the socket and starts to listen. Must be called inside a `LocalRuntime`.
     ///
     /// # Errors
-    /// The address can't be bound, the name is too long, or the trust is not a node's.
+    /// The address can't be bound, a name is too long, or `config.trust` has a client's certificate.
     pub fn bind(config: MeshConfig, handler: Rc<dyn Links>) -> io::Result<Mesh> {
         let admission = RefCell::new(Admission::new(config.handshakes_max));
         if config.name.len() > NAME_BYTES_MAX {
@@ -272,7 +272,7 @@ impl Mesh {
     /// Links that are up stay up.
     ///
     /// # Errors
-    /// The trust is not a node's; nothing has changed then.
+    /// `trust` has a client's certificate. The previous configuration then stays in use.
     pub fn set_trust(&self, trust: &Trust) -> Result<(), TlsError> {
         let (server, dial) = both_sides(&self.0.config, trust)?;
         self.0.endpoint.set_server_config(Some(server));
@@ -308,7 +308,7 @@ impl Mesh {
         maintained.insert(peer, maintain::start(self.0.clone(), peer, addr));
     }
 
-    /// Stops redialling `peer`. A link that is up stays until either side or silence ends it.
+    /// Stops redialling `peer`. An existing link stays up until either side closes it or it times out.
     pub fn forget(&self, peer: NodeId) {
         let forgotten = self.0.maintained.borrow_mut().remove(&peer);
         if let Some(maintained) = forgotten {
@@ -573,9 +573,9 @@ impl Shared {
 
     /// Registers a link and starts its tasks.
     ///
-    /// Both sides prefer the link dialled by the lower id, and of several from one dialler that with the highest
-    /// serial number. Of the others, each side closes those that it dialled after a moment; until then both sides read
-    /// them. Frames are lost unnoticed if the sides prefer different links.
+    /// Two nodes may briefly have several links. Both sides must prefer the same one, or frames would be lost silently.
+    /// They prefer a link dialled by the lower node id, and among the links of one dialler the highest serial number.
+    /// Each side closes the redundant links that it dialled after a short delay, and both sides read them until then.
     pub(super) fn bring_up(
         self: &Rc<Self>,
         connection: quinn::Connection,
@@ -588,7 +588,7 @@ impl Shared {
             return;
         };
         let peer = hello.node;
-        // The first released build sends no number, and ranks links by the ends of their handshakes.
+        // The first release sends no serial number, and ranks links by the order in which their handshakes finish.
         let serial = if serial == 0 { self.next_serial() } else { serial };
         let preferred = dialled_by_us == (self.config.node < peer);
         let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial)));

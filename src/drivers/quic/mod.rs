@@ -5,9 +5,9 @@
 //! each) and datagrams. A [`Hello`] opens every connection, under TLS 1.3 with both sides verified
 //! ([`pki`](super::pki)).
 //!
-//! Overview: the node calls [`mesh`] and gets events through [`Links`]; `link` is one connection and its tasks;
-//! `accept` and `maintain` bring links up; `handshake` exchanges hellos; `transport` holds QUIC's settings, and
-//! [`raw`] an endpoint with those alone; [`client`] is the dialling side of the client library.
+//! The node calls [`mesh`] and receives events through [`Links`]. `link` runs one connection and its tasks. `accept`
+//! and `maintain` establish links, and `handshake` exchanges hellos on them. `transport` holds the QUIC settings, and
+//! [`raw`] provides a bare endpoint with those settings for benchmarks. [`client`] dials nodes for the client library.
 //!
 //! Everything but the client side runs on one current_thread runtime inside a `LocalRuntime`: quinn
 //! batches well there, and nothing needs a lock.

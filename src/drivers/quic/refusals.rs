@@ -1,4 +1,4 @@
-//! Refused connections, logged at most once per minute and kind, with their number.
+//! Logs refused connections. Each kind of refusal is logged at most once a minute, with a count.
 
 use crate::drivers::tally::Tally;
 use std::fmt::Display;

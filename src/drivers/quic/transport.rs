@@ -29,10 +29,10 @@ const INITIAL_WINDOW_BYTES: u64 = 256 << 10;
 /// The round-trip time assumed before the first measurement. With QUIC's own default (333 ms) a lost first packet
 /// costs a second.
 const INITIAL_RTT: Duration = Duration::from_millis(100);
-/// How many packets a peer may leave unacknowledged, for 25 ms at most. Frames are mostly answered by frames, and
-/// these carry the acknowledgement. QUIC's own default, one, costs a third more packets under small writes. The
-/// number must stay below the few packets that a congestion window has under heavy loss, or each round trip would
-/// wait for those 25 ms.
+/// How many packets a peer may leave unacknowledged, for at most 25 ms. Most frames get a reply, which carries the
+/// acknowledgement. QUIC's default of one sends a third more packets under small writes. The value must stay below the
+/// size of the congestion window under heavy loss, which is a few packets, or every round trip would wait for the 25
+/// ms.
 const UNACKNOWLEDGED_MAX: u32 = 4;
 /// Streams a peer may have open: one per class, and room for those that are ending.
 const UNI_STREAMS_MAX: u32 = 16;
@@ -74,9 +74,9 @@ pub(super) fn endpoint_config(trust: &Trust, addr: SocketAddr) -> EndpointConfig
     config
 }
 
-/// Plain random connection ids. quinn's default ids are marked by their process, and it ignores packets with any
-/// others. To packets with an unknown random id it answers with a reset, so that a restarted node ends its
-/// predecessor's connections at once.
+/// Generates purely random connection ids. quinn's default ids identify the process that issued them, and quinn ignores
+/// packets with another process's ids. With random ids, quinn answers an unknown id with a stateless reset, so a
+/// restarted node ends its predecessor's connections immediately.
 struct RandomCids;
 
 impl ConnectionIdGenerator for RandomCids {

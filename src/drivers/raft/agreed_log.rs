@@ -1,4 +1,4 @@
-//! The handle on the Raft log.
+//! The handle through which the rest of the node uses the Raft log.
 
 use super::command::{Address, LogCommand, LogTypes, Reply};
 use super::config::{ENTRY_BYTES_MAX, LogConfig, TABLE_BYTES_MAX};
@@ -22,8 +22,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// This node's seat in the Raft log: its membership in a group. Cheap to clone; all clones are the
-/// same seat.
+/// A handle to this node's *seat*, which is its membership in one Raft group. Cloning is cheap, and all clones share
+/// the seat.
 ///
 /// A new seat belongs to no group. Either a leader adds it (the seat joins the first group from
 /// which it receives a message), or it [forms](AgreedLog::form) a group. Call
@@ -39,8 +39,8 @@ const LEFT_MAX: usize = 64;
 struct Shared {
     around: Surroundings,
     seat: Mutex<Arc<Seat>>,
-    /// Held while the seat is replaced by another. It guards the Raft log of the data directory until a seat has resumed or
-    /// emptied it.
+    /// Held while the seat is being replaced. It contains the Raft log that was loaded from the data directory, until a
+    /// seat resumes or discards that log.
     exchanging: tokio::sync::Mutex<Option<Saved>>,
     desired: watch::Sender<Option<DesiredVoters>>,
     voters_task: Mutex<Option<JoinHandle<()>>>,
@@ -49,7 +49,7 @@ struct Shared {
 /// This node's role in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Receives the log, if in a group at all, and doesn't vote.
+    /// Doesn't vote. Receives the log if the node belongs to a group.
     Learner,
     /// Votes and follows.
     Follower,
@@ -98,7 +98,7 @@ pub struct Proposed {
 /// Why an entry was not, or maybe not, added to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// Not added: another node leads, the one named if it is known.
+    /// Not added: this node is not the leader. Contains the leader if it is known.
     #[error("not the leader of the agreed log")]
     NotLeader(Option<VoterId>),
     /// Not added: no majority of voters is reachable, or there is no group.
@@ -118,7 +118,7 @@ pub enum ProposeError {
 /// Why the table could not be read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// Another node leads, the one named if it is known.
+    /// This node is not the leader. Contains the leader if it is known.
     #[error("not the leader of the agreed log")]
     NotLeader(Option<VoterId>),
     /// No majority of voters is reachable, or there is no group yet.
@@ -138,10 +138,10 @@ pub enum FormError {
     /// The table or the first entry exceeds its bound. Nothing has changed.
     #[error("table or entry too large to start from")]
     TooLarge,
-    /// The group exists but its first entry is not known to be applied: abandon it or stop.
+    /// The group exists, but its first entry may not have been applied. The caller must abandon the group or stop.
     #[error("the first entry failed: {0}")]
     First(ProposeError),
-    /// This node could not start again; its log is stopped.
+    /// openraft could not be restarted for the new group, and the Raft log is stopped.
     #[error(transparent)]
     Start(#[from] StartError),
 }
@@ -158,7 +158,8 @@ pub enum StartError {
 }
 
 impl AgreedLog {
-    /// The id for a node that may not take part in Raft before it [joins](AgreedLog::join). No request is meant for it.
+    /// The voter id of a node that must not take part in Raft until it [joins](AgreedLog::join). The node refuses all
+    /// requests while it has this id.
     pub const NOBODY: VoterId = VoterId(0);
 
     /// Starts with a seat that belongs to no group yet. Needs a running tokio runtime with timers.
@@ -239,8 +240,8 @@ impl AgreedLog {
         self.write(&seat, begin).await.map_err(FormError::First)
     }
 
-    /// From now on, seats are kept in the Raft log of a data directory. The next [`join`](AgreedLog::join) resumes it or
-    /// empties it.
+    /// Persists all later seats in the Raft log of the data directory. The next [`join`](AgreedLog::join) resumes or
+    /// discards the contents of `loaded`.
     pub async fn keep_on(&self, loaded: Loaded) {
         let mut saved = self.shared.exchanging.lock().await;
         if self.shared.around.disk.set(loaded.disk).is_ok() {
@@ -248,15 +249,15 @@ impl AgreedLog {
         }
     }
 
-    /// Takes part in Raft as `voter`, and only in the group of `incarnation`. A seat or a saved log that fits both stays as
-    /// it is.
+    /// Takes part in Raft as `voter`, and only in the group of `incarnation`. The current seat or the saved log is kept
+    /// if it matches both arguments.
     ///
     /// Otherwise the node leaves its group for good, and waits to be added to another one. The node forgets the votes and
     /// entries of the former group. That is safe, because the node never answers that group again under the same id.
     ///
     /// # Errors
     ///
-    /// [`StartError`] if the log could not start again; it is stopped then.
+    /// [`StartError`] if openraft could not be restarted, which leaves the Raft log stopped.
     pub async fn join(&self, voter: VoterId, incarnation: Incarnation) -> Result<(), StartError> {
         let mut saved = self.shared.exchanging.lock().await;
         let seat = self.seat();
@@ -436,8 +437,8 @@ impl AgreedLog {
         }
     }
 
-    /// Lets another voter lead, if this node does: otherwise the others would wait before they elect one. Takes at most as
-    /// long as an election.
+    /// If this node is the leader, transfers leadership to another voter, so that the others needn't wait for an
+    /// election timeout. Waits at most `election_ms_max`.
     pub async fn resign(&self) {
         let (seat, timeout) = (self.seat(), Duration::from_millis(self.config().election_ms_max));
         let metrics = seat.raft.metrics().borrow_watched().clone();
@@ -466,8 +467,8 @@ impl AgreedLog {
         self.shared.around.leadership.send_replace(Leadership::default());
     }
 
-    /// Replaces the seat by one of `voter`. It continues the saved log if that is of this voter and incarnation, and has no
-    /// group if not. The caller holds `exchanging`.
+    /// Replaces the seat with a new one for `voter`. The new seat resumes the saved log if that log belongs to `voter`
+    /// and `incarnation`, and otherwise starts without a group. The caller must hold `exchanging`.
     async fn exchange_seat(
         &self,
         voter: VoterId,
@@ -521,7 +522,7 @@ impl AgreedLog {
     }
 
     fn seat_slot(&self) -> MutexGuard<'_, Arc<Seat>> {
-        // Only ever replaced as a whole.
+        // Poisoning is harmless, because the value is only ever replaced as a whole.
         self.shared.seat.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -1,10 +1,11 @@
 //! The settings of the Raft log and its limits.
 
-/// The most bytes of one encoded log entry: every partition of the largest cluster changed at once.
+/// The maximum size of an encoded log entry, in bytes. It allows one entry to change every partition of the largest
+/// cluster.
 pub const ENTRY_BYTES_MAX: usize = 2 << 20;
-/// The most bytes of the encoded partition table that a group starts from.
+/// The maximum size of the encoded partition table that a group starts from, in bytes.
 pub const TABLE_BYTES_MAX: usize = 8 << 20;
-/// The most bytes of one RPC body, request or response.
+/// The maximum size of an RPC request or response body, in bytes.
 pub const RPC_BODY_BYTES_MAX: usize = 12 << 20;
 
 /// Log entries sent in one RPC, if they fit.
@@ -21,12 +22,11 @@ const _: () = assert!(ENTRY_BYTES_MAX + TABLE_BYTES_MAX + (64 << 10) <= RPC_BODY
 /// leader is replaced after 1.6 to 2.0 s.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// The interval between two heartbeats of the leader, in milliseconds. Also the most time that
-    /// one may take.
+    /// The interval between the leader's heartbeats, in milliseconds. It is also the timeout of a heartbeat.
     pub heartbeat_ms: u64,
     /// Shortest random wait before a campaign, in milliseconds; above `heartbeat_ms`.
     pub election_ms_min: u64,
-    /// Longest random wait before a campaign and the leader's lease, in milliseconds.
+    /// The longest random wait before a campaign, in milliseconds. It is also the duration of the leader's lease.
     pub election_ms_max: u64,
     /// How long one RPC that carries entries or a vote may take, in milliseconds.
     pub rpc_ms: u64,
@@ -38,7 +38,7 @@ pub struct LogConfig {
     pub membership_ms: u64,
     /// Entries applied between two snapshots.
     pub snapshot_entries: u64,
-    /// Entries kept behind a snapshot for followers that lag a little.
+    /// The number of entries that stay in the log although a snapshot covers them, for followers that lag slightly.
     pub kept_entries: u64,
 }
 
@@ -78,8 +78,8 @@ impl LogConfig {
             enable_pre_vote: Some(true),
             // A leader that restarts may have an old table, so it has to be elected again.
             enable_leader_restore: Some(false),
-            // Peers refuse a directory that they know to be set back. If none of them can know, the leader sends the
-            // missing entries again, instead of stopping.
+            // Peers refuse a directory that they know was restored from a backup. If no peer can detect that, the
+            // leader resends the missing entries instead of stopping.
             allow_log_reversion: Some(true),
             removed_leader_step_down: openraft::StepDownPolicy::After(self.heartbeat_ms),
             ..openraft::Config::default()

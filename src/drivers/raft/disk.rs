@@ -47,7 +47,7 @@ pub(super) struct Saved {
 /// A change of the file.
 #[derive(Debug)]
 pub(super) enum Change {
-    /// Drops the group with its vote, entries and snapshot. The count of changes begins again if the voter is another.
+    /// Drops the group with its vote, entries and snapshot. The `writes` counter restarts if the voter id changes.
     Reset {
         voter: VoterId,
         left: Vec<GroupId>,
@@ -61,7 +61,7 @@ pub(super) enum Change {
     Snapshot(Snapshot),
 }
 
-/// How far the file has come.
+/// The sync progress of the Raft log file.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Synced {
     /// The voter id in the file.
@@ -87,10 +87,10 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Opens the file at `path`, or makes it. This blocks.
+    /// Opens or creates the file at `path`. This blocks.
     ///
     /// # Errors
-    /// The system's, or [`io::ErrorKind::InvalidData`] if the file is damaged.
+    /// Any I/O error, or [`io::ErrorKind::InvalidData`] if the file is damaged.
     pub(super) fn open(path: &Path) -> io::Result<(Disk, Saved)> {
         let file = ReservedFile::open(path)?;
         let mut builder = Database::builder();
@@ -109,7 +109,7 @@ impl Disk {
         Ok((Disk { jobs, synced }, saved))
     }
 
-    /// Watches how far the file has come.
+    /// Watches the file's sync progress.
     pub fn synced(&self) -> watch::Receiver<Synced> {
         self.synced.clone()
     }
@@ -150,7 +150,8 @@ fn to_io(error: redb::Error) -> io::Error {
     }
 }
 
-/// Writes the queued changes, as many as wait in one transaction. A failure is final: a later sync that succeeds proves nothing.
+/// Writes the queued changes, batching all waiting ones into one transaction. A failure is permanent, because a later
+/// successful sync doesn't prove that the earlier data reached the disk.
 fn serve(database: Database, queue: &mpsc::Receiver<Job>, report: &watch::Sender<Synced>) {
     while let Ok(first) = queue.recv() {
         let (mut changes, mut waiting, mut closing) = (Vec::new(), Vec::new(), None);

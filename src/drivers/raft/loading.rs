@@ -48,7 +48,7 @@ impl Loaded {
         &self.disk
     }
 
-    /// What the log has; `None` if no voter has used it.
+    /// A summary of the stored log for the engine; `None` if no voter has used the log.
     pub fn summary(&self) -> Option<StoredLog> {
         let Saved { voter, writes, group, log, snapshot, .. } = &self.saved;
         let (table, voters) = TableMachine::outcome(snapshot.as_ref(), log.entries.values());

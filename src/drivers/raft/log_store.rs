@@ -1,4 +1,5 @@
-//! The log and the vote. They are read from memory; a node with a data directory also writes them to its disk.
+//! Storage of log entries and the vote for openraft. Reads are served from memory. A node with a data directory also
+//! persists every change.
 
 use super::command::{LogEntry, LogId, LogTypes, Vote};
 use super::disk::{Change, Disk};
@@ -26,12 +27,12 @@ pub(super) struct Contents {
 }
 
 impl LogStore {
-    /// A store with these contents, which `disk` has, too.
+    /// Creates a store with `contents`, which must match what `disk` holds.
     pub(super) fn new(contents: Contents, disk: Option<Disk>) -> LogStore {
         LogStore { shared: Arc::new(Mutex::new(contents)), disk }
     }
 
-    /// Waits until the disk has a change, if there is a disk.
+    /// Persists a change and waits until it is synced. Does nothing without a data directory.
     async fn save(&self, change: Change) -> io::Result<()> {
         match &self.disk {
             Some(disk) => disk.write(change).await,

@@ -1,17 +1,20 @@
-//! The Raft log: openraft between a few voters, with the partition table as its state machine.
+//! The Raft log, which replicates the partition table among a few voters. It is built on openraft, with the table as
+//! the state machine.
 //!
 //! Overview:
-//! - [`AgreedLog`] is the handle: form a group, propose entries, read, watch, choose the voters.
-//! - [`RpcSender`] sends its messages to other nodes, as opaque bytes; [`channel`] bridges to links
-//!   that live on one thread. Incoming messages go to [`AgreedLog::handle`].
-//! - `command` defines the log's entries, `log_store` keeps them, `state_machine` applies them, and `seat` runs openraft on
-//!   both.
-//! - `disk` is the log of a data directory, in a `reserved_file`; `loading` reads it at the start.
-//! - `wire` is the wire format of the messages, `network` openraft's view of [`RpcSender`],
-//!   `voters` the one task that changes the membership.
+//! - [`AgreedLog`] is the public handle. It forms a group, proposes entries, reads and watches the table, and changes
+//!   the voters.
+//! - [`RpcSender`] sends Raft messages to other nodes as opaque bytes. [`channel`] implements it for links that are
+//!   bound to one thread. Incoming messages go to [`AgreedLog::handle`].
+//! - `command` defines the log entries, `log_store` stores them, and `state_machine` applies them. `seat` runs one
+//!   openraft instance on that store and state machine.
+//! - `disk` persists the log in the data directory, in a `reserved_file`. `loading` reads the log at startup.
+//! - `wire` defines the message format, and `network` adapts [`RpcSender`] to openraft.
+//! - `voters` is the only task that changes the membership.
 //!
-//! No voter ever returns without its vote. A node with a data directory syncs votes and entries before it answers, and keeps
-//! its [`VoterId`](crate::engine::ids::VoterId) across restarts. A node without one gets a new id with each process.
+//! A voter never restarts under the same id without remembering its vote. A node with a data directory syncs votes and
+//! entries before it answers, and keeps its [`VoterId`](crate::engine::ids::VoterId) across restarts. A node without a
+//! data directory gets a new id at every start.
 
 mod agreed_log;
 mod command;

@@ -65,7 +65,8 @@ pub struct OutgoingRpc {
     pub reply: oneshot::Sender<Result<Bytes, RpcFailure>>,
 }
 
-/// A sender whose requests come out of the receiver, for links that are bound to one thread.
+/// Creates an `RpcSender` that forwards its requests to the returned receiver. This lets a task on the links' thread
+/// send them.
 pub fn channel() -> (Arc<dyn RpcSender>, mpsc::Receiver<OutgoingRpc>) {
     let (outgoing, receiver) = mpsc::channel(OUTGOING_MAX);
     (Arc::new(ChannelSender { outgoing }), receiver)

@@ -9,12 +9,12 @@ use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The room that is reserved. The log of a cluster with the default number of partitions needs less than half of it.
+/// The disk space to reserve. The log of a cluster with the default number of partitions needs less than half of it.
 const RESERVED_BYTES: u64 = 16 << 20;
-/// Bytes that are cleared at a time.
+/// The number of bytes zeroed by one write.
 const CLEAR_BYTES: usize = 64 << 10;
 
-/// A file that never returns room to the file system.
+/// A redb storage backend whose file never shrinks, so that it keeps its reserved space.
 #[derive(Debug)]
 pub(super) struct ReservedFile {
     file: File,

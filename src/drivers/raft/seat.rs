@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// What all seats of a node share, one after the other.
+/// The resources that a node's successive seats share.
 pub(super) struct Surroundings {
     pub config: LogConfig,
     pub rpc: Arc<dyn RpcSender>,
@@ -40,7 +40,7 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    /// Starts openraft from `saved`, which the disk has if there is one.
+    /// Starts openraft from `saved`, which must match the contents of the Raft log file, if there is one.
     pub async fn open(me: VoterId, saved: Saved, around: &Surroundings) -> Result<Seat, StartError> {
         let Saved { group, left, log, snapshot, .. } = saved;
         let config = around.config.to_openraft().map_err(|error| StartError::Config(error.to_string()))?;
@@ -63,10 +63,11 @@ impl Seat {
         self.group.get().copied()
     }
 
-    /// Joins `group` unless this seat has a group already, and returns the group that it has then.
+    /// Joins `group` unless this seat already has a group. Returns the seat's group.
     pub fn join(&self, group: GroupId) -> GroupId {
         *self.group.get_or_init(|| {
-            // It reaches the disk before any vote or entry of the group. If it fails, they do, too.
+            // This change reaches the disk before any vote or entry of the group. If it fails, those later writes fail
+            // too.
             self.disk.iter().for_each(|disk| disk.submit(Change::Group(group), drop));
             group
         })

@@ -16,16 +16,15 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{oneshot, watch};
 
-/// The channel on which tables are published; shared by all state machines that a node has one
-/// after the other.
+/// The channel on which tables are published. A node's successive state machines share it.
 pub(super) type TableWatch = watch::Sender<Option<Arc<Table>>>;
 
 /// The state built from the log. Clones share it.
 #[derive(Clone, Debug)]
 pub(super) struct TableMachine {
     shared: Arc<Mutex<State>>,
-    /// Where snapshots are saved. After a restart, openraft applies the entries behind the snapshot once a leader has
-    /// committed them again.
+    /// Where snapshots are saved. After a restart, openraft applies the entries that follow the snapshot once a leader
+    /// has committed them again.
     disk: Option<Disk>,
 }
 
@@ -43,14 +42,14 @@ struct State {
 }
 
 impl TableMachine {
-    /// A state machine that continues from `snapshot`, which `disk` has.
+    /// Creates a state machine that continues from `snapshot`, which must already be saved on `disk`.
     pub(super) fn new(publish: TableWatch, snapshot: Option<Snapshot>, disk: Option<Disk>) -> Self {
         let mut state = State { publish: Some(publish), ..State::default() };
         snapshot.into_iter().for_each(|snapshot| state.restore(snapshot));
         TableMachine { shared: Arc::new(Mutex::new(state)), disk }
     }
 
-    /// The table and the voters after a snapshot and all entries behind it.
+    /// The table and the voters that result from applying the entries that follow `snapshot`.
     pub(super) fn outcome<'a>(
         snapshot: Option<&Snapshot>,
         entries: impl Iterator<Item = &'a LogEntry>,
@@ -64,7 +63,8 @@ impl TableMachine {
         (state.table, voters_of(&state.membership))
     }
 
-    /// Queues a snapshot for the disk. The caller holds the lock, so that no snapshot replaces a later one there.
+    /// Queues a snapshot for the disk. The caller must hold the state lock, so that an older snapshot never overwrites
+    /// a newer one.
     fn save(&self, snapshot: &Snapshot) -> impl Future<Output = io::Result<()>> + use<> {
         let (done, saved) = oneshot::channel();
         match &self.disk {

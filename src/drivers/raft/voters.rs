@@ -16,7 +16,7 @@ pub(super) type Metrics = openraft::RaftMetrics<LogTypes>;
 /// The voters that the leader of a term wants.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DesiredVoters {
-    /// Void after this term: the next leader decides again.
+    /// The request is valid only in this term, because the next leader makes its own decision.
     pub(super) term: u64,
     pub(super) voters: BTreeMap<VoterId, Address>,
 }
@@ -101,7 +101,7 @@ async fn change(
     if !newcomers.is_empty() {
         submit(raft, ChangeMembers::AddNodes(newcomers), true, timeout).await?;
     }
-    // Learners that are no longer wanted: new voters that were given up before they had a vote.
+    // Remove learners that were meant to become voters but are no longer wanted.
     let strays: BTreeSet<VoterId> = membership.learner_ids().filter(|id| !wanted.contains(id)).collect();
     if !strays.is_empty() {
         submit(raft, ChangeMembers::RemoveNodes(strays), false, timeout).await?;
@@ -119,7 +119,7 @@ async fn change(
     submit(raft, ChangeMembers::ReplaceAllVoters(wanted), false, timeout).await
 }
 
-/// The voter that should lead next: of those that may, the one with the longest log.
+/// Picks the next leader: the voter with the longest log among those that `may_lead` accepts.
 pub(super) fn heir(metrics: &Metrics, may_lead: impl Fn(VoterId) -> bool) -> Option<VoterId> {
     let matched = |id: &VoterId| metrics.replication.as_ref().and_then(|matched| *matched.get(id)?);
     metrics.membership_config.membership().voter_ids().filter(|&id| may_lead(id)).max_by_key(matched)

@@ -22,9 +22,9 @@ use std::sync::Arc;
 
 /// The version of this wire format.
 const WIRE_VERSION: u8 = 1;
-/// In place of the version: a [`Route`] follows, and then the request.
+/// A first byte that takes the place of the version. It means that a [`Route`] precedes the request.
 const ROUTED: u8 = 0x84;
-/// Version, kind, group.
+/// The size of a request header: version, kind and group.
 const HEADER_BYTES: usize = 2 + GROUP_BYTES;
 const GROUP_BYTES: usize = 16;
 
@@ -50,15 +50,15 @@ impl GroupId {
     }
 }
 
-/// The voters between which a request travels.
+/// The sending and the receiving voter of a request.
 ///
-/// Links connect processes. As long as both processes use their own ids as voter ids, which they always do below level 4, a
-/// request is sent as it is. Otherwise `ROUTED` and both voter ids precede it.
+/// Links connect processes, not voters. If both processes use their node ids as voter ids, which is always so below
+/// level 4, a request is sent unchanged. Otherwise it is prefixed with `ROUTED` and both voter ids.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Route {
     /// The voter that sends the request.
     pub from: VoterId,
-    /// The voter that it is meant for. No other may answer it: the answer would count as this voter's.
+    /// The intended receiver. No other voter may answer, because the answer would be attributed to this voter.
     pub to: VoterId,
 }
 
@@ -67,7 +67,7 @@ impl Route {
         Route { from: sender.as_voter(), to: receiver.as_voter() }
     }
 
-    /// The bytes that the process `sender` sends to the process `receiver` for a request on this route.
+    /// Encodes a request from process `sender` to process `receiver`, adding the route if the node ids don't imply it.
     pub fn seal(self, sender: NodeId, receiver: NodeId, request: Bytes) -> Bytes {
         match self == Route::between(sender, receiver) {
             true => request,
@@ -77,7 +77,7 @@ impl Route {
         }
     }
 
-    /// The route and the request in bytes that the process `receiver` has from the process `sender`.
+    /// Splits the bytes that process `receiver` got from process `sender` into the route and the request.
     ///
     /// # Errors
     /// [`Refusal::Malformed`] if the bytes end within the route.
@@ -103,7 +103,7 @@ pub enum Refusal {
         /// The group named in the message.
         theirs: GroupId,
     },
-    /// It is meant for a voter that this node is not, or not yet.
+    /// The request is addressed to a voter id that this node doesn't have, or doesn't have yet.
     #[error("message for another voter")]
     OtherVoter,
     /// The log is shutting down, or has failed.
