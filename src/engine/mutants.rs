@@ -1,29 +1,29 @@
 //! Bugs that can be injected (feature `mutants`), to check that the simulator catches each.
 //!
-//! A mutant is part of the configuration, like everything else that determines what an engine does. Without the
-//! feature there is nothing to set, and every check is resolved at compile time.
+//! A mutant is part of the engine's configuration, like everything else that determines the engine's behaviour. Without
+//! the feature, no mutant can be set, and every check for one is resolved at compile time.
 
 use super::lane::LaneState;
 use super::partition::Partition;
 use super::record::RecordLog;
 use super::store::{FencingToken, Keyspace, KeyspaceContext};
 
-/// A bug: what the engine does wrong.
+/// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// A learner drops the records that it has received whenever it is attached again, and does not ask for a snapshot.
     StandInForgets,
-    /// A backup takes records of any epoch, from any node.
+    /// A follower accepts records of any epoch, from any node.
     SkipEpochCheck,
-    /// A write is acknowledged before the backups have it.
+    /// A write is acknowledged before the followers have it.
     AcknowledgeEarly,
     /// A primary serves reads without a lease.
     IgnoreLease,
-    /// A learner wipes its earlier copy when it is attached again.
+    /// A learner wipes its existing replica when it is attached again.
     WipeOnReattach,
-    /// Backups delete expired entries by their own clock.
+    /// Followers delete expired entries by their own clocks.
     BackupsExpire,
-    /// The source of a handover drops its copy before the new epoch is committed to the Raft log.
+    /// The source of a handover drops its replica before the new epoch is committed to the Raft log.
     DropSourceEarly,
     /// Retried requests are executed again.
     NoDedup,
@@ -31,68 +31,74 @@ pub enum Mutant {
     LoseLastQueued,
     /// The survivor with the fewest records becomes primary.
     PromoteLowest,
-    /// Chunks of a snapshot bring back what was deleted meanwhile.
+    /// Snapshot chunks bring back keys that were deleted while the snapshot was being sent.
     ResurrectDeleted,
-    /// Backups that have promised a later epoch continue to grant leases to the old primary.
+    /// Followers that have promised a later epoch continue to grant leases to the old primary.
     LeaseDespiteSeal,
-    /// Snapshots count as complete without a check of count and digest, and a chunk is missing.
+    /// A snapshot lacks a chunk, but counts as complete because its entry count and digest are not checked.
     CompleteTooEarly,
     /// Acks for an earlier attempt to attach a learner count for the current one.
     CountStaleAcks,
     /// A node whose seeds don't answer forms a cluster that serves at once.
     FormUnanswered,
-    /// A leaving node relies on copies on other leaving nodes.
+    /// A leaving node considers its data safe even if the only other replicas are on nodes that are also leaving.
     RelyOnLeavers,
-    /// Silent members count as dead for good.
+    /// Members that do not answer are treated as permanently dead.
     TakeSilenceForDeath,
-    /// A majority of the members is enough to decide, however few of them vote.
+    /// A node assumes that Raft can commit whenever it sees a majority of the members, however few of them are voters.
     CountMembersForVoters,
     /// A node that joins a cluster keeps the wall clock of its own machine.
     KeepOwnTime,
-    /// The records of one operation on several keys may be split over several groups. Whole clusters hardly ever
-    /// notice, as these mostly travel in one frame; `sim/transaction_tests.rs` does.
+    /// The records of one multi-key operation may be split over several groups. Random runs hardly ever catch this bug,
+    /// because the groups usually travel in one frame, but `sim/transaction_tests.rs` does.
     SplitOperations,
     /// A node announces a new partition table before all its lanes use it.
     AnnounceTableEarly,
-    /// Each request for a partition that is not served waits as long as the first.
+    /// Every request for an unavailable partition waits for the full timeout, instead of failing at once when the
+    /// outage has already lasted that long.
     WaitForEachRequest,
     /// The replies to the first two parts of a split command are swapped.
     SwapParts,
-    /// A connection gives each reply to the first command that waits.
+    /// A connection assigns each reply to its oldest pending command, whichever command the reply belongs to.
     AnswerFirst,
-    /// The level of a cluster is raised whatever its members support.
+    /// The cluster's level is raised even if some members do not support the new level.
     RaiseUnasked,
-    /// Records of renamed and copied collections name only the other key, though learners may lack it.
+    /// The record of a renamed or copied collection refers to the source key instead of carrying the elements, even
+    /// though a learner may lack that key.
     ShareWithLearners,
-    /// Operations reach only primaries that their node has a link to. This and the next two are for `sim/partial.rs`.
+    /// Operations are never relayed, so they only reach primaries to which their node has a direct link. This mutant
+    /// and the next are for `sim/partial.rs`.
     NoRelays,
-    /// A backup without a link counts as missing only when a write needs it.
+    /// A follower without a link counts as lagging only once a write waits for it.
     IdleCopiesStay,
-    /// A node that returns with its data folder continues the cluster, whichever members are missing. This and the next
-    /// two are for `sim/disk_tests.rs`.
+    /// A node that returns with its data directory continues the cluster, no matter which members are missing. This
+    /// mutant and the next two are for `sim/disk_tests.rs`.
     ReturnAlone,
-    /// A learner reports a copy as complete that is not on its disk.
+    /// A learner reports its replica as complete before the replica is on disk.
     ReportUnsaved,
-    /// The records that a learner receives aren't in its journal.
+    /// A learner does not write the records that it receives to its journal.
     ForgetReceived,
-    /// With `--sync always`, replies and messages leave before the disk has what they tell of. This is a bug of the simulated
-    /// driver.
+    /// With `--sync always`, replies and messages are sent before the changes that they report are synced. This bug is
+    /// in the simulated driver.
     ReplyUnsynced,
-    /// A copied data folder counts as the one that the node wrote.
+    /// A copy of a data directory is trusted as if it were the original.
     TrustCopies,
-    /// A start reads on behind a part of the journal that a power cut has taken. This is a bug of the simulated driver.
+    /// Replay at startup continues past a hole that a power cut left in the journal. This bug is in the simulated
+    /// driver.
     ReplayPastHole,
-    /// A node that returns promises a later epoch while leases of its earlier process may be valid. Whole clusters don't
-    /// notice, as members are declared down later than that; a test in `interface/seals.rs` does.
+    /// A returning node promises a later epoch while leases granted by its previous process may still be valid. Random
+    /// runs do not catch this bug, because those leases expire before a member is declared down, but a test in
+    /// `interface/seals.rs` does.
     ForgetEarlierLeases,
-    /// Writes may fill all of the memory, though the copies of a lost node will need some of it.
+    /// Writes may fill all memory, leaving no reserve for rebuilding the replicas of a lost node.
     NoReserve,
     /// A partition that continues after an outage doesn't keep its absent in-sync replicas as eligible replicas.
     ForgetAbsent,
-    /// Nodes that return don't use their Raft logs, and continue without one member that their table lists as live.
+    /// Returning nodes ignore their Raft logs, and continue without one member that their partition table lists as
+    /// live.
     ContinueWithoutOne,
-    /// Nodes that return don't use their Raft logs, and count a member as present if a directory is back that once had its
-    /// address.
+    /// Returning nodes ignore their Raft logs, and count a member as present if a directory that once had that member's
+    /// address has returned.
     CountAddresses,
 }
 
@@ -136,18 +142,18 @@ impl Mutant {
     ];
 }
 
-/// The bug of an engine, if any.
+/// The bug injected into an engine, if any.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Mutation(#[cfg(feature = "mutants")] Option<Mutant>);
 
 impl Mutation {
-    /// An engine with this bug.
+    /// Selects `mutant` as the bug to inject.
     #[cfg(feature = "mutants")]
     pub fn of(mutant: Mutant) -> Mutation {
         Mutation(Some(mutant))
     }
 
-    /// Whether the engine has this bug; never without the feature.
+    /// Whether `mutant` is the injected bug. Always false without the feature `mutants`.
     #[inline(always)]
     pub fn is(self, mutant: Mutant) -> bool {
         #[cfg(feature = "mutants")]
@@ -162,7 +168,8 @@ impl Mutation {
 }
 
 impl Partition {
-    /// The effect of [`Mutant::BackupsExpire`]: deletes expired entries of this copy without replicating it.
+    /// Implements [`Mutant::BackupsExpire`]: deletes the expired entries of this replica without replicating the
+    /// deletions.
     pub(super) fn expire_by_own_clock(&mut self, lane: &mut LaneState, budget: usize) {
         let Some(copy) = &mut self.copy else { return };
         let context = KeyspaceContext {

@@ -1,17 +1,17 @@
-//! Whole clusters of the production engine under virtual time, decided by one seed.
+//! A deterministic simulator. It runs whole clusters of the production engine in virtual time, and one seed determines
+//! everything that happens in a run.
 //!
-//! Where to find things, from the ground up:
-//! - [`random`]: the only source of randomness. [`network`]: delay, loss, duplicates, cuts, links.
-//!   [`clock`] and [`disk`]: the clocks and the disk of each machine. [`agreed_log`]: the Raft log (openraft in production) as a
-//!   service, and [`seat`]: what each voter has of it.
-//! - [`cluster`]: engines, events and time.
-//! - [`scenario`]: one run from a seed, with its parameters ([`terms`]), [`faults`] and clients
-//!   ([`workload`]), and on request a [`rogue`] member. [`operations`]: the actions of supervisors, name
-//!   servers and operators. [`branches`]: which acknowledged operations each side of a split cluster must
-//!   have.
-//! - [`partial`]: lasting faults that affect only a part of the cluster. [`testing`]: helpers for tests.
-//! - [`campaign`]: many runs on all cores. [`fleet`]: a thousand nodes without data.
-//! - [`checks`]: the invariants. [`linearizability`]: whether the history of a key is linearizable.
+//! The modules, from the bottom up:
+//! - [`random`] is the only source of randomness. [`network`] simulates links, delay, loss, duplicates and cuts.
+//!   [`clock`] and [`disk`] simulate the clocks and the disk of each machine. [`agreed_log`] models the Raft log
+//!   (openraft in production), and [`seat`] holds the Raft state of each voter.
+//! - [`cluster`] runs the engines, the event queue and virtual time.
+//! - [`scenario`] performs one run from a seed, with its parameters ([`terms`]), [`faults`], clients ([`workload`])
+//!   and, optionally, a [`rogue`] member that sends invalid messages. [`operations`] simulates supervisors, name
+//!   servers and operators. [`branches`] tracks which acknowledged operations each side of a split cluster must keep.
+//! - [`partial`] simulates lasting faults that affect only a part of the cluster. [`testing`] has helpers for tests.
+//! - [`campaign`] runs many seeds on all cores. [`fleet`] simulates a thousand nodes without data.
+//! - [`checks`] verifies the invariants. [`linearizability`] checks whether the history of a key is linearizable.
 
 pub mod agreed_log;
 #[cfg(test)]
