@@ -1,4 +1,5 @@
-//! Databases of Redis clients, and how keys are spread over partitions.
+//! Redis's numbered databases, the maps that store them, and the mapping of a map's keys to partitions. Database 0 is
+//! spread over all partitions; each of the databases 1 to 15 is kept in a single partition.
 
 use super::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
 use serde::{Deserialize, Serialize};
@@ -6,7 +7,7 @@ use serde::{Deserialize, Serialize};
 /// How many databases there are. Number 0 is the unnamed map.
 pub const DATABASES: u16 = 16;
 
-/// The map before that of database 1. Named maps have lower numbers.
+/// Databases 1 to 15 use the map ids `BEFORE_FIRST + number`. Named maps have lower ids.
 const BEFORE_FIRST: u16 = u16::MAX - DATABASES;
 
 impl MapId {
@@ -24,14 +25,14 @@ impl MapId {
         if number == 0 { MapId(0) } else { MapId(BEFORE_FIRST + number) }
     }
 
-    /// The number of the database, unless it is a named map.
+    /// The database number that this map id stands for, ignoring SWAPDB; `None` for a named map.
     #[inline]
     pub fn database(self) -> Option<u16> {
         if self == MapId(0) { Some(0) } else { self.0.checked_sub(BEFORE_FIRST).filter(|&number| number > 0) }
     }
 }
 
-/// The maps that have the keys of each database. SWAPDB exchanges those of two databases.
+/// Which map stores each database. SWAPDB exchanges the maps of two databases, so no keys have to move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Places([u8; DATABASES as usize]);
 
@@ -42,40 +43,42 @@ impl Default for Places {
 }
 
 impl Places {
-    /// Each database has the map of its number.
+    /// The initial assignment, in which no databases are swapped.
     pub const UNMOVED: Places = Places([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 
-    /// The map that has the keys of a database.
+    /// The map that currently stores a database.
     pub fn map_of(&self, number: u16) -> MapId {
         MapId::of_database(self.0[usize::from(number % DATABASES)].into())
     }
 
-    /// The database whose keys a map has; `None` if it is a named map.
+    /// The database that a map currently stores; `None` for a named map.
     pub fn number_of(&self, map: MapId) -> Option<u16> {
         let number = map.database()?;
         self.0.iter().position(|&place| u16::from(place) == number).map(|number| number as u16)
     }
 
-    /// A name for a map that stays that of the database if it is swapped: the map of the database's number.
+    /// Converts a storage map id to a logical id that SWAPDB doesn't change: the unswapped map id of the database that
+    /// `map` currently stores. Other map ids are returned unchanged.
     #[inline]
     pub fn name_of(&self, map: MapId) -> MapId {
         if map.0 <= BEFORE_FIRST { map } else { self.number_of(map).map_or(map, MapId::of_database) }
     }
 
-    /// The map with this name.
+    /// The inverse of `name_of`: converts a logical map id to the map that currently stores its keys.
     #[inline]
     pub fn named(&self, name: MapId) -> MapId {
         if name.0 <= BEFORE_FIRST { name } else { name.database().map_or(name, |number| self.map_of(number)) }
     }
 
-    /// Whether each database has a map of its own, and database 0 the unnamed one.
+    /// Whether the assignment is valid: each database has its own map, and database 0 has the unnamed map.
     pub fn are_possible(&self) -> bool {
         let mut places = self.0;
         places.sort_unstable();
         self.0[0] == 0 && Places(places) == Places::default()
     }
 
-    /// Whether SWAPDB takes these two databases. Database 0 is spread over all partitions.
+    /// Whether SWAPDB can swap these two databases. Database 0 can't be swapped, because it is spread over all
+    /// partitions.
     pub fn may_swap(databases: [u8; 2]) -> bool {
         databases[0] != databases[1] && databases.iter().all(|number| (1..DATABASES as u8).contains(number))
     }
@@ -86,7 +89,7 @@ impl Places {
         self.0.swap(one, other);
     }
 
-    /// The partitions that two databases are kept in, of as many as the cluster has.
+    /// The partitions that store two databases, in a cluster with `partitions` partitions.
     pub fn partitions_of(&self, databases: [u8; 2], partitions: u16) -> [PartitionId; 2] {
         databases.map(|number| Spread { map: self.map_of(number.into()), partitions }.partition(b""))
     }
@@ -102,8 +105,8 @@ pub struct Spread {
 }
 
 impl Spread {
-    /// The slot in which all keys are kept together: one for each database from 1 on, and any where there is a single
-    /// partition. `None` if each key has its own slot.
+    /// The slot that holds all keys of the map, or `None` if each key hashes to its own slot. Each database from 1 to
+    /// 15 has a fixed slot. In a cluster with a single partition, all other maps use slot 0.
     #[inline]
     pub fn together(self) -> Option<Slot> {
         match self.map.database() {

@@ -1,30 +1,30 @@
-//! Exactly-once writes: the requests and replies that a partition remembers, as clients may send a
-//! write again.
+//! Deduplication for exactly-once writes. Each partition remembers recent requests and their replies, so that a write
+//! that a client retries is applied only once.
 //!
-//! A client numbers its writes *per partition*, without gaps, and repeats the number when it sends
-//! a write again. The primary [`check`](DedupTable::check)s the tag before it executes and
-//! [`record`](DedupTable::record)s the reply afterwards. The update is sent to the backups next to
-//! the write's records, so a new primary knows as much as the old one did. A write without effect
-//! (a compare-and-swap that lost, an error) need not be recorded: executed again, it still takes
-//! effect only once.
+//! A client numbers its writes *per partition*, without gaps, and reuses the number for a retry. The primary
+//! [`check`](DedupTable::check)s the tag before it executes a write, and [`record`](DedupTable::record)s the reply
+//! afterwards. The update is replicated with the write's records, so a new primary knows as much as the old one did. A
+//! write without effect (a failed compare-and-swap, an error) need not be recorded: even if it is executed again, it
+//! takes effect at most once.
 //!
-//! Memory is bounded, so entries are forgotten. The table must not guess about forgotten requests:
+//! Memory is bounded, so the table must forget entries. It never guesses whether a forgotten request ran:
 //!
-//! - A request below the number that the client has acknowledged has no reply any more: it is
-//!   [`Verdict::Forgotten`].
-//! - A reply is dropped if it is too long to keep, or if it may belong to a write that was replaced
-//!   ([`forget_replies`](DedupTable::forget_replies)). The table still knows that its request ran.
-//! - A client that is forgotten altogether leaves a trace, the *forgetting time*: the latest last
-//!   use of any forgotten client. A request that was first sent after it, or after its client was
-//!   (again) remembered, can't have run unnoticed ([`Verdict::Fresh`]). A request that is older
-//!   than both might have ([`Verdict::Forgotten`]). Ages are durations measured by the client;
-//!   times are readings of the partition's hybrid clock, which never goes back. No two machines'
-//!   clocks are compared.
+//! - Once a client has acknowledged a request, the reply is dropped, and a retry is [`Verdict::Forgotten`].
+//! - A reply is also dropped if it is too long to keep, or if it may belong to a write that was replaced
+//!   ([`forget_replies`](DedupTable::forget_replies)). The table still knows that the request ran.
+//! - A whole client is forgotten when it is idle or the table is full. The table then keeps only the *forgetting time*:
+//!   the latest last use of any forgotten client. An unknown request is [`Verdict::Fresh`] if it was first sent after
+//!   the forgetting time, or after the table last began to track its client. A request that is older than both might
+//!   have run, so it is [`Verdict::Forgotten`].
 //!
-//! That clock may jump forward, as after a frozen machine resumes. A jump is no idle time, which
-//! begins again after it. But it hides the trace of a client that is forgotten for lack of room.
+//! The time at which a request was first sent is the reading of the partition's hybrid clock, which never goes back,
+//! minus an age that the client measures. No two machines' clocks are compared.
 //!
-//! A forgotten request is answered as in doubt, never executed again.
+//! The hybrid clock may jump forward, for example when a frozen machine resumes. A jump doesn't count as idle time:
+//! idle timeouts restart after it. One gap remains: if a client is forgotten because the table is full, a jump can make
+//! its old requests look newer than the forgetting time.
+//!
+//! A forgotten request is answered as in doubt, and is never executed again.
 
 use super::ids::ClientId;
 use smallvec::SmallVec;
@@ -32,19 +32,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of writes of one client to one partition whose replies are kept.
 pub const WINDOW_MAX: usize = 1_024;
-/// Replies longer than this are not kept: a repeated request for one is in doubt. Bytes.
+/// The maximum size of a kept reply, in bytes. If a reply is longer, a retry of its request is in doubt.
 pub const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// A client in use moves in the list by last use no more often than this.
+/// A client's position in the LRU order is updated at most this often.
 const LISTED_EVERY_MS: u64 = 1_000;
-/// Maximum number of idle clients forgotten with each update, so that no write pays for many.
+/// The most idle clients that one update forgets, which bounds the cost of a single write.
 const FORGET_BATCH: usize = 4;
-/// Two readings of the clock that are further apart than this may have a jump between them. A table
-/// is told the time much more often.
+/// A gap of more than this between two clock readings is treated as a clock jump. A table normally receives the time
+/// much more often.
 const JUMP_MS: u64 = 60_000;
 /// Approximate bytes that a client takes besides its replies.
 const CLIENT_BYTES: usize = 128;
-/// Approximate bytes that a kept reply takes besides its own.
+/// The approximate overhead of a kept reply, in bytes.
 const ENTRY_BYTES: usize = 40;
 
 /// Identifies a write that may be sent again.
@@ -67,11 +67,11 @@ pub struct DedupLimits {
     pub clients_max: usize,
     /// Maximum bytes of replies and bookkeeping; an encoded table has at most 16 bytes more.
     pub bytes_max: usize,
-    /// Clients unused for this long are forgotten, up to a second later. Must exceed any client's
-    /// deadline by far.
+    /// Clients that are unused for this long are forgotten, up to a second later. Must be much longer than any client's
+    /// request deadline.
     pub idle_ms: u64,
-    /// Time that a request may spend in flight and parked in nodes: it may have been sent this much
-    /// earlier than its age says. Milliseconds.
+    /// The time that a request may spend in transit or queued in nodes, in milliseconds. The request may have been sent
+    /// this much earlier than its age suggests.
     pub age_margin_ms: u64,
 }
 
@@ -84,16 +84,15 @@ impl Default for DedupLimits {
 /// Whether a tagged write may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Verdict<'a> {
-    /// It has not run: execute it and [`record`](DedupTable::record) it.
+    /// The write has not run. Execute it, then [`record`](DedupTable::record) it.
     Fresh,
-    /// It has run, and this was the reply. Release it like a read of the key: once the key's last
-    /// write is committed.
+    /// The write has run, with this reply. As for a read, send the reply only once the key's last write is committed.
     Duplicate(&'a [u8]),
-    /// It may have run; the reply is gone. Answer that it is in doubt.
+    /// The write may have run, but its reply is gone. Tell the client that the outcome is in doubt.
     Forgotten,
 }
 
-/// One change of a table, sent next to the records of its write.
+/// One change to the table, replicated with the records of its write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DedupUpdate<'a> {
     /// The client.
@@ -108,7 +107,7 @@ pub struct DedupUpdate<'a> {
     pub reply: &'a [u8],
 }
 
-/// The bytes are not what this module encodes.
+/// The bytes are not a valid encoding of a table or an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("exactly-once state that doesn't decode")]
 pub struct DedupDecodeError;
@@ -125,17 +124,17 @@ pub struct DedupTable {
     forgot_ms: Option<u64>,
     /// The latest reading of the clock.
     latest_ms: u64,
-    /// The reading after the latest jump, here or at another copy: no client is idle before it.
+    /// The clock reading after the latest jump, on this or another replica. Idle time counts from here at the earliest.
     jumped_ms: u64,
 }
 
 /// The exactly-once state of one client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Window {
-    /// All requests that ran after this are recorded here (or below the floor).
+    /// When the table began to track this client. Every request that ran since then is in `ran` or below `floor`.
     since_ms: u64,
     used_ms: u64,
-    /// Its last use according to `by_use`: at most [`LISTED_EVERY_MS`] before `used_ms`.
+    /// The client's key in `by_use`: a time of use at most [`LISTED_EVERY_MS`] before `used_ms`.
     listed_ms: u64,
     /// Requests below this are forgotten.
     floor: u64,
@@ -178,7 +177,7 @@ impl DedupTable {
         if might_have_run { Verdict::Forgotten } else { Verdict::Fresh }
     }
 
-    /// Records that a write ran: at the primary when it executes, at the other copies when the
+    /// Records that a write ran. The primary calls this when it executes the write, and the other replicas when the
     /// update arrives. Recording the same update twice changes nothing.
     pub fn record(&mut self, update: &DedupUpdate<'_>) {
         let grown = self.touch(update.client, update.at_ms, update.at_ms).note(update);
@@ -200,8 +199,8 @@ impl DedupTable {
         self.bytes = self.bytes.saturating_add_signed(grown);
     }
 
-    /// Forgets all replies, but not that the requests ran: a repeated request is in doubt until the
-    /// state of another copy that knows the reply is [merged](DedupTable::merge).
+    /// Forgets all replies, but remembers that their requests ran. A retry is then in doubt until the state of another
+    /// replica that has the reply is [merged](DedupTable::merge).
     pub fn forget_replies(&mut self) {
         for (_, reply) in self.clients.values_mut().flat_map(|window| &mut window.ran) {
             self.bytes -= reply.len();
@@ -216,8 +215,8 @@ impl DedupTable {
         }
     }
 
-    /// Forgets at most `count_max` clients that were last used more than the idle time before
-    /// `now_ms`; returns how many. A copy may do so on its own: its verdicts stay correct.
+    /// Forgets up to `count_max` clients that have exceeded the idle time at `now_ms`, and returns how many. Each
+    /// replica can do this independently, because its verdicts stay correct.
     pub fn forget_idle(&mut self, now_ms: u64, count_max: usize) -> usize {
         if now_ms > self.latest_ms.saturating_add(JUMP_MS) {
             self.jumped_ms = now_ms;
@@ -244,13 +243,13 @@ impl DedupTable {
         self.bytes
     }
 
-    /// Forgets everything, as when the partition is given up or begins empty.
+    /// Forgets everything, for example when the node drops the partition or the partition restarts empty.
     pub fn clear(&mut self) {
         *self = DedupTable::new(self.limits);
     }
 
-    /// Merges another copy's state, as from a snapshot. Newer entries here (from updates that
-    /// overtook the snapshot) stay, and replies that were forgotten here are known again.
+    /// Merges the state of another replica, for example from a snapshot. Newer local entries, from updates that
+    /// overtook the snapshot, are kept. Replies that were forgotten locally are restored.
     pub fn merge(&mut self, other: &DedupTable) {
         self.forgot_ms = self.forgot_ms.max(other.forgot_ms);
         for (&client, window) in &other.clients {
@@ -288,7 +287,7 @@ impl DedupTable {
         }
     }
 
-    /// Reads a whole table back. Its bounds are those of `limits`, whatever the bytes hold.
+    /// Decodes a whole table. The result respects `limits`, even if the encoded table is larger.
     ///
     /// # Errors
     /// If the bytes aren't a table.
@@ -317,7 +316,7 @@ impl DedupTable {
 
     /// Makes sure that a client is known since `since_ms` and was used at `at_ms`.
     fn touch(&mut self, client: ClientId, since_ms: u64, at_ms: u64) -> &mut Window {
-        // The clock of the other copy may not have jumped yet.
+        // The update may come from a replica whose clock has not jumped yet.
         if at_ms.saturating_add(JUMP_MS) < self.latest_ms {
             self.jumped_ms = self.latest_ms;
         }
@@ -361,7 +360,7 @@ impl DedupTable {
 }
 
 impl Window {
-    /// Records a request and the client's acknowledgement; returns how many bytes that takes.
+    /// Records a request and the client's acknowledgement. Returns the change in memory usage, in bytes.
     fn note(&mut self, update: &DedupUpdate<'_>) -> isize {
         let freed = self.raise_floor(update.acknowledged_below) as isize;
         if update.request < self.floor {
@@ -425,7 +424,7 @@ impl<'a> DedupUpdate<'a> {
     /// Reads an update from the start of `bytes`; returns how many bytes it took.
     ///
     /// # Errors
-    /// If there is none.
+    /// If `bytes` doesn't start with a complete update.
     pub fn decode(bytes: &'a [u8]) -> Result<(DedupUpdate<'a>, usize), DedupDecodeError> {
         let mut rest = Rest(bytes);
         let update = DedupUpdate {
@@ -562,7 +561,7 @@ mod tests {
         run(&mut primary, ALICE, 0, before_ms, b":5\r\n");
         let sent_before = DedupTable::decode(&encoded(&primary), DedupLimits::default()).unwrap();
         primary.forget_idle(after_ms, 10);
-        // These have the later time already when they hear of the write.
+        // These replicas' clocks have already advanced when they learn of the write.
         let (mut backup, mut learner) = (table(), table());
         wait(&mut backup, before_ms, after_ms);
         run(&mut backup, ALICE, 0, before_ms, b":5\r\n");

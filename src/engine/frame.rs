@@ -1,8 +1,8 @@
-//! Frames: how messages follow each other on a byte stream.
+//! Length-prefixed framing of messages on a byte stream.
 //!
-//! A frame is a length (u32, little-endian) and that many bytes. Each [`Class`] has its own stream
-//! and its own bound. A length beyond the bound ends the stream before anything is allocated, and
-//! a buffer grows with the bytes that arrived, never with the length that was announced.
+//! A frame is a length (u32, little-endian) followed by that many bytes. Each [`Class`] has its own stream and its own
+//! size limit. A length above the limit ends the stream before anything is allocated. Beyond a small reservation,
+//! buffers grow with the bytes received, not with the announced length.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
@@ -184,11 +184,10 @@ impl FrameDecoder {
     }
 }
 
-/// Appends `frames`, each behind its length, as chunks ready to be written. Drains `frames`.
+/// Drains `frames`, prefixes each frame with its length, and appends the result to `chunks`, ready to be written.
 ///
-/// Small neighbours share one chunk, so that a batch costs few writes; a large frame is its own
-/// chunk and isn't copied. A frame must be at most `u32::MAX` bytes; the caller bounds it by
-/// [`Class::frame_bytes_max`].
+/// Consecutive small frames share one chunk, so that a batch needs few writes. A large frame becomes a chunk of its own
+/// and isn't copied. A frame must be at most `u32::MAX` bytes; the caller limits it to [`Class::frame_bytes_max`].
 pub fn encode_frames(frames: &mut Vec<Bytes>, chunks: &mut Vec<Bytes>) {
     let mut coalesced = BytesMut::new();
     for frame in frames.drain(..) {

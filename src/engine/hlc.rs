@@ -1,8 +1,9 @@
 //! The hybrid logical clock that versions values.
 //!
-//! Source: Kulkarni et al., "Logical Physical Clocks and Consistent Snapshots in Globally
-//! Distributed Databases" (2014). One clock per partition: 48 bits of wall milliseconds, 16 bits of
-//! counter. It never goes back: not when the wall clock does, not at a promotion (invariant i).
+//! Each partition has one clock, with 48 bits of wall milliseconds and a 16-bit counter. The clock never goes back,
+//! even if the wall clock does or another replica becomes primary.
+//!
+//! See Kulkarni et al., "Logical Physical Clocks and Consistent Snapshots in Globally Distributed Databases" (2014).
 
 use super::ids::Version;
 
@@ -17,7 +18,7 @@ impl Hlc {
         self.0
     }
 
-    /// Takes a version into account that was assigned elsewhere.
+    /// Advances the clock to at least `version`, which was assigned elsewhere.
     pub fn observe(&mut self, version: Version) {
         self.0 = self.0.max(version);
     }
@@ -29,8 +30,8 @@ impl Hlc {
 }
 
 impl Version {
-    /// The highest valid version: its wall clock is in the year 4199. A later one is corrupt, and a
-    /// clock that took it into account could not advance.
+    /// The highest valid version, whose wall time is in the year 4199. A higher version is corrupt, and observing it
+    /// could leave the clock unable to advance.
     pub const MAX: Version = Version(1 << 62);
 
     /// The wall-clock part, in milliseconds since the Unix epoch.

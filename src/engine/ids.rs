@@ -1,4 +1,5 @@
-//! The identities of ringdove, as types that cannot be confused.
+//! Identifiers and counters, each with its own type so that they can't be mixed up, and the mapping from keys to slots
+//! and partitions.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
@@ -24,7 +25,7 @@ macro_rules! id {
 }
 
 id! {
-    /// One process of ringdove, drawn at random at its start and never used again.
+    /// Identifies one ringdove process. It is chosen at random at startup and never reused.
     ///
     /// Leases, promises and replicas in memory end with the process, so a restarted node is a new member. Its data
     /// directory keeps a [`VoterId`] across processes.
@@ -33,8 +34,9 @@ id! {
 id! {
     /// The identity under which a node takes part in Raft.
     ///
-    /// It is the id of the process that first used it. A data directory keeps it for later processes, as long as the
-    /// directory has everything that was acknowledged under it. Without a directory it ends with the process.
+    /// It equals the node id of the process that first used it. Later processes inherit it from the data directory, as
+    /// long as the directory holds everything that was acknowledged under this id. Without a data directory, the id
+    /// ends with the process.
     VoterId(u64), "{:016x}"
 }
 id! {
@@ -46,12 +48,11 @@ id! {
     Slot(u16), "slot {}"
 }
 id! {
-    /// A partition: a contiguous range of slots with one primary and its backups.
+    /// A partition: a contiguous range of slots, with one primary and further replicas.
     PartitionId(u16), "p{}"
 }
 id! {
-    /// Numbers the terms of a partition's primaries. Grows with every change of primary, and when a handover is
-    /// withdrawn.
+    /// The term of a partition's primary. It increases with every change of primary, and when a handover is cancelled.
     Epoch(u64), "e{}"
 }
 id! {
@@ -63,8 +64,8 @@ id! {
     TableVersion(u64), "t{}"
 }
 id! {
-    /// A set of features, numbered as the version of the protocol between nodes that introduced it. A cluster uses
-    /// only the features of its level: see [`level`](super::level).
+    /// A feature level. Its number is the version of the node-to-node protocol that introduced the features. A cluster
+    /// uses only the features of its level: see [`level`](super::level).
     Level(u16), "{}"
 }
 id! {
@@ -85,14 +86,14 @@ id! {
 pub const SLOT_COUNT: u16 = 16_384;
 /// Maximum number of partitions of a cluster: one per slot.
 pub const PARTITION_COUNT_MAX: u16 = SLOT_COUNT;
-/// Partitions of a cluster, unless another number was given when it formed.
+/// The default number of partitions of a new cluster.
 ///
-/// Few enough that the data that operations use of each partition stays in a processor's cache, and that writes which
-/// are sent together often belong to one partition; enough for fair shares among some thirty nodes.
+/// It is low enough that the hot data of all partitions stays in the CPU cache, and that writes sent together often
+/// share a partition. It is high enough to balance data evenly over about thirty nodes.
 pub const PARTITION_COUNT_DEFAULT: u16 = 256;
 
 impl NodeId {
-    /// The voter id that this process takes if its data directory has none to keep.
+    /// The voter id that this process uses if it doesn't inherit one from its data directory.
     pub fn as_voter(self) -> VoterId {
         VoterId(self.0)
     }
@@ -148,27 +149,27 @@ impl PartitionId {
 }
 
 impl Incarnation {
-    /// The first incarnation of a cluster. The upper 32 bits are the cluster id (29 of them random), the next 16 the
-    /// generation, and the last 16 tell apart generations that different survivors began. Below 2⁶³, so that a signed
-    /// integer holds it in replies, with room for [offshoots](Incarnation::offshoot).
+    /// The first incarnation of a new cluster. The upper 32 bits are the cluster id (29 of them random), and the next
+    /// 16 are the generation. The last 16 distinguish equal generations that different survivors started. The value is
+    /// below 2⁶³, so that it fits a signed integer in replies, and leaves room for [offshoots](Incarnation::offshoot).
     pub fn first(entropy: u64) -> Incarnation {
         Incarnation((entropy >> 1 | 1 << 62) & !(1 << 61) & !0xFFFF_FFFF)
     }
 
-    /// The next generation of the same cluster, begun by `survivor`. Another survivor may begin one at the same time,
-    /// out of reach: the two differ, except in 1 of 65,536 cases.
+    /// The next generation of the same cluster, started by `survivor`. An unreachable survivor may start its own at the
+    /// same time; the two incarnations then differ, except in 1 of 65,536 cases.
     pub fn successor(self, survivor: NodeId) -> Incarnation {
         let by = survivor.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 48;
         Incarnation((((self.0 >> 16) + 1) << 16) | by)
     }
 
-    /// Whether this node has begun the generation, as far as the incarnation shows.
+    /// Whether `node` started this generation, judging by the 16-bit hash of the node id in the incarnation.
     pub fn is_begun_by(self, node: NodeId) -> bool {
         self.0 as u16 == self.successor(node).0 as u16
     }
 
-    /// The incarnation that `survivor` begins because an operator said so: later than those that others have begun meanwhile
-    /// without one.
+    /// The incarnation that `survivor` starts on an operator's command. It skips 64 generations, so that it outranks
+    /// those that other nodes may have started automatically in the meantime.
     pub fn decided_by(self, survivor: NodeId) -> Incarnation {
         const GENERATIONS: u64 = 64;
         Incarnation(self.0 + (GENERATIONS << 16)).successor(survivor)
@@ -179,19 +180,19 @@ impl Incarnation {
         self.0 >> 16 > (former.0 >> 16) + 1
     }
 
-    /// The first incarnation of the cluster that `survivor` begins when most members are lost. Its cluster id differs
-    /// from the old one, in case the lost members are alive after all, and from those that other survivors begin out
-    /// of reach: these clusters never merge.
+    /// The first incarnation of the new cluster that `survivor` starts when a majority of the members is lost. Its
+    /// cluster id differs from the old one, in case the lost members are still alive, and from the ids that unreachable
+    /// survivors choose. These clusters never merge.
     pub fn offshoot(self, survivor: NodeId) -> Incarnation {
         const LINEAGE_MAX: u64 = (1 << 31) - 1;
         let by = self.successor(survivor).0 & 0xFFFF;
-        // Clusters of 0.1.0 may have ids that leave little room. The offshoot must come later all the same.
+        // Clusters formed by 0.1.0 may have ids close to the maximum. The offshoot's id must still be higher.
         let room = (LINEAGE_MAX - (self.0 >> 32)).max(1);
         let lineage = (self.0 >> 32) + 1 + by % room;
         Incarnation(lineage << 32).successor(survivor)
     }
 
-    /// Whether both have the same cluster id. Tables of another cluster are never taken.
+    /// Whether both incarnations have the same cluster id. A node never accepts a table from another cluster.
     pub fn same_lineage(self, other: Incarnation) -> bool {
         self.0 >> 32 == other.0 >> 32
     }
@@ -231,13 +232,13 @@ fn tagged(key: &[u8]) -> &[u8] {
     tag.filter(|tag| !tag.is_empty()).unwrap_or(key)
 }
 
-/// Whether the key contains a `{`. Few keys do, and a look at all bytes is cheaper than a search that may stop early.
+/// Whether the key contains a `{`. Few keys do, so checking all bytes without branching beats a search with early exit.
 #[inline]
 fn has_brace(key: &[u8]) -> bool {
     const ONES: u64 = u64::from_le_bytes([1; 8]);
     let (words, rest) = key.as_chunks::<8>();
     let found = words.iter().fold(0, |found, word| {
-        // This sets the highest bit of each byte that is zero, and of others only above such a byte.
+        // Sets the top bit of each zero byte of `differs`. Other bytes can only be flagged above a real match.
         let differs = u64::from_le_bytes(*word) ^ (ONES * u64::from(b'{'));
         found | (differs.wrapping_sub(ONES) & !differs & (ONES << 7))
     });

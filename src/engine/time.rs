@@ -1,4 +1,4 @@
-//! Time as the engine sees it: an argument, never a call.
+//! Time in the engine. The engine never reads a clock: drivers and the simulator pass the current time as an argument.
 
 pub mod cluster;
 
@@ -19,6 +19,6 @@ impl Now {
     }
 }
 
-/// After this much work, a connection or a link lets others run, in microseconds: about the time of a GET with its system
-/// calls.
+/// How long a connection or a link may run before it yields to others, in microseconds. This is about the time of one
+/// GET with its system calls.
 pub const TURN_US: u64 = 30;

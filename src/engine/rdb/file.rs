@@ -1,8 +1,9 @@
-//! Files of Redis's format (`dump.rdb`), which backups have, too.
+//! Reads and writes RDB files: Redis's `dump.rdb`, and ringdove's backups, which use the same format.
 //!
-//! A file is `REDIS` and a version in four digits, then parts that begin with a code, and a CRC64 of all before it. The
-//! parts are entries, and what applies to those after them: their database, or the next one's expiry. Backups describe
-//! each [named map](NamedMap) in a field that Redis passes over, and keep its entries in a database from 16 on.
+//! A file starts with `REDIS` and a four-digit version, continues with parts that each begin with an opcode, and ends
+//! with a CRC64 of all preceding bytes. A part is either an entry or metadata for the entries that follow, such as
+//! their database or the next entry's expiry. A backup describes each [named map](NamedMap) in an auxiliary field,
+//! which Redis ignores, and stores the map's entries in a database numbered 16 or higher.
 
 use super::reader::{Length, Reader};
 use super::{CHECKSUM, Items, Layout, VERSION, VERSION_MAX, encode_value, push_len, push_string, types};
@@ -15,7 +16,7 @@ use std::io::{self, Read, Write};
 use thiserror::Error;
 
 const MAGIC: &[u8] = b"REDIS";
-/// The codes of parts that are no entries. Those begin with the type of their value.
+/// The opcodes of parts other than entries. An entry begins with the type byte of its value instead.
 mod codes {
     pub const SLOTS: u8 = 244;
     pub const FUNCTIONS: u8 = 245;
@@ -29,24 +30,25 @@ mod codes {
     pub const DATABASE: u8 = 254;
     pub const END: u8 = 255;
 }
-/// The code of a record of RD.BACKUP that has only a key: its value is a large collection, which RD.PIECE reads.
+/// Marks a record in the reply of RD.BACKUP that contains only a key. The key's value is a large collection, which must
+/// be fetched with RD.PIECE.
 pub const LARGE: u8 = codes::END;
-/// The field with a named map.
+/// The name of the auxiliary field that describes a named map.
 const MAP_FIELD: &[u8] = b"ringdove-map";
-/// Memory is allocated in steps of this size: a file may promise more than it has.
+/// Memory is allocated in steps of this size, because a length in a damaged file may exceed the file's size.
 const STEP_BYTES: u64 = 1 << 20;
 
-/// A map with a name, and the number of the database that has its entries in a file.
+/// A named map, and the database that holds its entries in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NamedMap {
-    /// The number.
+    /// The database number in the file.
     pub database: u16,
     /// The map.
     pub definition: MapDefinition,
 }
 
 impl NamedMap {
-    /// The map with this id.
+    /// Looks up the map `id` in `maps` and assigns its database number.
     pub fn new(id: MapId, maps: &[MapDefinition]) -> NamedMap {
         let definition = usize::from(id.0).checked_sub(1).and_then(|index| maps.get(index)).cloned();
         let unknown = || MapDefinition { name: format!("map {}", id.0), defaults: MapDefaults::default() };
@@ -74,7 +76,7 @@ impl NamedMap {
     }
 }
 
-/// The map that has the entries of a database in a file.
+/// The map that corresponds to a database number in a file.
 pub fn map_of(database: u16) -> MapId {
     match database.checked_sub(DATABASES) {
         None => MapId::of_database(database),
@@ -107,9 +109,10 @@ fn begin_entry(entry: &EntryView<'_>, number: u8, out: &mut Vec<u8>) {
     push_string(entry.key, out);
 }
 
-/// Appends a part of an entry that is a collection: about `bytes_max` from a position on, at the beginning with all that
-/// comes before the elements. Returns the position of the next part, 0 at the end, or `None` if it is no collection. All
-/// parts need the same version of the entry, and the same time.
+/// Appends one chunk of a collection's entry: about `bytes_max` bytes of elements, starting at position `from`. The
+/// first chunk also contains the entry's header. Returns the position of the next chunk, 0 after the last chunk, or
+/// `None` if the entry is not a collection. All chunks must be taken from the same version of the entry, with the same
+/// `now_ms`.
 pub fn push_piece(
     entry: &EntryView<'_>,
     from: usize,
@@ -136,20 +139,20 @@ pub fn push_piece(
     Some(0)
 }
 
-/// Writes a file.
+/// Writes an RDB file.
 pub struct FileWriter<W> {
     out: W,
     checksum: Digest<'static, u64, Table<16>>,
     database: Option<u16>,
-    /// The bytes so far.
+    /// The number of bytes written so far.
     pub bytes: u64,
 }
 
 impl<W: Write> FileWriter<W> {
-    /// Begins a file, with fields that describe it.
+    /// Writes the file header, with `fields` as auxiliary fields.
     ///
     /// # Errors
-    /// Those of `out`, as all functions.
+    /// If writing to `out` fails. The same applies to the other methods.
     pub fn new(out: W, fields: &[(&str, &str)]) -> io::Result<FileWriter<W>> {
         let mut writer = FileWriter { out, checksum: CHECKSUM.digest(), database: None, bytes: 0 };
         let mut head = MAGIC.to_vec();
@@ -192,36 +195,36 @@ impl<W: Write> FileWriter<W> {
     }
 }
 
-/// Why a file can't be read.
+/// An error from reading an RDB file.
 #[derive(Debug, Error)]
 pub enum FileError {
-    /// It can't be read at all.
+    /// An I/O error.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// It is something else.
+    /// The file doesn't start with an RDB header.
     #[error("it is neither a backup nor a dump.rdb of Redis (if it is compressed, decompress it first)")]
     Foreign,
-    /// It was written by a later program.
+    /// The file's format version is too new.
     #[error("it has version {0} of Redis's format; versions up to {VERSION_MAX} can be read")]
     TooNew(u32),
-    /// Its end is missing.
+    /// The file ends prematurely.
     #[error("its end is missing: it has only {0} bytes")]
     Truncated(u64),
-    /// It doesn't follow the format.
+    /// The file is malformed at this byte offset.
     #[error("it is damaged at byte {0}")]
     Damaged(u64),
-    /// Its bytes have changed.
+    /// The checksum doesn't match the contents.
     #[error("it is damaged: its checksum is wrong")]
     Checksum,
-    /// A value of a later version of Redis.
+    /// A value has an unknown type, presumably from a later version of Redis.
     #[error("at byte {at} there is a value of type {number}, which only a later version of Redis has")]
     Type {
-        /// Where it is.
+        /// The byte offset of the entry.
         at: u64,
-        /// Its type.
+        /// The type byte.
         number: u8,
     },
-    /// Something follows.
+    /// More data follows the end of the RDB contents.
     #[error("more follows after its end, as in an append-only file: have Redis write a dump.rdb with SAVE")]
     Trailing,
 }
@@ -246,11 +249,11 @@ pub enum Part {
     Entry(Entry),
     /// A named map, whose entries follow.
     Map(NamedMap),
-    /// Something that ringdove doesn't have.
+    /// Data that ringdove doesn't support, such as a stream. The text describes what was skipped.
     Other(&'static str),
 }
 
-/// Reads a file.
+/// Reads an RDB file part by part.
 pub struct FileReader<R> {
     input: R,
     checksum: Digest<'static, u64, Table<16>>,
@@ -263,7 +266,7 @@ pub struct FileReader<R> {
 }
 
 impl<R: Read> FileReader<R> {
-    /// Begins to read a file.
+    /// Reads and checks the file header.
     ///
     /// # Errors
     /// See [`FileError`].
@@ -333,12 +336,12 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// Checks what is behind the last part.
+    /// Verifies the checksum, and that nothing follows it.
     fn end(&mut self) -> Result<(), FileError> {
         if self.version >= 5 {
             let expected = self.checksum.clone().finalize();
             let checksum = u64::from_le_bytes(self.array()?);
-            // 0: Redis was told to do without.
+            // Redis writes 0 if checksums are disabled.
             if checksum != 0 && checksum != expected {
                 return Err(FileError::Checksum);
             }
@@ -350,7 +353,7 @@ impl<R: Read> FileReader<R> {
         }
     }
 
-    /// Appends the next bytes to those of the part.
+    /// Reads the next `len` bytes and appends them to `part`.
     fn take(&mut self, mut len: u64) -> Result<(), FileError> {
         while len > 0 {
             let (from, step) = (self.part.len(), len.min(STEP_BYTES));
@@ -401,7 +404,7 @@ impl<R: Read> FileReader<R> {
         (0..count).try_for_each(|_| self.count().map(drop))
     }
 
-    /// A string, in any encoding.
+    /// Reads a string in any encoding into `part`, without decoding it.
     fn string(&mut self) -> Result<(), FileError> {
         let len = match self.length()? {
             Length::Plain(len) => len as u64,
@@ -420,7 +423,7 @@ impl<R: Read> FileReader<R> {
         (0..count).try_for_each(|_| self.string())
     }
 
-    /// A string, decoded.
+    /// Reads and decodes a string.
     fn text(&mut self) -> Result<Vec<u8>, FileError> {
         let from = self.part.len();
         self.string()?;
@@ -428,7 +431,8 @@ impl<R: Read> FileReader<R> {
         text.map(Into::into).map_err(|_| FileError::Damaged(self.at))
     }
 
-    /// A value of a type. Returns what it is if ringdove has no such type.
+    /// Reads a value with the type byte `number` into `part`. If ringdove doesn't support the type, returns its
+    /// description.
     fn value(&mut self, number: u8, at: u64) -> Result<Option<&'static str>, FileError> {
         const MODULE: u8 = 7;
         const STREAM: u8 = 15;
@@ -452,7 +456,7 @@ impl<R: Read> FileReader<R> {
                 for _ in 0..self.count()? {
                     self.string()?;
                     let len = self.byte()?;
-                    // Longer ones are infinite or not a number.
+                    // The lengths 253 to 255 stand for NaN and the infinities, and no text follows them.
                     self.take(if len < 253 { len.into() } else { 0 })?;
                 }
             }
@@ -492,7 +496,7 @@ impl<R: Read> FileReader<R> {
         Ok(None)
     }
 
-    /// What a module has written: its id, then values that begin with their kind.
+    /// Skips the data of a Redis module: its id, then a series of values that each begin with a type tag.
     fn module(&mut self) -> Result<(), FileError> {
         self.counts(1)?;
         loop {
@@ -504,12 +508,12 @@ impl<R: Read> FileReader<R> {
                 5 => self.string()?,
                 _ => return Err(FileError::Damaged(self.at)),
             }
-            // Nobody needs it.
+            // The data is skipped, so don't accumulate it.
             self.part.clear();
         }
     }
 
-    /// A stream: its entries, and its groups with their consumers.
+    /// Skips a stream: its entries, and its consumer groups with their consumers.
     fn stream(&mut self, since_7: bool, since_7_2: bool) -> Result<(), FileError> {
         const ID_BYTES: u64 = 16;
         let nodes = self.count()?;

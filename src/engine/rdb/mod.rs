@@ -1,9 +1,11 @@
-//! Values in Redis's own format, as DUMP and RESTORE exchange them.
+//! Redis's RDB serialization format. This module encodes and decodes single values for DUMP and RESTORE; the `file`
+//! submodule reads and writes whole files.
 //!
-//! A dump is a type byte, the value, the version of the format (2 bytes) and a CRC64 of all before it (8 bytes), both
-//! little-endian. There are many types: Redis writes small collections in the encodings in which it keeps them, and
-//! these have changed. [`decode`] reads those of Redis 2.8 to 8.8. [`encode`] writes plain types, which Redis 4.0 and
-//! later read; hashes with fields that expire need Redis 7.4.
+//! A dump consists of a type byte, the value, the format version (2 bytes) and a CRC64 of all preceding bytes (8
+//! bytes). The version and the checksum are little-endian. There are many type bytes, because Redis dumps small
+//! collections in their in-memory encodings, which have changed between releases. [`decode`] reads the types of Redis
+//! 2.8 to 8.8. [`encode`] writes only plain types, which Redis 4.0 and later can read, except that hashes with expiring
+//! fields need Redis 7.4.
 
 pub mod file;
 #[cfg(test)]
@@ -21,18 +23,18 @@ use crc::{CRC_64_REDIS, Crc, Table};
 use reader::Reader;
 use thiserror::Error;
 
-/// The version that is written: that of Redis 4.0, the first one with all of the plain types.
+/// The format version that is written. It is that of Redis 4.0, the first release with all of the plain types.
 const VERSION: u16 = 8;
-/// The version of hashes with fields that expire: that of Redis 7.4.
+/// The format version that is written for hashes with expiring fields (Redis 7.4).
 const EXPIRING_VERSION: u16 = 12;
-/// The latest version that is read: that of Redis 8.8.
+/// The newest format version that can be read (Redis 8.8).
 const VERSION_MAX: u16 = 14;
-/// The version and the checksum.
+/// The size of the footer, which holds the version and the checksum.
 #[cfg(test)]
 const FOOTER_BYTES: usize = 2 + 8;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-/// The type bytes. Those without an encoding in their name are plain, and the ones that are written.
+/// RDB type bytes. Only plain types are written; their names don't mention an encoding such as `ZIPLIST`.
 mod types {
     pub const STRING: u8 = 0;
     pub const LIST: u8 = 1;
@@ -55,13 +57,13 @@ mod types {
     pub const HASH_EXPIRING_LISTPACK: u8 = 25;
 }
 
-/// Why bytes are no dump.
+/// An error from decoding a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum DumpError {
-    /// They have changed, or are of a later version of Redis.
+    /// The footer is missing, the checksum is wrong, or the format version is too new.
     #[error("DUMP payload version or checksum are wrong")]
     Footer,
-    /// They don't follow the format, or contain something else than a value.
+    /// The payload is malformed, has an unsupported type, or exceeds the size limit.
     #[error("Bad data format")]
     Format,
 }
@@ -69,21 +71,21 @@ pub enum DumpError {
 /// A decoded value.
 #[derive(Debug)]
 pub struct Dumped {
-    /// A string, or a collection.
+    /// The kind of the value: a string or a collection.
     pub kind: EntryKind,
-    /// The string; or the items of a list, the members of a set, the fields of a hash, each before its value, or the
-    /// members of a sorted set, each before its [`Score`].
+    /// The contents, as a flat sequence. A string has one item, and a list or a set has one per element. A hash
+    /// alternates fields and values, and a sorted set alternates members and their [`Score`].
     pub items: Items,
 }
 
-/// Strings, end to end.
+/// A sequence of byte strings, stored in one buffer.
 #[derive(Debug)]
 pub struct Items {
     text: Vec<u8>,
     ends: Vec<usize>,
-    /// Those of the fields of a hash, absolute in wall milliseconds, 0 for never. Empty if none expires.
+    /// The absolute expiry of each hash field, in wall milliseconds; 0 is never. Empty if no field expires.
     expiries: Vec<u64>,
-    /// Bytes that may still be allocated.
+    /// The remaining allocation budget, in bytes.
     bytes_left: usize,
 }
 
@@ -92,17 +94,17 @@ impl Items {
         Items { text: Vec::new(), ends: Vec::new(), expiries: Vec::new(), bytes_left: bytes_max }
     }
 
-    /// How many there are.
+    /// The number of items.
     pub fn len(&self) -> usize {
         self.ends.len()
     }
 
-    /// Whether there is none.
+    /// Whether there are no items.
     pub fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
-    /// All in their order.
+    /// Iterates over the items in order.
     pub fn iter(&self) -> impl Iterator<Item = &[u8]> {
         let starts = std::iter::once(0).chain(self.ends.iter().copied());
         starts.zip(&self.ends).map(|(start, &end)| &self.text[start..end])
@@ -121,7 +123,7 @@ impl Items {
         if expire_at_ms > EXPIRY_MS_MAX { Err(DumpError::Format) } else { Ok(()) }
     }
 
-    /// Takes bytes that are about to be allocated from those that may be.
+    /// Charges an upcoming allocation to the budget. Fails if the budget is exhausted.
     fn spend(&mut self, bytes: usize) -> Result<(), DumpError> {
         self.bytes_left = self.bytes_left.checked_sub(bytes).ok_or(DumpError::Format)?;
         Ok(())
@@ -145,7 +147,7 @@ impl Items {
         self.push(Score::of(number).as_bytes())
     }
 
-    /// Whether two of those at even positions (or any two, if `step` is 1) are equal.
+    /// Whether any two names are equal. The names are every item if `step` is 1, and every other item if it is 2.
     fn has_duplicates(&self, step: usize) -> bool {
         let mut names: Vec<&[u8]> = self.iter().step_by(step).collect();
         names.sort_unstable();
@@ -153,7 +155,7 @@ impl Items {
     }
 }
 
-/// Reads a dump. Allocates some times `bytes_max` at most.
+/// Decodes a dump. Allocates at most a small multiple of `bytes_max`.
 ///
 /// # Errors
 /// See [`DumpError`].
@@ -174,14 +176,15 @@ pub fn decode(dump: &[u8], bytes_max: usize) -> Result<Dumped, DumpError> {
     if is_sound { Ok(dumped) } else { Err(DumpError::Format) }
 }
 
-/// Appends the dump of a value at a time in wall milliseconds. Returns false if Redis has no such type.
+/// Appends the dump of a value, without the elements that have expired at the wall time `now_ms`. Returns false if
+/// Redis has no such type.
 pub fn encode(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> bool {
     let start = out.len();
     let version = encode_value(value, now_ms, out);
     version.map(|version| push_footer(start, version, out)).is_some()
 }
 
-/// Appends a type byte and a value, and returns the version that they need.
+/// Appends the type byte and the value, and returns the format version needed to read them.
 fn encode_value(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> Option<u16> {
     if let Some(string) = value.as_string() {
         out.push(types::STRING);
@@ -200,10 +203,10 @@ fn encode_value(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> Option<u16
 
 /// How a collection is written.
 struct Layout {
-    /// The type.
+    /// The RDB type byte.
     number: u8,
     element: fn(&Element<'_>, &mut Vec<u8>),
-    /// No field of a hash expires before, in wall milliseconds; 0 if none expires.
+    /// The base for the expiries of hash fields, in wall milliseconds. No field expires earlier. 0 if no field expires.
     first_ms: u64,
 }
 
@@ -228,7 +231,7 @@ impl Layout {
         Some(Layout { number, element, first_ms })
     }
 
-    /// Appends what is between the type and the elements.
+    /// Appends the header that follows the type byte: the base of the expiries, if any, and the number of elements.
     fn begin(&self, len: usize, out: &mut Vec<u8>) {
         if self.first_ms != 0 {
             out.extend_from_slice(&self.first_ms.to_le_bytes());
@@ -238,14 +241,14 @@ impl Layout {
 
     fn push(&self, element: &Element<'_>, out: &mut Vec<u8>) {
         if self.first_ms != 0 {
-            // Counted from the first one on. 0 is never.
+            // The expiry is written as its offset from `first_ms`, plus one; 0 means never.
             push_len((element.expire_at_ms + 1).saturating_sub(self.first_ms) as usize, out);
         }
         (self.element)(element, out);
     }
 }
 
-/// A type byte and a value, with the footer that fits them.
+/// Turns a type byte and a value into a dump, by appending the version and the checksum.
 pub fn seal(value: &[u8]) -> Vec<u8> {
     let mut dump = value.to_vec();
     push_footer(0, VERSION, &mut dump);

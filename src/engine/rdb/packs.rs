@@ -1,4 +1,4 @@
-//! The encodings in which Redis keeps small collections, each in one string.
+//! Decoders for the compact encodings in which Redis stores a small collection as a single string.
 
 use super::reader::Reader;
 use super::{DumpError, Items};
@@ -7,13 +7,13 @@ use crate::engine::command::parse_integer;
 /// An encoding.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Pack {
-    /// Of lists, hashes and sorted sets until 7.0, and a piece of a list: a *ziplist*.
+    /// A *ziplist*, used before Redis 7.0 for lists, quicklist nodes, hashes and sorted sets.
     Zip,
-    /// Its successor, the *listpack*.
+    /// A *listpack*, the successor of the ziplist.
     List,
-    /// Of hashes until 2.6: a *zipmap*.
+    /// A *zipmap*, used for hashes before Redis 2.6.
     Map,
-    /// Of sets of integers: an *intset*.
+    /// An *intset*, used for sets of integers.
     Integers,
 }
 
@@ -24,7 +24,8 @@ impl Pack {
         let mut reader = Reader::new(bytes);
         match self {
             Pack::Zip => {
-                // Its length, the place of the last item, and the number of items, which may be unknown.
+                // The header holds the total length, the offset of the last item, and the number of items, which may be
+                // unknown.
                 if u32::from_le_bytes(reader.array()?) as usize != bytes.len() {
                     return Err(DumpError::Format);
                 }
@@ -76,7 +77,7 @@ fn int24([low, middle, high]: [u8; 3]) -> i64 {
     i64::from(i32::from_le_bytes([0, low, middle, high]) >> 8)
 }
 
-/// The length of the item before it, then its own encoding.
+/// Reads a ziplist entry: the length of the previous entry, then the encoding and the data.
 fn zip_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
     if reader.byte()? == 0xfe {
         reader.array::<4>()?;
@@ -101,7 +102,7 @@ fn zip_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError>
     items.push(reader.take(len)?)
 }
 
-/// An encoding, then the length of both, to read backwards.
+/// Reads a listpack entry: the encoding, the data, and their combined length, which Redis uses to iterate backwards.
 fn list_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
     let first = reader.byte()?;
     let low = usize::from(first);
@@ -112,7 +113,7 @@ fn list_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError
         _ => {
             let (len, number) = match first {
                 0..0x80 => (1, i64::from(first)),
-                // 13 bits with a sign.
+                // A signed 13-bit integer.
                 0xc0..0xe0 => {
                     let bits = u16::from_be_bytes([first & 0x1f, reader.byte()?]);
                     (2, i64::from((bits << 3) as i16 >> 3))
@@ -131,7 +132,7 @@ fn list_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError
     skip_len(reader, head_len + len)
 }
 
-/// Skips the length of an item of `len` bytes. It has 7 bits in each byte.
+/// Skips the trailing length of a listpack entry of `len` bytes. The length is stored with 7 bits per byte.
 fn skip_len(reader: &mut Reader<'_>, len: usize) -> Result<(), DumpError> {
     let bytes = match len {
         0..=127 => 1,
@@ -157,7 +158,7 @@ pub(super) fn parse_number(text: &[u8]) -> Result<f64, DumpError> {
     text.and_then(|text| text.parse().ok()).ok_or(DumpError::Format)
 }
 
-/// The fields of a hash, from items of which each third is the expiry of the two before it.
+/// Converts items that are triples of name, value and expiry into hash fields.
 pub(super) fn expiring(items: &Items) -> Result<Items, DumpError> {
     let (mut fields, mut rest) = (Items::new(items.bytes_left), items.iter());
     while let Some(name) = rest.next() {
@@ -168,7 +169,7 @@ pub(super) fn expiring(items: &Items) -> Result<Items, DumpError> {
     Ok(fields)
 }
 
-/// Replaces each second item, a number, by the score.
+/// Converts items that are pairs of member and score text into pairs of member and encoded score.
 pub(super) fn scored(items: &Items) -> Result<Items, DumpError> {
     let mut scored = Items::new(items.bytes_left);
     for (at, item) in items.iter().enumerate() {

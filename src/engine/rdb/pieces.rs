@@ -1,18 +1,20 @@
-//! The commands that create a collection piece by piece, so that none of them holds up others.
+//! Converts a decoded collection into a series of small write commands, so that restoring a large collection doesn't
+//! stall other clients.
 
 use super::Dumped;
 use crate::engine::store::EntryKind;
 use crate::engine::store::value::sorted_set::Score;
 use std::borrow::Cow;
 
-/// A command takes elements until they have so many bytes.
+/// Elements are added to a command until they total this many bytes.
 const PIECE_BYTES: usize = 32 << 10;
 
 /// The arguments of a command, its name included.
 pub type Command<'a> = Vec<Cow<'a, [u8]>>;
 
 impl Dumped {
-    /// The commands that make an absent key this collection. Those that let fields expire follow their fields.
+    /// The commands that create this collection at `key`, which must not exist. The `HPEXPIREAT` for an expiring field
+    /// follows the `HSET` that creates the field.
     pub fn commands<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = Command<'a>> {
         let (mut items, mut field) = (self.items.iter(), 0);
         let name: &[u8] = match self.kind {

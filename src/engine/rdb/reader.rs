@@ -1,4 +1,5 @@
-//! The plain parts of the format: lengths, strings and collections of strings.
+//! Decodes an RDB value from a byte slice: lengths, strings and collections. The compact encodings of small collections
+//! are in `packs.rs`.
 
 use super::packs::{self, Pack};
 use super::{DumpError, Dumped, Items, types};
@@ -11,7 +12,7 @@ pub(super) enum Length {
     Special(u8),
 }
 
-/// The bytes that are left.
+/// A cursor over the bytes that are not yet decoded.
 pub(super) struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -40,7 +41,7 @@ impl<'a> Reader<'a> {
         self.array().map(|[byte]| byte)
     }
 
-    /// The first byte that is left.
+    /// Returns the next byte without consuming it.
     pub fn peek(&self) -> Result<u8, DumpError> {
         self.0.first().copied().ok_or(DumpError::Format)
     }
@@ -58,7 +59,7 @@ impl<'a> Reader<'a> {
         usize::try_from(length).map(Length::Plain).map_err(|_| DumpError::Format)
     }
 
-    /// The number of something that follows. There may be fewer.
+    /// Reads a count. It is untrusted: the input may hold fewer items than it announces.
     fn count(&mut self) -> Result<usize, DumpError> {
         match self.length()? {
             Length::Plain(count) => Ok(count),
@@ -83,7 +84,7 @@ impl<'a> Reader<'a> {
         Ok(Cow::Owned(number.to_string().into_bytes()))
     }
 
-    /// A score as text, after its length.
+    /// Reads a score that is stored as length-prefixed text.
     fn text_score(&mut self) -> Result<f64, DumpError> {
         match self.byte()? {
             253 => Err(DumpError::Format),
@@ -115,7 +116,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The fields of a hash, each after its expiry. They are counted from the first one on; 0 is never.
+    /// Reads the fields of a hash, each preceded by its expiry. An expiry is stored as its offset from the earliest
+    /// one, plus one; 0 means never.
     fn expiring_fields(&mut self, items: &mut Items) -> Result<(), DumpError> {
         let first_ms = u64::from_le_bytes(self.array()?);
         for _ in 0..self.count()? {
@@ -129,7 +131,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// A list in pieces. If they are `tagged`, some are single items.
+    /// Reads the nodes of a quicklist. If `tagged`, each node starts with a tag that says whether it is a single item
+    /// or a listpack. Otherwise all nodes are ziplists.
     fn pieces(&mut self, items: &mut Items, tagged: bool) -> Result<(), DumpError> {
         for _ in 0..self.count()? {
             let tag = if tagged { self.count()? } else { 2 };
@@ -149,7 +152,7 @@ impl<'a> Reader<'a> {
         pack.read(&bytes, items)
     }
 
-    /// Reads a value and its type. It must be all that is left.
+    /// Reads a type byte and a value, which must consume the whole input.
     pub fn value(mut self, mut items: Items) -> Result<Dumped, DumpError> {
         use EntryKind::{Hash, List, Set, SortedSet, String};
         let (number, all) = (self.byte()?, &mut items);
@@ -179,7 +182,7 @@ impl<'a> Reader<'a> {
             types::HASH_ZIPMAP => self.pack(Pack::Map, all)?,
             types::HASH_EXPIRING => self.expiring_fields(all)?,
             types::HASH_EXPIRING_LISTPACK => {
-                // The first expiry, which is among the others.
+                // Skip the earliest expiry, because the listpack has the expiry of every field.
                 self.array::<8>()?;
                 self.pack(Pack::List, all)?;
                 items = packs::expiring(&items)?;
@@ -204,8 +207,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Decompresses LZF: runs of up to 32 bytes as they are, and references to up to 264 of the last 8,192 bytes. `None`
-/// unless the result has this length.
+/// Decompresses LZF, which consists of literal runs of up to 32 bytes and back-references that copy up to 264 of the
+/// last 8,192 bytes. Returns `None` unless the result has exactly `len` bytes.
 fn decompress(packed: &[u8], len: usize) -> Option<Vec<u8>> {
     const REFERENCE_BYTES_MAX: usize = 264;
     if len > packed.len().saturating_mul(REFERENCE_BYTES_MAX) {
@@ -227,7 +230,7 @@ fn decompress(packed: &[u8], len: usize) -> Option<Vec<u8>> {
             }
             match back >= count {
                 true => out.extend_from_within(from..from + count),
-                // It reaches into the bytes that it makes.
+                // The source overlaps the bytes being written, so copy one byte at a time.
                 false => (from..from + count).for_each(|at| out.push(out[at])),
             }
         }

@@ -1,4 +1,5 @@
-//! Cutting a read buffer into commands.
+//! Parses RESP commands from a connection's read buffer. `Decoder::decode_common` is the fast path for short, complete
+//! commands; `Decoder::decode` handles all commands, including those that arrive over several reads.
 
 use super::excess::{self, Excess, Limit, Rest};
 use super::inline;
@@ -22,7 +23,8 @@ const UNTRUSTED_BULK_BYTES_MAX: i64 = 16_384;
 
 const STRANGER: Limit = Limit::Stranger(UNTRUSTED_ARGS_MAX as usize, UNTRUSTED_BULK_BYTES_MAX as usize);
 
-/// Arguments from this length on may be received, and values sent, separately from the rest, without copies.
+/// The minimum length of a long value. A long argument can be received, and a long reply value sent, outside the
+/// connection's buffer, which avoids copying it.
 pub const LONG_BYTES_MIN: usize = 256 << 10;
 
 /// The limits of commands. Lengths are checked against these before any memory is reserved.
@@ -32,7 +34,7 @@ pub struct DecoderLimits {
     pub args_max: usize,
     /// The longest argument, in bytes.
     pub bulk_bytes_max: usize,
-    /// The longest command in all, in bytes as sent.
+    /// The maximum size of a whole command, in bytes as sent.
     pub command_bytes_max: usize,
 }
 
@@ -46,23 +48,23 @@ impl Default for DecoderLimits {
 /// Whether the client has authenticated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// It may use the whole of [`DecoderLimits`].
+    /// The client is authenticated, so only [`DecoderLimits`] applies.
     Authenticated,
-    /// It may send just enough to authenticate.
+    /// The client is not authenticated yet, and may only send commands just large enough to authenticate.
     Stranger,
 }
 
-/// A breach of the protocol. The connection gets the text as an error and is closed.
+/// A protocol violation. The client receives the text as an error, and the connection is closed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ProtocolError {
-    /// A line beyond 64 KiB that is no array.
+    /// An inline command is longer than 64 KiB.
     #[error("Protocol error: too big inline request")]
     InlineTooBig,
     /// An inline command whose quotes do not match.
     #[error("Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// An HTTP request. Its lines, and those of its body, would be taken for commands, and any web page can make a
-    /// browser send one.
+    /// An HTTP request. It is rejected because any web page can make a browser send one, and the lines of its headers
+    /// and body would otherwise run as commands.
     #[error("Protocol error: this is not an HTTP server")]
     Http,
     /// The line with the argument count does not end.
@@ -71,10 +73,10 @@ pub enum ProtocolError {
     /// The line with an argument's length does not end.
     #[error("Protocol error: too big bulk count string")]
     LengthLineTooBig,
-    /// The argument count is no number, or beyond the limit.
+    /// The argument count is not a number, or exceeds the limit.
     #[error("Protocol error: invalid multibulk length")]
     InvalidCount,
-    /// An argument's length is no number, negative, or beyond the limit.
+    /// An argument's length is not a number, is negative, or exceeds the limit.
     #[error("Protocol error: invalid bulk length")]
     InvalidLength,
     /// Too many arguments for a connection that has not authenticated.
@@ -83,7 +85,7 @@ pub enum ProtocolError {
     /// Too long an argument for a connection that has not authenticated.
     #[error("Protocol error: unauthenticated bulk length")]
     StrangerLength,
-    /// Something else than `$` where an argument should start.
+    /// An argument starts with a byte other than `$`.
     #[error("Protocol error: expected '$', got '{}'", char::from(*.0))]
     ExpectedBulk(u8),
     /// The command as a whole is beyond the limit.
@@ -92,7 +94,7 @@ pub enum ProtocolError {
 }
 
 impl ProtocolError {
-    /// Another byte than `$` where an argument should start.
+    /// The error for an argument that starts with `byte` instead of `$`.
     pub(super) fn expected_bulk(byte: u8) -> ProtocolError {
         ProtocolError::ExpectedBulk(printable(byte))
     }
@@ -108,7 +110,7 @@ pub enum Decoded {
     },
     /// The buffer ends before the command does.
     Incomplete {
-        /// How many more bytes the command has at least, 1 or more: reserve them before the next read.
+        /// The minimum number of bytes still missing, at least 1. Reserve this much before the next read.
         needed: usize,
     },
 }
@@ -123,14 +125,15 @@ struct Span {
 /// The start of a [`Span`] that stands for a long value; its end is the index of that value in `Decoder::long`.
 const IS_LONG: usize = usize::MAX;
 
-/// The start of a common command: its number of arguments, and its name. In a pipeline most commands start like the
-/// one before, which a single comparison detects.
+/// The cached start of the previous command on the fast path: its argument count and its name. Most commands in a
+/// pipeline start like their predecessor, and one comparison then replaces parsing these fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Front<'a> {
-    /// The first bytes as a number, and the bits of it that count. No input is equal to it before `Front::learn`.
+    /// `word` holds the first 16 bytes as an integer, and `mask` selects those that belong to the front. No input
+    /// matches until `Front::learn` has been called.
     word: u128,
     mask: u128,
-    /// The bytes after those, of a long name.
+    /// The bytes of the front beyond the first 16, if the name is long.
     tail: &'a [u8],
     end: usize,
     count: usize,
@@ -139,7 +142,7 @@ pub struct Front<'a> {
 }
 
 impl<'a> Front<'a> {
-    /// Of no command: no input starts like it.
+    /// A front that matches no input.
     pub const fn none() -> Front<'a> {
         Front { word: 1, mask: 0, tail: &[], end: 0, count: 0, name: &[], is_same: false }
     }
@@ -163,7 +166,7 @@ impl<'a> Front<'a> {
         })
     }
 
-    /// Whether the command before had the same front: the same name, in the same case, and as many arguments.
+    /// Whether the previous command had the same front: the same name, in the same case, and the same argument count.
     #[inline(always)]
     pub fn is_same(&self) -> bool {
         self.is_same
@@ -197,9 +200,9 @@ pub struct Decoder {
     spans: SmallVec<[Span; 8]>,
     /// Arguments that were received separately.
     long: Vec<LongValue>,
-    /// Bytes of those.
+    /// The total size of the values in `long`, in bytes.
     long_bytes: usize,
-    /// Arguments of an inline command, unquoted, end to end.
+    /// The concatenated arguments of an inline command, with quotes removed.
     unquoted: Vec<u8>,
     is_inline: bool,
     /// The result of the next [`Decoder::take_excess`].
@@ -337,8 +340,8 @@ impl Decoder {
         error
     }
 
-    /// If the last [`Decoder::decode`] failed only because of a limit: how many bytes of the buffer to drop, and the
-    /// [`Excess`] that skips the rest of the command. The decoder is at the start of the next one.
+    /// If the last [`Decoder::decode`] failed only because of a limit, returns the number of bytes to drop from the
+    /// buffer, and an [`Excess`] that skips the rest of the command. The decoder is then ready for the next command.
     pub fn take_excess(&mut self) -> Option<(usize, Excess)> {
         self.excess.take().map(|excess| *excess)
     }
@@ -363,7 +366,8 @@ impl Decoder {
         }
     }
 
-    /// Takes the argument that [`Decoder::awaits_long`] announced. The buffer continues with its line end.
+    /// Supplies the argument that [`Decoder::awaits_long`] announced. The buffer must continue with the argument's
+    /// trailing CRLF.
     pub fn put_long(&mut self, value: LongValue) {
         debug_assert_eq!(self.awaits_long().map(|(_, length)| length), Some(value.bytes().len()));
         self.spans.push(Span { start: IS_LONG, end: self.long.len() });
@@ -377,8 +381,9 @@ impl Decoder {
         &self.long
     }
 
-    /// Discards the decoded state, to start again at the front of a command. A complete command with long
-    /// values is returned once more instead, because these are in no buffer.
+    /// Discards the decoded state, so that the current command is decoded again from its start. A complete command with
+    /// long values can't be parsed again, because these values aren't in the buffer; the next `decode` returns it from
+    /// the saved state instead.
     pub fn rewind(&mut self) {
         self.excess = None;
         self.stage = if self.long.is_empty() { Stage::Start } else { Stage::Length };
@@ -391,11 +396,11 @@ impl Decoder {
         self.stage = Stage::Start;
     }
 
-    /// Decodes the command at the front of `buffer` in one step if it is a common one: complete, and with at most
-    /// [`COMMON_ARGS_MAX`] arguments. Appends these to `args`, and returns how many bytes the command takes. After
-    /// `None`, call [`Decoder::decode`]: the command may be valid (`args` may just be full).
+    /// The fast path. Decodes the command at the front of `buffer` in one step if it is complete and has at most
+    /// [`COMMON_ARGS_MAX`] arguments. Appends the arguments to `args`, and returns the command's length in bytes. On
+    /// `None`, fall back to [`Decoder::decode`]: the command may still be valid, for example if `args` is full.
     ///
-    /// `front` is that of the previous command, and becomes this one's.
+    /// `front` describes the previous command, and is updated to describe this one.
     #[inline(always)]
     pub fn decode_common<'a, const N: usize>(
         &mut self,
@@ -435,7 +440,7 @@ impl Decoder {
         Some(position)
     }
 
-    /// The front of a common command.
+    /// Parses the argument count and the name of a command for the fast path.
     fn front<'a>(&self, buffer: &'a [u8]) -> Option<Front<'a>> {
         let (count, after) = short_length(buffer.strip_prefix(b"*")?)?;
         if count > COMMON_ARGS_MAX.min(self.limits.args_max) {
@@ -501,8 +506,8 @@ pub(super) fn length_at(
     Ok(Some((parse_length(line).ok_or(invalid)?, next)))
 }
 
-/// The length in the line at the front, if it has few digits, as nearly all have, and where the next line starts.
-/// `None` for anything else: then [`line_at`] and [`parse_length`] decide.
+/// Parses a length line with few digits, which covers nearly all of them. Returns the length and the offset of the next
+/// line. On `None`, fall back to [`line_at`] and [`parse_length`].
 #[inline(always)]
 fn short_length(line: &[u8]) -> Option<(usize, usize)> {
     let digit = |byte: u8| usize::from(byte - b'0');
@@ -564,7 +569,7 @@ fn parse_length(line: &[u8]) -> Option<i64> {
     Some(if negative { -value } else { value })
 }
 
-/// The byte itself, unless it would break the line that quotes it.
+/// Replaces an unprintable byte with a space, so that it can be quoted in an error reply.
 fn printable(byte: u8) -> u8 {
     if byte.is_ascii_graphic() || byte == b' ' { byte } else { b' ' }
 }

@@ -1,11 +1,12 @@
-//! Commands beyond a limit: the rest of them is skipped, so that the connection stays usable.
+//! Skips the rest of a command that exceeds a size limit, so that the client gets an error and the connection stays
+//! usable.
 
 use super::decoder::{LINE_BYTES_MAX, ProtocolError, length_at};
 use thiserror::Error;
 
-/// A command that announces more is not skipped: the connection is closed instead.
+/// The most bytes that are skipped. If a command is longer, the connection is closed instead.
 const PASSED_BYTES_MAX: u64 = 1 << 30;
-/// Bytes that an argument takes at least, its length line included.
+/// The minimum encoded size of an argument, including its length line.
 const ARGUMENT_BYTES_MIN: u64 = 6;
 /// Bytes at the end of a line.
 const LINE_END: u64 = 2;
@@ -32,7 +33,7 @@ pub enum Limit {
     Stranger(usize, usize),
 }
 
-/// The rest of a command that exceeds a limit.
+/// The state of skipping a command that exceeds a limit.
 #[derive(Debug)]
 pub struct Excess {
     /// The limit.
@@ -44,7 +45,7 @@ pub struct Excess {
 /// The part of a command that is still to be skipped.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Rest {
-    /// All up to the end of the line.
+    /// Everything up to the end of the line.
     Line,
     /// `bytes` of an argument, its line end included, and `count` further arguments.
     Arguments { bytes: u64, count: u64 },
@@ -120,13 +121,13 @@ impl Excess {
     }
 }
 
-/// Whether a line that is too long begins a request of HTTP.
+/// Whether an overlong line looks like part of an HTTP request.
 pub(super) fn is_http(line: &[u8]) -> bool {
     let name = line.split(u8::is_ascii_whitespace).find(|word| !word.is_empty()).unwrap_or_default();
     name.eq_ignore_ascii_case(b"post") || name.eq_ignore_ascii_case(b"host:")
 }
 
-/// For a line whose end is not in `buffer`.
+/// Starts skipping an overlong inline command whose end is not in `buffer`. Fails if the line looks like HTTP.
 pub(super) fn of_line(buffer: &[u8]) -> Result<Excess, ProtocolError> {
     if is_http(buffer) {
         return Err(ProtocolError::Http);

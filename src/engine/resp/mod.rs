@@ -1,6 +1,6 @@
-//! The Redis serialization protocol, both ways and in both versions.
+//! The Redis serialization protocol (RESP2 and RESP3): codecs for commands and replies.
 //!
-//! - [`Decoder`] cuts a read buffer into commands without copying; [`Excess`] skips those beyond a limit.
+//! - [`Decoder`] parses commands from a read buffer without copying; [`Excess`] skips commands that exceed a limit.
 //! - [`ReplyWriter`] encodes replies as RESP2 or RESP3.
 //! - [`Reply`] is a reply as a client parses it.
 //!

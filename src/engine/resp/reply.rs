@@ -1,8 +1,8 @@
-//! Replies as a client reads them.
+//! Parses RESP2 and RESP3 replies, for code that acts as a Redis client.
 
 use thiserror::Error;
 
-/// How deep replies may be nested, whatever the limits say: parsing recurses.
+/// The maximum nesting depth of a reply. It is fixed, because the parser is recursive.
 const DEPTH_MAX: usize = 32;
 /// The longest line of a simple string, an error or a number.
 const LINE_BYTES_MAX: usize = 64 * 1024;
@@ -52,7 +52,7 @@ impl Default for ReplyLimits {
     }
 }
 
-/// Why bytes are not a reply. The connection they came from can't be read any further.
+/// An error from parsing a reply. The connection can't be read any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ReplyError {
     /// A type byte that neither version knows.
@@ -156,7 +156,7 @@ impl<'a> Cursor<'a> {
                     pairs.push((key, value));
                 }
                 if kind == b'|' {
-                    // Attributes precede the reply they describe; nothing here asks for them.
+                    // Attributes precede the reply that they describe. No caller needs them, so skip them.
                     return self.reply(depth + 1);
                 }
                 Reply::Map(pairs)

@@ -34,7 +34,7 @@ impl<'a> ReplyWriter<'a> {
         self.end_line();
     }
 
-    /// An error, its code first. Line breaks become blanks: a text may quote what a client sent.
+    /// An error, starting with its code. Line breaks are replaced with spaces, because the text may quote client input.
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
@@ -68,7 +68,7 @@ impl<'a> ReplyWriter<'a> {
         self.bulk_inlined(bytes);
     }
 
-    /// Strings, until the output is longer than `len_max`.
+    /// Writes bulk strings, and stops early once the output is longer than `len_max`.
     #[inline(always)]
     pub fn bulks<'b>(&mut self, strings: impl Iterator<Item = &'b [u8]>, len_max: usize) {
         for bytes in strings {
@@ -83,7 +83,7 @@ impl<'a> ReplyWriter<'a> {
     fn bulk_inlined(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len() + 24);
         match bytes.len() {
-            // Most values: the compiler leaves out what other numbers need.
+            // Most values have a two-digit length, so this case avoids general number formatting.
             len @ 10..100 => {
                 let [tens, ones] = [len / 10, len % 10].map(|digit| b'0' + digit as u8);
                 self.out.extend_from_slice(&[b'$', tens, ones, b'\r', b'\n']);
@@ -94,7 +94,8 @@ impl<'a> ReplyWriter<'a> {
         self.end_line();
     }
 
-    /// As [`ReplyWriter::bulk`] for `length` bytes, but without the bytes. Returns the position where they belong.
+    /// Writes only the framing of a [`ReplyWriter::bulk`] of `length` bytes. Returns the offset in the output at which
+    /// the caller must insert the bytes.
     pub fn bulk_around(&mut self, length: usize) -> usize {
         self.number_line(b'$', length as i64);
         let at = self.out.len();
@@ -124,8 +125,8 @@ impl<'a> ReplyWriter<'a> {
         self.number_line(b'*', length as i64);
     }
 
-    /// The start of a push message with `length` entries. It answers no command, or is one of several
-    /// answers: RESP3 marks it as a push.
+    /// The start of a push message with `length` entries: a message that answers no command, or is one of several
+    /// replies to a command. RESP2 sends it as an array.
     pub fn push(&mut self, length: usize) {
         match self.proto {
             Proto::Resp2 => self.array(length),
@@ -149,8 +150,8 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A floating-point number, in the shortest form that reads back the same. It has an exponent where `%.17g` of C
-    /// has one.
+    /// A floating-point number, in the shortest form that parses back to the same value. Uses an exponent in the same
+    /// cases as C's `%.17g`.
     pub fn double(&mut self, value: f64) {
         let text = if value.is_nan() {
             "nan".to_owned()
@@ -168,7 +169,7 @@ impl<'a> ReplyWriter<'a> {
         self.decimal(&text);
     }
 
-    /// A floating-point number in the form that it is written in.
+    /// A floating-point number that is already formatted as `text`.
     pub fn decimal(&mut self, text: &str) {
         match self.proto {
             Proto::Resp2 => self.bulk(text.as_bytes()),

@@ -1,32 +1,32 @@
-//! The cluster's time, by which all its members expire entries.
+//! Cluster time: the shared clock by which all members expire entries.
 //!
-//! Expiry times are absolute, and the next primary of a partition compares them with its own time. The wall
-//! clocks of two machines may be an hour apart and may be stepped at any moment, so no member uses its own:
-//! - The node that forms a cluster begins with the median of its wall clock and those of the nodes that it is
-//!   linked with.
-//! - A node that joins takes the time over from the member that sends it the partition table, before it
-//!   installs the table.
-//! - From then on a node counts by its boot-time clock. Once a second it asks one other member, and adopts the median
-//!   of the times received: boot-time clocks drift apart, and stand still while a virtual machine is frozen.
+//! Expiry times are absolute, so after a failover the new primary compares them with its own time. The wall clocks of
+//! two machines may be an hour apart and may be stepped at any moment, so members don't use them directly:
 //!
-//! A member's time never goes back: a node that is ahead counts more slowly until the others have caught up.
+//! - The node that forms a cluster starts from the median of its own wall clock and those of its connected peers.
+//! - A joining node adopts the time of the member that sends it the partition table, before it installs the table.
+//! - From then on, a node advances the time with its boot-time clock. Such clocks drift apart, and stop while a virtual
+//!   machine is frozen. So once a second the node asks one other member for its time, and adopts the median of the
+//!   times received.
+//!
+//! A member's time never goes back: a node that is ahead slows down until the others have caught up.
 
 use super::Now;
 use crate::engine::ids::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
-/// Smaller differences are ignored, in milliseconds: below this, the time that a message takes would make the result
-/// worse.
+/// Clocks that differ by at most this many milliseconds are not adjusted, because network latency would add more error
+/// than the adjustment removes.
 const AGREE_MS: i64 = 250;
-/// Smaller changes of the wall clock against the boot-time clock are no steps, in milliseconds.
+/// The smallest change of the wall clock relative to the boot-time clock that counts as a step, in milliseconds.
 const STEP_MS_MIN: i64 = 20;
-/// Answers that took longer are too inaccurate, in microseconds.
+/// Answers with a longer round trip are discarded as too inaccurate, in microseconds.
 const ANSWER_US_MAX: u64 = 1_000_000;
-/// The same for members that compare their times.
+/// The stricter round-trip limit for answers that adjust the time of a running member, in microseconds.
 const COMPARED_ANSWER_US_MAX: u64 = 200_000;
 /// How long a received time is used, in microseconds.
 const HEARD_US: u64 = 60_000_000;
-/// A node that is ahead counts more slowly, by one part in this many.
+/// A node that is ahead slows its time by `1 / SLOWER`.
 const SLOWER: u64 = 8;
 
 /// How far a wall clock is ahead of the boot-time clock of this machine, in milliseconds.
@@ -37,15 +37,16 @@ fn offset_ms(wall_ms: u64, mono_us: u64) -> i64 {
 /// The time of another node, as received.
 #[derive(Clone, Copy, Debug)]
 struct Heard {
-    /// Its time against this machine's boot-time clock.
+    /// The other node's time minus this machine's boot-time clock.
     offset_ms: i64,
-    /// The cluster whose time that is; 0 if it is the node's own wall clock.
+    /// The cluster that the time belongs to; 0 if the other node reported its own wall clock.
     incarnation: Incarnation,
     at_us: u64,
     took_us: u64,
 }
 
-/// The start of the count.
+/// Converts the boot-time clock to cluster time. The cluster time was `from_ms` at the boot time `from_us`, and runs
+/// slowly until `slow_until_us`.
 #[derive(Clone, Copy, Debug)]
 struct Count {
     from_us: u64,
@@ -71,17 +72,17 @@ impl Count {
 pub struct ClusterTime {
     /// `None` until the machine's clocks have been read; until then, readings are used unchanged.
     count: Option<Count>,
-    /// The cluster whose time it is. Without one it follows the wall clock, steps included.
+    /// The cluster whose time this is. While it is `None`, the time follows the local wall clock, including its steps.
     cluster: Option<Incarnation>,
-    /// The machine's wall clock against its boot-time clock, as last read.
+    /// The machine's wall clock minus its boot-time clock, at the last reading.
     machine_offset_ms: Option<i64>,
-    /// The nodes that were asked and haven't answered, and when.
+    /// The nodes with an unanswered time request, and when each request was sent.
     asked: BTreeMap<NodeId, u64>,
     heard: BTreeMap<NodeId, Heard>,
 }
 
 impl ClusterTime {
-    /// A reading of the machine's clocks with the cluster's time for its wall clock.
+    /// Returns `reading` with its wall time replaced by the cluster's time.
     pub fn read(&self, reading: Now) -> Now {
         match &self.count {
             Some(count) => Now { wall_ms: count.at(reading.mono_us), ..reading },
@@ -101,7 +102,7 @@ impl ClusterTime {
         (step_ms.abs() >= STEP_MS_MIN).then_some(step_ms)
     }
 
-    /// Whether this is the time of a cluster.
+    /// Whether the node uses a cluster's time instead of its own wall clock.
     pub fn is_settled(&self) -> bool {
         self.cluster.is_some()
     }
@@ -111,7 +112,7 @@ impl ClusterTime {
         self.cluster.is_some_and(|cluster| cluster.same_lineage(incarnation))
     }
 
-    /// The node leaves its cluster.
+    /// Goes back to following the local wall clock, because the node has left its cluster.
     pub fn leave(&mut self) {
         self.cluster = None;
     }
@@ -129,12 +130,12 @@ impl ClusterTime {
         offsets_ms.push(own_ms);
         offsets_ms.sort_unstable();
         let (low, high) = (offsets_ms[(offsets_ms.len() - 1) / 2], offsets_ms[offsets_ms.len() / 2]);
-        // With two nodes, it is unknown which one is right: each would begin with its own.
+        // With two nodes there is no way to tell which clock is right, so the node keeps its own.
         self.set(now, agreed(own_ms, own_ms.clamp(low, high), 0));
     }
 
-    /// Continues the time of a cluster that was this far ahead of the machine's wall clock, and had reached `latest_ms`.
-    /// It doesn't go back, also if the wall clock did: some machines begin with a wrong one.
+    /// Resumes a cluster's time after a restart. That time was `ahead_ms` ahead of the machine's wall clock, and had
+    /// reached `latest_ms`. It never resumes below `latest_ms`, because some machines boot with a wrong wall clock.
     pub fn resume(&mut self, now: Now, incarnation: Incarnation, ahead_ms: i64, latest_ms: u64) {
         self.cluster = Some(incarnation);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
@@ -153,8 +154,8 @@ impl ClusterTime {
         true
     }
 
-    /// As [`ClusterTime::join`], where `member` is of the first released build, which can't be asked: uses the time
-    /// in its hello, or else the wall clock of this machine, as that build does.
+    /// Like [`ClusterTime::join`], for a `member` that runs the first release, which doesn't answer time requests. Uses
+    /// the time from the member's hello if there is one, and otherwise the local wall clock, as that release does.
     pub fn join_unasked(&mut self, now: Now, member: NodeId, incarnation: Incarnation) {
         let heard = self.heard.get(&member);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
@@ -163,16 +164,16 @@ impl ClusterTime {
         self.set(now, agreed(own_ms, offset_ms, 0));
     }
 
-    /// The hello of `member` contains the time of its cluster, `wall_ms`.
+    /// Records `wall_ms`, the cluster time that `member` sent in its hello.
     pub fn greeted(&mut self, now: Now, member: NodeId, incarnation: Incarnation, wall_ms: u64) {
         let offset_ms = offset_ms(wall_ms, now.mono_us);
         let heard = Heard { offset_ms, incarnation, at_us: now.mono_us, took_us: ANSWER_US_MAX };
         self.heard.insert(member, heard);
     }
 
-    /// Compares the time with the times received from other members of the cluster, and adopts the median; of two,
-    /// the later one, as only a clock that stood still is ever far behind. Returns by how many milliseconds it was
-    /// set forward.
+    /// Moves this node's time towards the median of its own time and the times received from other members. Of two
+    /// middle values it takes the later one, because a large difference only arises when a clock stood still. Returns
+    /// how many milliseconds the time jumped forward.
     pub fn compare(&mut self, now: Now, incarnation: Incarnation) -> i64 {
         let own_ms = offset_ms(now.wall_ms, now.mono_us);
         let told = self.lately_heard(now).filter(|heard| {
@@ -198,7 +199,8 @@ impl ClusterTime {
         self.count = Some(Count::new(now.mono_us, offset_ms));
     }
 
-    /// Whether to ask `node` for its time now: not while an answer is in flight.
+    /// Returns whether to ask `node` for its time now, and if so records the request. Returns false while an earlier
+    /// request is unanswered and hasn't timed out.
     pub fn asks(&mut self, now_us: u64, node: NodeId) -> bool {
         let due = self.asked.get(&node).is_none_or(|&asked_us| now_us >= asked_us + ANSWER_US_MAX);
         if due {
@@ -207,13 +209,13 @@ impl ClusterTime {
         due
     }
 
-    /// Whether an answer may arrive any moment.
+    /// Whether any unanswered request is recent enough that its answer is still worth waiting for.
     pub fn awaits_answers(&self, now_us: u64) -> bool {
         self.asked.values().any(|&asked_us| now_us < asked_us + COMPARED_ANSWER_US_MAX)
     }
 
-    /// `node` answers the question sent at `asked_us` with `wall_ms`, the time of the cluster of `incarnation`. False
-    /// if it was not asked.
+    /// Records the answer of `node` to the request sent at `asked_us`: `wall_ms` is the time of the cluster of
+    /// `incarnation`. Returns false if no such request is pending.
     pub fn told(
         &mut self,
         now_us: u64,
@@ -234,7 +236,7 @@ impl ClusterTime {
         true
     }
 
-    /// The link to `node` was lost.
+    /// Forgets the request to `node` and its last answer, because the link was lost.
     pub fn forget(&mut self, node: NodeId) {
         self.asked.remove(&node);
         self.heard.remove(&node);
@@ -245,7 +247,8 @@ impl ClusterTime {
     }
 }
 
-/// The other time, unless both agree within the accuracy of an answer that took `took_us`.
+/// Chooses between two clock offsets. Keeps `own_ms` if both agree within the accuracy of an answer that took
+/// `took_us`, and otherwise returns `other_ms`.
 fn agreed(own_ms: i64, other_ms: i64, took_us: u64) -> i64 {
     let apart_ms = (own_ms - other_ms).unsigned_abs();
     if apart_ms <= AGREE_MS.unsigned_abs() + took_us / 2_000 { own_ms } else { other_ms }
