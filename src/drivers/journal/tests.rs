@@ -1,4 +1,4 @@
-//! Folders as power cuts, full disks and broken ones leave them.
+//! Tests data directories in the states that power cuts, full disks and broken disks leave behind.
 
 use super::aside::{self, Aside, SETS_MAX, Set};
 use super::folder::{Folder, FolderError};
@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// A folder whose segments are written by hand. Each frame has a number, as an item with a time.
+/// A data directory whose segments the test writes directly. Each frame carries a number in an `Item::Time`.
 struct Written {
     _root: tempfile::TempDir,
     path: PathBuf,
@@ -175,7 +175,7 @@ fn segments_that_lost_their_beginning_end_the_journal() {
 
 #[test]
 fn damage_of_what_was_on_the_disk_is_noticed() {
-    // In the same segment, in the one before, and of its head.
+    // Damage in the same segment, in the previous segment, and in the previous segment's header.
     for (changes_segment, at) in [(false, 60), (true, 60), (true, 10)] {
         let mut written = Written::new();
         written.frame(1, Position(0));
@@ -296,7 +296,7 @@ fn a_start_that_was_interrupted_is_repeated() {
     assert!(Folder::open(root.path()).is_ok(), "files beside the data do no harm later");
 }
 
-/// Regression: a tenth of a second for each kilobyte that was torn.
+/// Regression: reading took a tenth of a second for each torn kilobyte.
 #[test]
 fn long_torn_writes_are_passed_quickly() {
     let mut written = Written::new();

@@ -31,7 +31,7 @@ pub struct MeshCounters {
 }
 
 impl MeshCounters {
-    /// All of them with their names, for metrics.
+    /// Returns every counter with its name, for metrics.
     pub fn named(&self) -> [(&'static str, u64); 11] {
         [
             ("links_accepted", self.links_accepted),

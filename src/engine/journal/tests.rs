@@ -1,4 +1,4 @@
-//! A node alone with a journal in memory, cut off at any byte and started again.
+//! Tests a single node with an in-memory journal, which is truncated at arbitrary bytes before the node restarts.
 
 use super::{Buffer, Condition, Frame, Item, Position, Replay, Rewriting, StoreId};
 use crate::engine::command::resolve;
@@ -35,7 +35,7 @@ struct Lone {
     base: usize,
     /// Where segments begin.
     segments: Vec<usize>,
-    /// Everything before this position is on the disk, and nothing before the other one is needed then.
+    /// Everything before this position is on disk.
     synced: usize,
     needed_from: usize,
     /// The contents after each write, with the position at which they are complete.
@@ -96,7 +96,7 @@ impl Lone {
         self.engine.clocks(self.now)
     }
 
-    /// Carries out what the engine has put out, after writing the journal.
+    /// Writes the journal, and then handles the engine's output.
     fn turn(&mut self) {
         for _ in 0..40 {
             let now = self.now();
@@ -213,7 +213,7 @@ impl Lone {
         let lost = self.random(1 + (self.end() - self.synced) as u64) as usize;
         self.disk.truncate(self.disk.len() - lost);
         self.disk.truncate(self.operations().1);
-        // One write may contain several operations, the contents between which are unknown.
+        // One write may contain several operations, and the contents between those operations are not recorded.
         let complete = self.end();
         self.history.retain(|&(until, _)| until <= complete);
         let end = self.history.last().map_or(0, |&(until, _)| until);
@@ -244,7 +244,7 @@ impl Lone {
         self.turn();
     }
 
-    /// Writes old partitions again, and drops the segments that are no longer needed.
+    /// Compacts the journal, and drops the segments that are no longer needed.
     fn compact(&mut self, bytes: usize) {
         let at = Position(self.end() as u64);
         self.engine.rewrite(at, bytes);
@@ -268,7 +268,7 @@ impl Lone {
     }
 }
 
-/// What is read after a restart is what was there after the last operation that is complete in the journal.
+/// A restart restores the state after the last operation that is complete in the journal.
 #[test]
 fn a_journal_that_ends_anywhere_has_everything_before() {
     let mut dropped = 0;
@@ -324,7 +324,7 @@ fn items_are_encoded_and_decoded() {
         }
     }
     assert!(Item::decode(&mut &[99, 0, 0, 0, 0][..]).is_err());
-    // As the first build with this kind wrote it.
+    // The encoding used by the first build that had this kind of item.
     let promised = Item::Promised { incarnation: Incarnation(7) };
     assert_eq!(Item::decode(&mut &[20, 8, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0][..]), Ok(promised));
 }
@@ -347,11 +347,11 @@ fn a_copy_of_an_earlier_process_has_its_epoch() {
     let lone = Lone::new(1);
     let assignment = &lone.engine.table().partitions[0];
     assert_eq!(epoch_of_copy(&lone, NodeId(1)), assignment.epoch);
-    // Regression: the copy of a node that was out of sync counted as void, though it might be the only one left.
+    // Regression: the replica of an out-of-sync node was discarded as void, although it might be the only one left.
     assert_eq!(epoch_of_copy(&lone, NodeId(4)), assignment.origin);
 }
 
-/// The epoch of a copy that was written again, if the table in the journal is that of `lone`.
+/// The epoch that a compacted replica has after replay, if the journal contains the partition table of `lone`.
 fn epoch_of_copy(lone: &Lone, process: NodeId) -> Epoch {
     let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
     let partition = PartitionId(0);
@@ -374,8 +374,8 @@ fn epoch_of_copy(lone: &Lone, process: NodeId) -> Epoch {
     copy.epoch
 }
 
-/// Regression (seed 40380): a copy had a part of an overlay, and was written again. After a restart, a learner took a hash
-/// from it that had the latest version and half of the fields.
+/// Regression: a replica that had applied part of an overlay was compacted. After a restart, a learner reused a hash
+/// from it that had the latest version but only half of the fields.
 #[test]
 fn a_spoilt_copy_is_still_spoilt_after_a_restart() {
     let lone = Lone::new(1);
@@ -403,8 +403,8 @@ fn a_spoilt_copy_is_still_spoilt_after_a_restart() {
     assert!(is_spoilt_after(buffer));
 }
 
-/// Regression: the node refused to start if the segment with the copy had been removed from which another one had taken
-/// entries.
+/// Regression: the node refused to start if a replica had reused entries from an older replica whose segment was
+/// removed.
 #[test]
 fn entries_of_a_copy_in_a_removed_segment_follow_again() {
     let lone = Lone::new(1);
@@ -429,8 +429,8 @@ fn entries_of_a_copy_in_a_removed_segment_follow_again() {
     assert_eq!(engine.loaded_keys(), 1);
 }
 
-/// What [`first_journal`] gave in the first build with journals. It stays as it is: later builds read what earlier ones
-/// wrote.
+/// The output of [`first_journal`] in the first build with journals. Never regenerate it: it proves that newer builds
+/// can read old journals.
 const FIRST: &[u8] = include_bytes!("tests/format-1.journal");
 
 /// Questions about the contents of [`FIRST`], with the replies.

@@ -273,8 +273,8 @@ async fn a_group_left_is_never_answered_again() {
     assert_eq!(same, FormError::NotNewer(Incarnation(1)));
 }
 
-/// The new incarnation was compared with that of the abandoned cluster, and the survivor of two
-/// nodes didn't take over.
+/// Regression: the new incarnation was compared with that of the abandoned cluster, so the survivor of two nodes didn't
+/// take over.
 #[tokio::test]
 async fn a_survivor_takes_over_whatever_cluster_it_gave_up_before() {
     let cluster = Cluster::new(1).await;
