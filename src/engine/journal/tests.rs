@@ -35,7 +35,7 @@ struct Lone {
     base: usize,
     /// Where segments begin.
     segments: Vec<usize>,
-    /// Everything before this position is on disk.
+    /// Everything before `synced` is on disk, and that synced part needs nothing before `needed_from`.
     synced: usize,
     needed_from: usize,
     /// The contents after each write, with the position at which they are complete.
