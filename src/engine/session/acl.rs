@@ -6,7 +6,7 @@ use crate::engine::resp::ReplyWriter;
 
 const USER: &str = "default";
 
-/// Answers one of these commands.
+/// Answers an ACL subcommand.
 pub(super) fn acl(
     op: SessionOp,
     args: &[&[u8]],

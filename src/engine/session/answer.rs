@@ -1,4 +1,5 @@
-//! Commands that the connection answers itself.
+//! Dispatches the commands that a connection answers itself, without a partition: those about the connection, the
+//! server or the cluster. The resulting `Answer` tells `connection.rs` what remains to be done.
 
 use super::facts::Host;
 use super::state::{Access, Session};
@@ -16,19 +17,19 @@ use crate::engine::resp::ReplyWriter;
 /// The longest DEBUG SLEEP, in seconds.
 const SLEEP_S_MAX: f64 = 3_600.0;
 
-/// The next step after [`answer`].
+/// What the connection has to do after [`answer`] returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Nothing: the reply is written.
+    /// The reply has been written, and nothing else remains to be done.
     Written,
-    /// The reply is written. It is sent whatever the reply mode.
+    /// The reply has been written, and is sent even if CLIENT REPLY has turned replies off.
     Aloud,
-    /// As [`Answer::Aloud`]. No message may be sent before it.
+    /// Like [`Answer::Aloud`], and no pub/sub message may be sent before the reply.
     Confirmed,
     /// Publish the message. The reply comes when other nodes have answered.
     Publish(Kind),
-    /// The reply is written. No message may be sent before it, as it may change the encoding of
-    /// messages.
+    /// The reply has been written. No pub/sub message may be sent before it, because HELLO may have changed the
+    /// encoding of messages.
     Greeted,
     /// There is no reply.
     Silent,
@@ -36,15 +37,15 @@ pub(super) enum Answer {
     Close,
     /// The reply comes after this many microseconds.
     Sleep(u64),
-    /// The reply comes once all nodes have the change that this one has asked for.
+    /// Reply once all nodes have the change to the partition table that this node has requested.
     Agreed,
     /// Swap these databases. The reply comes when that is done.
     Swap([u8; 2]),
-    /// The reply is that of the transaction.
+    /// Execute the queued transaction, and send its reply.
     Exec,
-    /// The reply comes once the versions of the keys are known.
+    /// Fetch the versions of the keys to watch, and then reply.
     Watch,
-    /// The reply comes from partitions, which get a translation of the command.
+    /// Translate this Olric command into commands for partitions, and build the reply from theirs.
     Translate(DMapOp),
 }
 

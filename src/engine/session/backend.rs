@@ -1,4 +1,5 @@
-//! The interface through which front ends run commands, for all kinds of clients.
+//! The `Backend` trait, through which the front end runs the commands of all kinds of clients, and its implementation
+//! for the engine.
 
 use super::facts::{Op, Submitted, Ticket};
 use crate::engine::ids::{Level, PartitionId};
@@ -25,14 +26,14 @@ pub trait Backend {
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
     fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
-    /// Prefetches the entries of `keys` (partition and hash), which the next commands use, so that their cache misses
-    /// overlap. `writes`: some of them will be written. Changes no data.
+    /// Prefetches the entries of the keys that the next commands use, so that their cache misses overlap. Each key is
+    /// given as its partition and its hash. `writes` is true if some of the keys will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}
-    /// The same for elements of collections: gives their lookups hints.
+    /// Finds the likely positions of elements in large collections, and stores them as hints in the lookups.
     fn find_hints(&self, _lookups: &mut [Option<Lookup<'_>>]) {}
-    /// Uses the hints of the next command and of the one after it.
+    /// Applies the hint of the next command, and prefetches the element of the command after it.
     fn use_hints(&self, _next: Option<&Lookup<'_>>, _later: Option<&Lookup<'_>>) {}
-    /// The client is gone: its operations that wait for keys end.
+    /// Cancels the blocked operations (such as BLPOP) of a client that has disconnected.
     fn stop_waiting(&mut self) {}
     /// Random bits.
     fn entropy(&mut self) -> u64;
@@ -42,8 +43,9 @@ pub trait Backend {
     /// # Errors
     /// See [`Engine::accept_loss`].
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal>;
-    /// Hands this node's partitions over, and lets it leave the cluster for good. Returns how many partitions still name
-    /// it; `None`, and changes nothing, if no other member can take them over.
+    /// Starts to hand over this node's partitions, so that the node leaves the cluster permanently. Returns the number
+    /// of partitions that are still assigned to it. Returns `None`, and changes nothing, if no other member can take
+    /// them.
     fn leave(&mut self) -> Option<usize>;
     /// The bug that a test has injected, if any.
     fn mutation(&self) -> Mutation {
@@ -51,7 +53,7 @@ pub trait Backend {
     }
 }
 
-/// An engine as the [`Backend`] of one reply sink.
+/// Adapts an engine to [`Backend`] for one reply sink, such as a connection.
 pub struct EngineSink<'a> {
     /// The engine.
     pub engine: &'a mut Engine,

@@ -1,4 +1,5 @@
-//! Commands decoded ahead of their execution, so that their cache misses overlap.
+//! Decodes a batch of pipelined commands before any of them runs, so that their keys can be prefetched and the cache
+//! misses overlap.
 
 use super::backend::Backend;
 use crate::engine::command::{CommandSpec, KeySpec, Route, resolve};
@@ -11,10 +12,10 @@ use arrayvec::ArrayVec;
 
 /// Commands decoded at a time.
 const COMMANDS_MAX: usize = 64;
-/// Arguments of a batch. The last command may exceed this by up to `COMMON_ARGS_MAX`.
+/// Maximum number of arguments in a batch. The last command may exceed it by up to `COMMON_ARGS_MAX`.
 const ARGS_MAX: usize = 192;
 const ARGS_ROOM: usize = ARGS_MAX + COMMON_ARGS_MAX;
-/// A longer first argument is hardly a key. Its hash is computed only if it is needed.
+/// A longer first argument is unlikely to be a key, so it is not hashed in advance.
 const KEY_BYTES_MAX: usize = 256;
 
 /// The partition of a key, and its [`KeyRef::hash`].
@@ -37,7 +38,8 @@ pub(super) struct Ahead {
 pub(super) enum Stop {
     /// The batch is full, or the input ends with a whole command.
     Full,
-    /// A command of this many bytes that the fast path doesn't decode. [`Decoder::args`] has its arguments.
+    /// The next command, of this many bytes, was not decoded by the fast path and runs outside the batch.
+    /// [`Decoder::args`] has its arguments.
     Apart(usize),
     /// The next command is incomplete: at least this many bytes are missing.
     Incomplete(usize),
@@ -45,12 +47,12 @@ pub(super) enum Stop {
     Broken(ProtocolError),
 }
 
-/// Decoded commands of an input. Don't move it: it has several KiB, which would be copied.
+/// Commands decoded from the input buffer. Avoid moving this struct, because that would copy several KiB.
 pub(super) struct Batch<'a> {
     pub commands: ArrayVec<Ahead, COMMANDS_MAX>,
     args: ArrayVec<&'a [u8], ARGS_ROOM>,
     keys: ArrayVec<Key, COMMANDS_MAX>,
-    /// The last one of `keys`.
+    /// The bytes of the last key in `keys`.
     last_key: &'a [u8],
     writes: bool,
     has_collections: bool,
@@ -91,8 +93,8 @@ impl<'a> Batch<'a> {
         at.checked_sub(1).map_or(0, |before| self.commands[before].end)
     }
 
-    /// Decodes the commands at the front of `input` into an empty batch. Those of an unauthenticated client are
-    /// decoded one by one, as the first may authenticate it.
+    /// Decodes the commands at the front of `input` into an empty batch. The commands of an unauthenticated client are
+    /// decoded one at a time, because any of them may authenticate the client.
     #[inline(always)]
     pub(super) fn decode(
         &mut self,
@@ -132,7 +134,7 @@ impl<'a> Batch<'a> {
         let args = &self.args[args_at..];
         let key = args.get(1).filter(|key| self.has_one_key && key.len() <= KEY_BYTES_MAX);
         let key_at = key.map(|&key| {
-            // Commands of a collection often follow each other.
+            // Consecutive commands often use the same collection, whose key is then hashed only once.
             if !(self.has_collections && key == self.last_key && !self.keys.is_empty()) {
                 self.keys.push(locate(spread, key));
                 self.last_key = key;
@@ -143,8 +145,8 @@ impl<'a> Batch<'a> {
         self.commands.push(Ahead { spec, args_at, args_end, key_at, end });
     }
 
-    /// The command of the arguments from `args_at` on. It is usually the same as the one before, which the decoder
-    /// may already know (`is_same`).
+    /// Looks up the command whose arguments start at `args_at`. It is usually the same as the previous command, and
+    /// `is_same` is true if the decoder has already established that.
     #[inline(always)]
     fn spec_of(&mut self, args_at: usize, is_same: bool) -> Option<&'static CommandSpec> {
         let args = &self.args[args_at..];
@@ -201,7 +203,7 @@ impl<'a> Batch<'a> {
     }
 }
 
-/// The elements that the commands of a batch look up, by their index. Don't move it, as [`Batch`].
+/// The elements that the commands of a batch look up, by command index. As with [`Batch`], avoid moving this struct.
 #[derive(Default)]
 pub(super) struct Lookups<'a>(ArrayVec<Option<Lookup<'a>>, COMMANDS_MAX>);
 
@@ -220,7 +222,7 @@ impl Lookups<'_> {
 #[inline(always)]
 pub(super) fn locate(spread: Spread, key: &[u8]) -> Key {
     match spread.map {
-        // Nearly all keys. A hash with a constant seed takes fewer instructions.
+        // Nearly all keys are in map 0. This arm makes the hash seed a constant, which saves instructions.
         MapId(0) => (spread.partition(key), KeyRef::new(MapId(0), key).hash),
         map => (spread.partition(key), KeyRef::new(map, key).hash),
     }

@@ -1,8 +1,9 @@
-//! The front end of a node: plans commands, runs them and combines the replies of parts, for all kinds of clients.
+//! Plans commands, runs them at their partitions and combines the replies. All kinds of clients share this code.
 //!
-//! [`begin`] plans a command. A single operation goes to the [`Backend`] as it is. A command in several parts is a
-//! [`FanOut`] until all of them have replied. A [`Connection`](super::Connection) of a Redis client sends replies in
-//! the order of the commands, [`Calls`] of QUIC clients and embedding programs in any order.
+//! [`begin`] plans a command. A command for one partition goes to the [`Backend`] as a single operation. Other commands
+//! are split into parts, which a [`FanOut`] tracks until all have replied. A [`Connection`](super::Connection) sends
+//! replies to a Redis client in the order of the commands. [`Calls`] replies to QUIC clients and embedding programs in
+//! any order.
 
 mod any_order;
 mod fan_out;
@@ -42,9 +43,9 @@ pub(super) struct Command<'a> {
 pub(super) enum Begun {
     /// The caller has to answer the command.
     Session(SessionOp),
-    /// It is one operation, to be submitted.
+    /// The command is a single operation, which the caller has to submit.
     One { partition: PartitionId, slot: Slot },
-    /// All its parts have replied; the reply has been appended to the output.
+    /// All parts have replied, and the combined reply has been appended to the output.
     Answered(Fate),
     /// Parts are in progress.
     FanOut(FanOut),
@@ -67,12 +68,12 @@ pub(super) fn begin(
     {
         return Ok(FanOut::per_key(gathering, command, first, backend, out));
     }
-    // Only commands in parts need random bits, and they are rare.
+    // Only keyless commands need random bits, and those commands are rare.
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
     Ok(match plan(spec, args, proto, spread, entropy)? {
         Plan::Session(op) => Begun::Session(op),
         Plan::One { partition, slot } => Begun::One { partition, slot },
-        // Nodes of the first release can't copy values.
+        // Nodes of the first release don't support copying a value from one partition to another.
         Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level(3) => {
             return Err(Refusal::CrossSlot);
         }

@@ -111,7 +111,7 @@ fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), Re
 enum ClientType {
     Normal,
     Subscriber,
-    /// There are none of these.
+    /// Redis's `master` and `replica` types. No connection here has such a type.
     OtherServer,
 }
 

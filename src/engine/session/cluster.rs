@@ -1,7 +1,7 @@
 //! CLUSTER: the partition table in the form that cluster-aware Redis clients expect.
 //!
-//! Every member is shown as a master with the slots whose primary it is. Backups are not shown as replicas: a node
-//! backs up partitions of many others, which Redis's model can't express.
+//! Every member is shown as a master of the slots that it is the primary of. No replicas are shown, because a node
+//! holds replicas for many other nodes, which Redis's model cannot express.
 
 use super::facts::{Facts, LinkInfo};
 use crate::engine::command::Refusal;
@@ -35,13 +35,13 @@ fn ranges(table: &Table) -> Vec<SlotRange> {
     ranges
 }
 
-/// The number of replicas beside the primary that have every acknowledged write: the minimum over all partitions.
+/// The number of in-sync replicas in addition to the primary, as the minimum over all partitions.
 pub(super) fn backups_in_sync(table: &Table) -> usize {
     let copies = table.partitions.iter().map(|assignment| assignment.isr.len()).min();
     copies.unwrap_or(0).saturating_sub(1)
 }
 
-/// A node's id in the 40 digits of Redis.
+/// A node's id, padded to the 40 digits of a Redis node id.
 pub(super) fn redis_id(node: NodeId) -> String {
     format!("{node}{:024}", 0)
 }
@@ -53,8 +53,8 @@ fn host_of(address: SocketAddr) -> String {
     if ip.is_unspecified() { String::new() } else { ip.to_string() }
 }
 
-/// The error that redirects a client to the node at this address. Clients split host and port at the last colon, as
-/// Redis joins them: an IPv6 address has no brackets.
+/// The error that redirects a client to the node at this address. As in Redis, an IPv6 address has no brackets, because
+/// clients split host and port at the last colon.
 pub(super) fn moved(slot: Slot, address: SocketAddr) -> Refusal {
     Refusal::Text(format!("MOVED {} {}:{}", slot.0, host_of(address), address.port()))
 }

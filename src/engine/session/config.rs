@@ -11,10 +11,10 @@ const SLOW_LEN_MAX: &str = "slowlog-max-len";
 /// The maximum length of the slow log that can be set. An entry has a few KiB at most.
 const SLOW_LEN_BOUND: i64 = 100_000;
 
-/// The events of keys that are published, by all nodes.
+/// The parameter that selects the keyspace notifications that all nodes publish.
 pub const EVENTS: &str = "notify-keyspace-events";
 
-/// Shows every parameter with its value.
+/// Calls `visit` with the name and value of every parameter.
 fn visit_all(telemetry: &Telemetry, facts: &impl Facts, visit: &mut dyn FnMut(&str, &str)) {
     facts.config(visit);
     visit(SLOWER_THAN, &telemetry.slower_than_us().to_string());
@@ -40,7 +40,7 @@ pub(super) fn get(
     }
 }
 
-/// The value of a parameter of the slow log, checked; `None` if it is another parameter.
+/// Parses and validates the value of a slow log parameter. Returns `None` for any other parameter.
 fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, Refusal> {
     let (min, max) = match name {
         SLOWER_THAN => (-1, i64::MAX),
@@ -75,9 +75,9 @@ pub(super) fn set(
     let values: Vec<_> = args.chunks_exact(2).map(|pair| String::from_utf8_lossy(pair[1])).collect();
     let mut parameters: Vec<_> =
         names.iter().map(String::as_str).zip(values.iter().map(|value| &**value)).collect();
-    // Programs set parameters that they rely on, mostly to the present value. Those are left out, so that an
-    // immutable one is no error. `replicas` and `min-copies` are kept: if only one of them is given, the other
-    // follows it.
+    // Applications often set a parameter that they rely on to the value that it already has. Skip such parameters, so
+    // that an immutable one causes no error. `replicas` and `min-copies` are never skipped, because setting only one of
+    // them also changes the other.
     visit_all(telemetry, host, &mut |name, value| {
         parameters
             .retain(|parameter| *parameter != (name, value) || matches!(name, "replicas" | "min-copies"));
@@ -103,7 +103,7 @@ pub(super) fn set(
             _ => telemetry.set_slow_len_max(value as usize),
         }
     }
-    // Programs rely on it from the next command on.
+    // Delay the reply until all nodes have the new setting, because applications rely on it from their next command.
     if parameters.iter().any(|(name, _)| *name == EVENTS) {
         return Ok(Answer::Agreed);
     }

@@ -1,4 +1,5 @@
-//! One RESP connection as a pure pipeline: bytes in, commands out; replies in, bytes out.
+//! One RESP connection, without the socket. It decodes received bytes into commands, starts those commands, and encodes
+//! their replies in the order of the commands.
 
 mod completing;
 mod long;
@@ -33,11 +34,11 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use transactions::Split;
 
-/// Bits of a ticket for the part number, if a command runs in several parts.
+/// The number of low bits in a ticket that hold the part number. The bits above them hold the command's number.
 const PART_BITS: u32 = 21;
 /// The reply buffer `scratch` is freed if its capacity exceeds this, in bytes.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
-/// From this size on, output is sent without waiting for more replies, in bytes.
+/// Once the output has this many bytes, it is sent without waiting for more replies.
 const HELD_BYTES_MAX: usize = 16 << 10;
 
 /// Limits of a connection.
@@ -58,21 +59,21 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// One RESP connection. A driver is a loop around it:
+/// One RESP connection. A driver runs this loop around it:
 ///
-/// 1. while [`Connection::wants_input`], read into [`Connection::input`] and
-///    [`process`](Connection::process), no more at a time than there is [`room`](Connection::input_room) for;
-/// 2. when an operation is done, [`complete`](Connection::complete) it;
-/// 3. after each of these, if [`Connection::output_is_due`], write all [pieces](Connection::output_piece) and call
-///    [`Connection::output_written`], then `process` again: it continues with input that had to wait for a limit.
-///    [Release](Connection::release_output) output that has not been due for a while;
-/// 4. when [`Connection::turn_is_over`], let other connections run, [begin a turn](Connection::begin_turn) and `process`
-///    the rest of the input. A turn also begins whenever the driver has waited for an event;
-/// 5. when [`Connection::is_closed`] and all output is written, close the socket.
+/// 1. While [`Connection::wants_input`], read into [`Connection::input`] and call [`process`](Connection::process).
+///    Read no more at a time than there is [`room`](Connection::input_room) for.
+/// 2. When an operation is done, [`complete`](Connection::complete) it.
+/// 3. After each of these steps, if [`Connection::output_is_due`], write all [pieces](Connection::output_piece) and
+///    call [`Connection::output_written`]. Then call `process` again, to continue with input that a limit held back.
+///    [Release](Connection::release_output) output that has been held back for a while.
+/// 4. When [`Connection::turn_is_over`], yield to other connections, [begin a turn](Connection::begin_turn), and
+///    `process` the rest of the input. Also begin a turn after each wait for an event.
+/// 5. When [`Connection::is_closed`] and all output is written, close the socket.
 ///
-/// Replies are sent in the order of their commands, whatever the order of completion. Replies to commands that were
-/// received together are sent together, unless that delays one of them for long: sending costs more than running a
-/// command.
+/// Replies are sent in the order of their commands, regardless of the order of completion. Writing to the socket costs
+/// more than running a command, so the replies to commands that were received together are sent together, unless that
+/// would delay one of them for long.
 #[derive(Debug)]
 pub struct Connection {
     decoder: Decoder,
@@ -134,14 +135,14 @@ impl Connection {
         }
     }
 
-    /// The same connection, with its commands counted in `telemetry`.
+    /// Makes the connection count its commands in `telemetry`.
     pub fn with_telemetry(mut self, telemetry: Rc<Telemetry>) -> Connection {
         self.pipeline.telemetry = telemetry;
         self
     }
 
-    /// The buffer to which a driver appends received bytes. It must not change the bytes in it. While the buffer is
-    /// empty, its memory may be used elsewhere.
+    /// The buffer to which a driver appends received bytes. The driver must not change the bytes that are already in
+    /// it. While the buffer is empty, the driver may use its allocation elsewhere.
     pub fn input(&mut self) -> &mut Vec<u8> {
         match &mut self.long {
             None => &mut self.input,
@@ -160,19 +161,20 @@ impl Connection {
         self.long.is_some()
     }
 
-    /// Whether the connection has run for so long that others should have their turns. Nothing more begins before
-    /// [`begin_turn`](Connection::begin_turn), and there may be input left that has to be
-    /// [`process`](Connection::process)ed then.
+    /// Whether the connection has used up its time slice and should yield to other connections. No further command
+    /// begins until [`begin_turn`](Connection::begin_turn), after which any remaining input has to be passed through
+    /// [`process`](Connection::process).
     pub fn turn_is_over(&self) -> bool {
         self.pipeline.turn_us >= TURN_US
     }
 
-    /// Whether the output may wait for that of the next turn: sending it would take much of each turn.
+    /// Whether the output may be held back until the next turn, because sending it after every turn would take a large
+    /// share of the time.
     pub fn output_may_wait(&self) -> bool {
         self.turn_is_over() && self.has_input() && self.output_len() < HELD_BYTES_MAX
     }
 
-    /// Other connections have had their turns.
+    /// Starts a new time slice, after other connections have had a chance to run.
     pub fn begin_turn(&mut self) {
         self.pipeline.turn_us = 0;
     }
@@ -193,30 +195,30 @@ impl Connection {
         self.pipeline.may_begin() && self.pipeline.split.is_none()
     }
 
-    /// Encoded replies in order, without their large values. While the buffer is empty, its memory may be used
-    /// elsewhere.
+    /// The encoded replies in order, without their large values. While the buffer is empty, the driver may use its
+    /// allocation elsewhere.
     pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.pipeline.output
     }
 
-    /// Encoded replies in order, large values included, for the driver to write: the contiguous bytes from offset
-    /// `at` on. Empty only at the end.
+    /// The next contiguous piece of the output for the driver to write, starting at offset `at`. Unlike `output`, the
+    /// pieces include large values. A piece is empty only at the end of the output.
     pub fn output_piece(&self, at: usize) -> &[u8] {
         self.pipeline.long_output.piece(&self.pipeline.output, at)
     }
 
-    /// Bytes of all pieces.
+    /// The total length of the output, including large values.
     pub fn output_len(&self) -> usize {
         self.pipeline.output_len()
     }
 
-    /// Whether to write the output now. If not, more replies to commands of the same read are expected, and are sent
-    /// with it.
+    /// Whether to write the output now. If not, more replies are expected to commands from the same socket read, and
+    /// the output will be sent together with them.
     pub fn output_is_due(&self) -> bool {
         self.pipeline.is_due()
     }
 
-    /// The output was written: clears it.
+    /// Clears the output after the driver has written it.
     pub fn output_written(&mut self) {
         self.pipeline.is_due = false;
         self.pipeline.long_output.clear();
@@ -228,7 +230,8 @@ impl Connection {
         self.pipeline.is_due = true;
     }
 
-    /// Whether the output is complete. Once it is written, the socket has to be closed.
+    /// True if the connection is closing and no more replies will follow. The driver closes the socket once it has
+    /// written the output.
     pub fn is_closed(&self) -> bool {
         self.pipeline.closing && self.pipeline.pending.is_empty()
     }
@@ -339,7 +342,7 @@ impl Connection {
                     break;
                 }
                 lookups.prefetch(begun, host.backend());
-                // A SELECT before it may have changed the database.
+                // A SELECT earlier in the batch may have changed the database, which invalidates the precomputed key.
                 let is_selected = pipeline.session.info.map == spread.map;
                 let key = if is_selected { batch.key_of(command) } else { None };
                 let args = batch.args_of(command);
@@ -417,8 +420,8 @@ impl Connection {
         }
     }
 
-    /// Takes the encoded reply of a [`Submitted::Pending`] operation, then continues with the input, if there is any.
-    /// Ignores tickets that are not open.
+    /// Takes the encoded reply of a [`Submitted::Pending`] operation, and then continues with any remaining input.
+    /// Tickets of commands that are not pending are ignored.
     pub fn complete(&mut self, ticket: Ticket, reply: &[u8], host: &mut impl Host) {
         self.complete_as(ticket, Fate::Answered, reply, host);
     }
@@ -430,8 +433,8 @@ impl Connection {
     }
 }
 
-/// If the command at `at` lacks a large argument, receives the rest of it into its own buffer. The argument is not
-/// copied again after that.
+/// If the command at `at` is waiting for the rest of a large argument, moves that argument into its own buffer, which
+/// then receives the rest. The argument is not copied again after that.
 fn receive_apart(decoder: &Decoder, input: &mut Vec<u8>, at: usize, needed: &mut usize) -> Option<LongInput> {
     const LINE_END: usize = 2;
     let (start, length) = decoder.awaits_long()?;
@@ -447,7 +450,7 @@ fn receive_apart(decoder: &Decoder, input: &mut Vec<u8>, at: usize, needed: &mut
     Some(long)
 }
 
-/// Commands between their arrival and the sending of their replies.
+/// The state of a connection's commands, from their arrival until their replies are sent.
 #[derive(Debug)]
 struct Pipeline {
     limits: ConnectionLimits,
@@ -464,7 +467,7 @@ struct Pipeline {
     /// Commands whose replies are not in `output` yet, in order; the last is number `next - 1`.
     pending: VecDeque<Pending>,
     next: u64,
-    /// The number of the latest read. Shows which commands were received together.
+    /// The number of the latest socket read. Commands with the same number were received together.
     read: u64,
     /// The read to which the last reply in `output` belongs.
     output_read: u64,
@@ -474,19 +477,19 @@ struct Pipeline {
     pending_bytes: usize,
     /// Whether the last command in `pending` must end before another begins.
     barrier: bool,
-    /// A split transaction. Its commands begin before any later command.
+    /// A transaction that runs non-atomically, one command at a time. Its commands begin before any later command.
     split: Option<Box<Split>>,
-    /// The time for which the connection has run since others last could, in microseconds.
+    /// How long the connection has run in its current turn, in microseconds.
     turn_us: u64,
-    /// Messages are sent only after the replies to all commands with lower numbers.
+    /// Pub/sub messages are held back until all commands with a lower number than this have replied.
     messages_after: u64,
-    /// Whether the skipped command is one of Olric's, whose errors have another form.
+    /// Whether the oversized command that is being skipped is an Olric command, which needs an error in Olric's form.
     translates_excess: bool,
     closing: bool,
     commands: u64,
     /// Number of commands so far that didn't reply at once.
     awaited: u64,
-    /// Whether the refused command had already run.
+    /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.
     has_run: bool,
     kept: Kept,
     telemetry: Rc<Telemetry>,
@@ -497,9 +500,9 @@ struct Pending {
     state: State,
     /// The read in which the command was received.
     read: u64,
-    /// Whether the client wants the reply.
+    /// Whether the client wants the reply (see CLIENT REPLY).
     heard: bool,
-    /// The command, and when it began.
+    /// The command's name. `begun_us` is the time at which it began.
     name: &'static str,
     begun_us: u64,
     kept: KeptAt,
@@ -531,13 +534,14 @@ impl Pipeline {
             && self.output_len() + self.pending_bytes < self.limits.output_bytes_max
     }
 
-    /// Where to redirect the client to.
+    /// The address to redirect the client to, if any. Only clients of database 0 are redirected.
     fn redirect(&self, partition: PartitionId, host: &impl Host) -> Option<SocketAddr> {
         host.redirect(partition).filter(|_| self.session.info.map == MapId(0))
     }
 
-    /// Finds the map of the client's database, which may have been swapped. Returns false while earlier commands wait for
-    /// replies: later ones must not overtake them on the way to another partition.
+    /// Updates the map of the client's database, which changes when databases are swapped. Returns false if the map has
+    /// changed but earlier commands are still pending, because later commands would go to another partition and could
+    /// overtake them.
     #[cold]
     fn follow_database(&mut self, host: &impl Host) -> bool {
         let info = &mut self.session.info;
@@ -553,7 +557,7 @@ impl Pipeline {
         self.output.len() + self.long_output.bytes()
     }
 
-    /// Has to be called before a reply to a command of this read is put into the output.
+    /// Must be called before the reply to a command from socket read number `read` is put into the output.
     fn reply_of(&mut self, read: u64) {
         if read != self.output_read {
             // Output that is due doesn't wait for replies of another read.
@@ -568,8 +572,8 @@ impl Pipeline {
             && (self.is_due || ends_with_read() || self.output_len() >= HELD_BYTES_MAX || !self.may_begin())
     }
 
-    /// Begins one command. `spec` and `key`, its only key, are given if they are already known. Returns whether the
-    /// reply was available at once; `None` if the command didn't run.
+    /// Begins one command. The caller passes `spec` and `key` (the command's only key) if it already knows them.
+    /// Returns whether the reply was available at once, or `None` if the command didn't run.
     #[inline(always)]
     fn begin(
         &mut self,
@@ -664,8 +668,8 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Handles a reply that is in the output from `before` on: counts an error, and removes the reply if the client
-    /// wants none.
+    /// Handles a reply that was written directly to the output, at offset `before`. Counts the reply if it is an error,
+    /// and removes it if the client has turned replies off.
     #[inline(always)]
     fn sent_directly(&mut self, spec: &'static CommandSpec, before: usize, heard: bool) {
         if self.output.get(before) == Some(&b'-') {
@@ -676,7 +680,7 @@ impl Pipeline {
         }
     }
 
-    /// Begins a command of one partition.
+    /// Begins a command that runs in a single partition.
     #[allow(clippy::too_many_arguments)]
     #[inline(always)]
     fn one(
@@ -689,7 +693,7 @@ impl Pipeline {
         heard: bool,
         host: &mut impl Host,
     ) -> Result<(), Refusal> {
-        // A client that has selected another database than 0 knows nothing of slots.
+        // Don't redirect a client that has selected a database other than 0, because it is not a cluster client.
         if let Some(address) = host.redirect(partition)
             && self.session.info.map == MapId(0)
         {
@@ -706,7 +710,8 @@ impl Pipeline {
         let long = Some(&self.long);
         let op = Op { key_hash, long, ..Op::new(spec, partition, self.session.info.map, proto, args) };
         let submitted = host.backend().submit(ticket, op, out);
-        // Take it in any case: the next operation may leave a value here only if it is allowed to.
+        // Always call `take`, because it also keeps the next operation from storing a value unless that is allowed
+        // again.
         let splice = self.long.take();
         match submitted {
             Submitted::Pending(bytes) => {
@@ -787,7 +792,7 @@ impl Pipeline {
         self.file_scratch(heard);
     }
 
-    /// Moves the reply in `scratch` to the output, or queues it after those before it.
+    /// Moves the reply in `scratch` to the output, or queues it behind the commands that are still pending.
     fn push_scratch(&mut self, heard: bool) {
         if self.scratch.first() == Some(&b'-') {
             self.telemetry.note_error(Some(self.session.info.command), true, &self.scratch);

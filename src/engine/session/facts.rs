@@ -1,4 +1,5 @@
-//! The interface between a connection and its node.
+//! The interface between a connection and its node. `Facts` is a read-only view of the node and its cluster, and `Host`
+//! adds the actions that a connection can request. A driver implements both.
 
 use super::backend::Backend;
 use crate::engine::database::DATABASES;
@@ -46,18 +47,18 @@ pub trait Facts {
     fn stats(&self) -> Stats;
     /// The password that clients have to send, if there is one.
     fn password(&self) -> Option<&[u8]>;
-    /// Shows every parameter, by its name in CONFIG, with its value.
+    /// Calls `visit` with the CONFIG name and the value of every parameter.
     fn config(&self, visit: &mut dyn FnMut(&str, &str));
-    /// Shows every *other* connection.
+    /// Calls `visit` for every *other* connection.
     fn clients(&self, visit: &mut dyn FnMut(&ClientInfo));
-    /// Shows every link to another node.
+    /// Calls `visit` for every link to another node.
     fn links(&self, _visit: &mut dyn FnMut(&LinkInfo)) {}
-    /// The approximate start of a member's process, on the wall clock; `None` if this node has received nothing about
-    /// it.
+    /// The approximate wall-clock time at which a member's process started; `None` if this node has not heard from that
+    /// member.
     fn began_ms(&self, _node: NodeId) -> Option<u64> {
         None
     }
-    /// Whether a member answers Olric's clients. All do, except those of earlier builds.
+    /// Whether a member supports Olric's commands. Only members that run earlier builds don't.
     fn answers_olric(&self, _node: NodeId) -> bool {
         true
     }
@@ -65,7 +66,7 @@ pub trait Facts {
     fn leader(&self) -> Option<NodeId> {
         None
     }
-    /// Shows every replica on this node.
+    /// Calls `visit` for every replica on this node.
     fn holdings(&self, _visit: &mut dyn FnMut(&Holding<'_>)) {}
     /// Whether DEBUG is allowed.
     fn debug_allowed(&self) -> bool;
@@ -93,8 +94,8 @@ pub trait Host: Facts {
     fn kill(&mut self, connection: ConnectionId);
     /// Completes the ticket with `+OK` after `us` microseconds.
     fn sleep(&mut self, ticket: Ticket, us: u64);
-    /// Completes the ticket with `+OK` once all nodes have the change of the partition table that this node has asked
-    /// for.
+    /// Completes the ticket with `+OK` once all nodes have the change to the partition table that this node has
+    /// requested.
     fn await_agreement(&mut self, ticket: Ticket);
     /// Exchanges the keys of two databases. Completes the ticket with `+OK` once that is done, or with an error.
     fn swap(&mut self, ticket: Ticket, databases: [u8; 2]);
@@ -110,9 +111,9 @@ pub struct Holding<'a> {
     pub partition: PartitionId,
     /// Whether this node is the partition's primary.
     pub is_primary: bool,
-    /// Its keys.
+    /// The number of keys in the replica.
     pub keys: usize,
-    /// How many of them are in each named map.
+    /// The number of keys in each named map.
     pub maps: &'a [(MapId, usize)],
 }
 
@@ -152,9 +153,9 @@ pub struct ClientInfo {
     pub proto: Proto,
     /// Number of commands queued until EXEC; `None` outside a transaction.
     pub queued: Option<usize>,
-    /// Whether it waits for a key, as with BLPOP.
+    /// Whether the client is blocked in a command such as BLPOP.
     pub is_blocked: bool,
-    /// Whether it asked not to be closed to save memory.
+    /// Whether the client has sent CLIENT NO-EVICT ON.
     pub no_evict: bool,
     /// Whether it sent READONLY last, not READWRITE.
     pub read_only: bool,
@@ -173,19 +174,19 @@ pub struct ClientInfo {
 /// Numbers about a journal, for INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalStats {
-    /// Its bytes.
+    /// The size of the journal in bytes.
     pub bytes: u64,
-    /// Whether it can't be written.
+    /// Whether writing to the journal has failed.
     pub has_failed: bool,
-    /// How long live data is being written again, in seconds; `None` if it isn't.
+    /// How long the current compaction has been running, in seconds; `None` if none is running.
     pub rewriting_s: Option<u64>,
-    /// How long that took the last time, in seconds; `None` before.
+    /// How long the last compaction took, in seconds; `None` if none has finished yet.
     pub rewritten_in_s: Option<u64>,
-    /// Bytes that the start of the node reads.
+    /// The total number of bytes to replay at startup.
     pub replay_bytes: u64,
-    /// Those of them that it has read.
+    /// The number of bytes replayed so far.
     pub replayed_bytes: u64,
-    /// How long that has taken so far, in milliseconds.
+    /// How long the replay has taken so far, in milliseconds.
     pub replay_ms: u64,
 }
 
@@ -194,9 +195,9 @@ pub struct JournalStats {
 pub struct Stats {
     /// The id of the process.
     pub process_id: u32,
-    /// Whether the data folder is still being read.
+    /// Whether the data directory is still being read.
     pub is_loading: bool,
-    /// The journal in the data folder, if there is one.
+    /// The journal in the data directory, if there is one.
     pub journal: Option<JournalStats>,
     /// The port for Redis clients.
     pub tcp_port: u16,
@@ -210,7 +211,7 @@ pub struct Stats {
     pub clients_max: u64,
     /// Bytes that entries take.
     pub memory_used_bytes: u64,
-    /// The maximum of that so far.
+    /// The highest value of `memory_used_bytes` so far.
     pub memory_peak_bytes: u64,
     /// Bytes the process has resident.
     pub memory_resident_bytes: u64,
@@ -222,7 +223,7 @@ pub struct Stats {
     pub connections_received: u64,
     /// Connections refused in all.
     pub connections_rejected: u64,
-    /// Connections closed because their clients did not take their replies.
+    /// Connections that were closed because their clients did not read their replies.
     pub connections_slow: u64,
     /// TLS handshakes of Redis clients that failed.
     pub handshakes_failed: u64,
@@ -258,8 +259,8 @@ pub struct Stats {
     pub cpu_system_us: u64,
     /// Keys of the partitions that this node is primary of, in all databases.
     pub keys: u64,
-    /// How many of them are in each database.
+    /// How many of these keys are in each database.
     pub databases: [u64; DATABASES as usize],
-    /// How many of those expire.
+    /// How many keys of each database have an expiry time.
     pub expiring: [u64; DATABASES as usize],
 }

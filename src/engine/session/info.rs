@@ -1,11 +1,11 @@
-//! INFO.
+//! The INFO command, with the sections and field names of Redis.
 
 use super::facts::{Facts, JournalStats, Stats};
 use super::telemetry::Telemetry;
 use crate::engine::resp::ReplyWriter;
 use std::fmt::Write;
 
-/// The version of Redis that commands and replies follow. Clients enable features by it.
+/// The version of Redis whose commands and replies ringdove follows. Clients use it to decide which features to enable.
 pub(super) const REDIS_VERSION: &str = "7.2.4";
 
 /// The sources of the figures.
@@ -113,9 +113,9 @@ fn human(bytes: u64) -> String {
     }
 }
 
-/// The journal of a data folder appears as Redis's append-only file. There are no snapshots: the fields that clients look
-/// for say that none is in progress and that none has failed. The last one is the start of the node, as in Redis before
-/// its first.
+/// The journal is reported as Redis's append-only file. There are no RDB snapshots, so their fields say that none is in
+/// progress and none has failed. The time of the last snapshot is the start of the node, as in Redis before its first
+/// snapshot.
 fn persistence(text: &mut Text, Sources { telemetry, stats, .. }: &Sources<'_>) {
     text.line("loading", u8::from(stats.is_loading));
     if let Some(journal) = stats.journal.filter(|_| stats.is_loading) {
@@ -188,7 +188,7 @@ fn cpu(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
     text.line("used_cpu_user", seconds(stats.cpu_user_us));
 }
 
-/// Calls by command: all that this node received, whichever node has the keys.
+/// Calls by command. This counts all commands that this node received, regardless of which node has their keys.
 fn command_stats(text: &mut Text, Sources { telemetry, .. }: &Sources<'_>) {
     for (name, figures) in telemetry.commands().by_name() {
         let (calls, us) = (figures.calls(), figures.us);

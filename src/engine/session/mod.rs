@@ -1,12 +1,12 @@
 //! The front end of a node, without the sockets: it turns requests into commands, and their results into replies.
 //!
-//! - `calls.rs` is the front end for all clients: it runs commands at their partitions and combines the replies of
-//!   parts. [`Calls`] are the commands of QUIC clients and embedding programs.
-//! - [`Connection`] turns the bytes of a Redis client into commands, and replies into bytes, in order and within
-//!   limits.
+//! - `calls.rs` is shared by all kinds of clients. It runs commands at their partitions, and combines the replies if a
+//!   command is split into parts. [`Calls`] tracks the commands of a QUIC client or an embedding program.
+//! - [`Connection`] turns the bytes of a Redis client into commands, and their replies into bytes. It keeps the replies
+//!   in order and enforces the connection's limits.
 //! - [`Session`] is the server's state for a client: protocol, name, authentication.
-//! - [`Backend`] runs commands. It is an engine, wrapped in an [`EngineSink`]. [`Facts`] and [`Host`] provide
-//!   everything else that a connection needs from its node. A driver implements them.
+//! - [`Backend`] runs commands. [`EngineSink`] implements it for an engine.
+//! - [`Facts`] and [`Host`] provide everything else that a connection needs from its node. A driver implements them.
 //!
 //! Commands about the connection, the server or the cluster are answered here. All others go to partitions through
 //! [`Backend::submit`].

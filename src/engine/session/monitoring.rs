@@ -1,5 +1,5 @@
-//! The commands that monitoring tools send when they connect and at each scrape, except INFO. For features that this
-//! server doesn't have, the reply is the empty one of Redis.
+//! The commands that monitoring tools send when they connect and at each scrape, except INFO. A command for a feature
+//! that ringdove lacks gets the reply that Redis gives when it has nothing to report.
 
 use super::facts::{Facts, Host};
 use super::telemetry::{SlowCommand, Telemetry};
@@ -13,7 +13,7 @@ const OVERHEAD_RATIO: f64 = 1.5;
 /// MEMORY DOCTOR ignores an overhead up to this, in bytes.
 const OVERHEAD_BYTES: u64 = 64 << 20;
 
-/// Answers one of these commands.
+/// Answers a monitoring command.
 pub(super) fn monitoring(
     op: SessionOp,
     args: &[&[u8]],
@@ -43,7 +43,7 @@ pub(super) fn monitoring(
               LATENCY HISTOGRAM have the latencies of all.\n",
         ),
         Op::LatencyHistogram => histogram(&args[2..], telemetry, reply),
-        // Each node is the primary of some partitions and backs up others, which Redis's model can't express.
+        // Each node is the primary of some partitions and a replica of others, which Redis's model cannot express.
         Op::Role => {
             reply.array(3);
             reply.bulk(b"master");

@@ -81,8 +81,8 @@ pub(super) fn end(session: &mut Session, host: &mut impl Host) {
     session.info.subscriptions = Default::default();
 }
 
-/// Updates the commands that the client may run, after its subscriptions or its protocol have changed. RESP2 doesn't
-/// distinguish messages from replies, so a subscriber that uses it may run few other commands.
+/// Updates the set of commands that the client may run, after its subscriptions or its protocol have changed. RESP2
+/// doesn't distinguish messages from replies, so a RESP2 subscriber is restricted to a few commands.
 pub(super) fn settle(session: &mut Session) {
     if matches!(session.access, Access::All | Access::Subscriber) {
         let is_bound = session.info.proto == Proto::Resp2 && !session.info.subscriptions.is_none();
@@ -96,7 +96,7 @@ pub(super) fn is_for_subscribers(route: Route) -> bool {
     matches!(route, Route::Session(Op::Subscribe(_) | Op::Unsubscribe(_) | Op::Ping | Op::Quit | Op::Reset))
 }
 
-/// The error for all other commands.
+/// The error for a command that a RESP2 subscriber may not run.
 pub(super) fn refusal(spec: &CommandSpec) -> Refusal {
     Refusal::err(format_args!(
         "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",

@@ -10,7 +10,7 @@ use crate::engine::time::Now;
 use std::hint::black_box;
 use std::net::SocketAddr;
 
-/// Which commands get replies.
+/// Which commands get replies, as set by CLIENT REPLY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplyMode {
     /// All.
@@ -47,7 +47,7 @@ pub struct Session {
     pub(super) info: ClientInfo,
     pub(super) access: Access,
     pub(super) replies: ReplyMode,
-    /// Exists from the first WATCH, or the first command after MULTI.
+    /// Created by the first WATCH, or by the first command after MULTI.
     pub(super) transaction: Option<Box<Transaction>>,
 }
 
@@ -137,7 +137,7 @@ impl Session {
     }
 }
 
-/// Whether the two are equal, in a time that depends on the length of `given` only.
+/// Compares two secrets, in a time that depends only on the length of `given`.
 pub(super) fn same_secret(expected: &[u8], given: &[u8]) -> bool {
     let mut difference = u8::from(expected.len() != given.len());
     for (index, byte) in given.iter().enumerate() {

@@ -35,7 +35,7 @@ pub(super) enum Whereabouts {
 }
 
 impl Whereabouts {
-    /// The result with one more command.
+    /// The combined location after adding a command that runs at `place`.
     fn and(self, place: Place) -> Whereabouts {
         match (self, place) {
             (_, Place::Anywhere) => self,
@@ -56,7 +56,8 @@ pub(super) struct Watched {
 /// The state of a client's transaction.
 #[derive(Debug, Default)]
 pub(super) struct Transaction {
-    /// All in one slot. While WATCH waits, the versions of the last ones are not known yet.
+    /// The watched keys, which are all in one slot. While a WATCH is pending, the versions of its keys (the last in the
+    /// list) are not known yet.
     pub watched: Vec<Watched>,
     pub commands: CommandList,
     pub whereabouts: Whereabouts,
@@ -64,7 +65,7 @@ pub(super) struct Transaction {
     pub whole_cluster: Option<&'static str>,
     /// The flags of all commands together.
     pub flags: Flags,
-    /// Whether a command was refused. EXEC runs none then.
+    /// True if a command was refused, in which case EXEC runs none of the commands.
     is_spoiled: bool,
 }
 
@@ -157,7 +158,7 @@ impl Session {
         watched.is_some_and(|watched| watched.iter().any(|watched| *watched.key == *key))
     }
 
-    /// SELECT: the following commands are about this database.
+    /// SELECT: switches the client to this database.
     pub(super) fn select(&mut self, number: u16, table: &Table) -> Result<(), Refusal> {
         if number == self.info.database {
             return Ok(());

@@ -14,17 +14,17 @@ use crate::engine::session::facts::Ticket;
 const PROTO: Proto = Proto::Resp3;
 /// Set in the tickets of parts. The ticket of a call with a single operation is the number of the call.
 const PART: u64 = 1 << 63;
-/// Bits of a part's ticket for the index of the part. The bits above them identify the call.
+/// The number of low bits in a part's ticket that hold the index of the part. The bits above them identify the call.
 const INDEX_BITS: u32 = 32;
 
 /// A command of a client.
 #[derive(Clone, Copy, Debug)]
 pub struct Call<'a> {
-    /// Identifies the call: below 2⁶³, and used once.
+    /// Identifies the call. It must be below 2⁶³ and must not be reused.
     pub number: u64,
     /// The map of its keys.
     pub map: MapId,
-    /// For exactly-once writes. Has no effect on commands in parts.
+    /// The tag of an exactly-once write. It is ignored if the command is split into parts.
     pub exactly_once: Option<RequestTag>,
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
@@ -33,10 +33,10 @@ pub struct Call<'a> {
 /// The calls of one QUIC client or embedding program.
 #[derive(Debug, Default)]
 pub struct Calls {
-    /// The number of calls in parts so far.
+    /// The number of calls that have been split into parts so far.
     fanned_out: u64,
-    /// The calls in parts that are in progress, with their numbers. The key is the ticket of a part without the
-    /// index.
+    /// The split calls that are in progress, with their call numbers. The key is a part's ticket without the index
+    /// bits.
     fan_outs: HashedMap<(u64, FanOut)>,
 }
 
@@ -79,8 +79,8 @@ impl Calls {
             Begun::Answered(fate) => fate,
             Begun::FanOut(fan_out) => {
                 self.fan_outs.insert(first.0 >> INDEX_BITS, (number, fan_out));
-                // These numbers repeat after 2³¹ calls. No part of the first call can be in progress any more by
-                // then.
+                // This counter wraps around after 2³¹ calls. By then, no part of the first call can still be in
+                // progress.
                 self.fanned_out = (self.fanned_out + 1) % (PART >> INDEX_BITS);
                 return Ok(Submitted::Pending(0));
             }

@@ -1,4 +1,5 @@
-//! Commands in parts: submits the parts to their partitions, and combines their replies.
+//! Runs commands that are split into parts, such as an MGET of keys in several slots. It submits the parts to their
+//! partitions and combines the replies.
 
 use super::{Begun, Command};
 use crate::engine::command::{AtOnce, Gather, Gathering, Step};
@@ -18,7 +19,7 @@ const TOUCHED: usize = 64;
 /// Replaces the `-` before the error of a part if other parts succeeded, or may have run.
 const IN_PART: &[u8] = b"-INDOUBT Not done for all keys: ";
 
-/// A command in parts that have not all replied.
+/// A command that is split into parts, some of which have not replied yet.
 #[derive(Debug)]
 pub(in crate::engine::session) struct FanOut {
     gather: Box<Gather>,
@@ -27,7 +28,7 @@ pub(in crate::engine::session) struct FanOut {
     map: MapId,
     proto: Proto,
     writes: bool,
-    /// The fate of the first part that replied with an error, which is the reply to the command.
+    /// The outcome of the first part that replied with an error. That error becomes the reply to the whole command.
     fate: Fate,
     /// Whether a part succeeded, or may have run.
     may_have_run: bool,
@@ -50,7 +51,8 @@ impl FanOut {
         }
     }
 
-    /// Runs one part per key, in order. As long as the parts reply at once, they are neither copied nor stored.
+    /// Runs one part per key, in order. As long as the parts reply at once, their replies go straight to `out`, and no
+    /// `FanOut` is created.
     pub(super) fn per_key(
         gathering: Gathering,
         command: &Command<'_>,
@@ -140,7 +142,8 @@ impl FanOut {
         step
     }
 
-    /// Submits the parts that can be submitted now, and ends if all have replied.
+    /// Submits the parts that can be submitted now. If all parts have replied, appends the combined reply to `out` and
+    /// returns its outcome.
     fn advance(&mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Option<Fate> {
         let start = out.len();
         loop {
@@ -158,7 +161,8 @@ impl FanOut {
             return None;
         }
         self.gather.write_reply(out);
-        // An OOM error, or an error of the engine, means that nothing was done. That is true only for this part.
+        // An OOM error or an error of the engine tells the client that nothing was written. If another part may have
+        // run, that is not true of the whole command, so the error becomes INDOUBT.
         let denies = self.fate != Fate::Answered || out[start..].starts_with(b"-OOM");
         if !(self.writes && self.gather.has_error() && self.may_have_run && denies) {
             return Some(self.fate);

@@ -1,4 +1,5 @@
-//! The replies of commands that had to wait: each is sent when those before it have been.
+//! Handles the replies of pending commands. Each reply moves to the output once the replies to all earlier commands
+//! have done so.
 
 use super::{Fate, PART_BITS, Pending, Pipeline, Progress, State, Ticket};
 use crate::engine::command::{Flags, lookup};
@@ -8,8 +9,9 @@ use crate::engine::time::Now;
 use smallvec::SmallVec;
 
 impl Pending {
-    /// Whether it is a command such as BLPOP. If the node with its key dies, nobody knows whether it took anything.
-    /// Clients of a single server would lose their connection to it, and are prepared for that rather than for an error.
+    /// Whether this is a blocking command such as BLPOP. If the primary of its key dies, it is unknown whether the
+    /// command popped an element. The connection is then closed, because clients written for a single server are
+    /// prepared for a lost connection, but not for an error.
     pub(super) fn waits_for_key(&self) -> bool {
         lookup(self.name.as_bytes()).is_some_and(|spec| spec.flags.has(Flags::BLOCKING))
     }

@@ -10,7 +10,7 @@ pub(super) struct LongOutput {
 }
 
 impl LongOutput {
-    /// The total of their bytes.
+    /// The total length of the values.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
     }

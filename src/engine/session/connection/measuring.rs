@@ -7,12 +7,12 @@ use crate::engine::session::batch::Batch;
 use crate::engine::session::telemetry::{SlowCommand, shown, shown_of_resp};
 use crate::engine::time::Now;
 
-/// Maximum bytes that are kept of a command that waits for its reply.
+/// The maximum number of bytes of a pending command that are kept for the slow log.
 const KEPT_BYTES_MAX: usize = 256;
-/// The buffer for those bytes is freed if it is larger than this when no command waits any more.
+/// The buffer for those bytes is freed if it is larger than this once no command is pending.
 const RETAINED_BYTES_MAX: usize = 4 << 10;
 
-/// Commands of a batch that are measured together.
+/// Consecutive commands of a batch that are timed together, with one reading of the clock.
 #[derive(Default)]
 pub(super) struct Lap {
     /// The index of the first one in the batch.
@@ -29,7 +29,8 @@ impl Lap {
     }
 }
 
-/// The first bytes of commands that wait for their replies, end to end.
+/// The first bytes of each pending command, concatenated. They are shown in the slow log if the command turns out to be
+/// slow.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     text: Vec<u8>,
@@ -58,7 +59,7 @@ impl Kept {
         self.text.get(start..start.saturating_add(at.len)).unwrap_or_default()
     }
 
-    /// Removes the bytes before `first`, or all bytes without it.
+    /// Allows the bytes before `first` to be removed, or removes all bytes if `first` is `None`.
     #[inline]
     fn forget(&mut self, first: Option<KeptAt>) {
         match first {
@@ -75,11 +76,11 @@ impl Kept {
     }
 }
 
-/// Whether a command, at this index of its batch, is measured alone: it may take long, or those before it may have used up
-/// the turn.
+/// Whether the command at index `at` of its batch is timed on its own. That is the case if the command may take long,
+/// or if the commands before it may have used up the connection's turn.
 #[inline(always)]
 pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: &[&[u8]], at: usize) -> bool {
-    /// Commands on few elements each that fit into a turn.
+    /// How many small commands on collections fit into one turn.
     const ELEMENTS_PER_LAP: usize = 16;
     spec.is_some_and(|spec| {
         let is_brief = spec.flags.has_any(Flags::FAST.and(Flags::BRIEF));
@@ -92,8 +93,9 @@ pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: &[&[u8
 }
 
 impl Pipeline {
-    /// Ends a lap before the command at index `to`. Each command of the lap counts with an equal
-    /// share of the time. `has_more` says whether more commands may begin, so that the end of the turn matters.
+    /// Ends the lap before the command at index `to`, and attributes an equal share of its time to each of its
+    /// commands. `has_more` is true if more commands may follow, in which case the time must also be charged to the
+    /// turn.
     #[inline(never)]
     pub(super) fn end_lap(
         &mut self,
@@ -158,7 +160,7 @@ impl Pipeline {
         }
     }
 
-    /// As [`keep`](Pipeline::keep), for a command that is not contiguous in memory.
+    /// Like [`keep`](Pipeline::keep), for a command that is not contiguous in memory.
     pub(super) fn keep_args(&mut self, args: &[&[u8]]) {
         let mut text = format!("*{}\r\n", args.len()).into_bytes();
         for arg in args {

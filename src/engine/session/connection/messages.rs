@@ -1,4 +1,5 @@
-//! Messages of channels: publishes them, and inserts them between the replies to a subscriber.
+//! The pub/sub part of a connection: it publishes the client's messages, and inserts messages for a subscriber between
+//! the replies.
 
 use super::{Connection, Pipeline, State, ticket};
 use crate::engine::op::{Splice, Submitted};

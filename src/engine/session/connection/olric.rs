@@ -1,4 +1,5 @@
-//! Commands of Olric's clients on maps, which may take several steps.
+//! Runs Olric's map commands (`DM.*`) on a connection. Such a command may take several steps, which `session/olric/`
+//! defines.
 
 use super::{Connection, Pending, Pipeline, State, ticket};
 use crate::engine::command::{DMapOp, Refusal};
@@ -33,8 +34,8 @@ pub(super) fn is_of_olric(command: &[u8]) -> bool {
 }
 
 impl Pipeline {
-    /// Begins a command on a map. The first use of a map defines it, for all nodes. That includes reads: another node
-    /// may already know a map that this node doesn't.
+    /// Begins an Olric command on a map. The first use of a map defines it for the whole cluster. Even a read does so,
+    /// because the map may already exist without this node knowing it yet.
     pub(super) fn translate(
         &mut self,
         op: DMapOp,
@@ -92,7 +93,8 @@ impl Connection {
         }
     }
 
-    /// Ends the long commands of a client that has disconnected: it gets no lock, and its map is emptied no further.
+    /// Cancels the long-running commands of a client that has disconnected. The client stops waiting for a key or a
+    /// lock, and `DM.DESTROY` empties no further partitions.
     pub fn give_up(&mut self, host: &mut impl Host) {
         if self.runs_long() {
             host.backend().stop_waiting();

@@ -33,7 +33,7 @@ fn all_slots(name: &str, may_split: bool) -> Refusal {
     ))
 }
 
-/// The commands of a split transaction. They run like other commands, one after the other.
+/// The commands of a transaction that runs non-atomically. They run like ordinary commands, one after the other.
 #[derive(Debug)]
 pub(super) struct Split {
     commands: CommandList,
@@ -46,8 +46,8 @@ fn is_publication(spec: &CommandSpec) -> bool {
     matches!(spec.route, Route::Session(SessionOp::Publish(_)))
 }
 
-/// The commands of a transaction for the partition. A PING takes the place of each PUBLISH, so that every command has
-/// a reply.
+/// The commands of a transaction as they are sent to the partition. Each PUBLISH is replaced by a PING, so that the
+/// replies still line up with the commands.
 fn without_publications(commands: &CommandList) -> CommandList {
     let (mut kept, mut at) = (CommandList::default(), 0);
     while let Some(args) = commands.next(&mut at) {
@@ -60,7 +60,8 @@ fn without_publications(commands: &CommandList) -> CommandList {
 }
 
 impl Pipeline {
-    /// Checks a command of a client with limited access. Returns whether the command was queued until EXEC.
+    /// Checks a command of a client that is unauthenticated, in a transaction or a RESP2 subscriber. Returns whether
+    /// the command was queued until EXEC.
     #[cold]
     pub(super) fn hold(
         &mut self,
@@ -156,9 +157,9 @@ impl Pipeline {
         Ok(())
     }
 
-    /// Publishes the messages of a transaction after its other commands have taken effect. Returns the reply to EXEC:
-    /// the replies of the other commands, and for each message the number of subscribers, counted at this node only
-    /// if other nodes have to be asked.
+    /// Publishes the messages of a transaction after its other commands have taken effect. Returns the reply to EXEC,
+    /// in which each PUBLISH has its number of subscribers. If the full number would require answers from other nodes,
+    /// only this node's subscribers are counted.
     pub(super) fn publish_all(&self, commands: &CommandList, reply: &[u8], host: &mut impl Host) -> Vec<u8> {
         let head = reply.iter().position(|&byte| byte == b'\n').map_or(reply.len(), |at| at + 1);
         // An error, or null because a watched key has changed: nothing took effect.
@@ -206,7 +207,7 @@ impl Pipeline {
                     self.refuse(&refusal, *heard);
                 }
             }
-            // No message may be sent between the parts of a reply.
+            // No pub/sub message may be sent between the elements of the reply to EXEC.
             self.messages_after = self.next;
         }
         self.split = Some(split);

@@ -30,8 +30,8 @@ pub(super) fn float(text: &[u8]) -> Result<f64, Refusal> {
     if is_too_large { Err(Refusal::NotFloat) } else { Ok(number) }
 }
 
-/// Seconds as milliseconds, rounded to the nearest. A number other than zero doesn't become zero, which would mean
-/// "forever".
+/// Parses seconds and returns milliseconds, rounded to the nearest. A nonzero number is never rounded to zero, because
+/// zero means "forever".
 pub(super) fn seconds(text: &[u8]) -> Result<i64, Refusal> {
     let seconds = float(text)?;
     if seconds.is_nan() || seconds.abs() > SECONDS_MAX {
@@ -44,7 +44,7 @@ pub(super) fn seconds(text: &[u8]) -> Result<i64, Refusal> {
 /// The expiry of a written value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Expiry {
-    /// The default of the map: mostly never.
+    /// The map's default expiry, which is usually never.
     #[default]
     Default,
     /// This many milliseconds from now.

@@ -1,11 +1,10 @@
 //! `CLUSTER.MEMBERS` and `CLUSTER.ROUTINGTABLE`: the cluster in the form that Olric's clients expect.
 //!
-//! Olric's clients compute a key's partition with a hash of their own, and send the command to the listed owner. Any
-//! node answers for any key, so each partition only needs an owner that answers. Clients that scan a partition do
-//! reach its primary.
+//! Olric's clients compute a key's partition with their own hash function, and send the command to the listed owner of
+//! that partition. Any node can serve any key, so the listed owner only has to be a node that answers. The primary is
+//! listed where possible, so that clients that scan a partition reach it directly.
 //!
-//! While a cluster is upgraded, nodes of earlier builds are not listed, as they don't know the commands of these
-//! clients.
+//! During an upgrade, nodes of earlier builds are not listed, because they don't know Olric's commands.
 
 use crate::engine::command::Refusal;
 use crate::engine::ids::NodeId;
@@ -13,9 +12,9 @@ use crate::engine::resp::ReplyWriter;
 use crate::engine::session::facts::Facts;
 use crate::engine::table::{Assignment, Member};
 
-/// The number of low bits of a start time, in nanoseconds, that are taken from the node's id: 18 minutes. Nodes know
-/// each other's start only to within seconds, but clients use the whole number as an id, and ask a different node
-/// each time.
+/// How many low bits of a member's start time (in nanoseconds) are taken from its node id. These bits span 18 minutes.
+/// Clients use the start time as the member's id and may ask a different node each time, so all nodes must report the
+/// same number, although they know each other's start only to within seconds.
 const BIRTH_BITS: u32 = 40;
 
 /// A member's name in Olric: the address for its clients.

@@ -1,4 +1,4 @@
-//! Olric's binary entry, in which its clients receive a key.
+//! Olric's binary entry format, in which its clients receive a key with its value and metadata.
 //!
 //! | bytes | 1 | key length | 8 | 8 | 8 | 4 | value length |
 //! |---|---|---|---|---|---|---|---|
@@ -27,7 +27,8 @@ impl Entry {
         bytes.extend_from_slice(key);
         let expires = (0..FOREVER_MS).contains(&self.expire_at_ms);
         bytes.extend_from_slice(&if expires { self.expire_at_ms } else { 0 }.to_be_bytes());
-        // The clock's milliseconds, and a counter that keeps the versions within each apart.
+        // The version consists of milliseconds and a 16-bit counter. The counter is added as nanoseconds, to keep the
+        // versions of one millisecond distinct.
         let written_ns = (self.version >> 16) * 1_000_000 + (self.version & 0xffff);
         bytes.extend_from_slice(&written_ns.to_be_bytes());
         bytes.extend_from_slice(&0i64.to_be_bytes());

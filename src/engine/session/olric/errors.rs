@@ -7,7 +7,7 @@ pub(super) const KEY_FOUND: &str = "KEYFOUND key found";
 pub(super) const KEY_TOO_LARGE: &str = "KEYTOOLARGE key too large";
 pub(super) const NO_SUCH_LOCK: &str = "NOSUCHLOCK no such lock";
 pub(super) const LOCK_NOT_ACQUIRED: &str = "LOCKNOTACQUIRED lock not acquired";
-/// The key changes faster than it can be read and written.
+/// The error for a read-modify-write command that keeps failing because other clients change the key.
 pub(super) const CONTENDED: &str =
     "OPERATIONTIMEOUT operation timeout: others change the key all the time; nothing was written";
 
@@ -28,8 +28,7 @@ pub(super) fn write(error: &str, reply: &mut ReplyWriter<'_>) {
 pub(in crate::engine::session) fn translate(error: &str) -> String {
     let (word, text) = error.split_once(' ').unwrap_or((error, ""));
     let word = match word {
-        // After TRYAGAIN a client repeats the command by itself, but this one has already waited for the maximum
-        // time.
+        // TRYAGAIN would make the client retry by itself, but this command has already waited for the maximum time.
         "INDOUBT" | "TRYAGAIN" => "OPERATIONTIMEOUT",
         "CLUSTERDOWN" => "CLUSTERQUORUM",
         "NOREPLICAS" => "WRITEQUORUM",

@@ -11,7 +11,8 @@ use regex::bytes::{Regex, RegexBuilder};
 /// Number of entries visited for a reply: default and maximum.
 const COUNT_DEFAULT: usize = 10;
 const COUNT_MAX: usize = 10_000;
-/// The maximum with an expression: each entry takes longer then, and other clients wait meanwhile.
+/// The maximum if there is a MATCH expression. It is lower because matching takes time, during which other clients
+/// wait.
 const MATCHED_MAX: usize = 500;
 /// The maximum length of an expression, and the maximum memory of its compiled form, in bytes.
 const EXPRESSION_BYTES_MAX: usize = 1 << 10;
@@ -26,7 +27,8 @@ pub(super) struct Scan {
     cursor: u64,
     count: usize,
     expression: Option<Regex>,
-    /// Whether the client wants a backup's keys. A backup has the same keys as the primary, so the reply is empty.
+    /// Whether the client asks for a replica's keys (`RC`). The reply is then empty, because a replica has the same
+    /// keys as the primary.
     of_backup: bool,
 }
 
@@ -83,8 +85,9 @@ impl Scan {
         Next::Ask(Words::of("SCAN").number(self.cursor).and(b"COUNT").number(self.count))
     }
 
-    /// Takes the partition's reply, `[next cursor, entries visited, keys]`. Continues if it has no matching keys and
-    /// the scan is not at its end: the entries of other maps are between those of this one.
+    /// Takes the partition's reply, `[next cursor, entries visited, keys]`. If the page has no matching keys and the
+    /// scan is not finished, requests a larger page, up to the maximum count. Empty pages are common, because the
+    /// entries of all maps are interleaved.
     pub fn take<'a>(&mut self, answer: Reply, reply: &mut ReplyWriter<'_>) -> Next<'a> {
         let Some((next, mut keys)) = page(answer) else {
             reply.error(&Refusal::UnexpectedReply.to_string());

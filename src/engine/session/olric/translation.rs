@@ -12,8 +12,8 @@ use crate::engine::session::calls::{self, Begun, Command, FanOut};
 use crate::engine::session::facts::Ticket;
 use crate::engine::table::{NAME_BYTES_MAX, Table};
 
-/// Maximum number of requests in a row for one command. It starts again if another client has changed the key, which
-/// means that a command of that client has succeeded.
+/// The maximum number of consecutive requests for one command. A command starts again only if another client has
+/// changed the key, so each retry means that some other command has succeeded.
 const ROUNDS_MAX: u32 = 2_000;
 /// The encoding of partitions' replies.
 const ASKED: Proto = Proto::Resp2;
@@ -37,14 +37,14 @@ pub(in crate::engine::session) enum Progress {
     Done,
     /// A partition has to reply. The node already holds this many bytes of the reply.
     Waiting(usize),
-    /// The command continues after this many microseconds, with `+OK` as the reply.
+    /// The command pauses for this many microseconds, and is then resumed with the reply `+OK`.
     Sleeping(u64),
 }
 
 /// The name of the map that a command uses.
 ///
 /// # Errors
-/// If the name is invalid, or the map doesn't exist and no further one is possible.
+/// If the name is invalid, or the map doesn't exist and the maximum number of maps is reached.
 pub(in crate::engine::session) fn map_name<'a>(
     op: DMapOp,
     args: &[&'a [u8]],
@@ -96,13 +96,13 @@ impl Translation {
         self.work.holds_back() || self.parts.as_ref().is_some_and(FanOut::has_more)
     }
 
-    /// Whether the command may take long: it retries a lock that another client holds, or empties a map.
+    /// Whether the command may take long, because it waits for a lock that another client holds or empties a map.
     pub fn runs_long(&self) -> bool {
         self.work.runs_long()
     }
 
-    /// Ends the command of a client that has disconnected: it empties no further partition of a map. It takes no
-    /// lock, or releases it again, as no client would get the reply.
+    /// Cancels the command of a client that has disconnected. `DM.DESTROY` empties no further partitions. `DM.LOCK`
+    /// releases the lock if it was already taken, because no client would receive the token.
     pub fn give_up(
         &mut self,
         map: Option<MapId>,
@@ -182,7 +182,7 @@ impl Translation {
             let words = match next {
                 Next::Ask(words) => words,
                 Next::Sleep(us) => {
-                    // Requests after a pause don't mean that other clients change the key.
+                    // Reset the count, because requests after a pause are not a sign of contention on the key.
                     self.asked = 0;
                     return Progress::Sleeping(us);
                 }

@@ -1,5 +1,5 @@
-//! Commands for partitions, as lists of words. Some words belong to the client's command, the others are created
-//! here.
+//! A builder for the commands that an Olric command is translated into. Each word (argument) is either borrowed from
+//! the client's command or created here.
 
 use crate::engine::ids::Slot;
 use smallvec::SmallVec;

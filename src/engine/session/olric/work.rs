@@ -9,7 +9,8 @@ use crate::engine::command::{DMapOp, Refusal};
 use crate::engine::ids::PartitionId;
 use crate::engine::resp::{Reply, ReplyWriter};
 
-/// The lease of a lock that has no end, in milliseconds. Locks need a lease, and no process runs for this long.
+/// The lease of a lock that never expires, in milliseconds. Every lock needs a lease, and no process runs for this
+/// long.
 pub(super) const FOREVER_MS: i64 = 1 << 60;
 /// The index of the key among the arguments.
 const KEY: usize = 2;
@@ -70,11 +71,12 @@ pub(super) enum Work {
 /// The state of an addition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Adding {
-    /// The partition adds. This is nearly always the only step.
+    /// The partition adds the amount with INCRBY or DECRBY. This is nearly always the only step.
     There,
-    /// The value is not a number, or the sum exceeds 64 bits: this node reads the value,
+    /// The value is not a number, or the sum overflows 64 bits, so this node is reading the value to compute the sum
+    /// itself.
     Reading,
-    /// and replaces it with this sum.
+    /// This node is replacing the value with this sum.
     Writing(i64),
 }
 
@@ -105,8 +107,8 @@ impl Work {
             DMapOp::Get => Work::Get { raw: flag(&args[3..], b"RW")?, of_lock: false },
             DMapOp::GetPut => Work::GetPut { raw: flag(&args[4..], b"RW")? },
             DMapOp::Del => Work::Del,
-            // Olric's members use this argument to have each other empty their own partitions. It has no meaning for
-            // clients.
+            // Olric's members use this argument to tell each other to empty their own partitions. Clients have no use
+            // for it.
             DMapOp::Destroy if args.len() > 2 => return Err(invalid(args[2])),
             DMapOp::Destroy => Work::Destroy { partition: 0, partition_count, is_asked: true },
             DMapOp::Expire => Work::Expire { ms: arguments::seconds(args[3])? },
@@ -153,7 +155,7 @@ impl Work {
         Ok(Work::Lock { lease_ms: lease(ms), token, wait_ms: wait_ms.max(0), is_given_up: false })
     }
 
-    /// The partition to ask, if that isn't the key's.
+    /// The partition to send requests to, if the command selects one itself instead of by its key.
     pub fn partition(&self) -> Option<PartitionId> {
         match self {
             Work::Scan(scan) => Some(scan.partition()),
@@ -167,8 +169,8 @@ impl Work {
         self.holds_back() || matches!(self, Work::Add { .. } | Work::Lock { .. })
     }
 
-    /// Whether no other command of the connection may begin before the last reply. This is false for additions: those
-    /// that take several steps are too rare to make all of them wait for each other.
+    /// Whether later commands of the connection must wait until this command is complete. This is false for `DM.INCR`
+    /// and `DM.DECR`, which need several steps so rarely that it is not worth making all of them wait for each other.
     pub fn holds_back(&self) -> bool {
         let takes_steps =
             matches!(self, Work::AddFloat { .. } | Work::Cas { .. } | Work::Scan(_) | Work::Destroy { .. });
@@ -185,8 +187,8 @@ impl Work {
         self.waits_for_lock() || matches!(self, Work::Destroy { .. })
     }
 
-    /// Ends the command of a client that has disconnected: it empties no further partition, and gets no lock. The
-    /// returned command releases the lock, which may have been taken already.
+    /// Cancels the command of a client that has disconnected. `DM.DESTROY` empties no further partitions, and `DM.LOCK`
+    /// stops trying. For a lock, returns the command that releases it, because it may already have been taken.
     pub fn give_up<'a>(&mut self, args: &[&'a [u8]]) -> Option<Words<'a>> {
         if let Work::Destroy { partition, partition_count, .. } = self {
             *partition = *partition_count;
@@ -302,8 +304,8 @@ impl Work {
             (Work::Lock { token, .. }, Reply::Array(_)) => {
                 reply.simple(&token.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
             }
-            // It is unknown whether the lock was taken. No other client knows the token, so if it was, the reply to the
-            // next try is the same.
+            // It is unknown whether the lock was taken, so try again. That is safe because no other client knows the
+            // token: if the first attempt succeeded, the retry gets the same reply.
             (Work::Lock { lease_ms, token, wait_ms, .. }, Reply::Error(error))
                 if error.starts_with("INDOUBT") =>
             {
@@ -338,7 +340,7 @@ fn is_held(answer: &Reply) -> bool {
     matches!(answer, Reply::Null) || matches!(answer, Reply::Error(error) if errors::is_wrong_type(error))
 }
 
-/// Whether the only option of a command is given. It must be in upper case.
+/// Whether `name`, the command's only option, is given. The option must be in upper case.
 fn flag(rest: &[&[u8]], name: &[u8]) -> Result<bool, Refusal> {
     match rest {
         [] => Ok(false),
@@ -348,7 +350,7 @@ fn flag(rest: &[&[u8]], name: &[u8]) -> Result<bool, Refusal> {
     }
 }
 
-/// The lease of a lock in milliseconds, where 0 means "forever".
+/// Converts Olric's lock lease, in which 0 means "forever", to a finite lease in milliseconds.
 fn lease(ms: i64) -> i64 {
     if ms == 0 { FOREVER_MS } else { ms.min(FOREVER_MS) }
 }

@@ -21,17 +21,17 @@ pub struct CommandFigures {
 
 /// Figures by command.
 ///
-/// A command is found by the address of its name, which takes a few instructions. A name with two addresses has two
-/// places here. [`Commands::by_name`] adds them up.
+/// Commands are looked up by the address of their name, which takes only a few instructions. If the same name exists at
+/// two addresses, it has two entries, which [`Commands::by_name`] adds up.
 #[derive(Debug, Default)]
 pub struct Commands {
-    /// Open addressing; empty until the first call.
+    /// A hash table with open addressing. It is empty until the first call.
     places: Vec<Option<(&'static str, Box<CommandFigures>)>>,
     errors: BTreeMap<Box<str>, u64>,
 }
 
 impl Commands {
-    /// Well above the number of commands, and a power of two.
+    /// The size of the hash table: a power of two, well above the number of commands.
     const PLACES: usize = 1_024;
 
     /// The figures of a command of the command table.

@@ -1,6 +1,6 @@
 //! A histogram of durations with 8 buckets per doubling, so that a percentile is at most an eighth too high.
 
-/// The number of buckets per doubling, as a power of two.
+/// The base-2 logarithm of the number of buckets per doubling.
 const STEP_BITS: u32 = 3;
 const STEPS: usize = 1 << STEP_BITS;
 /// Longer durations count as this one, in microseconds: 71 minutes.
@@ -71,7 +71,7 @@ impl Histogram {
         self.counts.iter().position(reaches).map_or(0, end_of)
     }
 
-    /// The number of durations up to each power of two. Powers without further durations are left out.
+    /// The cumulative number of durations up to each power of two. Powers that add no durations are left out.
     pub fn doublings(&self) -> Vec<(u64, u64)> {
         let (mut found, mut seen) = (Vec::new(), 0);
         for (row, counts) in self.counts.chunks(STEPS).enumerate() {

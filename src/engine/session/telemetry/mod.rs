@@ -1,8 +1,8 @@
 //! Telemetry of commands: calls, durations and errors, and the slow log.
 //!
-//! All connections of a node share one [`Telemetry`]. It reads no clock: its callers pass the durations. Short
-//! commands that were read together are measured together, and each counts with an equal share of the time: reading
-//! the clock for each of them would cost a pipeline 5% of its speed.
+//! All connections of a node share one [`Telemetry`]. It reads no clock; its callers pass in the durations. Short
+//! commands that were received together are timed together, and each gets an equal share of the time, because reading
+//! the clock for every command would slow a pipeline by 5%.
 
 mod commands;
 mod histogram;
@@ -133,7 +133,7 @@ impl Telemetry {
         self.slower_than_us.get()
     }
 
-    /// Sets that duration.
+    /// Sets the minimum duration of commands in the slow log, in microseconds.
     pub fn set_slower_than_us(&self, us: i64) {
         self.slower_than_us.set(us);
     }
@@ -143,7 +143,7 @@ impl Telemetry {
         self.slow_len_max.get()
     }
 
-    /// Sets that number, and removes the oldest entries above it.
+    /// Sets the maximum number of entries in the slow log, and removes the oldest entries beyond it.
     pub fn set_slow_len_max(&self, len: usize) {
         self.slow_len_max.set(len);
         self.slow.borrow_mut().shorten(len);

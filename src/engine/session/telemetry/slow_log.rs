@@ -11,7 +11,7 @@ const ARG_BYTES_MAX: usize = 128;
 /// A slow command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SlowCommand {
-    /// Counts the entries since the start of the node.
+    /// The entry's sequence number, counted from the start of the node.
     pub id: u64,
     /// When it began, in seconds since 1970.
     pub began_s: u64,
@@ -70,7 +70,7 @@ pub fn shown(args: &[&[u8]]) -> Vec<Vec<u8>> {
     words
 }
 
-/// Shortens an argument of `len` bytes, of which `arg` has the first.
+/// Shortens an argument whose full length is `len`. `arg` may hold only its first bytes.
 fn shorten(arg: &[u8], len: usize) -> Vec<u8> {
     let mut shown = arg[..arg.len().min(ARG_BYTES_MAX)].to_vec();
     if len > shown.len() {
@@ -99,8 +99,8 @@ fn is_secret(args: &[&[u8]], at: usize) -> bool {
     false
 }
 
-/// As [`shown`], for a command of which only the first bytes were kept, as RESP. Hides no
-/// passwords: commands that contain one reply at once, so their bytes are not kept.
+/// Like [`shown`], for a command of which only the first RESP bytes were kept. This hides no passwords: commands that
+/// contain one reply at once, so their bytes are not kept.
 pub fn shown_of_resp(text: &[u8]) -> Vec<Vec<u8>> {
     let (mut rest, mut words) = (text, Vec::new());
     let Some(count) = take_number(&mut rest, b'*') else { return words };
