@@ -1,4 +1,4 @@
-//! Commands beyond a limit: an error names it, and the connection stays open.
+//! Commands that exceed a limit get an error that names the limit, and the connection stays open.
 
 use super::testing::{TestNode, command, sent};
 use super::{Connection, ConnectionLimits};

@@ -112,7 +112,7 @@ fn no_message_comes_before_its_confirmation_or_after_its_end() {
     take(&mut node, &mut connection);
     assert_eq!(sent(&mut connection), "_ >3 $9 subscribe $1 b :2 >3 $7 message $1 b $2 hi");
 
-    // A missing reply doesn't hold messages back.
+    // A pending reply doesn't hold messages back.
     connection.receive(b"GET x\r\n", &mut node);
     publish(&mut node, &mut connection, false, "b", "1");
     assert!(connection.output_is_due());

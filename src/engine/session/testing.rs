@@ -1,4 +1,4 @@
-//! A node for tests: all partitions in one place, replies at once or when the test says.
+//! A node for tests. It holds all partitions, and replies either at once or when the test releases the operation.
 
 use super::{
     Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, ConnectionLimits, Facts, Host, LinkInfo,
@@ -320,8 +320,8 @@ impl Host for TestNode {
     }
 }
 
-/// Runs lines of `command => reply` on one connection to a node of 16 partitions. The command is as
-/// typed; the reply is as sent, line ends shown as blanks. `@ms` lets time pass.
+/// Runs lines of the form `command => reply` on one connection to a node with 16 partitions. Commands are written as a
+/// user types them, and replies as they are sent, with spaces for line ends. A line `@ms` advances the clock.
 pub fn script(text: &str) {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();

@@ -288,7 +288,7 @@ fn info() {
     assert_eq!(text("INFO foo"), "");
 }
 
-/// Regression: a node that was alone reported the configured number of backups instead of those that exist.
+/// Regression: a single node reported the configured number of replicas instead of the actual number.
 #[test]
 fn only_copies_in_sync_are_told() {
     let mut node = TestNode::new(4);
@@ -520,8 +520,7 @@ fn whole_cluster_commands_wait_for_all_parts() {
     }
 }
 
-/// Regression: a thousand GETs after the SET of a large value, whose commit they wait for, held a thousand copies of
-/// it.
+/// Regression: a thousand GETs that waited for the commit of a large value each held their own copy of that value.
 #[test]
 fn replies_that_the_node_holds_back_count() {
     let mut node = TestNode::new(16);

@@ -195,7 +195,7 @@ fn keys_go_to_another_database_in_the_same_partition() {
     );
 }
 
-/// Commands of one read are located before the first of them runs.
+/// The keys of all commands in one socket read are located before the first command runs.
 #[test]
 fn a_database_is_selected_for_the_commands_after_it() {
     let mut node = TestNode::new(16);
@@ -483,7 +483,7 @@ fn repeated(node: &mut TestNode, connection: &mut super::Connection, command: &s
     sent(connection).rsplit_once("+QUEUED ").expect("a reply to EXEC").1.to_owned()
 }
 
-/// A few bytes of input cause large writes: the other replicas could never have received them.
+/// A few bytes of input can cause writes that are too large to send to the other replicas.
 #[test]
 fn what_no_message_holds_is_refused_before_it_runs() {
     let mut node = TestNode::new(16);
@@ -562,7 +562,8 @@ fn messages_leave_in_order_whether_in_a_transaction_or_not() {
     assert_eq!(heard, [b"1", b"2"]);
 }
 
-/// What a transaction writes and replies is estimated before it runs, and checked after it where tests run.
+/// The size of a transaction's writes and replies is estimated before it runs. In tests, the estimate is also checked
+/// afterwards.
 #[test]
 fn collections_of_small_elements_fit_their_estimates() {
     let mut node = TestNode::new(16);
@@ -599,7 +600,8 @@ fn collections_of_small_elements_fit_their_estimates() {
     }
 }
 
-/// Regression: each command was counted with the whole collection, and 80 of them were refused as too large.
+/// Regression: the size estimate counted the whole collection for each command, so 80 commands were refused as too
+/// large.
 #[test]
 fn many_commands_on_few_elements_of_large_collections_fit() {
     let mut node = TestNode::new(16);

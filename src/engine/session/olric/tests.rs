@@ -407,7 +407,8 @@ fn the_cluster_as_clients_see_it() {
     );
 }
 
-/// The partition waits for the lock (`sim::blocking_tests`), the connection for its reply.
+/// The partition waits for the lock (see `sim::blocking_tests`), while the connection only waits for the partition's
+/// reply.
 #[test]
 fn nothing_overtakes_a_command_that_waits_for_a_lock() {
     let (mut node, mut holder) = node();
