@@ -256,8 +256,12 @@ impl Node {
         }
     }
 
-    /// Hands over all partitions, leaves the cluster and stops. Returns whether all partitions were handed over in
-    /// time.
+    /// Stops the node gracefully. A node without a data directory first hands over all its partitions and leaves the
+    /// cluster. A node with a data directory only hands over its primary roles, and stays a member so that it can
+    /// return with its data.
+    ///
+    /// Returns false if a node without a data directory could not hand over all partitions in time, or if the last
+    /// writes could not be saved to the data directory.
     pub async fn shutdown(self) -> bool {
         let (done, drained) = oneshot::channel();
         if self.stop.send(done).is_err() {

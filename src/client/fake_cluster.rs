@@ -1,6 +1,5 @@
-//! A cluster in this process for tests: real sessions, commands, storage and exactly-once tables;
-//! channels in memory instead of QUIC, one store shared by all nodes instead of replication, and
-//! faults on demand.
+//! An in-process cluster for client tests. It uses the real sessions, commands, storage and deduplication tables.
+//! In-memory channels replace QUIC, one shared store replaces replication, and tests can inject faults.
 
 use super::dial::{BoxFuture, Channel, Dial, DialFailure};
 use super::{Client, ClientConfig};
@@ -33,18 +32,18 @@ const PORT_MIN: u16 = 9_000;
 pub(crate) const FRAME_BYTES_MAX: usize = 4 << 20;
 const SIGN_EVERY: Duration = Duration::from_millis(5);
 
-/// A fault of the next command that reaches a node.
+/// A fault to inject into the next command that reaches a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     /// The connection breaks and the command does not run.
     LoseRequest,
     /// The command runs and the connection breaks before its reply.
     LoseReply,
-    /// The command does not run, and this is the outcome.
+    /// The command does not run, and the node answers with this outcome.
     Answer(Outcome),
     /// The command does not run: its partition is offline, and not expected back.
     Offline,
-    /// The command runs, and this is the outcome nevertheless.
+    /// The command runs, but the node answers with this outcome instead of the reply.
     AnswerAfter(Outcome),
     /// The node falls silent, pings included.
     Silence,
@@ -138,7 +137,7 @@ impl FakeCluster {
         ClientConfig::new([address(0).to_string()])
     }
 
-    /// The next commands meet with these faults.
+    /// Queues faults for the next commands, one per command.
     pub(crate) fn inject(&self, faults: impl IntoIterator<Item = Fault>) {
         self.state().faults.extend(faults);
     }

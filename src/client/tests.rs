@@ -203,8 +203,7 @@ async fn a_silent_node_is_given_up_and_its_writes_run_once() {
     assert_eq!(cluster.executed(), 1);
 }
 
-/// Requests to a dead node used to wait for the maximum silence, though the cluster had already replaced the
-/// node.
+/// Once the cluster has replaced a dead node, requests to that node must not wait for `silence_max`.
 #[tokio::test]
 async fn a_node_that_the_cluster_gives_up_is_waited_for_no_longer() {
     let cluster = FakeCluster::new(2);
@@ -246,7 +245,7 @@ async fn a_request_that_is_too_long_is_refused_and_hurts_no_other() {
     assert_eq!((cluster.dials(), cluster.commands()), (1, vec![1]));
 }
 
-/// The connection to a node used to belong to the runtime of the first caller, and closed with that runtime.
+/// A connection must stay open when the runtime of the caller that first used it shuts down.
 #[test]
 fn connections_outlive_the_runtimes_of_those_who_ask() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();

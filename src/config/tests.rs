@@ -17,7 +17,7 @@ fn load(args: &[&str], environment: &[(&str, &str)]) -> Result<NodeConfig, Strin
     NodeConfig::load(line.config, line.settings, environment).map_err(|e| e.to_string())
 }
 
-/// All of a configuration but its secrets, for comparing.
+/// Formats a configuration for comparison. Secrets are left out.
 fn shown(config: &NodeConfig) -> String {
     format!("{config:#?}")
 }
@@ -28,7 +28,7 @@ fn file(text: &str) -> tempfile::NamedTempFile {
     file
 }
 
-/// Loads `text` as the configuration file and gives the refusal, without the file's name.
+/// Loads `text` as the configuration file, and returns the error message without the file's name.
 fn refusal(text: &str) -> String {
     let file = file(text);
     let path = file.path().to_str().unwrap();

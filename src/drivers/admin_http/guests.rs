@@ -12,8 +12,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, Sleep};
 
-/// A connection is closed after this time without a response: it sent no complete request, or doesn't read its
-/// responses.
+/// A connection is closed after this time without a response, either because the client sent no complete request or
+/// because it doesn't read the responses.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Accepts connections, up to the limit.
@@ -44,12 +44,12 @@ impl axum::serve::Listener for Guests {
     }
 }
 
-/// One connection.
+/// An admin connection with an idle timeout.
 pub struct Guest<S> {
     stream: S,
     idle_timeout: Duration,
     leaves: Pin<Box<Sleep>>,
-    /// Whether it has sent something since the last response.
+    /// Whether the client has sent anything since the last response.
     has_asked: bool,
     _place: Option<OwnedSemaphorePermit>,
 }
@@ -85,7 +85,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guest<S> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let read = self.poll_in_time(context, |stream, context| Pin::new(stream).poll_read(context, buffer));
-        // Extends the timeout once per request, so that sending a request byte by byte gains nothing.
+        // Extend the timeout only once per request, so that a client can't keep the connection open by sending one byte
+        // at a time.
         if let Poll::Ready(Ok(())) = read
             && !std::mem::replace(&mut self.has_asked, true)
         {

@@ -81,8 +81,8 @@ impl Family<'_> {
         self.line("", labels, value)
     }
 
-    /// Writes a histogram's samples: `buckets` are upper bounds with the number of observations
-    /// at or below each, `sum` and `count` are over all.
+    /// Writes a histogram's samples. Each of `buckets` is an upper bound and the number of observations at or below it.
+    /// `sum` and `count` cover all observations.
     pub fn observations(
         mut self,
         labels: &[(&str, &str)],
@@ -111,8 +111,7 @@ impl Family<'_> {
     }
 }
 
-/// Writes the metrics that follow from the cluster's status, about the answering node and the
-/// cluster. A node's driver adds its own.
+/// Writes the node and cluster metrics that can be derived from `status`. The node's driver adds further metrics.
 pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     if let Some(own) = status.members.iter().find(|member| member.node == status.node) {
         metrics

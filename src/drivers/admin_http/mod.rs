@@ -1,7 +1,7 @@
-//! The admin HTTP server: metrics, health, the cluster as JSON, and a page that draws it.
+//! The admin HTTP server. It serves Prometheus metrics, health checks, the cluster's status as JSON, and a status page.
 //!
-//! It is read-only, asks for no password and shows no secret. The node answers its
-//! [`AdminRequest`]s over a bounded channel; if it doesn't in time, the server replies 503.
+//! The server is read-only, requires no password and exposes no secrets. It sends [`AdminRequest`]s to the node over a
+//! bounded channel, and replies with status 503 if the node doesn't answer in time.
 
 mod guests;
 mod metrics;
@@ -34,7 +34,7 @@ pub const REQUESTS_MAX: usize = 64;
 /// Maximum time for the node to answer a request.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The page at `/`. It refers to no other server.
+/// The status page at `/`. It loads nothing from other servers.
 const PAGE: &str = include_str!("page.html");
 /// Only the page's own inline script and style run, and they may talk to this server alone.
 const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; \
@@ -57,7 +57,7 @@ pub enum AdminRequest {
 /// The channel to the node.
 pub type AdminSource = mpsc::Sender<AdminRequest>;
 
-/// Serves until `stop` is done; connections in progress are then finished.
+/// Serves requests until `stop` completes, and then lets the open connections finish.
 ///
 /// # Errors
 ///
@@ -136,8 +136,8 @@ async fn partitions(State(source): State<AdminSource>) -> Response {
     }
 }
 
-/// Whether this node should get traffic; with `?cluster=1`, also whether all partitions have all their copies and
-/// the voters are complete.
+/// Reports whether this node should receive traffic. With `?cluster=1`, also requires that all partitions have all
+/// their replicas and that the set of Raft voters is complete.
 async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
     let Some(Readiness { mut reasons, voters, .. }) = ask(&source, AdminRequest::Readiness).await else {
         return silent();
@@ -156,7 +156,7 @@ async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
     }
 }
 
-/// Whether a query has the parameter `cluster`, with a value that doesn't mean no.
+/// Whether a query string has the parameter `cluster`, with any value other than `0`, `false` or `no`.
 fn is_about_cluster(query: &str) -> bool {
     query.split('&').any(|parameter| {
         let (name, value) = parameter.split_once('=').unwrap_or((parameter, "1"));

@@ -1,7 +1,7 @@
-//! The contents of `/v1/cluster` and `/v1/partitions`, as plain values.
+//! The response types of `/v1/cluster` and `/v1/partitions`.
 //!
-//! Node ids are their 16 hexadecimal digits (JavaScript's numbers hold only 53 bits). These types
-//! are the HTTP interface: fields are added, never renamed.
+//! Node ids are strings of 16 hexadecimal digits, because JavaScript numbers hold only 53 bits. These types define the
+//! HTTP API, so fields may be added but never renamed.
 
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 pub struct ClusterStatus {
     /// [`ClusterStatus::judge`]'s verdict, filled in by the server.
     pub health: Health,
-    /// The node that answers.
+    /// The id of the answering node.
     pub node: String,
     /// The incarnation of the cluster; 16 hexadecimal digits in JSON.
     #[serde(with = "hexadecimal")]
@@ -26,10 +26,12 @@ pub struct ClusterStatus {
     pub has_majority: bool,
     /// The settings of the cluster.
     pub settings: SettingsStatus,
-    /// The settings that the answering node was started with, if they differ: they have no effect.
+    /// The settings that the answering node was started with, if they differ from the cluster's and are therefore
+    /// ignored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ignored_settings: Option<SettingsStatus>,
-    /// The feature level of the cluster: what all members support. 0 is none yet.
+    /// The cluster's feature level: the set of features that all members support. 0 if the node is not in a cluster
+    /// yet.
     #[serde(default)]
     pub level: u16,
     /// Why the cluster doesn't use a higher level that the answering node supports.
@@ -40,25 +42,25 @@ pub struct ClusterStatus {
     /// The databases that have keys.
     #[serde(default)]
     pub databases: Vec<DatabaseView>,
-    /// The data folder of the answering node, if it has one.
+    /// The data directory of the answering node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_folder: Option<DataFolderView>,
-    /// Copies being built.
+    /// Replicas being built.
     pub migrations: Vec<MigrationStatus>,
-    /// Total progress of the copies being built.
+    /// Total progress of the replicas being built.
     #[serde(default)]
     pub copying: CopyingStatus,
-    /// Copies and primaries that are not yet where they should be, as last reported by the leader.
+    /// Number of replicas and primary roles that still have to move, as last reported by the leader.
     #[serde(default)]
     pub moves_wanted: u32,
-    /// Offline partitions: all their complete copies are lost.
+    /// Offline partitions, which have lost all their complete replicas.
     pub dead_partitions: Vec<u16>,
     /// Partitions without a live primary, including offline ones.
     pub unavailable_partitions: u32,
-    /// Partitions with fewer complete live copies than they should have.
+    /// Number of partitions with fewer complete live replicas than `copies_wanted`.
     pub under_replicated_partitions: u32,
-    /// Copies that a partition has when all is well: the configured number, or that of the data
-    /// members if they are fewer.
+    /// Target number of replicas per partition: the configured number, or the number of members that hold data if that
+    /// is lower.
     pub copies_wanted: u8,
     /// The answering node's counters since its start, by name.
     pub counters: BTreeMap<String, u64>,
@@ -68,14 +70,14 @@ pub struct ClusterStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Health {
-    /// Every partition has all its copies.
+    /// Every partition has all its replicas.
     #[default]
     Healthy,
-    /// Everything is served, with fewer copies than configured, because there are too few members.
+    /// All partitions are served, but there are too few members for the configured number of replicas.
     FewerCopies,
-    /// Every partition has all its copies, and some copies or primaries are moving to other members.
+    /// Every partition has all its replicas, and some replicas or primary roles are moving to other members.
     Balancing,
-    /// Everything is served; copies are being built or are about to be.
+    /// All partitions are served, but some lack replicas, which are being built or soon will be.
     Healing,
     /// Some partitions are not served.
     Degraded,
@@ -98,7 +100,7 @@ impl Health {
 }
 
 impl ClusterStatus {
-    /// The state of the cluster, from the other fields: the worst that applies.
+    /// Derives the cluster's health from the other fields. If several states apply, returns the worst.
     pub fn judge(&self) -> Health {
         if !self.has_majority {
             Health::NoMajority
@@ -115,8 +117,8 @@ impl ClusterStatus {
         }
     }
 
-    /// Why partitions lack copies, as text. Empty if the cluster survives the loss of any one node, as far as its
-    /// members allow, and if this node is in no cluster yet.
+    /// Lists the reasons why partitions lack replicas. The list is empty if the cluster is as redundant as its number
+    /// of members allows, or if this node is not in a cluster yet.
     pub fn missing_copies(&self) -> Vec<String> {
         if self.members.is_empty() {
             return Vec::new();
@@ -133,7 +135,7 @@ impl ClusterStatus {
             count(self.dead_partitions.len(), "have lost all complete copies"),
             count(self.unavailable_partitions as usize, "have no live primary"),
             count(self.under_replicated_partitions as usize, "have fewer complete copies than wanted"),
-            // The others are too few for the configured number of copies until it is replaced.
+            // Until the member is replaced, too few members remain for the configured number of replicas.
             down.map(|member| {
                 format!("{} is down, and the other members are too few for all copies", member.name)
             }),
@@ -152,11 +154,11 @@ impl ClusterStatus {
 /// The settings of a cluster. Partitions and survival are fixed when it forms.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct SettingsStatus {
-    /// Partitions.
+    /// Number of partitions.
     pub partitions: u16,
-    /// Copies in all, the primary included.
+    /// Number of replicas per partition, including the primary.
     pub replicas: u8,
-    /// Copies that a write needs.
+    /// Minimum number of replicas that a write requires.
     pub min_copies: u8,
     /// `auto`, `majority` or `takeover`.
     pub survival: String,
@@ -189,12 +191,12 @@ impl Standing {
     }
 }
 
-/// One member. Figures of other members are as of their last heartbeat.
+/// One member of the cluster. Statistics of other members are as of their last heartbeat.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MemberView {
-    /// Its id.
+    /// The member's node id.
     pub node: String,
-    /// Its name for people.
+    /// The member's display name.
     pub name: String,
     /// Its failure domain.
     pub zone: Option<String>,
@@ -202,7 +204,7 @@ pub struct MemberView {
     pub status: Standing,
     /// Whether it votes.
     pub voter: bool,
-    /// Share of partitions; 0 is a witness.
+    /// Relative share of partitions; 0 for a witness, which holds none.
     pub weight: u16,
     /// The version of its program; empty if the answering node doesn't know it.
     pub version: String,
@@ -212,17 +214,17 @@ pub struct MemberView {
     pub resp: String,
     /// Its admin HTTP address.
     pub admin: String,
-    /// Partitions it is primary of.
+    /// Number of partitions for which the member is primary.
     pub primaries: u32,
-    /// Complete copies that it holds as a backup.
+    /// Number of in-sync replicas that the member holds, excluding those for which it is primary.
     pub backups: u32,
-    /// Copies it is building.
+    /// Number of replicas that the member is building.
     pub learners: u32,
-    /// Entries of the partitions it is primary of.
+    /// Number of keys in the partitions for which the member is primary.
     pub keys: u64,
-    /// Bytes of all entries it holds, copies included.
+    /// Bytes of all entries that the member holds, in any role.
     pub bytes: u64,
-    /// Its limit on them; 0 is none.
+    /// The limit on `bytes`; 0 means no limit.
     pub bytes_max: u64,
     /// Client operations per second over the last seconds.
     pub ops_per_s: f64,
@@ -230,34 +232,36 @@ pub struct MemberView {
     pub clients: u32,
     /// Seconds since its start.
     pub uptime_s: u64,
-    /// Round-trip time of the answering node's link to it in microseconds; none to itself or
-    /// without a link.
+    /// Round-trip time from the answering node to the member, in microseconds. `None` for the answering node itself, or
+    /// if there is no link.
     pub rtt_us: Option<u64>,
-    /// Records that the answering node has sent to it and that it hasn't acknowledged yet.
+    /// Number of records that the answering node has sent to the member and that are not acknowledged yet.
     pub replication_lag_records: u64,
-    /// Bytes up to which it takes new writes; the rest of its bound is for the copies of a node that is lost.
+    /// The member accepts new writes up to this many bytes. The rest of `bytes_max` is reserved for rebuilding the
+    /// replicas of a failed node.
     #[serde(default)]
     pub bytes_writable: u64,
 }
 
-/// A database of Redis clients.
+/// One of the numbered Redis databases.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseView {
-    /// Its number.
+    /// The database's number.
     pub number: u8,
-    /// Its keys.
+    /// Number of keys.
     pub keys: u64,
-    /// The bytes that they take, without copies.
+    /// Bytes that the keys use, counting only the primary replica.
     pub bytes: u64,
-    /// The node that has it, if all its keys are kept together.
+    /// The node that holds the database, if all its keys are kept in one partition.
     pub node: Option<String>,
-    /// How many bytes it may have, if it is kept together: more would not fit a single node. None is no bound.
+    /// For a database kept in one partition, the largest size that fits on a single node, in bytes. `None` means no
+    /// limit.
     pub bytes_max: Option<u64>,
-    /// Whether it is about to reach that.
+    /// Whether `bytes` has reached 80% of `bytes_max`.
     pub is_outgrowing: bool,
 }
 
-/// A data folder.
+/// Statistics of a node's data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DataFolderView {
@@ -269,37 +273,37 @@ pub struct DataFolderView {
     pub bytes: u64,
     /// Bytes that may not be on the disk yet.
     pub unsynced_bytes: u64,
-    /// How long the oldest of them may have waited, in milliseconds.
+    /// Upper bound on the age of the oldest unsynced write, in milliseconds.
     pub unsynced_ms: u64,
     /// How long ago the last sync was, in milliseconds; none while the journal is read.
     pub synced_ms: Option<u64>,
     /// How long the last sync took, in microseconds.
     pub sync_us: u64,
-    /// Whether compaction is in progress: partitions are written again, so that old parts of the journal can be removed.
+    /// Whether compaction is in progress. Compaction rewrites partitions so that old journal segments can be deleted.
     pub is_rewriting: bool,
     /// Bytes written by compaction since the node's start.
     pub rewritten_bytes: u64,
-    /// Bytes of its disk that the node may use; none if the system doesn't say.
+    /// Bytes of the disk that the node may use; `None` if the operating system doesn't report it.
     pub disk_bytes: Option<u64>,
-    /// Those of them that are free.
+    /// Free bytes of the disk.
     pub disk_free_bytes: Option<u64>,
-    /// The reading of the journal at the node's start.
+    /// Progress of the journal replay at startup.
     pub replay: ReplayView,
-    /// What is wrong, in words.
+    /// A description of the directory's current problem, if it has one.
     pub fault: Option<String>,
     /// The data that the node has set aside, the oldest first.
     pub set_aside: Vec<AsideView>,
-    /// Bytes of all that data. Files that several sets share count once.
+    /// Total bytes of the data in `set_aside`. Files that several sets share count once.
     pub set_aside_bytes: u64,
 }
 
-/// Data that a node has kept on its disk when it gave way to another incarnation of its cluster.
+/// Data that a node set aside on its disk when it abandoned its own state to join another incarnation of its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AsideView {
     /// Its directory on the node's machine, for `ringdove backup --from`.
     pub path: String,
-    /// Why the node gave way.
+    /// Why the node set the data aside.
     pub reason: String,
     /// How many keys the node held.
     pub keys: u64,
@@ -309,7 +313,7 @@ pub struct AsideView {
     pub age_s: u64,
 }
 
-/// The reading of a journal at a node's start.
+/// Progress of the journal replay at a node's startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ReplayView {
@@ -330,7 +334,7 @@ impl ReplayView {
     }
 }
 
-/// A copy being built.
+/// A replica being built.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct MigrationStatus {
     /// The partition.
@@ -341,18 +345,18 @@ pub struct MigrationStatus {
     pub to: String,
     /// How much has been sent, 0 to 100.
     pub percent: f64,
-    /// Its rate.
+    /// The transfer rate, in bytes per second.
     pub bytes_per_s: u64,
 }
 
-/// All copies being built in the cluster together, as of the nodes' last heartbeats.
+/// Total progress of all replicas being built in the cluster, as of the nodes' last heartbeats.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyingStatus {
     /// Bytes still to be sent, estimated.
     pub bytes_left: u64,
     /// The rate over the last seconds.
     pub bytes_per_s: u64,
-    /// Seconds until all is sent at that rate; none while nothing moves.
+    /// Estimated seconds until the transfers finish at that rate; `None` if data remains but the rate is 0.
     pub eta_s: Option<u64>,
 }
 
@@ -375,20 +379,20 @@ pub struct PartitionView {
     pub epoch: u64,
     /// The appointed primary; none before the first assignment. It may be down.
     pub primary: Option<String>,
-    /// The complete copies beside the primary.
+    /// The in-sync replicas other than the primary.
     pub backups: Vec<String>,
-    /// The copies being built.
+    /// The replicas being built.
     pub learners: Vec<String>,
 }
 
 /// `/readyz`: whether this node should get traffic.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Readiness {
-    /// Whether it is a member, its copies are in sync, and it isn't leaving.
+    /// Whether the node is a member, has its replicas in sync, and isn't leaving.
     pub ready: bool,
-    /// Why not, in words.
+    /// The reasons why the node is not ready.
     pub reasons: Vec<String>,
-    /// Why the voters are not complete, in words; `None` if they are.
+    /// Why the set of Raft voters is incomplete; `None` if it is complete.
     pub voters: Option<String>,
 }
 

@@ -55,7 +55,8 @@ async fn health_and_readiness_differ() {
     assert_eq!(body, "not ready: 3 copies are not in sync\n");
 }
 
-/// A replacement was ready while other nodes still restored copies, so the next node was stopped too early.
+/// A node can be ready while others still rebuild replicas. `?cluster=1` must report that, or a rolling restart would
+/// stop the next node too early.
 #[tokio::test]
 async fn readiness_of_the_cluster_is_asked_for() {
     let (source, mut requests) = mpsc::channel(REQUESTS_MAX);
@@ -128,7 +129,7 @@ async fn a_silent_node_is_said_to_be() {
     assert!(body.contains("does not answer"));
 }
 
-/// The page works on a machine without any network but the cluster's.
+/// The page must work on a machine without internet access.
 #[test]
 fn the_page_names_no_other_server() {
     // An empty icon in the page keeps browsers from requesting one.

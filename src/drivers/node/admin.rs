@@ -1,4 +1,5 @@
-//! Answers the admin server's questions from the engine.
+//! Answers the requests of the admin HTTP server (`admin_http`) with status, readiness and metrics read from the
+//! engine.
 
 use super::NodeCore;
 use super::certificates::Certificates;
@@ -39,7 +40,7 @@ struct Rates {
     copied: BTreeMap<NodeId, (u64, u64)>,
 }
 
-/// Answers until the server ends.
+/// Answers admin requests until the admin server stops.
 pub async fn answer(
     core: NodeCore,
     certificates: Rc<Certificates>,
@@ -116,7 +117,8 @@ impl Rates {
         let rate_of = |(node, sent): (NodeId, u64)| {
             let &(before, rate) = self.copied.get(&node).unwrap_or(&(sent, 0));
             let latest = (sent.saturating_sub(before) as f64 / elapsed_s.max(0.001)) as u64;
-            // Heartbeats and measurements are not in step: the average of two is more precise.
+            // Heartbeats aren't synchronised with these samples, so smooth the rate by averaging it with the previous
+            // one.
             (node, (sent, (rate + latest).div_ceil(2)))
         };
         self.copied = others.chain([own]).map(rate_of).collect();
@@ -132,7 +134,7 @@ impl Rates {
     }
 }
 
-/// Snapshots that this node sends: partition, learner, bytes and percentage so far.
+/// The snapshots that this node is sending, as (partition, learner, bytes sent, percent done).
 fn sendings(engine: &Engine) -> Vec<(u16, NodeId, u64, f64)> {
     let mut found = Vec::new();
     for partition in engine.partitions().iter() {
@@ -171,8 +173,8 @@ fn cluster(engine: &Engine, started_with: ClusterSettings, rates: &Rates) -> Clu
     let me = engine.me();
     let mut held: BTreeMap<NodeId, (u32, u32, u32)> = BTreeMap::new();
     let copies_wanted = table.replicas_wanted().max(1);
-    // A member that gossip doesn't reach, or that has no link to this node, may be down: its copies don't count, even
-    // before the partition table says so.
+    // A member that gossip can't reach, or that has no link to this node, may be down. Don't count its replicas, even
+    // if the partition table still lists it as up.
     let answers = |node: NodeId| node == me || (engine.is_alive(node) && engine.peers().linked(node));
     let serves = |node: NodeId| table.is_live(node) && answers(node);
     let (mut dead, mut unavailable, mut under) = (Vec::new(), 0, 0);
@@ -319,7 +321,7 @@ fn lag(engine: &Engine, node: NodeId) -> u64 {
     records
 }
 
-/// All copies being built according to the partition table. Progress is known only for those that this node sends.
+/// All replicas being built, according to the partition table. Progress is only known for those that this node sends.
 fn migrations(engine: &Engine, rates: &Rates) -> Vec<MigrationStatus> {
     let own: BTreeMap<(u16, NodeId), f64> = sendings(engine)
         .into_iter()
@@ -341,7 +343,7 @@ fn migrations(engine: &Engine, rates: &Rates) -> Vec<MigrationStatus> {
     found
 }
 
-/// Total progress of the copies being built in the cluster.
+/// Total progress of the replicas being built in the cluster.
 fn copying(engine: &Engine, rates: &Rates) -> CopyingStatus {
     let live = engine.peers().iter().filter(|(_, peer)| peer.linked).map(|(_, peer)| peer.load);
     let bytes_left = live.chain([*engine.load()]).map(|load| load.copy_left_bytes).sum();
@@ -417,7 +419,7 @@ fn own_metrics(status: &ClusterStatus, metrics: &mut Metrics) {
         .sample(&[("mode", "system")], usage.cpu_system_us as f64 / 1e6);
 }
 
-/// The databases that this node leads.
+/// Writes the metrics of the databases whose keys this node holds as primary.
 fn database_metrics(databases: &[DatabaseLoad], metrics: &mut Metrics) {
     type Figure = fn(&DatabaseLoad) -> Option<u64>;
     let figures: [(_, _, Figure); 3] = [
@@ -470,8 +472,10 @@ fn partitions(engine: &Engine) -> PartitionsStatus {
     }
 }
 
-/// Whether clients should use this node. Once a node has had all its copies in an incarnation, it stays ready while
-/// it helps to replace those of others: all nodes do that, and some have to serve.
+/// Whether clients should use this node. `was_ready` is the last incarnation in which the node was ready.
+///
+/// Once the node has been ready in an incarnation, it stays ready while it rebuilds replicas that other nodes lost. All
+/// nodes rebuild at the same time, so otherwise no node would be ready.
 fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
     let table = engine.table();
     let mut reasons = Vec::new();
@@ -491,7 +495,7 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
         Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {
             reasons.push("its copies are not in sync yet".to_owned());
         }
-        // A supervisor stops the next node when this one is ready.
+        // In a rolling restart, the supervisor stops the next node as soon as this one is ready.
         Some(_) if was_ready.0 == 0 && engine.restores_copies() => {
             reasons.push("other nodes are still restoring lost copies".to_owned());
         }

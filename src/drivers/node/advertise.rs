@@ -1,4 +1,4 @@
-//! Chooses which address of a name is advertised, if it has several.
+//! Resolves the host name of `--advertise`, and chooses one address if the name has several.
 
 use super::serve::StartError;
 use crate::config::HostPort;
@@ -17,13 +17,13 @@ pub async fn resolve(host: &HostPort, listener: SocketAddr) -> Result<SocketAddr
     })
 }
 
-/// Prefers the listener's own address, then another one of this machine, then one that may belong to another machine.
-/// A wildcard IPv6 address serves IPv4 too.
+/// Chooses the address to advertise. Prefers the listener's own address, then another address of this machine, then any
+/// other address. A listener on the IPv6 wildcard address also serves IPv4.
 fn choose(found: &[SocketAddr], listener: SocketAddr, is_own: impl Fn(IpAddr) -> bool) -> Option<SocketAddr> {
     let is_family = |addr: &SocketAddr| addr.is_ipv4() == listener.is_ipv4();
     let serves_all = listener.is_ipv6() && listener.ip().is_unspecified();
     let fitting = found.iter().filter(|addr| serves_all || is_family(addr));
-    // The first of equally good ones.
+    // On a tie, `min_by_key` returns the first address.
     fitting.min_by_key(|addr| (addr.ip() != listener.ip(), !is_own(addr.ip()), !is_family(addr))).copied()
 }
 

@@ -1,4 +1,5 @@
-//! Connects the engine to the Raft log.
+//! Connects the engine to the Raft log. The tasks here carry out the engine's orders, pass committed partition tables
+//! and leader changes back to the engine, and send Raft's requests over the QUIC mesh.
 
 use super::{LogOrder, NodeCore};
 use crate::drivers::quic::RequestError;
@@ -8,10 +9,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// The longest wait for the other nodes' partition tables: one of them may be dead and not known to be.
+/// Maximum wait for other nodes to receive a partition table. The limit is needed because a node may have failed
+/// without being detected yet.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Waits until all nodes have the changes of the partition table that this one has asked for.
+/// Waits up to `PATIENCE` until all connected members have the partition table changes that this node requested.
 pub async fn everywhere(core: &NodeCore) {
     let waiting = async {
         while !core.with(|engine, _| engine.is_agreed_everywhere()) {
@@ -21,7 +23,7 @@ pub async fn everywhere(core: &NodeCore) {
     let _in_time = tokio::time::timeout(PATIENCE, waiting).await;
 }
 
-/// Swaps two databases, and returns the reply. Other swaps that were asked for here come first.
+/// Swaps two databases for `SWAPDB`, and returns the RESP reply. Waits for earlier swaps requested on this node.
 pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
     const PATIENCE: Duration = Duration::from_secs(10);
     let mut tables = core.tables();
@@ -59,7 +61,8 @@ pub async fn run(core: NodeCore, log: AgreedLog, mut orders: mpsc::UnboundedRece
             LogOrder::Propose(entry) => {
                 let log = log.clone();
                 tokio::task::spawn_local(async move {
-                    // The partition table shows the result, or the controller proposes again.
+                    // No need to report the result: either the change appears in the partition table, or the controller
+                    // proposes it again.
                     match log.propose(entry).await {
                         Ok(proposed) => {
                             tracing::debug!(version = %proposed.table_version, "Raft entry applied")
@@ -102,7 +105,7 @@ pub async fn run(core: NodeCore, log: AgreedLog, mut orders: mpsc::UnboundedRece
     }
 }
 
-/// Tells the engine how far the Raft log of the data directory has come, and ends the node if that can't be written.
+/// Reports the Raft log's synced writes to the engine. Stops the node if the Raft log can't be written to disk.
 async fn watch_disk(core: NodeCore, mut synced: watch::Receiver<Synced>) {
     while synced.changed().await.is_ok() {
         let Synced { voter, writes, failure } = synced.borrow_and_update().clone();

@@ -1,6 +1,5 @@
-//! The certificates that a node presents, and verifies others with. Their files are read again when they change, or
-//! after SIGHUP, and the log warns before they expire. Connections stay open. The password file is read again at the
-//! same time.
+//! Reloads the node's certificate files and password file when they change or on SIGHUP, and logs a warning before a
+//! certificate expires. Reloading doesn't close existing connections.
 
 use super::password::PasswordFile;
 use super::resp::RespFront;
@@ -14,13 +13,13 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
-/// Period of the checks on the files. New ones are in use after the second check that finds them.
+/// Interval between checks of the files. Changed files are loaded at the second check that sees them.
 const LOOK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The purpose of a certificate.
 #[derive(Clone, Copy, Debug)]
 enum Purpose {
-    /// Links, QUIC clients and, with `--resp-tls` alone, Redis clients.
+    /// Links to peers and QUIC clients. Also Redis clients, if `--resp-tls` is set without a separate certificate.
     Node,
     /// Redis clients.
     Resp,
@@ -36,13 +35,13 @@ impl Purpose {
     }
 }
 
-/// Files that are read together, and the result.
+/// A group of files that are loaded together, and the state of the last load.
 struct FileSet {
     purpose: Purpose,
     watch: Watch,
     /// Expiry of the certificate in use.
     expiry: Expiry,
-    /// While the files are refused: when to log that again.
+    /// Set while the files are invalid. Limits how often the error is logged.
     refused: Option<Daily>,
 }
 
@@ -153,7 +152,7 @@ impl Certificates {
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             looks.tick().await;
-            // Certificates are verified by this clock.
+            // Use the system clock, because certificates are verified against it.
             self.look(SystemTime::now());
         }
     }
@@ -167,7 +166,7 @@ impl Certificates {
                 set.refused = None;
                 self.renew(set, now);
             } else if set.refused.is_some() {
-                // The certificate may not have been valid yet.
+                // Retry unchanged files too, because the certificate may not have been valid yet.
                 self.renew(set, now);
             }
             let certificate = set.purpose.name();

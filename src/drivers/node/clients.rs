@@ -1,4 +1,5 @@
-//! Clients over QUIC: one [`ClientSession`] and one task per connection.
+//! Serves QUIC clients. Each connection has one task, which drives a [`ClientSession`] and submits its requests to the
+//! engine.
 
 use super::NodeCore;
 use super::farewell::Farewell;
@@ -30,7 +31,7 @@ pub async fn accept(
     }
 }
 
-/// The encoded view of the partition table that clients get.
+/// Encodes the clients' view of the partition table.
 fn view_of(table: &Table) -> Arc<[u8]> {
     ClusterView::of(table).encode().into()
 }
@@ -95,7 +96,8 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
                 session.push_view(view_of(&table));
                 let awaited = maps.0.len();
                 maps.open(&table, &mut session);
-                // Their numbers must not be given to other maps after a power cut.
+                // Wait until the new maps are on disk, so that their ids can't be given to other maps after a power
+                // failure.
                 if maps.0.len() < awaited && core.all_settled().await.is_err() {
                     break Ok(());
                 }
@@ -157,7 +159,7 @@ const TOO_MANY_MAPS: &[u8] = b"there are too many maps";
 struct AwaitedMaps(BTreeMap<String, Vec<Ticket>>);
 
 impl AwaitedMaps {
-    /// Answers the requests for maps that the partition table now has, or never will have.
+    /// Answers the pending requests for each map that now exists in `table`, or that can no longer be created.
     fn open(&mut self, table: &Table, session: &mut ClientSession) {
         self.0.retain(|name, tickets| {
             let map = table.map_id(name);
@@ -175,7 +177,7 @@ impl AwaitedMaps {
     }
 }
 
-/// The outcome that a client gets for the fate of its request.
+/// Converts the engine's `Fate` of a request to the `Outcome` of the client protocol.
 fn outcome_of(fate: Fate) -> Outcome {
     match fate {
         Fate::Answered => Outcome::Ok,
@@ -197,13 +199,13 @@ struct Host<'a> {
 }
 
 impl Host<'_> {
-    /// The text that is sent with an outcome: the reply, or the error as an explanation.
+    /// The payload to send with an outcome: the reply for `Outcome::Ok`, otherwise the error text.
     fn told<'r>(&self, outcome: Outcome, reply: &'r [u8]) -> &'r [u8] {
         if outcome == Outcome::Ok {
             return reply;
         }
         let error = reply.strip_prefix(b"-").unwrap_or(reply).trim_ascii_end();
-        // Only the leader knows which members have data folders. Usually all have one, or none.
+        // Only the leader knows which members have data directories. Assume that they are configured like this node.
         let config = self.sink.engine.config();
         let return_us = if config.keeps_journal { config.rebuild_after_us } else { 0 };
         if self.offline.lasts(error, return_us, self.sink.now.mono_us) { OFFLINE.as_bytes() } else { error }

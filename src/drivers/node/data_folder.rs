@@ -1,4 +1,4 @@
-//! The node's data folder, as the admin server and `INFO` show it.
+//! Collects statistics about the node's data directory for the admin server and `INFO`.
 
 use super::NodeCore;
 use crate::config::ByteSize;
@@ -10,7 +10,7 @@ use crate::drivers::journal::writing::JournalStatus;
 use crate::engine::session::JournalStats;
 use std::time::UNIX_EPOCH;
 
-/// The figures about the data folder; `None` without one.
+/// The statistics for the admin server; `None` without a data directory.
 pub(super) fn view(core: &NodeCore) -> Option<DataFolderView> {
     let replaying = core.replaying()?;
     let replay = replay(&replaying);
@@ -30,7 +30,7 @@ pub(super) fn view(core: &NodeCore) -> Option<DataFolderView> {
     })
 }
 
-/// The figures for `INFO`; `None` without a data folder.
+/// The statistics for `INFO`; `None` without a data directory.
 pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
     let replay = replay(&core.replaying()?);
     let stats = JournalStats {
@@ -49,7 +49,7 @@ pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
     }))
 }
 
-/// While the journal is read: how far that is, as text.
+/// Describes the progress of the journal replay; `None` unless a replay is running.
 pub(super) fn reading(core: &NodeCore) -> Option<String> {
     let replay = replay(&core.replaying().filter(|replaying| !replaying.has_ended())?);
     Some(format!("reading its data folder, {} % of {}", replay.percent(), ByteSize(replay.bytes)))

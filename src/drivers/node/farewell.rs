@@ -1,5 +1,6 @@
-//! The last reply of a node that leaves for good. It tells `ringdove leave` whether the data folder is still needed: a
-//! node that stops answering may as well have crashed.
+//! Implements `RD.LEFT`, which a node answers once it has left the cluster permanently. The reply tells `ringdove
+//! leave` whether the data directory is still needed. An explicit reply is required, because a node that merely stops
+//! answering may have crashed.
 
 use super::NodeCore;
 use crate::engine::client_wire::{ClientSession, Outcome, Ticket};
@@ -8,12 +9,12 @@ use crate::engine::table::Table;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The request of a QUIC client that is answered once the node has left. It doesn't make the node leave.
+/// The command with which a QUIC client waits until the node has left. It doesn't make the node leave.
 pub const LEFT: &[u8] = b"RD.LEFT";
-/// How long a node that has left waits for the clients to take that reply.
+/// How long a node that has left waits for clients to receive the reply to `RD.LEFT`.
 const DELIVERY_TIME: Duration = Duration::from_secs(2);
 
-/// The requests of one connection for that reply.
+/// The pending `RD.LEFT` requests of one connection.
 pub(super) struct Farewell {
     core: NodeCore,
     tickets: Vec<Ticket>,
@@ -26,7 +27,7 @@ impl Farewell {
         Farewell { core, tickets: Vec::new(), hold: None }
     }
 
-    /// Takes the request if it asks for the last reply.
+    /// Queues the request and returns true if it is `RD.LEFT`.
     pub fn takes(&mut self, ticket: Ticket, args: &[&[u8]]) -> bool {
         let is_asked = matches!(args, [name] if *name == LEFT);
         if is_asked {
@@ -36,7 +37,7 @@ impl Farewell {
         is_asked
     }
 
-    /// Whether a request waits.
+    /// Whether any request is pending.
     pub fn is_awaited(&self) -> bool {
         !self.tickets.is_empty()
     }
@@ -56,14 +57,15 @@ impl Farewell {
     }
 }
 
-/// Waits until the clients have taken the last reply, if the node has left.
+/// If the node has left, waits up to `DELIVERY_TIME` for the clients that sent `RD.LEFT` to disconnect.
 pub(super) async fn deliver(core: &NodeCore) {
     if *core.left().borrow() {
         let _too_slow = tokio::time::timeout(DELIVERY_TIME, core.0.farewells.closed()).await;
     }
 }
 
-/// The last reply, in RESP. A node also leaves if no other one is left to take its partitions.
+/// The RESP reply to `RD.LEFT`. It can be an error, because a node also leaves if no other node remains to take its
+/// partitions.
 fn verdict(table: &Table, me: NodeId) -> &'static str {
     if table.members.contains_key(&me) {
         "-ERR it stopped before the others had taken its partitions over and removed it\r\n"

@@ -4,12 +4,12 @@ use super::NodeCore;
 use crate::drivers::turn::Turn;
 use std::time::Duration;
 
-/// A node that has little else to do pauses after freeing for this long. If it took a whole core, the kernel would let it wait for
-/// other processes' time slices, and its requests with it.
+/// A mostly idle node pauses after freeing memory for this long. If it used a whole core, the kernel would preempt it
+/// for other processes' time slices, which would delay its requests.
 const BURST_US: u64 = 200;
 const PAUSE: Duration = Duration::from_millis(1);
 
-/// Frees memory until none is left to be freed, or until this time.
+/// Frees memory until there is nothing left to free, or until the monotonic clock reaches `until_us`.
 pub(super) async fn free_until(core: &NodeCore, until_us: u64) {
     let mut turn = Turn::default();
     let (mut burst_from_us, mut own_us) = (core.mono_us(), 0);

@@ -21,17 +21,17 @@ pub struct Handshakes {
 }
 
 impl Handshakes {
-    /// How many failed since the start of the node.
+    /// Number of failed handshakes since the node started.
     pub fn failed(&self) -> u64 {
         self.failed.get()
     }
 
-    /// How many failed since the last [`reset`](Handshakes::reset).
+    /// Number of failed handshakes since the last [`reset`](Handshakes::reset).
     pub fn failed_lately(&self) -> u64 {
         self.failed.get() - self.failed_at_reset.get()
     }
 
-    /// CONFIG RESETSTAT.
+    /// Resets the count of `failed_lately`, for `CONFIG RESETSTAT`.
     pub fn reset(&self) {
         self.failed_at_reset.set(self.failed.get());
     }

@@ -1,4 +1,5 @@
-//! The node's data folder: read at the start, and written before replies leave.
+//! Connects the engine to the journal in the data directory. This module replays the journal at startup, runs syncing
+//! and compaction in the background, and lets connections wait for the disk before they send replies.
 
 use super::NodeCore;
 use super::resuming::Findings;
@@ -15,37 +16,38 @@ use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, MissedTickBehavior};
 
-/// Batches that are read ahead of the engine. They are few, because a start has to fit the memory of the running node.
+/// Number of batches that are read ahead during replay. It is small because startup must not need more memory than the
+/// running node.
 const AHEAD_MAX: usize = 4;
 /// How often the progress of a long start is logged.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
-/// How often those who wait for the disk look whether they still have to.
+/// How often a task that waits for a sync checks whether it still needs to wait.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
-/// Steps of 64 KiB in which partitions are written again in a period, beside those that writes cause.
+/// Maximum number of 64 KiB compaction steps per period, in addition to the steps that writes trigger.
 const STEPS_PER_PERIOD: usize = 256;
-/// How often the journal is looked at while it waits for the syncer, or for space.
+/// How often to poll the journal while it waits for the sync thread or for disk space.
 const CATCH_UP_PERIOD: Duration = Duration::from_millis(5);
-/// The longest time for which a node that stops goes on compacting, or waits for space.
+/// Maximum time that a stopping node spends on compaction or on waiting for disk space.
 const CLOSING_MAX: Duration = Duration::from_secs(10);
 
-/// The data on disk can't be relied on: replies to writes must not leave.
+/// The journal can't be written, so replies to writes must not be sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the journal can't be written")]
 pub struct JournalFailed;
 
-/// How to use a data folder.
+/// Options for loading a data directory.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LoadOptions {
     /// When data is synced.
     pub policy: SyncPolicy,
-    /// Whether the folder may have been moved here, and is no copy.
+    /// True with `--data-moved`: the directory was moved here, and is not a copy of one that is still in use.
     pub is_moved: bool,
-    /// Whether to pass over damaged parts, and to lose the data in them.
+    /// True with `--data-damaged`: damaged parts are skipped, and their data is lost.
     pub skips_damage: bool,
 }
 
-/// Whether the journal of this folder is damaged.
+/// Reads the whole journal to check for damage. Returns the directory, and true if the journal is damaged.
 async fn look_for_damage(folder: Folder) -> Result<(Folder, bool), String> {
     let look = move || match reading::read(&folder, false, drop) {
         Ok(_) => Ok((folder, false)),
@@ -59,11 +61,11 @@ async fn look_for_damage(folder: Folder) -> Result<(Folder, bool), String> {
 type Read = oneshot::Receiver<Result<(Folder, Found), FolderError>>;
 
 impl NodeCore {
-    /// Reads the data folder, and continues with what is in it. Until then, clients are told that the data is being
-    /// loaded.
+    /// Replays the journal into the engine, and resumes from the recovered state. Until then, clients are told that the
+    /// data is loading.
     ///
     /// # Errors
-    /// The reason why this node can't run with the folder.
+    /// A message that explains why the node can't use the directory.
     pub(super) async fn load(&self, folder: Folder, options: LoadOptions) -> Result<(), String> {
         let path = folder.path().to_owned();
         let mut replaying = Replaying::begin(&folder).map_err(|error| error.to_string())?;
@@ -105,7 +107,7 @@ impl NodeCore {
                 })?;
                 replaying.has_replayed(at, frame.len());
             }
-            // The replay deletes far faster than clients did, and the next entries need that memory.
+            // Free deleted data now: replay deletes much faster than clients did, and later entries need the memory.
             self.with(|engine, _| while engine.free_some() {});
             show(&replaying);
             if reported.elapsed() >= REPORT_PERIOD {
@@ -145,7 +147,8 @@ impl NodeCore {
         let has_data = self.with(|engine, now| engine.resume(now, arrival));
         self.with_both(|journal, engine, _| journal.note_beginning(engine));
         self.0.flush.notify();
-        // That it is a copy must be in the journal before the folder no longer shows it.
+        // `record_use` erases the evidence that the directory is a copy, so the journal must record that fact on disk
+        // first.
         if self.all_settled().await.is_ok()
             && let Some(journal) = self.0.journal.get()
         {
@@ -172,8 +175,8 @@ impl NodeCore {
         Ok(())
     }
 
-    /// Looks after the journal once a second: syncs it if that is wanted, and writes partitions again if it is far too
-    /// long.
+    /// Runs the journal's background work. Once a second, syncs the journal if the policy requires it, and compacts the
+    /// journal if it has grown too large.
     pub(super) async fn run_journal(self) {
         let (mut was_full, mut was_removed) = (false, false);
         let mut period = tokio::time::interval(SYNC_PERIOD);
@@ -227,18 +230,18 @@ impl NodeCore {
             if !self.with_both(step) {
                 return false;
             }
-            // Requests have their turn between the steps.
+            // Let client requests run between steps.
             tokio::task::yield_now().await;
         }
         true
     }
 
-    /// Writes the copies that came from other nodes: those wait until all of it is on the disk.
+    /// Writes the replicas received from other nodes to the journal. Their senders wait until all the data is on disk.
     async fn save_copies(&self) {
         while self.with_both(|journal, engine, now| {
             engine.has_unsaved() && !journal.is_full() && journal.rewrite(engine, now)
         }) {
-            // Requests have their turn between the steps.
+            // Let client requests run between steps.
             tokio::task::yield_now().await;
         }
         if !self.look(|engine, _| engine.has_unsynced()) {
@@ -263,7 +266,7 @@ impl NodeCore {
         act(&mut journal.borrow_mut(), &mut engine, now)
     }
 
-    /// Ends the node if the journal can't be written: what it executes from now on would be lost.
+    /// Stops the node if the journal can't be written, because any further write would be lost.
     fn check_journal(&self) -> Result<(), JournalFailed> {
         let Some(journal) = self.0.journal.get() else { return Ok(()) };
         let Some(reason) = journal.borrow().failure() else { return Ok(()) };
@@ -286,17 +289,18 @@ impl NodeCore {
         self.0.keeps_data
     }
 
-    /// How far the data folder has been read; `None` without one.
+    /// Progress of the journal replay; `None` without a data directory.
     pub fn replaying(&self) -> Option<Replaying> {
         self.0.replaying.borrow().clone()
     }
 
-    /// Figures about the data folder; `None` without one, or while it is being read.
+    /// Statistics of the journal; `None` without a data directory, or during replay.
     pub fn journal_status(&self) -> Option<JournalStatus> {
         self.0.journal.get().map(|journal| journal.borrow().status())
     }
 
-    /// The position that replies have to wait for which tell of earlier changes, whichever input caused them.
+    /// The journal position that must be synced before sending any output that reveals a change, whichever input caused
+    /// that change. `None` if there is no need to wait.
     pub fn owed_for_changes(&self) -> Option<Position> {
         self.0.journal.get().and_then(|journal| journal.borrow().owes(true))
     }
@@ -304,7 +308,7 @@ impl NodeCore {
     /// Waits until everything executed so far is on the disk.
     ///
     /// # Errors
-    /// It never will be.
+    /// Fails if the journal can no longer be written.
     pub async fn all_settled(&self) -> Result<(), JournalFailed> {
         match self.0.journal.get().map(|journal| journal.borrow().end()) {
             Some(end) => self.settled(end).await,
@@ -312,17 +316,19 @@ impl NodeCore {
         }
     }
 
-    /// What replies to the last input have to wait for, if they do.
+    /// The journal position that must be synced before replies to the last input may be sent. `None` if there is no
+    /// need to wait.
     #[inline]
     pub fn owed(&self) -> Option<Position> {
         self.0.owed.get()
     }
 
-    /// Writes the journal, so that replies to inputs that were [`Journaling::BeforeOutput`] may leave. A connection that
-    /// has changed something lets others add to it first: writing once is much cheaper.
+    /// Writes the journal, so that replies to inputs submitted with [`Journaling::BeforeOutput`] may be sent. If
+    /// `has_changed` is true, yields first so that other connections can add their changes, because one combined write
+    /// is much cheaper.
     ///
     /// # Errors
-    /// The replies must not leave.
+    /// Fails if the journal can no longer be written. The replies must not be sent in that case.
     pub(super) async fn commit(&self, has_changed: bool) -> Result<(), JournalFailed> {
         let Some(journal) = self.0.journal.get() else { return Ok(()) };
         let has_unwritten = || self.0.engine.borrow_mut().unwritten().is_some();
@@ -341,11 +347,11 @@ impl NodeCore {
         }
     }
 
-    /// Waits until everything before a position is on the disk, or until that is no longer needed, as the disks of other
-    /// nodes keep up.
+    /// Waits until the journal is synced up to `owed`. Returns early if waiting is no longer required, because the
+    /// disks of other nodes are keeping up.
     ///
     /// # Errors
-    /// It never will be.
+    /// Fails if the journal can no longer be written.
     pub(super) async fn settled_if_owed(&self, owed: Position) -> Result<(), JournalFailed> {
         loop {
             if let Ok(settled) = tokio::time::timeout(LOOK_AGAIN, self.settled(owed)).await {
@@ -357,10 +363,11 @@ impl NodeCore {
         }
     }
 
-    /// Waits until everything before a position is on the disk.
+    /// Waits until the journal is synced up to `owed`.
     ///
     /// # Errors
-    /// It never will be: replies that depend on it must not leave.
+    /// Fails if the journal can no longer be written. Replies that depend on the position must not be sent in that
+    /// case.
     pub async fn settled(&self, owed: Position) -> Result<(), JournalFailed> {
         let Some(journal) = self.0.journal.get() else { return Ok(()) };
         self.check_journal()?;
@@ -375,7 +382,7 @@ impl NodeCore {
     /// Writes and syncs everything. Nothing is executed after this.
     ///
     /// # Errors
-    /// The last writes may be missing after the next start.
+    /// Fails if the last writes may be missing after a restart.
     pub(super) async fn close_journal(&self) -> Result<(), JournalFailed> {
         if self.0.journal.get().is_none() {
             return Ok(());
@@ -384,7 +391,7 @@ impl NodeCore {
         while Instant::now() < deadline && self.step_while(Journal::finish_partition).await {}
         self.written_by(deadline).await?;
         self.all_settled().await?;
-        // Its frame records that everything before it is on the disk.
+        // The frame that holds the end marker records that everything before it is on disk.
         self.with(|engine, _| engine.end_journal());
         self.written_by(deadline).await?;
         self.all_settled().await?;
@@ -392,7 +399,8 @@ impl NodeCore {
         if is_removed { Err(JournalFailed) } else { Ok(()) }
     }
 
-    /// Waits until no item waits for space on the disk. Nothing that such items tell of was acknowledged.
+    /// Waits until no journal item is waiting for disk space, or fails at `deadline`. The writes in such items have not
+    /// been acknowledged.
     async fn written_by(&self, deadline: Instant) -> Result<(), JournalFailed> {
         while self.with_both(|journal, _, _| journal.is_stalled()) {
             if Instant::now() >= deadline {

@@ -1,4 +1,5 @@
-//! The mesh's events become the engine's inputs.
+//! Passes events from the QUIC mesh to the engine, Raft requests to the Raft log, and new client connections to
+//! `clients`.
 
 use super::NodeCore;
 use crate::drivers::quic::{ClientConnection, DialError, DownReason, Hello, Links, LocalFuture, Refusal};
@@ -9,7 +10,7 @@ use bytes::Bytes;
 use std::net::SocketAddr;
 use tokio::sync::mpsc;
 
-/// The mesh's view of a node.
+/// The node's implementation of the callbacks that the mesh invokes.
 pub struct NodeLinks {
     core: NodeCore,
     log: AgreedLog,
@@ -92,7 +93,8 @@ impl Links for NodeLinks {
 
     fn replaced(&self, peer: NodeId, addr: SocketAddr) {
         self.core.with(|engine, now| engine.replaced(now, peer));
-        // Most likely the next process on the same machine, perhaps this one. It may know no other node to ask.
+        // The node now at this address is probably a restarted process on the same machine, possibly this node itself.
+        // Dial it, because it may know no other node to join.
         let Some(mesh) = self.core.mesh().cloned() else { return };
         tokio::task::spawn_local(async move {
             if matches!(mesh.dial(addr).await, Ok(_) | Err(DialError::Itself)) {

@@ -6,14 +6,14 @@ use crate::engine::table::{MapDefaults, MapDefinition};
 use crate::error::Error;
 use std::time::Duration;
 
-/// Maximum time for the definition of a map.
+/// Maximum time to wait for the cluster to create a map.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The map of this name. If there is none, the cluster defines it with `defaults`.
+/// Returns the id of the map with this name. If the map doesn't exist, the cluster creates it with `defaults`.
 ///
 /// # Errors
-/// [`Error::MapRefused`] if there are too many, [`Error::ClusterDown`] if the cluster doesn't define it in time,
-/// [`Error::ShutDown`].
+/// [`Error::MapRefused`] if there are too many maps, [`Error::ClusterDown`] if the cluster doesn't create the map in
+/// time, or [`Error::ShutDown`] if the node stops.
 pub async fn open(core: NodeCore, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
     let mut tables = core.tables();
     if core.look(|engine, _| engine.table().map_id(name).is_none()) {

@@ -1,12 +1,12 @@
-//! Pub/sub messages that wait for a connection to take them.
+//! The bounded queue of pub/sub messages that have not yet been sent to a connection.
 
 use crate::engine::pubsub::Delivery;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// Maximum bytes that may wait for one connection. Beyond it the connection is closed, as Redis does with slow
-/// subscribers. A single message may be longer.
+/// Maximum bytes queued for one connection. Beyond this limit the connection is closed, as Redis does with slow
+/// subscribers. An empty queue accepts a message of any size.
 const BYTES_MAX: usize = 32 << 20;
 
 /// The messages that wait for one connection.
@@ -18,8 +18,8 @@ pub struct Messages {
 }
 
 impl Messages {
-    /// Adds a message. Returns false if too many bytes wait already: all waiting messages are dropped then, and all
-    /// later ones.
+    /// Queues a message. Returns false if the queue overflows; in that case all queued messages and all later ones are
+    /// dropped.
     pub fn push(&self, message: Arc<Delivery>) -> bool {
         if self.has_overflowed.get() {
             return false;
@@ -43,7 +43,7 @@ impl Messages {
         Some(next)
     }
 
-    /// Bytes of the waiting messages, as if they weren't shared with other connections.
+    /// Total size of the queued messages. Messages shared with other connections count in full.
     pub fn bytes(&self) -> usize {
         self.bytes.get()
     }

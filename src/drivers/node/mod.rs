@@ -1,21 +1,23 @@
-//! One running node: the engine and everything that moves bytes, time and log entries for it.
+//! Runs one node: drives the engine, and performs its network, clock, disk and Raft I/O.
 //!
-//! Everything runs on one thread, in a `LocalRuntime`. The files:
-//! - this file: [`NodeCore`], the state that all tasks share; the flusher, the ticker and the sender of chunks;
-//! - [`links`]: the QUIC mesh's events become the engine's inputs;
-//! - [`resp`]: connections of Redis clients, with their TLS `handshakes`, the `requests` of slow ones and the
-//!   `messages` of subscribers; [`clients`]: those of QUIC clients, with the [`farewell`] of a node that leaves
-//!   and the refusal for `offline` partitions;
-//! - [`reply_queue`]: replies and messages until they are taken;
-//! - [`maps`]: creates named maps;
-//! - [`admin`]: answers for the admin server, with those about the `data_folder`;
-//! - [`agreed`]: connects the engine to the Raft log;
-//! - `journaling`: reads and writes the data directory, and `resuming` judges its condition;
-//!   `freeing`: returns the memory of deleted data;
-//! - [`serve`]: start, sockets and graceful shutdown; `seeds`: finds a cluster.
+//! All tasks run on one thread, in a `LocalRuntime`. This file defines [`NodeCore`], the state that the tasks share,
+//! and the tasks that flush the engine, tick it and send snapshot chunks. The main submodules are:
 //!
-//! Batching comes from the order of tasks: connections that are ready run first and only mark the
-//! engine; the flusher, woken by the first of them, runs after them and sends everything at once.
+//! - [`serve`]: startup, sockets and graceful shutdown. `seeds` finds the cluster to join.
+//! - [`links`]: passes events from the QUIC mesh to the engine.
+//! - [`resp`]: connections of Redis clients. It uses `handshakes` for TLS, `requests` to read ahead for slow clients,
+//!   and `messages` to queue messages for subscribers.
+//! - [`clients`]: connections of QUIC clients. It uses [`farewell`] to report that the node has left the cluster, and
+//!   `offline` to report partitions that stay offline.
+//! - [`reply_queue`]: queues replies and messages until a connection takes them.
+//! - [`maps`]: creates named maps.
+//! - [`admin`]: answers the admin server's requests. `data_folder` supplies the data directory's statistics.
+//! - [`agreed`]: connects the engine to the Raft log.
+//! - `journaling`: replays and writes the journal. `resuming` classifies the data directory at startup.
+//! - `freeing`: frees the memory of deleted data.
+//!
+//! Task order provides batching. The first connection that gives the engine input wakes the flusher, but the flusher
+//! only runs after the other ready connections, and then sends all their output at once.
 
 pub mod admin;
 mod advertise;
@@ -67,14 +69,16 @@ pub trait ReplySink {
     fn complete(&self, number: u64, reply: ReplyBytes);
     /// Delivers a message that this sink subscribes to.
     fn deliver(&self, message: Arc<Delivery>);
-    /// Messages for this sink may have been lost until now. Redis has no way to report that to its clients.
+    /// Signals that messages for this sink may have been lost. The default does nothing, because the Redis protocol
+    /// can't report this to clients.
     fn may_have_missed(&self) {}
 }
 
-/// How long the address of a removed member is still dialled, for a new node that may start there.
+/// How long the node keeps dialling a removed member's address, in case a new node starts there.
 const LOOKED_FOR: Duration = Duration::from_secs(3_600);
 
-/// This much is written to the journal at once, so that compaction can keep up with the long writes of many clients.
+/// Once this many bytes are pending, the journal is written immediately, so that compaction can keep up with large
+/// writes from many clients.
 const UNWRITTEN_BYTES_MAX: usize = 1 << 20;
 
 /// The state that all tasks of a node share. Cheap to clone.
@@ -86,28 +90,28 @@ struct Shared {
     clock: Clock,
     mesh: OnceCell<Mesh>,
     flush: Wake,
-    /// Whether chunks of snapshots are due.
+    /// Notified when a snapshot chunk is due to be sent.
     chunks: Wake,
     sinks: RefCell<HashMap<u64, Rc<dyn ReplySink>>>,
     next_sink: Cell<u64>,
     log_orders: mpsc::UnboundedSender<LogOrder>,
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
-    /// Has a receiver for each client that waits for the last reply.
+    /// Has one receiver for each connection that waits for the reply to `RD.LEFT`.
     farewells: watch::Sender<()>,
     end: watch::Sender<Option<String>>,
     offline: Cell<offline::Offline>,
-    /// The most entry memory that was seen, in bytes.
+    /// Peak memory used by entries, in bytes.
     memory_peak_bytes: Cell<u64>,
-    /// Whether there is a data folder.
+    /// Whether the node has a data directory.
     keeps_data: bool,
-    /// How far the journal has been read, once that has begun.
+    /// Progress of the journal replay, once it has begun.
     replaying: RefCell<Option<Replaying>>,
-    /// The data folder, once it has been read.
+    /// The journal, once it has been replayed.
     journal: OnceCell<RefCell<Journal>>,
-    /// Whether the journal has work between requests, such as writing the copies from other nodes.
+    /// Notified when the journal has background work, such as saving replicas received from other nodes.
     saving: Wake,
-    /// The position in the journal that replies to the last input have to wait for.
+    /// The journal position that must be synced before replies to the last input may be sent.
     owed: Cell<Option<Position>>,
 }
 
@@ -116,7 +120,8 @@ struct Shared {
 pub(super) enum Journaling {
     /// At once.
     Now,
-    /// Before the caller sends anything, with [`NodeCore::commit`]: other connections may add to it until then.
+    /// Before the caller sends any output, when it calls [`NodeCore::commit`]. Until then, other connections can add
+    /// their changes to the same write.
     BeforeOutput,
 }
 
@@ -129,7 +134,7 @@ pub enum LogOrder {
     Voters(Vec<VoterId>),
     /// Start a Raft group of one node with this partition table.
     Form(Box<Table>),
-    /// Keep the log in a data directory from now on.
+    /// Store the Raft log in the data directory from now on.
     Keep(Box<Loaded>),
     /// Take part in Raft under this id, and only in the group of this incarnation.
     Join(VoterId, Incarnation),
@@ -138,7 +143,7 @@ pub enum LogOrder {
 impl NodeCore {
     /// Wraps an engine. The receiver is for [`agreed::run`].
     pub fn new(engine: Engine, clock: Clock) -> (NodeCore, mpsc::UnboundedReceiver<LogOrder>) {
-        // Bounded by the controller: one proposal in flight, voters and forms are rare.
+        // The queue stays short: the controller has one proposal in flight, and other orders are rare.
         let (log_orders, receiver) = mpsc::unbounded_channel();
         let (tables, _) = watch::channel(engine.table().clone());
         let (left, _) = watch::channel(false);
@@ -172,7 +177,7 @@ impl NodeCore {
         self.with_journal(Journaling::Now, input)
     }
 
-    /// As [`NodeCore::with`], and says when to write what the input has changed to the journal.
+    /// Like [`NodeCore::with`], but `journaling` determines when the input's changes are written to the journal.
     pub(super) fn with_journal<R>(
         &self,
         journaling: Journaling,
@@ -194,7 +199,7 @@ impl NodeCore {
         result
     }
 
-    /// Writes the changes of the engine to the journal, if there is one: before any output leaves.
+    /// Writes the engine's changes to the journal, if there is one. Must be called before any output is sent.
     #[inline]
     fn write_journal(&self, engine: &mut Engine, now: Now) {
         if let Some(journal) = self.0.journal.get() {
@@ -241,19 +246,20 @@ impl NodeCore {
         self.0.tables.subscribe()
     }
 
-    /// Turns true when the node has handed everything over and left.
+    /// Returns a receiver whose value becomes true once the node has handed over its partitions and left the cluster.
     pub fn left(&self) -> watch::Receiver<bool> {
         self.0.left.subscribe()
     }
 
-    /// Reports why this process can't be part of the cluster, now or ever.
+    /// Signals that the node must stop, because this process can never take part in the cluster. Logs the first reason.
     fn end(&self, reason: String) {
         if self.0.end.send_replace(Some(reason.clone())).is_none() {
             tracing::error!("{reason}");
         }
     }
 
-    /// Becomes the reason when this process can't be part of the cluster, now or ever.
+    /// Returns a receiver whose value is set to the reason when the node must stop, because this process can never take
+    /// part in the cluster.
     pub fn end_reason(&self) -> watch::Receiver<Option<String>> {
         self.0.end.subscribe()
     }
@@ -279,7 +285,7 @@ impl NodeCore {
         self.0.engine.borrow_mut().set_clients(clients);
     }
 
-    /// Notes the entry memory that is in use now, and returns its peak, in bytes.
+    /// Records the memory that entries use now, and returns the peak so far, in bytes.
     fn sample_memory(&self, used_bytes: u64) -> u64 {
         self.0.memory_peak_bytes.update(|peak| peak.max(used_bytes));
         self.0.memory_peak_bytes.get()
@@ -293,7 +299,7 @@ impl NodeCore {
         }
     }
 
-    /// Sends the chunks of snapshots, in turns with requests.
+    /// Sends snapshot chunks, alternating with client requests.
     pub async fn run_chunks(self) {
         let mut turn = Turn::default();
         loop {
@@ -313,13 +319,13 @@ impl NodeCore {
                 self.sample_memory(engine.bytes_used());
                 engine.tick(now);
             });
-            // Heartbeats are due by time, not by input.
+            // Heartbeats are triggered by time rather than by input, so always flush after a tick.
             self.0.flush.notify();
         }
     }
 
-    /// Flushes the engine and carries out its outputs, such as messages to send and replies to deliver. With
-    /// `--sync always`, what they tell others is on the disk first.
+    /// Flushes the engine and carries out its outputs, such as sending messages and delivering replies. With `--sync
+    /// always`, the changes that the outputs reveal are synced to disk first.
     async fn flush(&self) {
         let owed = {
             let mut engine = self.0.engine.borrow_mut();
@@ -331,7 +337,7 @@ impl NodeCore {
         if let Some(owed) = owed {
             let outputs: Vec<Output> = std::iter::from_fn(|| self.0.engine.borrow_mut().poll()).collect();
             let has_failed = self.settled_if_owed(owed).await.is_err();
-            // Gossip tells nothing of the data.
+            // Gossip reveals nothing about the data, so it may be sent even if the journal has failed.
             let may_leave = |output: &Output| !has_failed || matches!(output, Output::Datagram(..));
             outputs.into_iter().filter(may_leave).for_each(|output| self.act(output));
             return;
@@ -365,7 +371,7 @@ impl NodeCore {
             }
             Output::Send(peer, class, frame) => {
                 if let Some(mesh) = self.mesh() {
-                    // A frame that finds no link or a full queue is lost; the engine sends again.
+                    // The frame is dropped if there is no link or the queue is full. The engine retransmits it.
                     mesh.send(peer, class, frame);
                 }
             }
@@ -381,12 +387,12 @@ impl NodeCore {
             }
             Output::Forget(peer) => {
                 if let Some(mesh) = self.mesh().cloned() {
-                    // The next node at its address may know no other node, and would form a cluster of its own if we
-                    // didn't dial it.
+                    // Keep dialling the address for a while. A new node there may know no other node, and would
+                    // otherwise form its own cluster.
                     let core = self.clone();
                     tokio::task::spawn_local(async move {
                         tokio::time::sleep(LOOKED_FOR).await;
-                        // It may have become a member again.
+                        // The peer may have become a member again in the meantime.
                         if !core.look(|engine, _| engine.maintains(peer)) {
                             mesh.forget(peer);
                         }

@@ -1,20 +1,20 @@
-//! Tells QUIC clients when it is of no use to wait for an offline partition.
+//! Decides when to tell QUIC clients to stop waiting for an offline partition.
 //!
-//! Partitions are offline for a moment after many failures, and for as long as nodes with data folders take to restart.
-//! Clients wait for those until their deadlines.
+//! Partitions often go offline briefly after a failure, or for as long as nodes with data directories take to restart.
+//! In those cases, clients should keep retrying until their deadlines.
 
 use crate::engine::table::Table;
 
-/// The beginning of the refusal for an offline partition.
+/// Prefix of the error reply for an offline partition.
 const REFUSAL: &[u8] = b"CLUSTERDOWN This key's partition is offline";
-/// Time for the cluster to recover an offline partition from the remaining copies.
+/// Time allowed for the cluster to recover an offline partition from the remaining replicas.
 const RECOVERY_US: u64 = 5_000_000;
 
-/// The partitions that are offline, and since when.
+/// The number of offline partitions, and when that number last changed.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Offline {
     count: usize,
-    /// When their number last changed.
+    /// When `count` last changed.
     since_us: u64,
 }
 
@@ -25,8 +25,8 @@ impl Offline {
         if count == self.count { self } else { Offline { count, since_us: now_us } }
     }
 
-    /// Whether `refusal` is that for an offline partition which is not expected back. `return_us` is the time that nodes
-    /// get to return with their data folders.
+    /// Whether `refusal` reports an offline partition that is not expected to return. `return_us` is the time allowed
+    /// for nodes to return with their data directories.
     pub fn lasts(self, refusal: &[u8], return_us: u64, now_us: u64) -> bool {
         let waited_us = now_us.saturating_sub(self.since_us);
         self.count > 0 && waited_us >= return_us.max(RECOVERY_US) && refusal.starts_with(REFUSAL)

@@ -1,4 +1,4 @@
-//! Changes settings for `CONFIG SET`. Values are read and checked as at the start of a node.
+//! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup.
 
 use crate::config::{Bounded, ByteSize, Conflict, NodeConfig, Password, Switch};
 use crate::engine::session::ConfigRefusal;
@@ -7,10 +7,10 @@ use crate::engine::table::REPLICAS_MAX;
 /// Changes parameters, named as in Redis, and checks the resulting configuration.
 ///
 /// # Errors
-/// The refusal, and the index of the parameter that led to it; `config` may have changed then.
+/// Returns the index of the offending parameter and the error. `config` may have been partly changed.
 pub fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigRefusal)> {
     let mut indices: Vec<usize> = (0..parameters.len()).collect();
-    // `min-copies` follows `replicas`, unless it is given as well.
+    // Apply `min-copies` last, because setting `replicas` may adjust it, and an explicit value must win.
     indices.sort_by_key(|&index| parameters[index].0.eq_ignore_ascii_case("min-copies"));
     let mut conflict = None;
     for index in indices {
@@ -49,7 +49,7 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
         "replicas" => {
             let replicas = copies()?;
             let cluster = &mut config.cluster;
-            // As at the start: `min-copies` follows `replicas`, unless it was set otherwise.
+            // As at startup, `min-copies` is derived from `replicas` unless it was set to a different value.
             let follows = cluster.min_copies == cluster.replicas.min(2);
             cluster.min_copies = if follows { replicas.min(2) } else { cluster.min_copies };
             cluster.replicas = replicas;

@@ -1,5 +1,5 @@
-//! The file with the password of Redis clients. It is read again when it changes, or after SIGHUP. Clients that gave
-//! the old password stay connected.
+//! Reloads the password file of the RESP port when it changes or on SIGHUP. Clients that authenticated with the old
+//! password stay connected.
 
 use super::resp::RespFront;
 use crate::config::Password;
@@ -13,12 +13,12 @@ pub struct PasswordFile {
     path: PathBuf,
     watch: Watch,
     front: Rc<RespFront>,
-    /// While the file is refused: when to log that again.
+    /// Set while the file is invalid. Limits how often the error is logged.
     refused: Option<Daily>,
 }
 
 impl PasswordFile {
-    /// The file at `path`, which has been read with the configuration.
+    /// Starts watching the file at `path`, which was first read when the configuration was loaded.
     pub fn new(path: &Path, front: Rc<RespFront>) -> PasswordFile {
         let path = path.to_owned();
         PasswordFile { watch: Watch::new(vec![path.clone()]), path, front, refused: None }

@@ -1,5 +1,5 @@
-//! A sink that queues replies and messages until they are taken: for connections of QUIC clients, and for the handles
-//! of the embedding program.
+//! A `ReplySink` that queues replies and messages until its task takes them. QUIC client connections and the handles of
+//! an embedded node use it.
 
 use super::ReplySink;
 use super::messages::Messages;
@@ -42,7 +42,7 @@ impl ReplyQueue {
         self.may_have_missed.replace(false)
     }
 
-    /// Returns when too many messages wait: the subscriber doesn't take them.
+    /// Returns when the message queue has overflowed because the subscriber reads too slowly.
     pub async fn overflow(&self) {
         self.overflow.notified().await;
     }

@@ -1,7 +1,8 @@
-//! Memory that is held until Redis clients read their replies: the replies, and the requests after them.
+//! Read-ahead and memory accounting for Redis clients that are slow to read their replies.
 //!
-//! Some clients send a whole pipeline before they read its first reply. The node reads their requests ahead and
-//! queues them: usually they are shorter than their replies, which would have to wait otherwise.
+//! Some clients send a whole pipeline before they read the first reply. While such a client's replies can't be written,
+//! the node keeps reading its requests and queues them without running them. Requests are usually smaller than their
+//! replies, so this takes less memory than queueing the replies.
 
 use bytes::{Buf, BufMut, BytesMut};
 use std::cell::Cell;
@@ -11,14 +12,15 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-/// Maximum bytes that may wait for all clients of a node. Beyond it, clients that read nothing are closed.
+/// Maximum bytes of unread replies and queued requests, across all clients of a node. Beyond this limit, clients that
+/// read nothing are disconnected.
 pub const UNTAKEN_BYTES_MAX: usize = 128 << 20;
-/// No request is read ahead beyond this, so that clients that only send can't cause others to be closed.
+/// Read-ahead stops at this total, so that clients that only send can't cause other clients to be disconnected.
 const AHEAD_BYTES_MAX: usize = UNTAKEN_BYTES_MAX / 2;
-/// Minimum and maximum size of a piece that is read ahead. In between, a piece is as large as all before it together.
+/// Minimum and maximum size of a read-ahead buffer. Within these bounds, each new buffer doubles the total size.
 const PIECE_BYTES: (usize, usize) = (4 << 10, 64 << 10);
 
-/// One connection's share of a node-wide counter; returned on drop.
+/// One connection's contribution to a node-wide counter. Dropping it subtracts the contribution.
 pub struct Share<'a> {
     all: &'a Cell<usize>,
     own: usize,
@@ -45,7 +47,7 @@ impl Drop for Share<'_> {
 /// A client's requests, which may be read before they can be run.
 pub struct Requests<'a, R> {
     socket: R,
-    /// Pieces read ahead, to be returned first.
+    /// Buffers that were read ahead. They are consumed before the socket is read again.
     ahead: VecDeque<BytesMut>,
     ahead_bytes: Share<'a>,
     has_ended: bool,
@@ -58,8 +60,8 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
         Requests { socket, ahead: VecDeque::new(), ahead_bytes, has_ended: false }
     }
 
-    /// Reads a piece ahead, if there is input and room for it, and wakes the task for the next one. Returns whether
-    /// the client has ended its input.
+    /// Reads ahead once, if input is available and the limit allows it, and wakes the task to read more. Returns
+    /// whether the client has closed its side of the connection.
     pub fn read_ahead(&mut self, context: &mut Context<'_>) -> bool {
         if self.has_ended || self.ahead_bytes.all.get() >= AHEAD_BYTES_MAX {
             return self.has_ended;
@@ -75,10 +77,10 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
             Poll::Pending => {}
             Poll::Ready(Ok(count)) if count > 0 => {
                 self.ahead_bytes.set(so_far + count);
-                // Other connections get their turn between the pieces.
+                // Wake the task instead of looping, so that other connections can run between reads.
                 context.waker().wake_by_ref();
             }
-            // The end of the input, or an error: the read after the last piece reports it.
+            // End of input, or an error. The first socket read after the buffered data will report it.
             Poll::Ready(_) => self.has_ended = true,
         }
         self.has_ended

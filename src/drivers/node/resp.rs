@@ -1,8 +1,7 @@
 //! The RESP listener: TCP (or TLS) connections of Redis clients.
 //!
-//! Each connection has one task around the pure [`Connection`]. Each time it wakes, it reads the
-//! available input, runs all complete commands against the engine, and writes the output that is
-//! due with one write.
+//! Each connection has one task, which drives the I/O-free [`Connection`] state machine. Whenever the task wakes, it
+//! reads the available input, runs all complete commands against the engine, and sends the pending output in one write.
 
 mod figures;
 mod host;
@@ -40,28 +39,28 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 
-/// Minimum room for one read.
+/// Minimum buffer space for one read.
 const READ_BYTES_MIN: usize = 16 << 10;
-/// Maximum room that is reserved before the bytes have arrived.
+/// Maximum buffer space that is reserved for bytes that have not arrived yet.
 const READ_BYTES_MAX: usize = 1 << 20;
-/// Maximum bytes received at a time; also maximum bytes sent at a time, for long values. Other clients get their turn
-/// between the pieces of a long value. It takes about 15 µs to copy and hash a piece and to fault in its memory.
+/// Maximum bytes received at a time, and maximum bytes of a large value sent at a time. Other clients run between the
+/// chunks of a large value. Copying and hashing a chunk and faulting in its memory takes about 15 µs.
 const TURN_BYTES: usize = 32 << 10;
-/// Maximum size of the spare input buffer. A client that has sent part of a command may hold that much, even for a
-/// single byte.
+/// Maximum size of the spare input buffer. A client that has sent an incomplete command may hold a buffer of this size,
+/// even if it sent only one byte.
 const SPARE_INPUT_BYTES_MAX: usize = 64 << 10;
 const SPARE_OUTPUT_BYTES_MAX: usize = 1 << 20;
 /// Idle time before the first of three TCP keepalive probes.
 const KEEPALIVE: Duration = Duration::from_secs(300);
 /// Period of the checks on a client that doesn't read its replies.
 const STALL: Duration = Duration::from_secs(1);
-/// A client that reads none of its replies for this many [`STALL`] periods is closed; after the
-/// first period if [too many bytes](UNTAKEN_BYTES_MAX) wait.
+/// A client that reads none of its replies for this many [`STALL`] periods is disconnected. If [too many
+/// bytes](UNTAKEN_BYTES_MAX) are pending on the node, one period is enough.
 const STALLS_MAX: u32 = 60;
-/// Maximum time to deliver the remaining replies when a client has ended its input, or the node stops. The client may
-/// be gone: a close looks the same.
+/// Maximum time to deliver the remaining replies after a client has ended its input, or when the node stops. A
+/// half-closed connection looks the same as a closed one, so the client may already be gone.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Maximum time that output is held back to leave with later replies; a timer may add a millisecond.
+/// Maximum time that output is held back to be batched with later replies. Timer resolution may add a millisecond.
 const OUTPUT_HELD_MAX: Duration = Duration::from_millis(1);
 
 /// The state that all RESP connections of a node share.
@@ -99,14 +98,14 @@ struct Counters {
     connections: Cell<usize>,
     /// Bytes that are held until clients read their replies.
     untaken_bytes: Cell<usize>,
-    /// Bytes of messages for subscribers that don't read. Shared messages count for each subscriber.
+    /// Bytes of messages queued for subscribers that aren't reading. A shared message counts once per subscriber.
     unheard_bytes: Cell<usize>,
     /// Clients closed because they did not take their replies.
     slow_closed: Cell<u64>,
     slow: Tally,
     http: Tally,
     unaccepted: Tally,
-    /// The engine's hits and misses when they were last set to zero.
+    /// The engine's counters at the last `CONFIG RESETSTAT`.
     hits_at_reset: Cell<u64>,
     misses_at_reset: Cell<u64>,
     expired_at_reset: Cell<u64>,
@@ -118,7 +117,8 @@ fn add(cell: &Cell<u64>, more: u64) {
     cell.set(cell.get() + more);
 }
 
-/// One connection, as shared by its task, the replies to it and other connections.
+/// The state of one connection that its task shares with the flusher, which delivers replies, and with other
+/// connections.
 struct RespSink {
     number: u64,
     replies: RefCell<VecDeque<(u64, ReplyBytes)>>,
@@ -193,7 +193,7 @@ impl RespFront {
         self.tls.replace(Some(TlsAcceptor::from(Arc::new(config))));
     }
 
-    /// Requires this password of clients that connect from now on, and of those that have yet to give one.
+    /// Sets the password for new clients, and for connected clients that have not authenticated yet.
     pub fn set_password(&self, password: Option<Password>) {
         self.config.borrow_mut().require_pass.clone_from(&password);
         self.password.replace(password.map(Rc::new));
@@ -263,7 +263,7 @@ impl RespFront {
         let Some(sink) = opened else { return };
         self.sinks.borrow_mut().insert(number, sink.clone());
         let served = self.converse(read, write, &sink).await;
-        // The client may have gone before the end of its turn: the commands that it sent still run.
+        // The client may have disconnected while it still had commands waiting for their turn. Run them anyway.
         while sink.connection.borrow().turn_is_over() && !sink.killed.get() {
             self.go_on(&sink).await;
         }
@@ -311,7 +311,7 @@ impl RespFront {
                 if sink.connection.borrow().turn_is_over() {
                     break;
                 }
-                // Usually no command had to wait for room in the output, and nothing has arrived meanwhile.
+                // Usually there is nothing to do: no command was waiting for output space, and nothing has arrived.
                 if sink.connection.borrow().has_input() || sink.has_news() {
                     self.advance(sink);
                 }
@@ -346,7 +346,7 @@ impl RespFront {
             }
             let mut woken = pin!(sink.wake.notified());
             let event = poll_fn(|context| {
-                // Replies are processed after every read, too.
+                // Check for input first. Replies can't starve, because they are also processed after every read.
                 if wants_input && let Poll::Ready(count) = self.poll_input(&mut read, sink, context) {
                     return Poll::Ready(Some(count));
                 }
@@ -389,8 +389,8 @@ impl RespFront {
         self.advance(sink);
     }
 
-    /// The client is gone, or its connection is about to be closed: ends commands that would continue by themselves,
-    /// such as waiting for a lock.
+    /// Cancels commands that would otherwise keep waiting, such as a wait for a lock. Called when the client has
+    /// disconnected or its connection is about to be closed.
     fn give_up(&self, sink: &RespSink) {
         let connection = &mut *sink.connection.borrow_mut();
         if connection.is_waiting() {
@@ -415,7 +415,8 @@ impl RespFront {
         let input = connection.input();
         if !is_long {
             self.spare_input.lend(input);
-            // Reserve no more than has already arrived: announcing a length costs the sender nothing.
+            // Limit the reservation by the amount already received, so that a client can't make the node allocate
+            // memory just by announcing a large length.
             let trusted = input.len().clamp(READ_BYTES_MIN, READ_BYTES_MAX);
             input.reserve(needed.clamp(READ_BYTES_MIN, trusted));
         }
@@ -547,7 +548,7 @@ impl RespFront {
             loop {
                 let reply = sink.replies.borrow_mut().pop_front();
                 let Some((ticket, reply)) = reply else { break };
-                // It may tell of a change that another input has made.
+                // The reply may reveal a change that another input made, so it must wait for the journal too.
                 sink.has_changed.set(true);
                 connection.complete_as(Ticket(ticket), reply.fate(), &reply, &mut host);
             }
@@ -570,8 +571,8 @@ impl RespFront {
         add(&self.counters.commands, connection.commands() - before);
     }
 
-    /// Reads no more commands. Returns when the commands already read are answered and their connections closed, or
-    /// after `CLOSE_TIMEOUT`.
+    /// Stops reading commands. Returns once the commands already read have been answered and their connections closed,
+    /// or after `CLOSE_TIMEOUT`.
     pub async fn close(&self) {
         let ends_at = Instant::now() + CLOSE_TIMEOUT;
         self.ends_at.set(Some(ends_at));
@@ -587,7 +588,7 @@ impl RespFront {
     }
 }
 
-/// The place of a connection within the limit on their number. Dropping it frees the place.
+/// A permit that counts one connection against the connection limit. Dropping it releases the permit.
 struct Place(Rc<RespFront>);
 
 impl Drop for Place {
@@ -599,7 +600,7 @@ impl Drop for Place {
 
 impl Place {
     async fn welcome(self, mut stream: TcpStream, remote: SocketAddr, tls: Option<TlsAcceptor>) {
-        // Replies are written whole: waiting for more would only delay them.
+        // Disable Nagle's algorithm: replies are written whole, so waiting for more data would only delay them.
         let _best_effort = stream.set_nodelay(true);
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 3).with_retries(3);
         let _best_effort = SockRef::from(&stream).set_tcp_keepalive(&keepalive);
@@ -619,7 +620,7 @@ impl Place {
     }
 }
 
-/// Moves messages into the output, as far as it has room now. Messages of subscriptions that have ended are dropped.
+/// Moves queued messages into the output while it has space. Drops messages of subscriptions that have ended.
 #[cold]
 fn take_messages(connection: &mut Connection, sink: &RespSink, registry: &Registry) {
     while connection.takes_messages()
@@ -631,7 +632,8 @@ fn take_messages(connection: &mut Connection, sink: &RespSink, registry: &Regist
     }
 }
 
-/// Writes part of `rest` and returns its length; `None` when everything is written, also from the buffers of TLS.
+/// Writes part of `rest`, and returns the number of bytes written. If `rest` is empty, flushes the TLS buffers and
+/// returns `None`.
 fn poll_deliver(
     write: Pin<&mut impl AsyncWrite>,
     rest: &[u8],
@@ -649,7 +651,7 @@ mod tests {
     use futures_util::FutureExt;
     use tokio::io::{BufWriter, duplex};
 
-    /// The end of a long reply over TLS stayed in the TLS buffer if the socket was full at that moment.
+    /// Without a flush, the end of a large reply would stay in the TLS buffer if the socket was full at that moment.
     #[test]
     fn what_is_delivered_lies_in_no_buffer() {
         let reply = [b'v'; 5_000];

@@ -1,4 +1,4 @@
-//! Decides in which condition the data directory is, and reads its Raft log.
+//! Runs after the journal replay: determines the `Condition` of the data directory, and loads its Raft log.
 
 use super::{LogOrder, NodeCore};
 use crate::drivers::journal::Folder;
@@ -6,7 +6,7 @@ use crate::drivers::raft::{FILE_NAME, Loaded};
 use crate::engine::journal::{Condition, Position};
 use crate::engine::node::Arrival;
 
-/// What reading the journal has shown, and what the operator has said about the directory.
+/// The results of reading the journal, and the operator's `--data-moved` flag.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Findings {
     /// Whether damaged parts of the journal were skipped.
@@ -29,7 +29,7 @@ impl NodeCore {
         let is_copy = folder.past().is_copy || self.look(|engine, _| engine.is_copied());
         let condition = match () {
             () if is_damaged || (is_copy && !is_moved) => Condition::Copied,
-            // A torn end can't be told from a damaged last write.
+            // A torn last write can't be distinguished from a corrupted one, so the journal may be incomplete.
             () if folder.past().is_same_boot && !is_torn => Condition::Whole,
             () => Condition::AfterBoot,
         };

@@ -1,4 +1,5 @@
-//! Finds a cluster: dials the seeds, and lets the engine decide by their answers whether to wait or to form one.
+//! Cluster discovery. Dials the seeds and passes their answers to the engine, which decides whether to wait for an
+//! existing cluster or to form a new one.
 
 use super::NodeCore;
 use crate::config::{HostPort, NodeConfig};
@@ -16,15 +17,15 @@ use tokio::time::Instant;
 const SEED_PERIOD: Duration = Duration::from_millis(500);
 /// How often a member that has no link to another node dials the seeds again.
 const LONELY_PERIOD: Duration = Duration::from_secs(5);
-/// How often a member checks whether it still is one.
+/// How often a member checks that it is still a member.
 const MEMBER_PERIOD: Duration = Duration::from_secs(1);
-/// How often a node with a data folder checks whether it has read it.
+/// How often to check whether the journal replay has finished.
 const LOADING_PERIOD: Duration = Duration::from_millis(10);
 /// How often a waiting node logs the reason.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
-/// No report is needed for nodes that start together: waiting this long is normal.
+/// Waiting is only logged after this time, because a short wait is normal when nodes start together.
 const QUIET_PERIOD: Duration = Duration::from_secs(2);
-/// A name server that takes longer is asked again.
+/// Timeout of a DNS lookup. The next round tries again.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// One round of dialling the seeds.
@@ -34,12 +35,12 @@ struct Round {
     faults: BTreeMap<String, String>,
     /// Why this version of the program can't be part of the cluster that a seed is in.
     outdated: Option<String>,
-    /// Whether a seed takes no links at the moment, as it reads its data folder.
+    /// Whether a seed is temporarily refusing links, for example because it is replaying its journal.
     has_busy: bool,
 }
 
-/// Dials the seeds until this node is in a cluster's partition table, and again whenever it has no link to another
-/// node: all nodes that it knew may have been replaced while it was cut off.
+/// Dials the seeds until this node appears in a cluster's partition table. Dials them again whenever the node has no
+/// link to another node, because all the nodes that it knew may have been replaced while it was cut off.
 pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
     let started = Instant::now();
     let mut reported = None;

@@ -33,7 +33,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-/// Time for the others to hear that this node stops.
+/// Time allowed for the announcement that this node is stopping to reach the other nodes.
 const GOODBYE_TIME: Duration = Duration::from_millis(50);
 
 /// Why a node could not start.
@@ -49,16 +49,16 @@ pub enum StartError {
         /// The reason.
         error: io::Error,
     },
-    /// Keys or certificates.
+    /// The secret or the certificates can't be used.
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
-    /// The certificate or key of the RESP listener.
+    /// The TLS certificate or key of the RESP listener can't be used.
     #[error("TLS of the RESP door: {0}")]
     RespTls(String),
     /// The advertised host has no address, or none at which the node listens.
     #[error("--advertise {0}")]
     Advertise(String),
-    /// The data folder can't be used.
+    /// The data directory can't be used.
     #[error(transparent)]
     Data(#[from] FolderError),
     /// The Raft log refused its settings.
@@ -69,15 +69,15 @@ pub enum StartError {
 /// The addresses at which a node listens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Addresses {
-    /// Its identity.
+    /// The node's id.
     pub node: NodeId,
-    /// Its name.
+    /// The node's display name.
     pub name: String,
-    /// Peers and QUIC clients (UDP).
+    /// The UDP address for peers and QUIC clients.
     pub quic: SocketAddr,
-    /// Redis clients (TCP).
+    /// The TCP address for Redis clients.
     pub resp: SocketAddr,
-    /// Admin HTTP (TCP).
+    /// The TCP address of the admin HTTP server.
     pub admin: SocketAddr,
 }
 
@@ -94,18 +94,17 @@ pub struct RunningNode {
     tasks: Vec<JoinHandle<()>>,
 }
 
-/// Binds everything and starts all tasks. Must be called inside a `LocalRuntime`: a current_thread
-/// runtime.
+/// Binds the node's sockets and starts its tasks. Must be called inside a tokio `LocalRuntime`.
 ///
 /// # Errors
 /// See [`StartError`]; nothing is left running then.
 pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
-    // Before any port is bound: two nodes must not use one folder.
+    // Open the directory before binding any port, because two nodes must not use the same directory.
     let folder = config.data.as_deref().map(Folder::open).transpose()?;
     let clock = Clock::new();
     let me = NodeId(rand::random::<u64>() | 1);
     let (rpc, requests) = raft::channel();
-    // The voter id of a data directory is known once that has been read.
+    // With a data directory, the voter id is only known after the directory has been read.
     let voter = if folder.is_some() { AgreedLog::NOBODY } else { me.as_voter() };
     let log = AgreedLog::start(voter, LogConfig::default(), rpc)
         .await
@@ -205,7 +204,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     Ok(RunningNode { core, mesh, log, addresses, drain_timeout, front, certificates, accepting, tasks })
 }
 
-/// Continues with the data folder, if there is one, and finds or forms a cluster.
+/// Loads the data directory, if there is one, and then joins or forms a cluster.
 async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, folder: Option<Folder>) {
     if let Some(folder) = folder {
         let (is_moved, skips_damage) = (config.data_moved, config.data_damaged);
@@ -239,31 +238,34 @@ fn engine_config(config: &NodeConfig) -> EngineConfig {
 }
 
 impl RunningNode {
-    /// Its addresses.
+    /// The node's addresses.
     pub fn addresses(&self) -> &Addresses {
         &self.addresses
     }
 
-    /// The state that its tasks share.
+    /// The state that the node's tasks share.
     pub fn core(&self) -> &NodeCore {
         &self.core
     }
 
-    /// Its part of the Raft log.
+    /// The node's handle to the Raft log.
     pub fn log(&self) -> &AgreedLog {
         &self.log
     }
 
-    /// Its certificates.
+    /// The node's certificates.
     pub fn certificates(&self) -> &Certificates {
         &self.certificates
     }
 
-    /// Hands everything over and leaves the cluster. `progress` is called with the number of
-    /// partitions that still name this node. Returns whether all was handed over in time.
+    /// Hands over all partitions and leaves the cluster. `progress` is called with the number of partitions that are
+    /// still assigned to this node. Returns whether the handover finished in time.
+    ///
+    /// A node with a data directory only hands over its primary roles and stays a member. In that case the result is
+    /// always true.
     pub async fn drain(&self, mut progress: impl FnMut(usize)) -> bool {
         if self.core.keeps_data() {
-            // It will return with everything.
+            // The node will return with its data, so its replicas don't need to move.
             self.hand_over_primaries().await;
             return true;
         }
@@ -292,12 +294,13 @@ impl RunningNode {
         true
     }
 
-    /// Lets other members become primary, so that clients don't notice that this node stops. Where all nodes are stopped,
-    /// none does.
+    /// Hands this node's primary roles to other members, so that clients don't notice the stop. If the whole cluster is
+    /// stopping, no member takes over.
     async fn hand_over_primaries(&self) {
-        /// Without any progress for this long, the others are stopping too, or have no leader that knows of stops.
+        /// Give up after this long without progress: either the other nodes are stopping too, or there is no leader
+        /// that supports planned stops.
         const PATIENCE: Duration = Duration::from_millis(1_500);
-        // First, as the next leader knows nothing of orders that this one has given.
+        // Resign as Raft leader first, because the next leader would not know about orders that this node gave.
         self.log.resign().await;
         let deadline = Instant::now() + self.drain_timeout;
         let (mut left_before, mut progress) = (usize::MAX, Instant::now());
@@ -314,13 +317,14 @@ impl RunningNode {
         self.core.with(|engine, now| engine.says_goodbye(now));
     }
 
-    /// Stops once Redis clients have received the replies to their commands, or after a timeout. Data that only this
-    /// node holds is lost, unless it has a data folder. Returns false if the last writes may be missing there.
+    /// Stops the node once Redis clients have received the replies to their commands, or after a timeout. Without a
+    /// data directory, data that only this node holds is lost. Returns false if the last writes may be missing from the
+    /// data directory.
     pub async fn stop(self) -> bool {
         self.accepting.abort();
         farewell::deliver(&self.core).await;
         match self.core.has_failed() {
-            // No reply can leave: other nodes have to take over at once.
+            // The journal has failed, so no reply can be sent. Let the other nodes take over immediately.
             true => {
                 self.core.with(|engine, now| engine.says_goodbye(now));
                 tokio::time::sleep(GOODBYE_TIME).await;

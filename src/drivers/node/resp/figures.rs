@@ -4,7 +4,7 @@ use super::RespFront;
 use crate::drivers::admin_http::Metrics;
 
 impl RespFront {
-    /// Writes the counters of this listener. CONFIG RESETSTAT resets those of commands and errors to zero, which
+    /// Writes the counters of this listener. `CONFIG RESETSTAT` resets the command and error counters to zero, which
     /// Prometheus interprets as a restart of the node.
     pub fn describe(&self, metrics: &mut Metrics) {
         metrics

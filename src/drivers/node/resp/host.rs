@@ -1,4 +1,5 @@
-//! The services of a node for a connection of a Redis client.
+//! Implements the `Host` and `Facts` traits, through which a Redis connection accesses the engine, the node's
+//! configuration and statistics, and other connections.
 
 use super::{RespFront, RespSink};
 use crate::config::Password;
@@ -30,7 +31,7 @@ pub(super) struct RespHost<'a> {
 }
 
 impl RespHost<'_> {
-    /// All connections except the one whose commands are running, which is borrowed meanwhile.
+    /// All connections except the current one, which is mutably borrowed while its commands run.
     fn others<'a>(
         &self,
         sinks: &'a BTreeMap<u64, Rc<RespSink>>,
@@ -39,7 +40,7 @@ impl RespHost<'_> {
         sinks.values().filter(move |other| other.number != own).map(|other| other.connection.borrow())
     }
 
-    /// The cluster's settings; before there is a cluster, those that this node would form one with.
+    /// The cluster's settings or, before this node is in a cluster, the settings with which it would form one.
     fn cluster_settings(&self) -> ClusterSettings {
         match self.sink.engine.table().incarnation.0 {
             0 => self.front.config.borrow().cluster,
@@ -49,7 +50,7 @@ impl RespHost<'_> {
 }
 
 impl RespHost<'_> {
-    /// CONFIG SET of these parameters. The one at `at` says which events of keys are published.
+    /// Handles a `CONFIG SET` whose parameter at index `at` configures keyspace notifications.
     fn config_set_events(
         &mut self,
         parameters: &[(&str, &str)],
@@ -67,7 +68,7 @@ impl RespHost<'_> {
         }
     }
 
-    /// Why the cluster can't change a setting of all nodes now.
+    /// The error for a cluster-wide setting that can't be changed at the moment.
     fn cannot_decide(&self) -> ConfigRefusal {
         let reason = match self.sink.engine.table().incarnation.0 {
             0 => "this node is in no cluster yet: nothing was changed",
