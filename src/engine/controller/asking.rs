@@ -1,4 +1,4 @@
-//! Orders about dead primaries, sent to each member again until it has answered.
+//! Resends `Seal` and `Salvage` orders to each member until it has answered.
 
 use super::message::Order;
 use super::{ControllerConfig, ControllerOutput};
@@ -6,7 +6,7 @@ use crate::engine::ids::{Epoch, NodeId, PartitionId};
 use crate::engine::time::Now;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Unanswered requests: partitions with the epochs to promise, by member and dead primary.
+/// The unanswered orders, keyed by recipient and deposed primary. Each lists partitions with the epoch to promise.
 pub(super) type Unanswered = BTreeMap<(NodeId, NodeId), Vec<(PartitionId, Epoch)>>;
 
 /// When each member was last asked about each dead primary.
@@ -35,7 +35,7 @@ impl Asking {
         }
     }
 
-    /// Asks all members again.
+    /// Makes all unanswered orders due at once.
     pub(super) fn restart(&mut self) {
         self.sent_us.clear();
     }

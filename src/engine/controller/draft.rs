@@ -1,11 +1,12 @@
-//! A draft of a log entry: changes that are known to fit, and the partition table that they lead to.
+//! Builds a Raft log entry from changes that are known to apply, and tracks the partition table that results.
 
 use crate::engine::table::{Table, TableChange, TableEntry};
 
 /// Maximum changes per entry; the rest go into the next.
 const CHANGES_MAX: usize = 16_384;
 
-/// A table with the changes so far applied, so that each decision sees those before it.
+/// An entry under construction, with a table to which its changes are applied so that each decision sees the earlier
+/// ones.
 pub(super) struct Draft {
     pub(super) table: Table,
     changes: TableEntry,
@@ -16,7 +17,7 @@ impl Draft {
         Draft { table: table.clone(), changes: Vec::new() }
     }
 
-    /// Adds a change if it fits. Returns whether it did.
+    /// Adds a change if it applies to the draft's table and the entry has room. Returns whether it was added.
     pub(super) fn push(&mut self, change: TableChange) -> bool {
         let fits = self.changes.len() < CHANGES_MAX && self.table.apply_change(&change);
         if fits {

@@ -32,9 +32,9 @@ struct Sealing {
 }
 
 impl Sealing {
-    /// The promises to proceed with: those of all live in-sync replicas, or after `timeout_us`
-    /// those received. A single one is enough to be safe: each in-sync replica holds every
-    /// acknowledged write, and without it the dead primary can't get another write acknowledged.
+    /// The promises to proceed with: those of all live in-sync replicas or, after `timeout_us`, those received so far.
+    /// One promise is enough for safety. Each in-sync replica holds every acknowledged write, and the old primary can't
+    /// get another write acknowledged without that replica.
     fn outcome(
         &self,
         now: Now,
@@ -94,7 +94,7 @@ impl Seals {
         self.asking.send(now, config, orders, order, outputs);
     }
 
-    /// Takes note of an answer.
+    /// Records a member's answer to a `Seal` order.
     pub(super) fn answered(&mut self, from: NodeId, sealed: &Sealed) {
         for promise in &sealed.partitions {
             if let Some(sealing) = self.asked.get_mut(&promise.partition)
@@ -105,7 +105,8 @@ impl Seals {
         }
     }
 
-    /// Whether the new primary of every orphaned partition can be decided, so that one entry is enough for all.
+    /// Whether a new primary can be chosen for every partition that needs a failover, so that one entry covers them
+    /// all.
     pub(super) fn is_settled(&self, now: Now, config: &ControllerConfig, table: &Table) -> bool {
         let timeout_us = config.seal_timeout_ms * 1_000;
         self.asked.iter().all(|(partition, sealing)| {

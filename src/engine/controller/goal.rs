@@ -1,4 +1,4 @@
-//! The goal: the owners that placement chose for the current members.
+//! The goal: the owners that each partition should have, as computed by `placement` for the current members.
 
 use super::draft::Draft;
 use crate::engine::controller::placement::{Candidate, candidates, desired};
@@ -6,8 +6,8 @@ use crate::engine::ids::{Epoch, NodeId, PartitionId};
 use crate::engine::table::{Assignment, Table};
 use std::collections::BTreeMap;
 
-/// Desired owners, kept until the members or the number of copies change. Learners then count as placed, so that a
-/// copy in progress is not started again elsewhere.
+/// The desired owners of each partition. They are only recomputed when the members or the replica count change.
+/// Learners then count as placed, so that a replica being built is not started again elsewhere.
 #[derive(Debug, Default)]
 pub(super) struct Goal {
     candidates: Vec<Candidate>,
@@ -16,9 +16,10 @@ pub(super) struct Goal {
 }
 
 impl Goal {
-    /// Chooses again if the members or the number of copies in `table` have changed.
+    /// Recomputes the owners if the members or the replica count in `table` have changed.
     ///
-    /// Nodes that have `returned` with the data of former replicas hold those partitions, too.
+    /// `returned` maps ended processes to the nodes that now have their directories. A node that has returned with an
+    /// eligible replica counts as a holder of that partition.
     pub(super) fn update(&mut self, table: &Table, returned: &BTreeMap<NodeId, NodeId>) {
         let candidates = candidates(table);
         let replicas = table.settings.replicas;
@@ -82,8 +83,8 @@ impl Goal {
     }
 }
 
-/// The nodes that hold a partition, the primary first. Learners don't count if a former replica has returned, which they
-/// stand in for.
+/// The nodes that hold a partition, the primary first. If an eligible replica has returned, it counts instead of the
+/// learners that stand in for it.
 fn holders(assignment: &Assignment, returned: &BTreeMap<NodeId, NodeId>) -> Vec<NodeId> {
     if assignment.epoch == Epoch(0) {
         return Vec::new();

@@ -1,4 +1,5 @@
-//! Handovers in progress: the primaries that were asked to hand a partition over.
+//! Moves primaries for balance, and away from members that leave or stop: chooses the successors, and sends and tracks
+//! the handover orders.
 
 use super::goal::Goal;
 use super::message::Order;
@@ -9,13 +10,13 @@ use crate::engine::table::{Assignment, MemberStatus, Table};
 use crate::engine::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// How long a partition is left alone after its handover was cancelled or timed out.
+/// How long to wait before retrying a partition's handover that was cancelled or timed out.
 const PAUSE_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     asked: BTreeMap<PartitionId, Asked>,
-    /// Partitions left alone, and until when.
+    /// The partitions that may not be handed over yet, and until when.
     paused_us: BTreeMap<PartitionId, u64>,
     pace: Pace,
 }
@@ -31,8 +32,8 @@ struct Asked {
 
 /// The node that should take a partition over now, if any.
 ///
-/// A leaving primary hands over at once to a complete replica, and so does one that is about to stop. For balance, a
-/// handover waits until all wanted copies are complete, so that there are never fewer of them.
+/// A primary that is leaving or stopping hands over to an in-sync replica at once. A handover for balance waits until
+/// all desired owners are in sync, so that the number of in-sync replicas never drops.
 pub(super) fn successor(
     table: &Table,
     goal: &Goal,
@@ -62,8 +63,8 @@ impl Handovers {
         self.paused_us.insert(partition, now.mono_us + PAUSE_US);
     }
 
-    /// Updates the handovers from the partition table and the goal, begins new ones, leaving
-    /// primaries first, and sends the orders that are due.
+    /// Drops handovers that have finished or timed out, starts new ones, and sends the orders that are due. Primaries
+    /// that are leaving or stopping come first.
     pub(super) fn follow(
         &mut self,
         now: Now,

@@ -1,4 +1,5 @@
-//! One term as Raft leader, from election to resignation.
+//! The controller's state during one term as Raft leader, and the loop that turns observations and reports into log
+//! entries and orders.
 
 use super::draft::Draft;
 use super::failover::Seals;
@@ -19,13 +20,13 @@ use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-/// How long the copy of a down member stays in its ack set while the partition's primary is suspect, too.
+/// How long a down member's replica stays in the in-sync set while the partition's primary is suspect too.
 const HESITATION_US: u64 = 3_000_000;
-/// How often to check the answers that the removal of surplus copies waits for.
+/// How often to check for the members' answers that the removal of surplus replicas waits for.
 const ANSWERS_EVERY_US: u64 = 40_000;
-/// Older answers don't show that a member is up now.
+/// An answer older than this doesn't prove that a member is up now.
 const LATELY_US: u64 = 1_000_000;
-/// Longer than the death of a member can go unnoticed.
+/// Every dead member has been declared down within this time.
 const BURIED_US: u64 = 20_000_000;
 
 /// The state of a leader. The next leader needs none of it.
@@ -40,13 +41,13 @@ pub(super) struct Leading {
     requests: Requests,
     /// Members that are about to stop, and return with their data.
     stopping: BTreeSet<NodeId>,
-    /// Those of them that wait for [`Order::Stop`].
+    /// The stopping members that are waiting for [`Order::Stop`].
     unconfirmed: BTreeSet<NodeId>,
     pauses: Pauses,
     copying: Pace,
-    /// Partitions with complete copies that are no longer needed, and since when. Those copies are removed once all
-    /// nodes that keep one have answered a message sent later: a node that died a moment ago still counts as live,
-    /// and without it the surplus copy may be the last but one.
+    /// Partitions with surplus in-sync replicas, and since when. A surplus replica is only removed once all remaining
+    /// owners have answered a message sent after that time. A node that has just died still counts as live, so an
+    /// earlier removal could leave the partition with a single replica.
     surplus_us: BTreeMap<PartitionId, u64>,
     /// Since when the cluster [has shrunk](Table::has_shrunk).
     shrunk_us: Option<u64>,
@@ -54,7 +55,7 @@ pub(super) struct Leading {
     since_us: BTreeMap<NodeId, (MemberStatus, u64)>,
     /// When to decide next: events are gathered until then.
     due_us: Option<u64>,
-    /// An entry is proposed and not yet applied; it is given up at this time.
+    /// `Some` while a proposed entry has not been applied: the time at which the proposal counts as lost.
     proposed_until_us: Option<u64>,
     /// The next timeout that may change a decision or an order.
     alarm_us: Option<u64>,
@@ -116,7 +117,7 @@ impl Leading {
         self.due_us = Some(self.due_us.map_or(at_us, |due_us| due_us.min(at_us)));
     }
 
-    /// Makes sure that a decision is taken with the next turn.
+    /// Makes sure that a decision is taken in the next call of `turn`.
     pub(super) fn wake_now(&mut self) {
         self.due_us = Some(0);
     }
@@ -266,18 +267,18 @@ impl Leading {
         }
     }
 
-    /// All changes that the partition table needs now, as one entry.
+    /// Returns all changes that the partition table needs now, as one entry.
     ///
-    /// The order matters, as each step sees the table as the steps before it leave it:
-    /// 1. members that are down, back or new, since all other steps choose among live members;
-    /// 2. failovers, recoveries and accepted losses: partitions without a primary come before all that can wait;
-    /// 3. dead replicas leave the in-sync sets, so that writes no longer wait for them;
-    /// 4. what primaries reported: complete learners, handovers, lagging replicas;
-    /// 5. owners of partitions that never had any;
-    /// 6. surplus copies go, now that step 4 may have completed those that replace them;
-    /// 7. missing copies get learners, as far as copying is not at its limit;
-    /// 8. members that have left or are forgotten go, as soon as no partition depends on them;
-    /// 9. the cluster counts as small again, its level rises, or the table records new voters.
+    /// The order matters, because each step sees the changes of the earlier ones:
+    /// 1. Mark members as down or up and add new ones, since all other steps choose among live members.
+    /// 2. Conclude failovers, recoveries and accepted losses. Partitions without a primary are the most urgent.
+    /// 3. Remove dead replicas from the in-sync sets, so that writes no longer wait for them.
+    /// 4. Apply the primaries' reports: complete learners, handovers and lagging replicas.
+    /// 5. Assign partitions that have never had owners.
+    /// 6. Remove surplus replicas, whose replacements step 4 may have completed.
+    /// 7. Add learners for missing replicas, within the limits on copying.
+    /// 8. Remove members that have left or are to be forgotten, once no partition depends on them.
+    /// 9. Mark the cluster as small again, raise its level, or record new voters.
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
         self.pauses.expire(now);
@@ -290,7 +291,8 @@ impl Leading {
         self.status.take();
         self.seals.conclude(now, config, &self.goal, &mut draft);
         self.swaps.conclude(&mut draft);
-        // An earlier leader may have removed an eligible replica's member. Only a data folder can bring its copy back.
+        // An earlier leader may have removed the member that held an eligible replica. Only a data directory can bring
+        // that replica back.
         let is_removed = |node| !self.table.members.contains_key(&node) && !observed.knows_folders();
         self.salvage.mourn(now, &self.table, |node| observed.is_given_up(now, node) || is_removed(node));
         for (partition, epoch) in self.salvage.conclude(now, config, observed, &mut draft) {
@@ -316,7 +318,8 @@ impl Leading {
             self.surplus_us.insert(partition, since_us);
             let lately_us = since_us.max(now.mono_us.saturating_sub(LATELY_US));
             let answers = |&node: &NodeId| node == config.me || observed.has_answered(node, lately_us);
-            // By then every dead node has been declared down. The others may only be unreachable from this node.
+            // After `BURIED_US`, every dead node has been declared down. Owners that are still silent may just be
+            // unreachable from this node.
             owners.iter().all(answers) || now.mono_us >= since_us + BURIED_US
         };
         trim(&self.goal, have_all_answered, &mut draft);
@@ -326,7 +329,7 @@ impl Leading {
         let may_move = |table: &Table| copying.take(now, config, table);
         attach(config, &self.goal, &self.pauses, observed.returns(), awaits_return, may_move, &mut draft);
         self.retire(now, config, observed, &mut draft);
-        // Wait as long as down members are remembered: restarting the members in turn also leaves two for a moment.
+        // Wait as long as down members are remembered, because a rolling restart also leaves two members for a moment.
         self.shrunk_us = draft.table.has_shrunk().then(|| self.shrunk_us.unwrap_or(now.mono_us));
         if self.shrunk_us.is_some_and(|since_us| now.mono_us >= since_us + config.forget_down_ms * 1_000) {
             draft.push(TableChange::Shrunk);
@@ -362,7 +365,7 @@ impl Leading {
         }
     }
 
-    /// Whether a newer process answers at a member's address: the older one can't any more.
+    /// Whether a newer process has the address of `member`, which shows that the member's process has ended.
     fn is_replaced(&self, member: &Member, since_us: u64) -> bool {
         let same = |other: &Member| other.node != member.node && other.quic == member.quic;
         let later = |node| self.since_us.get(&node).is_some_and(|&(_, later_us)| later_us > since_us);
@@ -378,9 +381,9 @@ impl Leading {
         self.table.members.contains_key(&node)
     }
 
-    /// A member that was declared down is up. Where it is still the primary it continues, with all
-    /// live in-sync replicas: no other node could get a write acknowledged in the meantime. The
-    /// epoch grows because some replicas may have promised the next one already.
+    /// Marks a down member as up again. Where it is still the primary, it continues with all live in-sync replicas,
+    /// since no other node could have had a write acknowledged meanwhile. The epoch is raised because some replicas may
+    /// already have promised the next one.
     fn welcome_back(&self, node: NodeId, draft: &mut Draft) {
         if !draft.push(TableChange::SetStatus(node, MemberStatus::Up)) {
             return;
@@ -412,8 +415,8 @@ impl Leading {
     fn retire(&self, now: Now, config: &ControllerConfig, observed: &Observed, draft: &mut Draft) {
         let up = draft.table.members.values();
         let up = up.filter(|member| member.status == MemberStatus::Up).count();
-        // If only two of three voters are left, the third is not forgotten: it would look as if it
-        // had left, and one voter would do (see `voters`).
+        // While only two of three voters are up, don't forget the third. It would look as if it had left gracefully,
+        // and the cluster would shrink to one voter (see `voters`).
         let may_forget = up >= 3 || !draft.table.ever_three;
         let forget_us = config.forget_down_ms * 1_000;
         let expired = |node: NodeId| {
@@ -421,7 +424,7 @@ impl Leading {
             let has_returned = self.table.has_successor(node)
                 || observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
             let is_former = |held: &Arc<Assignment>| held.former.iter().any(|former| former.node == node);
-            // Its process has ended without a data folder, and the next one at its address is a member.
+            // Forget a member early if its data is lost and the next process at its address is a member.
             let quic = self.table.members.get(&node).map(|member| member.quic);
             let mut live = self.table.live_members();
             // A voter with a directory stays until another member votes in its place, so that the voters don't shrink.
@@ -467,7 +470,7 @@ impl Leading {
         !self.surplus_us.is_empty()
     }
 
-    /// An observation has changed, and with it possibly the next timeout.
+    /// Schedules a decision because an observation has changed, which may also change the next timeout.
     pub(super) fn observed(&mut self, now: Now, config: &ControllerConfig) {
         self.orders_stale = true;
         self.wake(now, config.coalesce_ms);

@@ -1,4 +1,4 @@
-//! Reports of members to the controller, and its orders to them.
+//! The controller's messages: reports from members, and orders to them.
 
 use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use crate::engine::notifications::Classes;
@@ -46,7 +46,7 @@ pub enum Report {
         /// Whether the replica's log is a prefix of the primary's: it is late, but has not diverged.
         sound: bool,
     },
-    /// The sender wants to leave: move everything off it.
+    /// The sender wants to leave, so all its replicas should be moved to other members.
     Leave,
     /// Define a named map, or change its defaults.
     DefineMap(MapDefinition),
@@ -63,14 +63,14 @@ pub enum Report {
         /// The learner that sent the records.
         learner: NodeId,
     },
-    /// An operator changes the numbers of copies. From level 3 on.
+    /// An operator changes the replica counts. From level 3 on.
     SetCopies(CopyCounts),
-    /// An operator or a program sets which events of keys are published. From level 3 on.
+    /// A client sets which classes of keyspace notifications are published. From level 3 on.
     Notify(Classes),
-    /// A program swaps two databases. From level 3 on.
+    /// A client swaps two databases. From level 3 on.
     Swap(Swap),
-    /// The sender is about to stop, and will return with its data: others should be primary meanwhile. It is repeated
-    /// until [`Order::Stop`] arrives. From level 3 on.
+    /// The sender is about to stop and will return with its data, so other members should take over as primaries. The
+    /// report is repeated until [`Order::Stop`] arrives. From level 3 on.
     Stop,
 }
 
@@ -84,17 +84,17 @@ impl Report {
     }
 }
 
-/// A member's data of an offline partition, reported once the member has promised the next epoch.
+/// What a member holds of an offline partition. The member reports it after promising the next epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
     /// The partition.
     pub partition: PartitionId,
     /// The promised epoch, as in the order.
     pub epoch: Epoch,
-    /// Its complete copy, if any: the last epoch in which it was in use, and its last record.
+    /// If the member has a complete replica: the last epoch in which the replica was used, and its last sequence.
     pub copy: Option<(Epoch, Sequence)>,
-    /// Whether that copy became complete in the epoch that ended: it is a learner's, and the table
-    /// doesn't show it as complete yet.
+    /// True if the replica is a learner's that became complete in the epoch that has just ended, before the table could
+    /// record that.
     pub current: bool,
     /// The records that it has received as a learner.
     pub taken: Taken,
@@ -103,7 +103,7 @@ pub struct Held {
 /// The records that a learner has received since the table lists it as one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Taken {
-    /// It never attached: no write waited for it.
+    /// The learner never attached, so no write waited for it.
     Nothing,
     /// All records after `after` up to `last`.
     Records {
@@ -154,8 +154,8 @@ pub enum Order {
         /// The eligible replica that applies the records.
         to: NodeId,
     },
-    /// The answer to [`Report::Stop`]: from this version of the partition table on, the member is primary only of
-    /// partitions that no other member can take, and gets no further ones by a handover. From level 3 on.
+    /// The answer to [`Report::Stop`]. From this table version on, the member is only the primary of partitions that no
+    /// other member can take, and no more partitions are handed to it. From level 3 on.
     Stop(TableVersion),
 }
 
@@ -175,6 +175,6 @@ pub struct SealedPartition {
     pub partition: PartitionId,
     /// The promised epoch, as in the order.
     pub epoch: Epoch,
-    /// The last sequence this copy holds.
+    /// The last sequence that this replica holds.
     pub last: Sequence,
 }

@@ -44,10 +44,11 @@ use std::sync::Arc;
 pub struct ControllerConfig {
     /// The node this controller runs on.
     pub me: NodeId,
-    /// Maximum learners per node, as receiver or as the primary that fills them, beyond which no
-    /// further copy is attached for balance. Missing copies are attached in any case.
+    /// No replica is moved for balance to a node that is receiving this many replicas, or from a primary that is
+    /// sending this many. Missing replicas are rebuilt regardless.
     pub migrations_per_node_max: usize,
-    /// Every `moves_every_ms`, one copy and one handover may begin to move for balance per this many partitions.
+    /// Rate limit for balancing: in each `moves_every_ms`, one replica move and one handover may start per this many
+    /// partitions.
     pub moves_share: usize,
     /// See `moves_share`.
     pub moves_every_ms: u64,
@@ -55,7 +56,7 @@ pub struct ControllerConfig {
     pub handovers_max: usize,
     /// How long events are gathered before an entry is proposed.
     pub coalesce_ms: u64,
-    /// The same for events that clients wait for, so that handovers that began together go into one entry.
+    /// Like `coalesce_ms`, for events that clients wait for. It lets handovers that began together share one entry.
     pub urgent_ms: u64,
     /// How long to wait for the promises of all live in-sync replicas. After this, the failover
     /// proceeds with those received.
@@ -66,17 +67,17 @@ pub struct ControllerConfig {
     pub propose_timeout_ms: u64,
     /// A handover that hasn't completed after this is given up, to make room for others.
     pub handover_timeout_ms: u64,
-    /// A replica that was removed for lagging is not attached to its partition again for this long;
-    /// for a fifth of it, if no other node can hold the copy.
+    /// A replica that was removed for lagging is not attached to its partition again for this long, or for a fifth of
+    /// this time if no other node can hold the replica.
     pub lagging_pause_ms: u64,
     /// A member counts as down after this if it has no link and gossip has no opinion of it.
     pub unheard_down_ms: u64,
-    /// How long an offline partition waits for those of its in-sync replicas that have not returned, once another has.
+    /// Once one in-sync replica of an offline partition has returned, how long the partition waits for the others.
     pub return_ms: u64,
-    /// The same if those that have returned may lack the last moments.
+    /// Used instead of `return_ms` if the returned replicas may have lost their last writes, as after a power cut.
     pub shortened_return_ms: u64,
-    /// Where a partition has enough copies for writes, one that was lost with a `Down` member is not replaced for this
-    /// long if the member has a data folder.
+    /// How long to wait before rebuilding a replica of a `Down` member that has a data directory. Applies only while
+    /// the partition has enough replicas for writes.
     pub rebuild_after_ms: u64,
     /// A `Down` member is forgotten after this.
     pub forget_down_ms: u64,
@@ -127,18 +128,18 @@ pub enum ControllerOutput {
 /// Progress of re-replication and balancing, for status pages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ControllerStatus {
-    /// Offline partitions: no live member has a complete copy. One is given up only by an operator,
-    /// or when all processes that held complete copies are gone for good.
+    /// Offline partitions, which have no live in-sync replica. Their data is only given up by an operator, or when all
+    /// processes that held complete replicas are gone for good.
     pub dead: Vec<PartitionId>,
-    /// Partitions with fewer live complete copies than wanted.
+    /// Partitions with fewer live in-sync replicas than wanted.
     pub under_replicated: Vec<PartitionId>,
-    /// Copies that are attached and being filled.
+    /// Learners, which are replicas being built.
     pub learners: usize,
-    /// Copies that placement wants on nodes where they are not attached yet.
+    /// Replicas that placement wants on nodes that are not learners yet.
     pub migrations_wanted: usize,
     /// Partitions whose primary is to move.
     pub handovers_wanted: usize,
-    /// Copies that placement wants removed.
+    /// Replicas that placement wants removed.
     pub surplus: usize,
 }
 
@@ -185,8 +186,8 @@ impl Controller {
         }
     }
 
-    /// Sets whether a node may still join that takes over when all members leave. While one may, they are not
-    /// removed.
+    /// Sets whether a new node may still join to take over when all members are leaving. While that is expected, the
+    /// leaving members are not removed.
     pub fn expect_successors(&mut self, expects: bool) {
         if std::mem::replace(&mut self.observed.expects_successors, expects)
             && !expects
@@ -196,8 +197,8 @@ impl Controller {
         }
     }
 
-    /// Sets the level to raise the cluster to, and the members that support it. The level stays while there are
-    /// other members.
+    /// Sets the level to raise the cluster to, and the members that support it. The level is not raised while the table
+    /// lists any other member.
     pub fn raise_level(&mut self, raise: Option<(Level, BTreeSet<NodeId>)>) {
         if raise != self.observed.raise {
             self.observed.raise = raise;
@@ -207,7 +208,7 @@ impl Controller {
         }
     }
 
-    /// The level of the partition table that this leader decides by; the first one if this node doesn't lead.
+    /// The level of this leader's partition table; `Level::FIRST` if this node doesn't lead.
     pub fn level(&self) -> Level {
         self.leading.as_ref().map_or(Level::FIRST, Leading::level)
     }
@@ -237,7 +238,8 @@ impl Controller {
         self.turn(now);
     }
 
-    /// This node has installed a table, leading or not. The time for which a member is down then survives elections.
+    /// Records which members are down in a table that this node has installed. Called on followers too, so that a new
+    /// leader knows how long a member has been down.
     pub fn table_installed(&mut self, now: Now, table: &Table) {
         let before = std::mem::take(&mut self.observed.down_us);
         let down = table.members.keys().filter(|&&node| !table.is_live(node));
@@ -265,7 +267,7 @@ impl Controller {
         }
     }
 
-    /// A node has a data folder.
+    /// Records that `node` has a data directory.
     pub fn keeps_data(&mut self, node: NodeId) {
         self.observed.keeps_data(node);
     }
@@ -292,15 +294,16 @@ impl Controller {
         self.observed.is_lost(now, node)
     }
 
-    /// Another machine's data folder is at the address of a member, whose own may return elsewhere.
+    /// Records that a node with a different data directory has moved to the address of member `node`. The member's own
+    /// directory may return elsewhere.
     pub fn displaced(&mut self, now: Now, node: NodeId) {
         if self.observed.displace(node) {
             self.observe(now, node);
         }
     }
 
-    /// A node has returned with the data folder of processes that have ended; `is_whole` says whether it has everything that
-    /// they have written.
+    /// Records that `node` has returned with the data directory of the ended `processes`. `is_whole` is true if the
+    /// directory has everything that they wrote.
     pub fn returned(&mut self, now: Now, node: NodeId, processes: &[NodeId], is_whole: bool) {
         if self.observed.returned(node, processes, is_whole)
             && let Some(leading) = &mut self.leading
@@ -322,7 +325,7 @@ impl Controller {
         self.leading.as_ref().is_some_and(Leading::awaits_answers)
     }
 
-    /// The latest message that a member has answered was sent to it at `sent_us`.
+    /// Records that `node` has answered a message that was sent to it at `sent_us`.
     pub fn answered(&mut self, node: NodeId, sent_us: u64) {
         self.observed.answered(node, sent_us);
     }

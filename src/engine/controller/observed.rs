@@ -1,4 +1,5 @@
-//! This node's own observations of other members: gossip's opinion and its links.
+//! This node's own observations of other members: gossip's opinion, links, restarts and data directories. The
+//! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
 use crate::engine::ids::{Level, NodeId, VoterId};
 use crate::engine::time::Now;
@@ -7,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A live link outweighs gossip's "down" after this long: gossip may be slow to notice that a member is back.
 const LINK_CONVINCES_US: u64 = 2_000_000;
 
-/// A process that starts tells within this time whether it has a data folder.
+/// A new process announces its data directory within this time, if it has one.
 const TELLS_WITHIN_US: u64 = 2_000_000;
 
-/// For this long, a data folder may return at another address than before, although a new process answers there.
+/// For this long after a new process has taken a member's address, the member's data directory may still return at
+/// another address.
 const MOVES_WITHIN_US: u64 = 30_000_000;
 
-/// Gossip's opinions and links. They are this node's own, so they are kept whether it leads or not.
+/// This node's observations. They are kept whether or not it is the leader.
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     gossip: BTreeMap<NodeId, bool>,
@@ -29,13 +31,14 @@ pub(super) struct Observed {
     replaced_us: BTreeMap<NodeId, u64>,
     /// Since when each member has been down in the tables that this node has installed.
     pub(super) down_us: BTreeMap<NodeId, u64>,
-    /// Nodes that have data folders.
+    /// Nodes that have data directories.
     keepers: BTreeSet<NodeId>,
-    /// Members at whose address another machine's data folder is now: theirs must be elsewhere.
+    /// Members whose address now belongs to a node that moved there with a different directory. Their own directories
+    /// may return elsewhere.
     displaced: BTreeSet<NodeId>,
-    /// Processes that have ended, each with the node that has returned with its data folder.
+    /// Maps each ended process to the node that has returned with its data directory.
     returned: BTreeMap<NodeId, NodeId>,
-    /// Those of them whose data may lack the last moments.
+    /// The returned nodes whose directories may lack their last writes.
     shortened: BTreeSet<NodeId>,
     /// See [`Controller::expect_successors`](super::Controller::expect_successors).
     pub(super) expects_successors: bool,
@@ -79,24 +82,26 @@ impl Observed {
         is_new
     }
 
-    /// A node has a data folder.
+    /// Records that `node` has a data directory.
     pub(super) fn keeps_data(&mut self, node: NodeId) {
         self.keepers.insert(node);
     }
 
-    /// Another machine's data folder is at the address of a member. Returns whether that is news.
+    /// Adds a member to `displaced`. Returns whether it was not there yet.
     pub(super) fn displace(&mut self, node: NodeId) -> bool {
         self.displaced.insert(node)
     }
 
-    /// Whether a member that is down has a data folder, and may still return with it.
+    /// Whether a member that is down has a data directory, and may still return with it.
     pub(super) fn may_return(&self, now: Now, node: NodeId) -> bool {
         self.keepers.contains(&node) && !self.returned.contains_key(&node) && !self.is_lost(now, node)
     }
 
-    /// A node has returned with the data folder of `processes`, which have ended. Returns whether that is news.
+    /// Records that `node` has returned with the data directory of the ended `processes`. Returns whether the
+    /// controller should reconsider.
     pub(super) fn returned(&mut self, node: NodeId, processes: &[NodeId], is_whole: bool) -> bool {
-        // Those that returned with it before have ended. The node may also withdraw an earlier claim.
+        // Drop the claims of earlier processes that had returned with this directory, and any claims that `node` has
+        // withdrawn.
         let before = self.returned.len();
         self.returned.retain(|process, other| match *other == node {
             true => processes.contains(process),
@@ -109,7 +114,7 @@ impl Observed {
         };
         for &process in processes {
             let holder = self.returned.entry(process).or_insert(node);
-            // Of two nodes with copies of one directory, the first keeps its claim while it is there.
+            // If two nodes have clones of one directory, the first keeps its claim while it is linked.
             if !self.links_us.contains_key(holder) && self.links_us.contains_key(&node) {
                 *holder = node;
             }
@@ -118,12 +123,12 @@ impl Observed {
         is_news
     }
 
-    /// Whether the last moments may be missing in the data folder of a node that has returned.
+    /// Whether the data directory of a returned node may lack its last writes.
     pub(super) fn is_shortened(&self, node: NodeId) -> bool {
         self.shortened.contains(&node)
     }
 
-    /// The nodes that have returned, by their earlier processes.
+    /// Maps each ended process to the node that has returned with its data directory.
     pub(super) fn returns(&self) -> &BTreeMap<NodeId, NodeId> {
         &self.returned
     }
@@ -133,8 +138,8 @@ impl Observed {
         self.replaced_us.contains_key(&node) && !self.links_us.contains_key(&node)
     }
 
-    /// Whether the data of a member's process is gone, too: the next process at its address has had time to say that it
-    /// has its data folder.
+    /// Whether a member's data is gone along with its process: another process has had its address for long enough to
+    /// announce the member's directory, and no node has done so.
     pub(super) fn is_lost(&self, now: Now, node: NodeId) -> bool {
         let is_late = |&since_us: &u64| now.mono_us >= since_us.saturating_add(TELLS_WITHIN_US);
         self.is_replaced(node)
@@ -143,13 +148,13 @@ impl Observed {
             && !self.displaced.contains(&node)
     }
 
-    /// Whether any node is known to have a data folder.
+    /// Whether any node is known to have a data directory.
     pub(super) fn knows_folders(&self) -> bool {
         !self.keepers.is_empty()
     }
 
-    /// Whether the last complete copies may be given up with the data of a member's process. A data folder may still return
-    /// at another address, as in a Kubernetes cluster.
+    /// Whether a member's data may be given up even if it includes the last complete replicas. This waits longer than
+    /// `is_lost`, because a data directory may still return at another address, as happens in Kubernetes.
     pub(super) fn is_given_up(&self, now: Now, node: NodeId) -> bool {
         let may_move = self.knows_folders()
             && self.replaced_us.get(&node).is_some_and(|since_us| now.mono_us < since_us + MOVES_WITHIN_US);
@@ -174,7 +179,8 @@ impl Observed {
         &self.voters
     }
 
-    /// Drops what is no longer of use: all observations of nodes that are not `wanted`, except gossip's "alive".
+    /// Drops the observations of nodes that are not `wanted`. Gossip's "alive", links, and the records of returned
+    /// directories are kept.
     pub(super) fn retain(&mut self, wanted: impl Fn(NodeId) -> bool) {
         self.gossip.retain(|&node, alive| *alive || wanted(node));
         self.answered_us.retain(|&node, _| wanted(node));
@@ -184,9 +190,11 @@ impl Observed {
         self.stores.retain(|&node, _| wanted(node) || self.links_us.contains_key(&node));
     }
 
-    /// Whether a member that has had its status since `since_us` is dead. It is if gossip says so
-    /// and there is no link; if there is neither an opinion nor a link for `unheard_us`; if another
-    /// process answers at its address, or has its data directory; or if it has strayed.
+    /// Whether a member that has had its status since `since_us` is dead. It is dead if it has strayed to another
+    /// cluster, or if there is no link to it and one of these holds:
+    /// - Gossip says that it is down.
+    /// - Gossip has had no opinion of it for `unheard_us`.
+    /// - Another process answers at its address, or has its data directory.
     pub(super) fn is_dead(&self, now: Now, node: NodeId, since_us: u64, unheard_us: u64) -> bool {
         self.strays.contains(&node)
             || self.is_replaced(node)

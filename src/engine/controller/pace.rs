@@ -1,4 +1,5 @@
-//! The rate limit for moves for balance: no client waits for them, and they compete with clients for the machines.
+//! Rate-limits the moves that only serve balance. No client waits for them, and they compete with clients for
+//! resources.
 
 use super::ControllerConfig;
 use crate::engine::table::Table;

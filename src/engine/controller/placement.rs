@@ -1,13 +1,13 @@
 //! Placement: which node should hold which partition. A pure function of the members and of the previous owners.
 //!
-//! The rules, strongest first:
-//! 1. never two copies on one node, nor in one zone if there are enough zones;
-//! 2. shares by weight: a node's number of copies, and of primaries, is its exact share rounded down or up;
-//! 3. a node keeps the copies that it has unless it exceeds its share: a join moves only the new
-//!    node's share, a death only the copies of the dead node;
-//! 4. the partitions that two nodes have in common are spread evenly over all pairs of nodes, so
-//!    that a dead node's load is spread evenly over the others;
-//! 5. new copies go where a hash ring prefers them (Karger et al., "Consistent Hashing and Random Trees", 1997), so
+//! The rules, in order of priority:
+//! 1. Two replicas of a partition are never on one node, nor in one zone if there are enough zones.
+//! 2. A node's numbers of replicas and of primaries are its exact share by weight, rounded down or up.
+//! 3. A node keeps its replicas unless it exceeds its share. A join therefore moves only the new node's share, and a
+//!    death moves only the dead node's replicas.
+//! 4. All pairs of nodes have about the same number of partitions in common, so that a dead node's load is spread
+//!    evenly over the others.
+//! 5. New replicas go where a hash ring prefers them (Karger et al., "Consistent Hashing and Random Trees", 1997), so
 //!    that a new cluster gets the same placement on whichever node it is computed.
 
 mod ring;
@@ -28,11 +28,11 @@ pub struct Candidate {
     pub node: NodeId,
     /// Share relative to the others; 0 holds nothing.
     pub weight: u16,
-    /// Failure domain; a node without one is its own.
+    /// Failure domain. A node without a zone counts as a zone of its own.
     pub zone: Option<String>,
 }
 
-/// The members that are given partitions: neither leaving, down nor without a weight.
+/// The members that are given partitions: those that are `Up` and have a weight.
 pub fn candidates(table: &Table) -> Vec<Candidate> {
     table
         .owners()
@@ -72,8 +72,8 @@ pub fn desired(
 const PAIRED_NODES_MAX: usize = 1_024;
 /// Maximum preferred nodes taken from the ring for a partition; after these, any node will do.
 const PREFERENCE_MAX: usize = 32;
-/// Maximum copies that are compared to find the best one for a node to give up. Comparing all would
-/// be a little better and, with many partitions, much slower.
+/// The maximum number of replicas compared when choosing the one that a node gives up. Comparing all would give
+/// slightly better results, but be much slower with many partitions.
 const CHOICE_MAX: usize = 64;
 /// Counts are multiplied by this before they are divided by a node's weight, to compare them as integers.
 const PAIR_PARTS: u64 = 1_024;
@@ -84,7 +84,8 @@ type Node = usize;
 struct Layout<'a> {
     nodes: &'a [&'a Candidate],
     replicas: usize,
-    /// The failure domain of each node; two copies never share one.
+    /// The failure domain of each node: its zone if there are enough zones, otherwise the node itself. Two replicas of
+    /// a partition never share a domain.
     domain: Vec<usize>,
     domain_count: usize,
     /// The zone of each node. Copies share one only if they must.
@@ -95,7 +96,7 @@ struct Layout<'a> {
     held: Vec<BTreeSet<usize>>,
     /// Partitions in common, for each pair of nodes; empty beyond [`PAIRED_NODES_MAX`].
     pairs: Vec<u16>,
-    /// Copies due to each node.
+    /// The number of replicas that each node should hold.
     quota: Vec<usize>,
     /// The primary of each partition, once appointed.
     primary: Vec<Option<Node>>,
@@ -208,7 +209,7 @@ impl<'a> Layout<'a> {
         }
         for partition in 0..self.sets.len() {
             while self.sets[partition].len() > self.replicas {
-                // Of equally full nodes the last is dropped: its copy is the least complete.
+                // Of equally full nodes, drop the one listed last, whose replica is the least complete.
                 let fullest = self.sets[partition].iter().copied().max_by_key(|&node| self.fullness(node));
                 let Some(node) = fullest else { break };
                 self.remove(partition, node);
@@ -216,7 +217,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Copies due to each domain, and in it to each node.
+    /// Divides the replicas among the domains by weight, and then among the nodes of each domain.
     fn set_quotas(&mut self) {
         let partitions = self.sets.len();
         let mut members = vec![Vec::new(); self.domain_count];
@@ -299,8 +300,8 @@ impl<'a> Layout<'a> {
         let mut primaries = vec![0usize; self.nodes.len()];
         let partitions = self.sets.len() as u64;
         let total_weight: u64 = self.nodes.iter().map(|member| u64::from(member.weight)).sum();
-        // The first owner counts as the primary: while the node has too many of those, it gives up
-        // copies that move the primary, too.
+        // The first owner counts as the primary. A node with too many primaries prefers to give up replicas of which it
+        // is the primary.
         for set in &self.sets {
             if let Some(&first) = set.first() {
                 primaries[first] += 1;
@@ -349,8 +350,8 @@ impl<'a> Layout<'a> {
         })
     }
 
-    /// Moves one copy off `node` through nodes that are full themselves: each passes another copy
-    /// on, until a node below its quota is reached. Returns whether there was such a chain.
+    /// Moves one replica off `node` along a chain of full nodes, each of which passes another replica on, until a node
+    /// below its quota is reached. Returns whether there was such a chain.
     fn shift(&mut self, node: Node) -> bool {
         let mut from: Vec<Option<(Node, usize)>> = vec![None; self.nodes.len()];
         let mut reached = vec![false; self.nodes.len()];
@@ -414,7 +415,7 @@ impl<'a> Layout<'a> {
             let held_before = |node: Node| {
                 previous.get(partition).is_some_and(|owners| owners.contains(&self.nodes[node].node))
             };
-            // A complete copy can take over at once, a new one only when it is filled.
+            // Prefer an existing replica, which can take over at once. A new one has to be filled first.
             let best = self.sets[partition].iter().copied().min_by_key(|&node| {
                 let full = count[node] >= quota[node];
                 (full, !held_before(node), count[node] as u64 * PAIR_PARTS / weights[node])

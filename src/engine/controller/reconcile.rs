@@ -1,5 +1,5 @@
-//! Moves the partition table towards the goal, one step at a time: attach missing copies, let the
-//! primaries move, remove surplus copies.
+//! Moves the partition table towards the goal, one step at a time: adds learners for missing replicas, and removes dead
+//! and surplus replicas and departed members. Primaries are moved by `handover.rs`.
 
 use super::ControllerConfig;
 use super::draft::Draft;
@@ -25,12 +25,12 @@ pub(super) fn assign(goal: &Goal, draft: &mut Draft) {
     }
 }
 
-/// Removes the copies of `Down` members from ack sets if the primary is live.
+/// Removes `Down` members from the ack sets of partitions whose primary is live.
 ///
-/// Learners are also removed if it isn't, unless an eligible replica may need the records that they have received.
+/// Down learners are removed even without a live primary, unless an eligible replica may need their records.
 ///
-/// A complete copy stays for now if `hesitates` says that its primary may be dead as well. If two members vanished
-/// together, the wrong one may have been declared down first, and its copy may be the one that comes back.
+/// An in-sync replica stays for now if `hesitates` says that its primary may be dead as well. When two members vanish
+/// together, the one that is declared down first may be the one that comes back.
 pub(super) fn prune(hesitates: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draft) {
     for partition in draft.table.partition_ids() {
         let Some(assignment) = draft.table.assignment(partition) else { continue };
@@ -61,9 +61,9 @@ pub(super) fn complete_copies(table: &Table, assignment: &Assignment) -> usize {
     assignment.isr.iter().filter(|&&node| table.is_live(node)).count()
 }
 
-/// Attaches learners: every missing copy at once, those for balance a few at a time, partitions
-/// with the fewest complete copies first. If it `awaits_return` of members with data, only the copies are attached that
-/// writes need.
+/// Adds learners, starting with the partitions that have the fewest in-sync replicas. Missing replicas are all added at
+/// once; moves for balance are rate-limited. If `awaits_return` is set because members are expected back with their
+/// data, an under-replicated partition only gets learners if it lacks replicas for writes.
 #[allow(clippy::too_many_arguments)]
 pub(super) fn attach(
     config: &ControllerConfig,
@@ -96,7 +96,8 @@ pub(super) fn attach(
             .iter()
             .filter(|&&node| !assignment.holds(node) && !pauses.is_paused(partition, node));
         for (index, &node) in absent.enumerate() {
-            // Others only stand in for a node that has returned with its copy.
+            // Adding back a node that has returned with its replica is not a move for balance: the learners only stand
+            // in for it.
             let is_back = assignment.former.iter().any(|former| returned.get(&former.node) == Some(&node));
             missing.push((live + index >= wanted && !is_back, complete, partition, node));
         }
@@ -118,8 +119,9 @@ pub(super) fn attach(
     }
 }
 
-/// Removes copies that the goal doesn't name. Complete ones go once all owners of the goal are in sync, the first of
-/// them is primary, and `live` confirms that they are up; learners go as soon as there are enough other copies.
+/// Removes replicas that the goal doesn't name. An in-sync replica is removed once all of the goal's owners are in
+/// sync, the first of them is primary, and `live` confirms that they are up. A learner is removed as soon as there are
+/// enough other replicas.
 pub(super) fn trim(goal: &Goal, mut live: impl FnMut(PartitionId, &[NodeId]) -> bool, draft: &mut Draft) {
     let wanted = draft.table.replicas_wanted();
     for partition in draft.table.partition_ids() {
@@ -134,7 +136,8 @@ pub(super) fn trim(goal: &Goal, mut live: impl FnMut(PartitionId, &[NodeId]) -> 
             nodes.iter().copied().filter(|node| !owners.contains(node)).collect()
         };
         let replicas = if reached { surplus(&assignment.isr) } else { Vec::new() };
-        // An eligible replica is of use only with the learner that has received the writes since.
+        // Keep the learners while there are eligible replicas, which are useless without the writes that the learners
+        // have received.
         let spare = match assignment.former.is_empty() {
             true => live_copies(&draft.table, assignment).saturating_sub(wanted),
             false => 0,

@@ -26,7 +26,7 @@ pub(super) struct Requests {
     completed: BTreeMap<(PartitionId, NodeId), (Epoch, TableVersion)>,
     ready: BTreeMap<PartitionId, (Epoch, NodeId)>,
     cancelled: BTreeMap<PartitionId, Epoch>,
-    /// With whether the replica's log is a prefix of the primary's.
+    /// The flag is true if the replica's log is a prefix of the primary's.
     lagging: BTreeMap<(PartitionId, NodeId), (Epoch, bool)>,
     maps: Vec<MapDefinition>,
     copies: Option<CopyCounts>,
@@ -175,7 +175,7 @@ impl Requests {
         }
     }
 
-    /// Adds the changes that primaries and operators reported. Those that don't fit are void.
+    /// Adds the changes that primaries and operators have requested. Changes that no longer apply are skipped.
     pub(super) fn change_partitions(
         &mut self,
         now: Now,
@@ -197,7 +197,8 @@ impl Requests {
         for (&partition, &epoch) in &self.cancelled {
             draft.push(TableChange::CancelHandover { partition, epoch });
         }
-        // A primary and a replica that has lagged behind it may not reach each other.
+        // A lagging replica may be unable to reach its primary, so avoid such pairs of nodes when choosing
+        // replacements.
         let link = |a: NodeId, b: NodeId| (a.min(b), a.max(b));
         let lagged = self.lagging.keys().chain(pauses.until_us.keys().filter(|_| !self.lagging.is_empty()));
         let doubtful: BTreeSet<(NodeId, NodeId)> =
@@ -272,7 +273,7 @@ impl Pauses {
     }
 }
 
-/// Whether a copy of this partition may be attached: its primary can fill it.
+/// Whether the partition has a live primary, which a new learner needs.
 pub(super) fn is_served(table: &Table, assignment: &Assignment) -> bool {
     assignment.epoch > Epoch(0) && table.is_live(assignment.primary)
 }

@@ -1,22 +1,23 @@
-//! Recovery of an offline partition, which has no live in-sync replica. It continues from an eligible
-//! replica if that provably loses nothing, or if the loss was accepted.
+//! Recovers offline partitions, which have no live in-sync replica. Such a partition continues from an eligible replica
+//! if that provably loses nothing, from the data directory of an in-sync replica that has restarted, or from the best
+//! remaining replica if the loss was accepted.
 //!
-//! Why nothing is lost. Let X be a replica that was removed from the in-sync set (`Assignment::former`) while P
-//! continued as primary. X has every write that was acknowledged before. A later write needed `copies_needed`
-//! members, more than were left in sync, so a learner has it, too. That learner is still listed, because removing a
-//! learner also removes X from `former`. All listed learners have promised the next epoch here, so nothing more is
-//! acknowledged, and they have let the leases expire that P reads by (P needs the leases of all of them, see
-//! `Primary::leased`).
+//! **Why an eligible replica loses nothing.** Let X be a replica that was removed from the in-sync set
+//! (`Assignment::former`) while P continued as primary. X has every write that was acknowledged before its removal.
+//! Each later write needed `copies_needed` replicas, more than were left in sync, so a learner has it too. That learner
+//! is still listed, because removing a learner also removes X from `former`. Recovery makes all listed learners promise
+//! the next epoch, so P can acknowledge nothing more. They also let their leases to P expire, so P can serve no more
+//! reads (P needs the leases of all of them, see `Primary::leased`).
 //!
-//! A learner that attached at `after` and whose last record is `last` has all records in between, as
-//! records. No acknowledged write is beyond the `last` of every learner, because P never attaches a learner before its
-//! commit, and waits for at least one. So X, whose log is shared up to `shared_until`, is enough if no `last` is beyond that.
-//! Otherwise the records of a learner complete it that attached no later than the end of X's shared log; then those of a
-//! learner that attached no later than the point that is reached, until no `last` is beyond it.
+//! A learner that attached at `after` and whose last record is `last` has all records in between. Every acknowledged
+//! write is at or before the `last` of some learner, because P never attaches a learner before its commit position, and
+//! waits for at least one learner. X's log is valid up to `shared_until`, so X alone is enough if no `last` is beyond
+//! that. Otherwise X is extended with the records of a learner that attached no later than the end of X's valid log.
+//! That step is repeated from the new end until no `last` is beyond it.
 //!
-//! A node may also return with the data folder of an in-sync replica. That copy has every acknowledged write, as none was
-//! acknowledged without it. After a power cut the last seconds may be missing there: so the others of the in-sync set are
-//! waited for, and the longest log counts.
+//! **Returning with a data directory.** The directory of an in-sync replica has every acknowledged write, because no
+//! write was acknowledged without that replica. A power cut may have lost its last seconds, though. Recovery therefore
+//! waits for the other in-sync replicas, and continues from the longest log.
 
 use super::asking::{Asking, Unanswered};
 use super::draft::Draft;
@@ -29,7 +30,8 @@ use crate::engine::table::{Assignment, Former, Table, TableChange};
 use crate::engine::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// A partition that is offline for this long is an error. After a restart of all nodes, all are for a moment.
+/// An offline partition is logged as an error after this time. After a restart of all nodes, every partition is briefly
+/// offline.
 const OFFLINE_US: u64 = 5_000_000;
 
 /// The members that were asked for their data of offline partitions, and their answers.
@@ -47,7 +49,7 @@ struct Asked {
     /// Whether the loss was accepted: the best copy found is good enough.
     accepted: bool,
     answers: BTreeMap<NodeId, Held>,
-    /// The orders to complete a copy with a learner's records, and whether they are done.
+    /// The orders to extend a replica with a learner's records, and whether each is done.
     merges: Vec<Merge>,
     told: bool,
     /// Whether it was logged that the partition is offline.
@@ -65,13 +67,13 @@ struct Merge {
 /// What to do with a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// Not all have answered.
+    /// Wait for more answers, or for a node to return.
     Wait,
-    /// This copy is the best there is.
+    /// Recover from this node, which has the best replica.
     Recover(NodeId),
     /// `to` is complete once it has applied the records of `from`.
     Merge { from: NodeId, to: NodeId },
-    /// No copy is certain to be complete or, if the loss was accepted, none exists.
+    /// No replica is certain to be complete or, if the loss was accepted, no replica exists.
     Nothing,
 }
 
@@ -104,8 +106,8 @@ impl Asked {
         nodes.into_iter().collect()
     }
 
-    /// The nodes with which the partition continues, as they have returned with the copies of in-sync replicas, and the last
-    /// record of their copies.
+    /// Among the nodes that have returned with in-sync replicas, those with the longest log, and that log's last
+    /// sequence. `None` if no replica has returned, or other in-sync replicas are still awaited.
     fn brought_back(
         &self,
         now: Now,
@@ -132,7 +134,8 @@ impl Asked {
         Some((back.into_iter().filter(|node| copy_of(node) == Some(best)).collect(), best.1))
     }
 
-    /// Whether all in-sync replicas ended before they knew that the partition had begun: nothing was written to it.
+    /// Whether all in-sync replicas ended before they learned of the partition's assignment, so that nothing was
+    /// written to it.
     fn has_never_begun(&self, assignment: &Assignment, observed: &Observed) -> bool {
         let knew_nothing = |process: &NodeId| {
             let node = observed.returns().get(process).filter(|&&node| !observed.is_shortened(node));
@@ -166,9 +169,9 @@ impl Asked {
                 None => Verdict::Nothing,
             };
         }
-        // A better copy than one that lacks the last moments may still return.
+        // A replica that may lack its last writes only counts after a delay, because a better one may still return.
         let counts = |node| !observed.is_shortened(node) || has_lasted(config.shortened_return_ms);
-        // Every listed learner has to promise, or to have ended: without one of them, the old primary might continue.
+        // Every listed learner must have promised or ended. Otherwise the old primary might continue with that learner.
         let taken_by = |&learner: &NodeId| match holder(table, observed, learner) {
             // A learner that still runs has its records in memory, whatever its directory had lacked.
             Some(node) => self
@@ -200,8 +203,8 @@ impl Asked {
         let former = assignment.former.iter().filter_map(|former| {
             let node = holder(table, observed, former.node).filter(|&node| counts(node))?;
             let (epoch, last) = self.answers.get(&node)?.copy?;
-            // A primary that has returned with its data directory commits its whole log at once, also the last records, which
-            // the absent replicas may never have received.
+            // A primary that returns with its data directory commits its whole log at once, including final records
+            // that the absent replicas may never have received. Recovery must therefore reach `shared_until`.
             let has_store = node != former.node || table.has_store(node);
             let needed = Some(former.shared_until).filter(|&until| has_store && until != Sequence::MAX);
             (epoch >= assignment.origin).then_some((last.min(former.shared_until), node, needed))
@@ -230,7 +233,7 @@ impl Asked {
     }
 }
 
-/// The nodes that have returned with the data folders of in-sync replicas.
+/// The live nodes that have returned with the data directories of in-sync replicas.
 fn returned<'a>(
     table: &'a Table,
     assignment: &'a Assignment,
@@ -240,15 +243,16 @@ fn returned<'a>(
     nodes.filter(|&node| table.is_live(node))
 }
 
-/// The live node that has the copy of this process: the process itself, or the one that has returned with its data folder.
+/// The live node that has the replicas of `process`: the process itself, or the node that has returned with its data
+/// directory.
 fn holder(table: &Table, observed: &Observed, process: NodeId) -> Option<NodeId> {
     let node = if table.is_live(process) { process } else { *observed.returns().get(&process)? };
     table.is_live(node).then_some(node)
 }
 
 impl Salvage {
-    /// Accepts the loss for partitions that can't be recovered without one and whose complete copies were all in
-    /// processes that are `gone` for good: waiting would not help.
+    /// Accepts the loss without an operator where waiting can't help: the partition can't be recovered without loss,
+    /// and all its in-sync replicas were in processes that are `gone` for good.
     pub(super) fn mourn(&mut self, now: Now, table: &Table, gone: impl Fn(NodeId) -> bool) {
         let hopeless = |id: PartitionId, assignment: &Assignment| {
             let former = || assignment.former.iter().map(|former| former.node);
@@ -400,8 +404,8 @@ impl Salvage {
         }
     }
 
-    /// Recovers the partitions that can be; returns those that begin empty: they never had data, or their loss was accepted
-    /// and no copy exists.
+    /// Adds changes to `draft` for the partitions that can be recovered. Returns the partitions that must start empty,
+    /// because they never had data, or because their loss was accepted and no replica exists.
     pub(super) fn conclude(
         &self,
         now: Now,
@@ -453,7 +457,8 @@ impl Salvage {
                 || assignment.learners.contains(&primary);
             let change = match accepted || is_listed || draft.table.level < Level(3) {
                 true => TableChange::Recover { partition, epoch, primary, accepted: accepted || !is_listed },
-                // Its earlier process is listed.
+                // The table lists the node's earlier process instead of the node, so a lossless `Recover` would be
+                // skipped.
                 false => TableChange::Return { partition, epoch, isr: vec![primary] },
             };
             if draft.push(change) {

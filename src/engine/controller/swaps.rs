@@ -1,8 +1,9 @@
-//! SWAPDB: the primaries of both databases promise the next epoch, and so stop serving them. Then one entry of the Raft
-//! log exchanges the databases and begins that epoch. No client sees one database exchanged and the other not.
+//! Coordinates `SWAPDB`. The primaries of both databases promise the next epoch, and so stop serving them. One Raft log
+//! entry then exchanges the databases and begins that epoch, so no client sees one database exchanged and the other
+//! not.
 //!
-//! Members repeat their requests until the partition table shows the result, so a new leader begins again. If the
-//! promises lead to nothing, the primaries ask for a new epoch (`partition/handover.rs`).
+//! Members repeat their requests until the partition table shows the result, so a new leader simply starts over. If no
+//! swap follows the promises, the primaries ask for a new epoch (`partition/handover.rs`).
 
 use super::asking::{Asking, Unanswered};
 use super::draft::Draft;
@@ -19,15 +20,15 @@ const REPEATED_WITHIN_US: u64 = 3_000_000;
 /// The swaps that members ask for. One is made at a time.
 #[derive(Debug, Default)]
 pub(super) struct Swaps {
-    /// With the time of the last report.
+    /// Each member's request, with the time at which it was last repeated.
     wanted: BTreeMap<NodeId, (Swap, u64)>,
-    /// The promises received for the next one.
+    /// The promises received for the next swap.
     promised: BTreeMap<PartitionId, Epoch>,
     asking: Asking,
 }
 
 impl Swaps {
-    /// Takes note of a request. Returns whether it is to be decided.
+    /// Records a request. Returns false if it has already been applied, or `by` is not a member.
     pub(super) fn want(&mut self, now: Now, table: &Table, by: NodeId, swap: Swap) -> bool {
         let is_new = is_wanted(table, by, &swap);
         if is_new {
@@ -83,7 +84,7 @@ impl Swaps {
         self.next(table).is_some_and(|(_, _, partitions)| self.epochs(table, partitions).is_some())
     }
 
-    /// The epochs that end, if their primaries have promised the next ones.
+    /// The current epochs of both partitions, if both primaries have promised the next ones.
     fn epochs(&self, table: &Table, partitions: [PartitionId; 2]) -> Option<[Epoch; 2]> {
         let epochs = partitions.map(|partition| {
             let epoch = table.assignment(partition)?.epoch;

@@ -7,11 +7,15 @@ use std::collections::BTreeSet;
 /// The voters that Raft should have, given the `current` ones, the members that answer (`live`), and the absent voters that
 /// are `expected` back with their data directories.
 ///
-/// One voter below three members, three from three, five from five. Current voters that live or are expected are kept, in
-/// the order of `current` (name the leader first); lost ones are replaced when another member can replace them. Members with
-/// a data directory replace voters without one. Deaths never shrink the set below three, and those of voters with a directory
-/// never shrink it at all; graceful leaves may. A set without an answering majority is never chosen: an absent voter may be
-/// the one that is needed. Never empty if `current` isn't.
+/// The rules:
+/// - There is one voter below three members, three from three members on, and five from five on.
+/// - Current voters that are live or expected are kept, in the order of `current` (list the leader first). A lost voter
+///   is replaced if another member is available.
+/// - Members with a data directory replace voters without one.
+/// - Deaths never shrink the set below three, and deaths of voters with a directory never shrink it at all. Graceful
+///   leaves may shrink it.
+/// - A set is never chosen unless a majority of it answers, because an absent voter may be the one that is needed.
+/// - The result is never empty if `current` isn't.
 pub fn voters(
     table: &Table,
     current: &[NodeId],
@@ -79,8 +83,8 @@ pub fn voters(
     if answering * 2 > chosen.len() { chosen } else { current.to_vec() }
 }
 
-/// Why the voters that a table records are not yet those that its members allow; `None` if they are, or if no member has a
-/// data directory.
+/// A message for operators if fewer members vote, according to `table`, than should. `None` if the voters are complete,
+/// or if no member has a data directory.
 pub fn pending_voters(table: &Table) -> Option<String> {
     if table.stores.of.is_empty() {
         return None;
@@ -106,16 +110,16 @@ fn zone_of(member: &Member) -> Option<&str> {
     member.zone.as_deref()
 }
 
-/// Whether `me`, cut off from the voters, may start a new incarnation of the cluster on its own.
-/// `alive` is gossip's opinion or a live link; a member that `may_return` has a data folder.
+/// Whether `me`, cut off from the voters, may start a new incarnation of the cluster on its own. `alive` is true for a
+/// node that gossip considers alive or that is linked. `may_return` is true for a member with a data directory.
 ///
-/// With [`Survival::Auto`] this is the rule for small clusters. Two nodes can't both survive the loss of either and
-/// rule out a split, so while there were never three, the survivor continues. Its copies must be complete, because
-/// data that only the other node holds is given up; unless there is only one copy of everything in any case, and
-/// that data has ended with the other node's process.
+/// With [`Survival::Auto`], this applies to clusters that have never had three members. Two nodes can't both survive
+/// the loss of either and rule out a split, so the survivor is allowed to continue. It must be in sync for every
+/// partition, because data that only the other node holds is given up. The exception is a cluster with one replica per
+/// partition, if the other node's data has ended with its process anyway.
 ///
-/// With [`Survival::Takeover`] the rule holds for larger clusters, too, once a single member is left of two. Where
-/// several members were lost, the others continue together: see `Node::tick_availability`.
+/// With [`Survival::Takeover`], the rule also applies to a once larger cluster that is down to two live members. If
+/// several members are lost at once, the others continue together: see `Node::tick_availability`.
 pub fn may_take_over(
     table: &Table,
     me: NodeId,

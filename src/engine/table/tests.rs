@@ -364,7 +364,7 @@ fn who_is_counted_out_is_remembered_while_only_learners_take_writes() {
     assert_eq!(former[..], [Former { node: node(2), shared_until: Sequence(u64::MAX) }]);
     let table = exposed(Sequence(9), true);
     assert_eq!(table.partitions[0].former[..], [Former { node: node(1), shared_until: Sequence(9) }]);
-    // So is a live replica that only lags; not one that differs from its primary.
+    // A live replica that only lags becomes eligible too, but not one that has diverged from its primary.
     for sound in [true, false] {
         let mut table = self::table(3);
         let swap = [
@@ -396,7 +396,7 @@ fn a_former_copy_is_forgotten_once_writes_may_be_missing_from_it() {
     let change = complete(&table, 3);
     assert!(one(&mut table, change));
     assert!(table.partitions[0].former.is_empty());
-    // The same if one is removed again in the same entry: it received writes before (seed 1803).
+    // The same if the new replica is removed again in the same entry, because it received writes before.
     let mut table = exposed(Sequence(9), false);
     let swap = [
         complete(&table, 3),

@@ -1,4 +1,5 @@
-//! The hash ring: each node has many points on it; a partition prefers the nodes whose points follow its own place.
+//! The consistent hash ring. Each node has many points on it, and a partition prefers the nodes whose points follow the
+//! partition's own hash.
 
 use super::Candidate;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -7,9 +8,9 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 const POINTS: usize = 64;
 /// Maximum points of a node, whatever its weight.
 const POINTS_MAX: usize = 1_024;
-/// Seed of the points of nodes: their hashes and those of partitions must not be related.
+/// The hash seed for the points of nodes. It differs from `PARTITION_SEED` so that the two kinds of hash are unrelated.
 const NODE_SEED: u64 = 0x72d0_7e5e_0000_0001;
-/// Seed of the places of partitions.
+/// The hash seed for the positions of partitions.
 const PARTITION_SEED: u64 = 0x72d0_7e5e_0000_0002;
 
 /// Points by hash, with the index of their node.
@@ -34,7 +35,7 @@ impl Ring {
         Ring { points, node_count: nodes.len() }
     }
 
-    /// The first nodes, `count_max` at most, whose points follow a partition's place.
+    /// The first `count_max` distinct nodes, at most, whose points follow the partition's position on the ring.
     pub(super) fn walk(&self, partition: usize, count_max: usize) -> Vec<usize> {
         let place = xxh3_64_with_seed(&(partition as u64).to_le_bytes(), PARTITION_SEED);
         let start = self.points.partition_point(|&(hash, _)| hash < place);

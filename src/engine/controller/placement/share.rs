@@ -1,6 +1,6 @@
-//! Shares by weight, and their rounding to whole copies.
+//! Computes shares by weight, and rounds them to whole replicas.
 
-/// Parts of a copy in which shares are counted.
+/// Shares are counted in millionths of a replica.
 const PARTS: u128 = 1_000_000;
 
 /// Divides `total` by `weights`, in millionths. No share exceeds its cap; the rest is divided among the others.
@@ -32,8 +32,8 @@ pub(super) fn shares(total: usize, weights: &[u64], caps: &[usize]) -> Vec<u64> 
     share.into_iter().map(Option::unwrap_or_default).collect()
 }
 
-/// Rounds `shares` so that they add up to `total`: down or up, up first for those that `held` more
-/// already, then for the largest remainders. No node gets more than its cap.
+/// Rounds each of the `shares` down or up so that they add up to `total`. Nodes that already hold more than their
+/// rounded-down share (`held`) are rounded up first, then those with the largest remainders. No node exceeds its cap.
 pub(super) fn apportion(total: usize, shares: &[u64], held: &[usize], caps: &[usize]) -> Vec<usize> {
     let parts = PARTS as u64;
     let mut due: Vec<usize> = shares.iter().map(|share| (share / parts) as usize).collect();

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 const PARTITIONS: usize = 1_024;
 
 fn node(id: u64) -> Candidate {
-    // Spread, as random ids are.
+    // Spread the ids out like random ones.
     let id = id.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     Candidate { node: NodeId(id), weight: 100, zone: None }
 }
@@ -236,8 +236,8 @@ fn a_thousand_nodes() {
     assert!(moved_copies(&before, &after) <= 2 * copies(&before, members[0].node) + 8);
 }
 
-/// A moved copy makes another owner the first of its partition. First owners are counted only once, at the start, so
-/// more was subtracted from such a node's count than it had when it gave up copies itself.
+/// Regression: moving a replica can make another node the first owner of its partition. First owners are only counted
+/// at the start, so that node's count underflowed when it gave up replicas itself.
 #[test]
 fn a_node_that_became_first_by_others_moves_can_give_copies_up() {
     for seed in 0..20 {

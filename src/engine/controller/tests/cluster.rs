@@ -1,5 +1,5 @@
-//! A virtual cluster around one controller: members that answer orders, copies that only count
-//! writes, a log that commits after a while. All checks are made at every entry.
+//! A fake cluster around one controller. Its members answer orders, its replicas only count writes, and its log commits
+//! after a delay. All invariants are checked after every entry.
 
 use crate::engine::controller::{
     Controller, ControllerConfig, ControllerOutput, Held, Order, Report, Sealed, SealedPartition, Taken,
@@ -180,7 +180,7 @@ impl Cluster {
         self.drain();
     }
 
-    /// As the voters do: a leader that leaves is replaced by one that stays.
+    /// Replaces a leaving leader with a member that stays, as Raft would.
     fn succeed(&mut self) {
         let stays = |id: &NodeId| self.status(id.0) == Some(MemberStatus::Up);
         if self.status(self.config.me.0) == Some(MemberStatus::Leaving)

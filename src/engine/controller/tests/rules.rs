@@ -326,7 +326,8 @@ fn a_leaver_hands_over_before_copies_move() {
     assert_eq!(cluster.status(3), None);
 }
 
-/// The log ended with the leader, while the other member, cut off for a moment, had not received the last entries.
+/// Regression: the Raft log ended when the leader left, before the other member, which was briefly cut off, had
+/// received the last entries.
 #[test]
 fn a_leader_that_leaves_is_seen_off_by_the_next_one() {
     let mut cluster = Cluster::formed(settings(16, 2), 2);

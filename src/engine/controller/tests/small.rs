@@ -50,8 +50,8 @@ fn five_voters_shrink_to_three_live_ones() {
     assert_eq!(chosen(&table, &[1, 2, 3, 4, 5], &[4, 5]), [1, 2, 3]);
 }
 
-/// One voter had noticed two deaths that the table did not show yet, and missed the others for a moment.
-/// It chose a set with a dead majority, and nothing was ever decided again (seed 700158).
+/// Regression: a leader that had noticed two deaths which the table didn't show yet, and had briefly lost contact with
+/// the other members, chose a voter set with a dead majority. Nothing could be committed after that.
 #[test]
 fn voters_of_which_most_are_dead_are_never_chosen() {
     let mut table = table(5);
@@ -126,7 +126,8 @@ fn who_lacks_copies_or_was_buried_does_not_take_over() {
     assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
-/// The lowest id was enough once: in a cluster without any loss, one member took over and all others lost their data.
+/// Regression: having the lowest id was once enough to take over. One member of a healthy cluster did so, and all
+/// others lost their data.
 #[test]
 fn availability_first_takes_nothing_over_from_members_that_live() {
     for (members, lives) in [(2, true), (4, true), (4, false)] {
@@ -141,8 +142,8 @@ fn availability_first_takes_nothing_over_from_members_that_live() {
     assert!(may_take_over(&table, NodeId(1), |_| false, |_| false));
 }
 
-/// A member that restarted before it was declared down was still listed as in sync, though it held nothing,
-/// and was asked for its data (seed 700260).
+/// Regression: a member that restarted before it was declared down stayed listed as in sync, although it held nothing,
+/// and was asked for its data.
 #[test]
 fn a_takeover_counts_on_nobody_else() {
     let before = assigned(2, Survival::Auto);
