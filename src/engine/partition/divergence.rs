@@ -1,46 +1,47 @@
-//! Divergent writes: those of a primary after the survivor that took over the cluster had left its
-//! ack set. The cluster never received them. They are counted, and their keys logged, before they
-//! are dropped; they are never merged.
+//! Divergent writes: writes that a primary executed after another node had left its ack set and taken over the cluster.
+//!
+//! The surviving cluster never received these writes. They are never merged. This module counts them and logs their
+//! keys before they are dropped.
 
 use super::{Copy, Partition, Role};
 use crate::engine::ids::{NodeId, Sequence, Version};
 use crate::engine::lane::LaneState;
 use crate::engine::record;
 
-/// The point up to which another replica was known to have everything.
+/// The point in the log up to which another replica is known to have every record.
 #[derive(Clone, Copy, Debug)]
 pub struct Parted {
-    /// The last record it acknowledged.
+    /// The last record that the replica acknowledged.
     sequence: Sequence,
-    /// Later writes have a later version.
+    /// All later writes have a higher version than this.
     version: Version,
 }
 
-/// The records executed here. If this node was primary more than once, records of other primaries
-/// in between are included.
+/// The range of records that this node executed as primary. If the node was primary more than once, the range includes
+/// the records of other primaries in between.
 #[derive(Clone, Copy, Debug)]
 pub struct Led {
     from: Sequence,
-    /// The clock when it began.
+    /// The partition's clock at the start of the range.
     version: Version,
     until: Sequence,
 }
 
 impl Copy {
-    /// This node becomes primary at the copy's last record.
+    /// Notes that this node becomes primary at the replica's last record.
     pub(super) fn lead_from_here(&mut self) {
         let (from, version) = (self.last, self.hlc.last());
         self.led.get_or_insert(Led { from, version, until: from });
     }
 
-    /// This node's term as primary ends at the copy's last record.
+    /// Notes that this node's term as primary ends at the replica's last record.
     pub(super) fn led_until_here(&mut self) {
         if let Some(led) = &mut self.led {
             led.until = self.last;
         }
     }
 
-    /// `node`, which has everything up to `acked`, receives no more writes from here.
+    /// Notes that `node` has every record up to `acked`, and receives no more writes from this node.
     pub(super) fn part_from(&mut self, node: NodeId, acked: Sequence) {
         let parted = self.parting(acked);
         self.parted.entry(node).or_insert(parted);
@@ -57,9 +58,9 @@ impl Copy {
 }
 
 impl Partition {
-    /// Counts the records executed here that `survivor`, which took over the cluster without this node, never
-    /// acknowledged, and logs their keys. If the survivor isn't known, all records count that some other replica
-    /// lacks.
+    /// Counts the records that this node executed and `survivor` never acknowledged, and logs their keys. `survivor` is
+    /// the node that took over the cluster without this node. If it is unknown, every record that some other replica
+    /// lacks is counted.
     pub fn divergent_writes(&self, lane: &LaneState, survivor: Option<NodeId>) -> u64 {
         let Some(copy) = &self.copy else { return 0 };
         let Some(led) = copy.led else { return 0 };
@@ -75,7 +76,7 @@ impl Partition {
                 let parting = followed.map(|it| copy.parting(it.acked));
                 (known.or(parting).unwrap_or(apart), copy.last)
             }
-            // The current primary reports the other records (seed 691).
+            // The current primary reports the records that this node did not execute.
             Role::Follower { .. } | Role::Unassigned => {
                 let assignment = lane.facts.table.assignment(self.id);
                 let in_sync = assignment.is_some_and(|known| known.isr.iter().any(|node| is_meant(*node)));

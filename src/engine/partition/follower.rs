@@ -1,4 +1,5 @@
-//! The follower's side: an in-sync backup or a learner taking records, and seals.
+//! The follower's side of replication: how an in-sync replica or a learner accepts records, and how a node seals an
+//! epoch.
 
 use super::log::Group;
 use super::{Partition, Role, check_records};
@@ -8,7 +9,8 @@ use crate::engine::message::{NUMBER_MAX, Records, Refusal};
 use crate::engine::mutants::Mutant;
 use bytes::Bytes;
 
-/// Records that are kept longer than their frame. Small ones are copied: they must not keep a large frame in memory.
+/// Returns `records` in a buffer that can outlive the frame. Records that are a small part of the frame are copied, so
+/// that they do not keep a large frame in memory.
 fn kept(records: &[u8], frame: &Bytes) -> Bytes {
     if records.len() * 4 < frame.len() { Bytes::copy_from_slice(records) } else { frame.slice_ref(records) }
 }
@@ -38,7 +40,7 @@ impl Partition {
             lane.stats.refused.sender += 1;
             return Err(Refusal::Unknown);
         }
-        // A record takes a byte at least.
+        // Every record is at least one byte long, so `count` cannot exceed `bytes`.
         let bytes = message.records.len();
         let is_full = bytes as u64 > lane.memory.arena.bytes_left();
         if is_full || bytes > lane.facts.config.records_bytes_max() || message.count as usize > bytes {
@@ -55,7 +57,7 @@ impl Partition {
         self.take_whole(lane, frame, message)
     }
 
-    /// Applies records that don't end within an operation.
+    /// Applies records that do not end in the middle of an operation.
     fn take_whole(
         &mut self,
         lane: &mut LaneState,
@@ -76,7 +78,7 @@ impl Partition {
         }
         let Some(copy) = &mut self.copy else { return Err(Refusal::Unknown) };
         if !copy.is_current(self.epoch) {
-            // An old copy, kept until replaced: it doesn't follow this epoch's log.
+            // This is an old replica that is only kept until it is replaced. It does not follow this epoch's log.
             return Err(Refusal::Unknown);
         }
         let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
@@ -84,7 +86,7 @@ impl Partition {
             return Err(Refusal::Gap(copy.last.next()));
         }
         if last < copy.last && message.count == 0 {
-            // A probe of a primary whose log is shorter than this copy's: the two have diverged.
+            // The probe shows that the primary's log is shorter than this replica's, so the logs have diverged.
             return Err(Refusal::Gap(copy.last.next()));
         }
         if message.count > 0 && last > copy.last {
@@ -104,8 +106,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Accepts records of an operation that spans several messages. They are applied together when the last one has
-    /// arrived, so that the copy never has half an operation.
+    /// Buffers the records of an operation that spans several messages. They are applied together when the last message
+    /// arrives, so the replica never contains a partial operation.
     #[cold]
     fn take_part(
         &mut self,
@@ -146,20 +148,21 @@ impl Partition {
         Ok(())
     }
 
-    /// Whether `node` is the primary that this copy or learner follows.
+    /// Whether this node is an in-sync replica or a learner whose primary is `node`.
     pub fn follows(&self, node: NodeId) -> bool {
         matches!(self.role, Role::Follower { primary, .. } if primary == node)
     }
 
-    /// Promises `epoch` to the controller: nothing of an earlier epoch is accepted from now on.
+    /// Promises `epoch` to the controller. From now on, this node accepts no records of an earlier epoch.
     ///
-    /// Returns the last sequence held if this node has a complete copy of the epoch that ends.
+    /// Returns the last sequence held, if this node has a complete replica of the ending epoch and no earlier primary
+    /// can still be serving reads.
     pub fn seal(&mut self, lane: &mut LaneState, epoch: Epoch) -> Option<Sequence> {
         if epoch <= self.epoch {
             return None;
         }
         if self.promised < epoch {
-            // The rest of the operation would be refused.
+            // The remaining parts of a buffered operation would be refused.
             self.unfinished.clear();
             self.flush(lane);
             self.promised = epoch;
@@ -172,7 +175,8 @@ impl Partition {
         copy.is_current(self.epoch).then_some(copy.last)
     }
 
-    /// Anti-entropy at a follower: `None` when not comparable now, else whether the digests are equal.
+    /// Compares the primary's digest with this follower's, for anti-entropy. Returns whether they are equal, or `None`
+    /// if they cannot be compared now.
     pub fn compare_digest(&self, epoch: Epoch, sequence: Sequence, digest: u64) -> Option<bool> {
         let copy = self.copy.as_ref()?;
         let comparable = epoch == self.epoch

@@ -1,8 +1,8 @@
 //! Handover: the primary drains its writes, and an in-sync replica becomes the next primary.
 //!
-//! The old primary continues to serve reads until it receives the new partition table. That is
-//! safe: the new primary's first write needs the old one's ack in the new epoch, which the old one
-//! gives only once it knows that its own epoch is over.
+//! The old primary continues to serve reads until it receives the new partition table. This is safe because the new
+//! primary's first write needs the old primary's ack in the new epoch, and the old primary gives that ack only once it
+//! knows that its own epoch is over.
 
 use super::{Partition, Role};
 use crate::engine::controller::Report;
@@ -27,7 +27,7 @@ struct Told {
 }
 
 impl Handover {
-    /// Whether the controller is to be notified, for the first time or again.
+    /// Whether a report to the controller is due, either the first or a repeated one.
     fn is_due(&self, lane: &LaneState) -> bool {
         self.told.is_none_or(|told| {
             lane.facts.now.mono_us >= told.at_us + REPEAT_US || told.leader != lane.peers.leader
@@ -43,7 +43,8 @@ impl Handover {
 const REPEAT_US: u64 = 100_000;
 
 impl Partition {
-    /// The controller's order: stop accepting writes, drain, and report that.
+    /// Starts a handover that the controller ordered: stops accepting writes, waits for pending writes to commit, and
+    /// then reports to the controller.
     pub fn begin_handover(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
         if epoch != self.epoch || self.promised > self.epoch {
             return;
@@ -53,7 +54,7 @@ impl Partition {
         if primary.handover.is_some() || !eligible || !lane.peers.linked(to) {
             return;
         }
-        // If nothing was written yet, the target has acknowledged nothing: it may not know yet that it has a copy.
+        // If nothing has been written, the target has acknowledged nothing, and may not know yet that it is a replica.
         let is_empty = self.copy.as_ref().is_some_and(|copy| copy.last == Sequence(0));
         if is_empty && !lane.peers.knows_epochs(to) {
             lane.outbox.send_heartbeat_now(to);
@@ -91,7 +92,7 @@ impl Partition {
         }
     }
 
-    /// This node, the primary, has promised the next epoch: it serves nothing more in this one.
+    /// Stops serving in the current epoch, because this primary has promised the next epoch.
     pub(super) fn stop_serving(&mut self, lane: &mut LaneState) {
         let Role::Primary(primary) = &mut self.role else { return };
         primary.hand_over_blocked(lane);
@@ -99,27 +100,27 @@ impl Partition {
         lane.mark_for_tick(self.id);
     }
 
-    /// Whether an earlier primary may still serve reads of what this one serves.
+    /// Whether this node is the primary and an earlier primary may still be serving reads of the partition.
     pub(super) fn may_be_read_elsewhere(&mut self, lane: &LaneState) -> bool {
         let Role::Primary(primary) = &mut self.role else { return false };
         primary.has_old_leases(lane)
     }
 
-    /// Asks for the epoch that this node has promised, if it doesn't come: the leader that wanted it is gone, or its
-    /// plan was dropped.
+    /// Asks the controller for a new epoch if the promised epoch does not arrive. That happens when the Raft leader
+    /// that requested the promise is gone, or has dropped its plan.
     pub(super) fn tick_seal(&mut self, lane: &mut LaneState) {
         const PATIENCE_US: u64 = 2_000_000;
         let (partition, epoch, now_us) = (self.id, self.epoch, lane.facts.now.mono_us);
         let Role::Primary(primary) = &mut self.role else { return };
         if primary.sealed_us.is_some_and(|sealed_us| now_us >= sealed_us + PATIENCE_US) {
-            // Not again before the answer can be here.
+            // Wait `REPEAT_US` for the answer before asking again.
             primary.sealed_us = Some(now_us - PATIENCE_US + REPEAT_US);
             lane.outbox.report(Report::HandoverCancel { partition, epoch });
         }
     }
 
-    /// Withdraws a handover that takes too long. Writes resume only with the epoch that the
-    /// committed withdrawal brings: a late `HandoverReady` can't overtake it.
+    /// Withdraws a handover that takes too long. Writes resume only in the new epoch that the committed withdrawal
+    /// starts, so a late `HandoverReady` cannot overtake the withdrawal.
     pub(super) fn tick_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
         let now_us = lane.facts.now.mono_us;

@@ -1,7 +1,7 @@
-//! What an earlier process of this node had received as a learner, from the journal.
+//! The records that an earlier process of this node received as a learner, restored from the journal.
 //!
-//! With an eligible replica it makes a complete copy, if the primary and all in-sync replicas are lost; see
-//! `controller/salvage.rs`.
+//! If the primary and all in-sync replicas are lost, these records can be combined with an eligible replica to form a
+//! complete replica. See `controller/salvage.rs`.
 
 use super::snapshot::Staging;
 use super::{Partition, Role};
@@ -10,23 +10,25 @@ use crate::engine::ids::{Sequence, TableVersion};
 use crate::engine::lane::LaneState;
 use crate::engine::table::Assignment;
 
-/// What a learner had when its process ended.
+/// The state of a learner at the time its process ended.
 pub enum Learnt {
-    /// Nothing: the primary had not attached it yet.
+    /// The primary had not attached the learner yet.
     Nothing,
-    /// The records since it attached.
+    /// The records that the learner had received since it attached.
     Records(Box<Staging>),
-    /// Everything: its copy was complete, but the partition table didn't say so yet.
+    /// The learner's replica was complete, but the partition table did not list it as in sync yet.
     All,
 }
 
-/// The attachments of this node's earlier processes that a table lists as learners.
+/// The attachment versions of those earlier processes of this node that `assignment` lists as learners.
 fn attachments(lane: &LaneState, assignment: &Assignment) -> impl Iterator<Item = TableVersion> {
     lane.facts.processes.iter().filter_map(|&process| assignment.attachment(process))
 }
 
-/// Whether a node that is a learner itself reports what its `earlier` process has taken, instead of its `own`. A node gives one
-/// answer, which must not end before any acknowledged write; of two that end together, the longer one completes more.
+/// Whether this node reports the records that its `earlier` process received as a learner, instead of its `own`.
+///
+/// A node gives only one answer, and the reported range must not end before any acknowledged write. If both ranges end
+/// at the same sequence, the longer one wins, because it can complete more eligible replicas.
 pub(super) fn counts_instead(earlier: Taken, own: Taken) -> bool {
     match (earlier, own) {
         (Taken::Lost, _) | (_, Taken::Nothing) => true,
@@ -37,7 +39,8 @@ pub(super) fn counts_instead(earlier: Taken, own: Taken) -> bool {
     }
 }
 
-/// The records that a learner has reported: those of an earlier process, or its own.
+/// The records that a learner reported to the controller: those of the earlier process if `is_learnt`, otherwise its
+/// own.
 pub(super) fn reported<'a>(
     staging: &'a Option<Box<Staging>>,
     learnt: &'a Option<Learnt>,
@@ -50,13 +53,14 @@ pub(super) fn reported<'a>(
 }
 
 impl Partition {
-    /// What this node has of the records that a learner was sent, if an earlier process of it is listed as one.
+    /// Describes the records that an earlier process of this node received as a learner; `None` if the table lists no
+    /// earlier process as a learner.
     pub(super) fn taken_earlier(&self, lane: &LaneState) -> Option<Taken> {
         let assignment = lane.facts.table.assignment(self.id)?;
         let mut attachments = attachments(lane, assignment).peekable();
         attachments.peek()?;
         let last = self.copy.as_ref().map_or(Sequence(0), |copy| copy.last);
-        // It takes nothing from a primary before it knows that it is a learner.
+        // A process accepts no records from a primary before it knows that it is a learner.
         let knew = attachments.any(|since| Some(since) == self.learnt_since);
         Some(match &self.learnt {
             _ if !knew => Taken::Nothing,
@@ -69,20 +73,20 @@ impl Partition {
         })
     }
 
-    /// The records that this learner has received, or an earlier process of it.
+    /// The records that this learner has received or, without a staging replica, those of an earlier process.
     pub(in crate::engine) fn received(&self) -> Option<&Staging> {
         reported(&self.staging, &self.learnt, self.staging.is_none())
     }
 
-    /// Whether the journal has something that is written only once: records that this learner has received, or an old copy
-    /// that others take entries from.
+    /// Whether old journal segments contain data that compaction does not rewrite: records that this learner has
+    /// received, or an old replica whose entries a learner has reused.
     pub(in crate::engine) fn needs_segments(&self) -> bool {
         self.received().is_some_and(|staging| staging.is_journaled)
             || self.copy.as_ref().is_some_and(|copy| copy.is_used_up)
     }
 
-    /// Gives up these records in the journal: it has become too long. They would not survive a restart, so the learner asks
-    /// for its snapshot.
+    /// Stops keeping the learner's records in the journal, because the journal has grown too long. The records would no
+    /// longer survive a restart, so the learner asks for its snapshot.
     pub(in crate::engine) fn let_segments_go(&mut self, lane: &mut LaneState) {
         let learnt = match &mut self.learnt {
             Some(Learnt::Records(staging)) => Some(staging),
@@ -106,7 +110,7 @@ impl Partition {
         matches!(self.learnt, Some(Learnt::Nothing)) || (learns && !self.took)
     }
 
-    /// Forgets what an earlier process has received, once the partition table doesn't list that as a learner.
+    /// Drops what an earlier process received, once the partition table no longer lists that process as a learner.
     pub(super) fn forget_learnt(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         if self.learnt.is_some() && attachments(lane, assignment).next().is_none() {
             self.drop_learnt(lane);

@@ -1,4 +1,7 @@
-//! The record log: effects of writes that are still to be sent, and sent ones that may have to be sent again.
+//! The replication log of a partition.
+//!
+//! A primary appends the effects of writes to a `RecordLog`. When it sends them, it splits them into groups. Each
+//! replica keeps these groups in its `Tail` until they are committed, because they may have to be sent again.
 
 use crate::engine::frame::empty;
 use crate::engine::ids::{Epoch, PartitionId, Sequence};
@@ -10,14 +13,14 @@ use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::ops::Range;
 
-/// Limits for cutting the log into groups.
+/// Limits for splitting the log into groups.
 #[derive(Clone, Copy, Debug)]
 pub struct GroupLimits {
     /// Number of records after which a group ends.
     pub count: usize,
     /// Bytes after which a group ends; also the size of the parts of an operation that spans several groups.
     pub bytes: usize,
-    /// An operation of more bytes spans several groups.
+    /// An operation larger than this many bytes is split across several groups.
     pub together_bytes: usize,
     /// Whether all receivers support operations that span several groups.
     pub spans: bool,
@@ -36,9 +39,10 @@ pub struct RecordLog {
 
 #[derive(Clone, Copy, Debug)]
 struct Mark {
-    /// `None`: all keys of a map.
+    /// The hash of the record's key; `None` if the record affects all keys of a map.
     hash: Option<u64>,
-    /// Whether it belongs to the same operation as the record before it: half an operation must never be applied.
+    /// True if the record belongs to the same operation as the previous record. An operation must never be applied
+    /// partially.
     is_joined: bool,
     end: usize,
 }
@@ -49,7 +53,7 @@ impl RecordLog {
         RecordLog::default()
     }
 
-    /// An empty log for a copy without followers: it counts effects, and encodes none.
+    /// Creates an empty log for a primary without followers. It counts effects without encoding them.
     pub fn counting() -> RecordLog {
         RecordLog { counts_only: true, ..RecordLog::default() }
     }
@@ -59,12 +63,12 @@ impl RecordLog {
         self.counts_only
     }
 
-    /// Whether a record may name the key that has a collection, instead of repeating the elements.
+    /// Whether a record may refer to the key that holds a collection, instead of repeating the collection's elements.
     pub fn may_share(&self) -> bool {
         self.may_share
     }
 
-    /// Sets whether [`Effect::Share`] may be appended from now on. At first it may not.
+    /// Sets whether [`Effect::Share`] may be appended from now on. The default is false.
     #[inline]
     pub fn set_sharing(&mut self, may_share: bool) {
         self.may_share = may_share;
@@ -100,7 +104,7 @@ impl RecordLog {
         &self.bytes
     }
 
-    /// The records from number `from` on, encoded.
+    /// The encoded records from index `from` on.
     #[inline]
     pub fn records_since(&self, from: usize) -> &[u8] {
         let start = from.checked_sub(1).and_then(|last| self.marks.get(last)).map_or(0, |mark| mark.end);
@@ -135,7 +139,7 @@ impl RecordLog {
         self.marks.clear();
     }
 
-    /// The key hashes of the records from number `from` on; a record of no single key has none.
+    /// The key hashes of the records from index `from` on; `None` for a record that has no single key.
     pub fn hashes_since(&self, from: usize) -> impl Iterator<Item = Option<u64>> + '_ {
         self.marks[from..].iter().map(|mark| mark.hash)
     }
@@ -147,15 +151,16 @@ impl RecordLog {
         self.marks.iter_mut().skip(first + 1).for_each(|mark| mark.is_joined = true);
     }
 
-    /// Takes the records out in groups, and leaves the log empty. `first` is the sequence of the first record.
-    /// [Joined](RecordLog::join_last) records, and a write's exactly-once reply, stay in one group. Only an operation
-    /// that is too large for a group spans several: it [continues](Group::goes_on) in the next one, if all receivers
-    /// support that.
+    /// Splits the records into groups and leaves the log empty. `first` is the sequence of the first record.
+    ///
+    /// [Joined](RecordLog::join_last) records stay in one group, as does a write with its exactly-once reply. The
+    /// exception is an operation that is too large for one group. Its groups are marked to [continue](Group::goes_on)
+    /// in the next group, if all receivers support that.
     pub fn take_groups(&mut self, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
         let rest = Bytes::from(std::mem::take(&mut self.bytes));
         let mut cutter = Cutter { rest, first, start: 0, count: 0, groups: SmallVec::new() };
         let part_bytes = limits.bytes.min(limits.together_bytes);
-        // Where the next operation begins.
+        // The record index and the byte offset at which the next operation begins.
         let (mut index, mut begin) = (0, 0);
         while index < self.marks.len() {
             let joined = self.marks[index + 1..].iter().take_while(|mark| mark.is_joined).count();
@@ -191,15 +196,15 @@ impl RecordLog {
     }
 }
 
-/// Cuts records into groups.
+/// Splits records into groups.
 struct Cutter {
     /// Records that are in no group yet.
     rest: Bytes,
     /// The sequence of the next group's first record.
     first: Sequence,
-    /// Where the next group begins.
+    /// The byte offset at which the next group begins.
     start: usize,
-    /// How many records it has.
+    /// The number of records in the next group.
     count: u32,
     groups: SmallVec<[Group; 1]>,
 }
@@ -222,18 +227,18 @@ impl Cutter {
 pub struct Tail {
     bytes: usize,
     groups: VecDeque<Group>,
-    /// How many groups end within an operation.
+    /// The number of groups that end in the middle of an operation.
     spanned: usize,
 }
 
-/// Consecutive records that travel together.
+/// Consecutive records that are sent in one message.
 #[derive(Clone, Debug)]
 pub struct Group {
-    /// The sequence of the first.
+    /// The sequence of the first record.
     pub first: Sequence,
-    /// How many.
+    /// The number of records.
     pub count: u32,
-    /// Whether the operation of its last record continues in the next group. Replicas apply neither group before they
+    /// True if the operation of the last record continues in the next group. Replicas apply neither group until they
     /// have both.
     pub goes_on: bool,
     /// The records.
@@ -258,7 +263,7 @@ impl Group {
         Records { partition, epoch, first: *first, count: *count, goes_on: *goes_on, commit, records }
     }
 
-    /// The records that an ack of the group confirms, and the attempt in which they were sent.
+    /// Describes what an ack of this group confirms: its last record, and the attempt in which it was sent.
     pub(super) fn mark(&self, partition: PartitionId, epoch: Epoch, attempt: u64) -> AckMark {
         AckMark { partition, epoch, sequence: self.last(), attempt, fence: 0 }
     }
@@ -284,7 +289,7 @@ impl Tail {
         }
     }
 
-    /// Makes all records from those of the group with `first` on, and the group that is appended next, one operation.
+    /// Joins into one operation the group that contains `first`, all later groups, and the next group to be appended.
     pub fn continue_from(&mut self, first: Sequence) {
         let index = self.groups.partition_point(|group| group.last() < first);
         for group in self.groups.range_mut(index..) {
@@ -293,13 +298,13 @@ impl Tail {
         }
     }
 
-    /// The groups from `first` on; `None` if it is no longer held, or isn't at the start of a group.
+    /// The groups from sequence `first` on; `None` if that record is no longer held, or does not start a group.
     pub fn from(&self, first: Sequence) -> Option<impl Iterator<Item = &Group>> {
         let index = self.groups.partition_point(|group| group.first < first);
         self.groups.get(index).is_some_and(|group| group.first == first).then(|| self.groups.range(index..))
     }
 
-    /// The last sequence up to `reached` that isn't within an operation.
+    /// The highest sequence, at most `reached`, that is not in the middle of an operation.
     #[inline]
     pub fn between_operations(&self, reached: Sequence) -> Sequence {
         if self.spanned == 0 { reached } else { self.before_spanned(reached) }

@@ -1,4 +1,4 @@
-//! Messages about one partition, from the other nodes with a copy of it.
+//! Dispatches messages about one partition that arrive from its other replicas.
 
 use super::Partition;
 use super::salvage::OverlayPart;
@@ -8,7 +8,7 @@ use crate::engine::lane::LaneState;
 use crate::engine::message::Message;
 
 impl Partition {
-    /// Handles a message that names this partition. Others are ignored.
+    /// Handles a message addressed to this partition. Other kinds of message are ignored.
     pub fn message(&mut self, lane: &mut LaneState, from: NodeId, message: Message<'_>) {
         match message {
             Message::Attach { epoch, attempt, after, .. } => self.attach(lane, from, epoch, attempt, after),

@@ -1,15 +1,15 @@
-//! One partition at one node: its copy, its role, and the replication protocol.
+//! The state of one partition on one node: its replica, its role, and the replication protocol.
 //!
-//! The tour:
-//! - `mod.rs`: a node's copy of a partition and its role, and how a new partition table changes them.
-//! - [`log`]: records of executed writes: those to be sent, and those that may have to be sent again.
-//! - [`primary`]: executing operations, the ack set, commit, and replies that are held back.
-//! - [`follower`]: backups and learners: accepting records, seals.
-//! - [`snapshot`]: sending a copy to a learner, and building it there.
+//! The parts of this module:
+//! - `mod.rs`: the node's replica and role, and how a new partition table changes them.
+//! - [`log`]: the records of executed writes that are unsent, or that may have to be sent again.
+//! - [`primary`]: executing operations, tracking the ack set, committing, and holding replies back.
+//! - [`follower`]: how in-sync replicas and learners accept records, and how an epoch is sealed.
+//! - [`snapshot`]: sending a snapshot to a learner, and building a replica from it.
 //! - [`handover`]: making another in-sync replica the primary.
-//! - [`salvage`]: recovery from an eligible replica when no in-sync one is left.
-//! - `stand_in`: learners that take the writes while a member is away, and how they keep them.
-//! - `saving`: what the journal is told, if there is one.
+//! - [`salvage`]: recovery from an eligible replica when no in-sync replica is left.
+//! - `stand_in`: learners that receive new writes while a member is away, and how they keep those writes.
+//! - `saving`: writing the partition's changes to the journal, if the node has one.
 //! - [`divergence`]: writes that a primary accepted after the cluster had continued without it.
 //!
 //! The protocol is primary/backup replication as in PacificA (Lin et al., 2008), with leases for reads.
@@ -48,44 +48,45 @@ use stand_in::{Absences, Attachment};
 use std::collections::BTreeMap;
 use unfinished::Unfinished;
 
-/// A node's copy of one partition, and its role.
+/// A node's replica of one partition, and the node's role in that partition.
 ///
-/// Fields that every operation reads lie together, here and in the types below, to save cache misses.
+/// In this type and the types below, the fields that every operation reads are adjacent, to reduce cache misses.
 #[repr(C, align(64))]
 pub struct Partition {
-    /// The partition's epoch in the partition table in force here.
+    /// The partition's epoch in this node's current partition table.
     pub epoch: Epoch,
     /// The highest epoch promised to a controller; never decreases within an incarnation (invariant b).
     pub promised: Epoch,
     /// This node's role.
     pub role: Role,
-    /// Its id.
+    /// The partition's id.
     pub id: PartitionId,
-    /// A complete copy: served, followed, or kept until enough others are complete.
+    /// The complete replica. It is either in use by a primary or follower, or an old replica that is kept until enough
+    /// other replicas are complete.
     pub copy: Option<Copy>,
-    /// A learner's copy while it is being built.
+    /// The staging replica, which a learner is still building.
     pub staging: Option<Box<Staging>>,
-    /// What an earlier process of this node had received as a learner.
+    /// What an earlier process of this node received as a learner, restored from the journal.
     pub learnt: Option<Learnt>,
-    /// The attachment as a learner that the earlier process knew of.
+    /// The table version that identifies the learner attachment that the earlier process knew of.
     pub learnt_since: Option<TableVersion>,
-    /// Whether the controller was told of `learnt`, and not of `staging`.
+    /// True if the recovery report to the controller described `learnt` instead of `staging`.
     reports_learnt: bool,
     /// The parts received so far of an operation that spans several messages.
     unfinished: Unfinished,
-    /// Whether this node has attached since the table lists it as a learner: writes may have waited for its acks.
+    /// True if this node has attached since the table made it a learner, so writes may have depended on its acks.
     took: bool,
     /// What this learner knows about the records that it has received.
     attachment: Attachment,
-    /// Since when the eligible replicas have been away.
+    /// When each eligible replica left the in-sync set.
     absences: Absences,
     /// The overlay that this eligible replica is receiving.
     merging: Option<Merging>,
-    /// Parts of it that wait for others.
+    /// Overlay parts that arrived out of order, by part number.
     early_parts: BTreeMap<u32, EarlyPart>,
     /// The overlay that this learner is sending to an eligible replica.
     passing: Option<Box<Passing>>,
-    /// The primary, by the table in force here.
+    /// The primary according to this node's current partition table.
     primary: NodeId,
     /// Earlier primaries that may not know yet that their epoch is over, and may hold leases from this node.
     earlier_leases: Vec<OldLease>,
@@ -93,43 +94,43 @@ pub struct Partition {
 
 /// A node's role in a partition.
 pub enum Role {
-    /// None, though an old copy may still be kept.
+    /// Not assigned to this node, though the node may still keep an old replica.
     Unassigned,
-    /// An in-sync backup or a learner: accepts records from `primary`.
+    /// An in-sync replica or a learner, which accepts records from `primary`.
     Follower {
-        /// The node that sends them.
+        /// The node that sends the records.
         primary: NodeId,
-        /// Whether the table lists this copy as in sync.
+        /// Whether the table lists this replica as in sync.
         in_sync: bool,
     },
     /// Executes the operations.
     Primary(Box<Primary>),
 }
 
-/// Entries that a copy has from the one before it.
+/// Entries that a replica reused from this node's previous replica during resynchronization.
 #[derive(Debug, Default)]
 pub struct Kept {
-    /// The hashes of their keys, in order.
+    /// The sorted hashes of the reused keys.
     hashes: Vec<u64>,
-    /// Entries from this version on have changed since.
+    /// An entry with this version or a later one has changed since it was reused.
     until: Version,
 }
 
 impl Kept {
-    /// `None` if there are none.
+    /// Returns `None` if `hashes` is empty.
     fn of(mut hashes: Vec<u64>, until: Version) -> Option<Box<Kept>> {
-        // They are almost in order.
+        // The hashes are already almost sorted.
         hashes.sort_unstable();
         (!hashes.is_empty()).then(|| Box::new(Kept { hashes, until }))
     }
 
-    /// Whether an entry is one of them, and has not changed since.
+    /// Whether the entry was reused and has not changed since.
     pub fn has(&self, hash: u64, version: Version) -> bool {
         version < self.until && self.hashes.binary_search(&hash).is_ok()
     }
 }
 
-/// A complete copy of a partition.
+/// A complete replica of a partition.
 #[repr(C)]
 pub struct Copy {
     /// The clock that versions the entries.
@@ -144,33 +145,35 @@ pub struct Copy {
     pub tail: Tail,
     /// Replies to exactly-once writes.
     pub dedup: DedupTable,
-    /// The epoch in which the copy was last in force.
+    /// The last epoch in which this replica took part in replication.
     pub epoch: Epoch,
-    /// The snapshot attempt that built it; 0 if it was complete when the epoch began.
+    /// The snapshot attempt that built this replica; 0 if the replica was already complete when the epoch began.
     pub attempt: u64,
-    /// No longer updated: kept until replaced, whatever its epoch.
+    /// True if this replica no longer receives writes, whatever its epoch. It is kept until it is replaced.
     pub former: bool,
-    /// Whether it was on the disk, and has not been in use since.
+    /// True if this replica was restored from disk and has not taken part in replication since.
     pub is_back: bool,
-    /// Whether a learner has taken entries from this old copy: it is incomplete.
+    /// True if a learner has moved entries out of this old replica, which is therefore incomplete.
     pub is_used_up: bool,
-    /// Whether some of these entries are gone for good.
+    /// True if some of the entries that were moved out can no longer be returned.
     pub has_lost: bool,
-    /// Whether learners must not take entries from this old copy: some may not be what their versions say.
+    /// True if a learner must not reuse entries of this old replica, because their values may not match their versions.
     pub is_spoilt: bool,
-    /// Whether the journal has all of it, if there is a journal.
+    /// True if the journal contains the whole replica, or if there is no journal.
     pub is_saved: bool,
-    /// The entries that the journal has from the copy before this one, until the others are written.
+    /// Entries that the journal already contains from the previous replica. Set until the other entries have been
+    /// written.
     pub kept: Option<Box<Kept>>,
     /// In-sync replicas that were removed from this primary's ack set, each with the last record
     /// that it acknowledged.
     parted: BTreeMap<NodeId, Parted>,
-    /// The records executed here: from the first term as primary over this copy to the end of the last.
+    /// The records that this node executed as primary, from the start of its first term with this replica to the end of
+    /// its last term.
     led: Option<Led>,
 }
 
 impl Copy {
-    /// An empty copy at the start of an epoch.
+    /// Creates an empty replica at the start of an epoch.
     pub fn empty(epoch: Epoch) -> Copy {
         Copy {
             shard: Shard::new(),
@@ -193,7 +196,7 @@ impl Copy {
         }
     }
 
-    /// Whether this copy takes part in replication at `epoch`.
+    /// Whether this replica takes part in replication at `epoch`.
     pub fn is_current(&self, epoch: Epoch) -> bool {
         !self.former && !self.is_back && self.epoch == epoch
     }
@@ -207,7 +210,8 @@ impl Copy {
         }
     }
 
-    /// Applies records that follow `last`, at least one. All or nothing: they are checked before the first is applied.
+    /// Applies one or more records that follow `last`. All records are validated first, so either all or none are
+    /// applied.
     fn apply(&mut self, arena: &mut Arena, now: Now, count: u32, records: &[u8]) -> Result<(), Refusal> {
         // Usually there is only one record, which is checked by decoding it.
         let mut rest = records;
@@ -224,10 +228,10 @@ impl Copy {
 }
 
 impl Copy {
-    /// Applies records of the journal, which follow what was read before.
+    /// Applies records from the journal that follow those already replayed.
     ///
     /// # Errors
-    /// They don't decode. Those before the fault have been applied.
+    /// Fails if a record cannot be decoded. The records before it remain applied.
     pub(in crate::engine) fn replay(
         &mut self,
         arena: &mut Arena,
@@ -237,7 +241,7 @@ impl Copy {
         while !records.is_empty() {
             let effect = record::decode(&mut records)?;
             apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &effect);
-            // Otherwise all elements that were ever cut would be in memory at the end.
+            // Free removed elements now, or replay would keep every element that was ever cut in memory.
             while matches!(effect, Effect::Cut { .. }) && self.shard.free_cut(arena) {}
             while matches!(effect, Effect::Clear { .. }) && self.shard.has_trash() {
                 self.shard.free_some(arena, 1_024);
@@ -277,7 +281,7 @@ fn apply_effect(
 }
 
 impl Partition {
-    /// A partition without a copy.
+    /// Creates a partition without a replica.
     pub fn new(id: PartitionId) -> Partition {
         Partition {
             id,
@@ -301,12 +305,12 @@ impl Partition {
         }
     }
 
-    /// The primary, by the table in force here.
+    /// The primary according to this node's current partition table.
     pub fn primary(&self) -> NodeId {
         self.primary
     }
 
-    /// Whether this node is its primary.
+    /// Whether this node is the partition's primary.
     pub fn is_primary(&self) -> bool {
         matches!(self.role, Role::Primary(_))
     }
@@ -318,8 +322,8 @@ impl Partition {
         }
         debug_assert!(assignment.epoch >= self.epoch, "epochs never go back within an incarnation");
         let new_epoch = assignment.epoch != self.epoch;
-        // The partition began empty at an epoch that is new to this node. If this node is in sync, nothing was
-        // acknowledged without it: an empty copy is complete.
+        // True if the partition started empty in an epoch that this node has not seen yet. If this node is in sync, no
+        // write was acknowledged without it, so an empty replica is complete.
         let is_news = self.epoch < assignment.origin;
         let has_restarted =
             assignment.isr.contains(&lane.facts.me) && self.copy.as_ref().is_some_and(|copy| copy.is_back);
@@ -336,7 +340,7 @@ impl Partition {
         self.drop_surplus(lane, assignment);
     }
 
-    /// Forgets what belongs to the epoch that ends.
+    /// Moves to the assignment's epoch, and drops the state of the previous epoch.
     fn enter_epoch(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         self.carry_records_over(lane, assignment);
         self.note_earlier_leases(lane, assignment);
@@ -346,20 +350,22 @@ impl Partition {
         self.unfinished.clear();
     }
 
-    /// Decides what the copy here is worth under the new assignment.
+    /// Keeps, retires or discards the local replica according to the new assignment. An in-sync node without a replica
+    /// gets an empty one.
     fn keep_or_void_copy(&mut self, lane: &mut LaneState, assignment: &Assignment, is_news: bool) {
-        // When a partition begins empty again, older copies are void.
+        // If the partition has restarted empty, replicas from earlier epochs are invalid.
         if self.copy.as_ref().is_some_and(|copy| copy.epoch < assignment.origin) {
             self.discard_copy(lane);
         }
         let in_sync = assignment.isr.contains(&lane.facts.me);
         let was_in_sync = matches!(self.role, Role::Follower { in_sync: true, .. } | Role::Primary(_));
         if !in_sync && (was_in_sync || !assignment.holds(lane.facts.me)) {
-            // From here on writes are acknowledged without this copy, perhaps in the same epoch.
+            // From now on, writes are acknowledged without this replica, possibly in the same epoch.
             self.unfinished.clear();
             self.copy.iter_mut().for_each(|copy| copy.former = true);
         }
-        // A copy from the disk is out of sync, too, if this node is already a learner in its first table.
+        // A replica restored from disk is also out of sync if the first table that this node sees already lists it as a
+        // learner.
         self.copy.iter_mut().for_each(|copy| copy.former |= copy.is_back && !in_sync);
         if in_sync && self.copy.is_none() {
             if !is_news {
@@ -412,7 +418,7 @@ impl Partition {
         }
         if in_sync && let Some(copy) = &mut self.copy {
             if copy.epoch != assignment.epoch {
-                // Each primary numbers its own attempts: the number of an earlier one means nothing now.
+                // Each primary numbers its own attempts, so an earlier primary's number is meaningless now.
                 copy.attempt = 0;
             }
             copy.epoch = assignment.epoch;
@@ -422,20 +428,22 @@ impl Partition {
         }
     }
 
-    /// Drops what this node holds of a partition that is assigned to others.
+    /// Drops this node's data for a partition that is assigned only to other nodes.
     fn drop_surplus(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         if !assignment.holds(lane.facts.me) {
             self.drop_staging(lane);
-            // Never delete a copy before it is replaced: only enough other complete copies make it superfluous.
+            // Never delete a replica before it is replaced, that is, before enough other replicas are complete.
             if self.copy.is_some() && lane.facts.enough_copies(assignment) {
                 self.discard_copy(lane);
             }
         }
     }
 
-    /// Remembers the primaries whose epoch ends, before the new table comes into force here. Leases are
-    /// between nodes: an old primary continues to read on its lease from this node until it receives the
-    /// new table, even if its copy no longer counts, and whichever node is primary by then.
+    /// Remembers the primaries whose epochs are ending. Call it before the new table takes effect.
+    ///
+    /// Leases are granted per node, not per partition. An old primary keeps serving reads under its lease from this
+    /// node until it receives the new table, even if its replica is obsolete, and regardless of which node is primary
+    /// by then.
     fn note_earlier_leases(&mut self, lane: &LaneState, assignment: &Assignment) {
         self.earlier_leases.retain(|old_lease| old_lease.may_read(lane));
         let nobody = self.epoch == Epoch(0) && assignment.epoch == assignment.origin;
@@ -454,7 +462,7 @@ impl Partition {
         }
     }
 
-    /// Drops the copy; its memory is reclaimed in bounded steps.
+    /// Drops the replica. Its memory is reclaimed in bounded steps.
     fn discard_copy(&mut self, lane: &mut LaneState) {
         if let Some(copy) = self.copy.take() {
             lane.condemn(copy.shard);
@@ -462,7 +470,7 @@ impl Partition {
         }
     }
 
-    /// Drops a learner's unfinished copy.
+    /// Drops a learner's staging replica.
     fn drop_staging(&mut self, lane: &mut LaneState) {
         self.give_up_records(lane, Sequence::MAX);
         self.save_base(lane);
@@ -472,8 +480,8 @@ impl Partition {
         }
     }
 
-    /// The others have continued without this node, from a partition table that this process is not in. Its copy is one that
-    /// the node returns with, as after a restart.
+    /// Treats the replica as if it had been restored from disk after a restart. Called when the other nodes have
+    /// continued from a partition table that does not include this process.
     pub fn return_in_place(&mut self, lane: &mut LaneState) {
         self.unfinished.clear();
         self.drop_passing(lane);
@@ -484,7 +492,7 @@ impl Partition {
         }
     }
 
-    /// Drops everything: the node joins another incarnation.
+    /// Drops all state, because the node is joining another incarnation.
     pub fn reset(&mut self, lane: &mut LaneState) {
         self.unfinished.clear();
         self.step_down(lane);

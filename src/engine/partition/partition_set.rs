@@ -2,7 +2,7 @@
 
 use crate::engine::ids::PartitionId;
 
-/// Partitions, in order. Adding one only sets its bit.
+/// A bitmap of partition ids.
 #[derive(Clone, Debug, Default)]
 pub(in crate::engine) struct PartitionSet(Vec<u64>);
 
@@ -19,7 +19,7 @@ impl PartitionSet {
         self.0.iter().all(|&word| word == 0)
     }
 
-    /// Takes all of them out, the lowest first.
+    /// Empties the set and returns its partitions in ascending order.
     pub(in crate::engine) fn take(&mut self) -> impl Iterator<Item = PartitionId> + use<> {
         let set = |(at, word): (usize, u64)| {
             let bits = (0..64).filter(move |bit| word >> bit & 1 == 1);

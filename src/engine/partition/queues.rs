@@ -1,11 +1,11 @@
-//! Many queues in one allocation.
+//! Many FIFO queues that share one allocation.
 
-/// First-in, first-out queues that share an array of places. The place freed last is reused first, so the memory in
-/// use depends on the number of waiting elements, not on the number of queues.
+/// FIFO queues that share one array of slots. The most recently freed slot is reused first, so memory use depends on
+/// the number of queued elements, not on the number of queues.
 #[derive(Debug)]
 pub(in crate::engine) struct Queues<T> {
     places: Vec<Place<T>>,
-    /// The place freed last; [`Place::next`] leads from there to the other free ones.
+    /// The head of the free list, which is the most recently freed slot. [`Place::next`] links the other free slots.
     free: u32,
     taken: usize,
 }
@@ -24,7 +24,7 @@ struct Place<T> {
 }
 
 const NONE: u32 = u32::MAX;
-/// The most places that are kept when all are empty.
+/// When all queues become empty, the array is freed if it has more slots than this.
 const PLACES_KEPT_MAX: usize = 4_096;
 
 impl Default for Queue {
@@ -47,7 +47,7 @@ impl<T> Default for Queues<T> {
 }
 
 impl<T> Queues<T> {
-    /// Appends an element, and returns a reference to its place.
+    /// Appends an element, and returns a mutable reference to it.
     pub(in crate::engine) fn push_back(&mut self, queue: &mut Queue, value: T) -> &mut T {
         let at = match self.places.get(self.free as usize) {
             Some(place) => std::mem::replace(&mut self.free, place.next),
@@ -119,7 +119,7 @@ mod tests {
         let mut pairs: Vec<(Queue, VecDeque<u64>)> = (0..5).map(|_| Default::default()).collect();
         for step in 0..20_000u64 {
             let (queue, apart) = &mut pairs[below(5) as usize];
-            // They fill up and run empty by turns.
+            // The queues alternately fill up and drain.
             if below(10) < 3 + step / 1_000 % 2 * 4 {
                 *queues.push_back(queue, step) += 1;
                 apart.push_back(step + 1);

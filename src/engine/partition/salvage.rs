@@ -1,9 +1,10 @@
-//! Recovery of a partition without any in-sync replica: this node reports which copy it still has, and an eligible
-//! replica is completed with the changes that a learner has received since (the *overlay*).
+//! Recovery of a partition that has lost all in-sync replicas. Each node reports the replica that it still has. An
+//! eligible replica is then brought up to date with the *overlay*: the changes that a learner has received since.
 //!
-//! The controller decides which replica becomes primary, and why nothing is lost (`controller/salvage.rs`); this
-//! module carries out its orders. Applying an overlay twice, or only a part of it, does no harm: it only makes the
-//! eligible replica newer, key by key, and no client reads it before the partition table names it as primary.
+//! The controller chooses the new primary, and `controller/salvage.rs` explains why no write is lost. This module
+//! carries out the controller's orders. It is safe to apply an overlay twice or only in part: the overlay only makes
+//! keys of the eligible replica newer, and no client reads that replica before the partition table makes it the
+//! primary.
 
 use super::learnt::{Learnt, counts_instead, reported};
 use super::snapshot::Reader;
@@ -27,17 +28,17 @@ pub struct Merging {
 /// A part of an overlay.
 #[derive(Clone, Copy, Debug)]
 pub struct OverlayPart<'a> {
-    /// Its number, from 0.
+    /// The part's number, starting at 0.
     pub number: u32,
     /// The checksum of the records.
     pub crc: u32,
     /// Changes, as records.
     pub records: &'a [u8],
-    /// In the last part.
+    /// Set only in the last part.
     pub end: Option<OverlayEnd<'a>>,
 }
 
-/// A part of an overlay that came before those that precede it.
+/// A part of an overlay that arrived out of order.
 pub struct EarlyPart {
     from: NodeId,
     crc: u32,
@@ -63,7 +64,8 @@ pub struct Passing {
 const REPEAT_US: u64 = 1_000_000;
 
 impl Partition {
-    /// Promises `epoch` and reports the copy held here; `None` if this node has reached that epoch already.
+    /// Promises `epoch` and describes the data that this node holds. Returns `None` if this node has already reached
+    /// that epoch, or is still restoring its old replica.
     pub fn salvage(&mut self, lane: &mut LaneState, epoch: Epoch) -> Option<Held> {
         if epoch <= self.epoch {
             return None;
@@ -83,7 +85,7 @@ impl Partition {
             _ if !learns || !self.took => Taken::Nothing,
             (Some(staging), _) if self.is_behind_dropped(staging.copy.last) => Taken::Lost,
             (Some(staging), _) => Taken::Records { after: staging.after(), last: staging.copy.last },
-            // The snapshot is complete: the copy also has all writes from before it attached.
+            // The snapshot is complete, so the replica also has all writes from before the learner attached.
             (None, Some(copy)) if current => Taken::Records { after: copy.last, last: copy.last },
             _ => Taken::Lost,
         };
@@ -128,7 +130,8 @@ impl Partition {
         self.pump_overlay(lane, to);
     }
 
-    /// Sends a part of the overlay if it is its turn, or asks for a turn. This node's own copy takes all parts at once.
+    /// Sends the next part of the overlay if the overlay has a turn to send, and otherwise queues for a turn. If the
+    /// receiver is this node's own replica, all parts are applied at once.
     pub(super) fn pump_overlay(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some(passing) = self.passing.as_mut().filter(|passing| passing.to == node) else { return };
         let Some(staging) = reported(&self.staging, &self.learnt, self.reports_learnt) else { return };
@@ -172,7 +175,7 @@ impl Partition {
         }
     }
 
-    /// A part of the overlay was applied: the window has room again.
+    /// Handles the acknowledgement of an overlay part, which frees room in the send window.
     pub fn overlay_acked(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, number: u32) {
         let Some(passing) = &mut self.passing else { return };
         if (passing.to, passing.epoch) != (from, epoch) {
@@ -190,8 +193,8 @@ impl Partition {
         self.passing.as_ref().map_or(0, |passing| passing.unacked.values().sum())
     }
 
-    /// Gives up an overlay that has stalled and is no longer ordered: its parts would keep all snapshots for that node out
-    /// of the window.
+    /// Abandons an overlay that has stalled and that the controller no longer orders. Otherwise its unacknowledged
+    /// parts would occupy the send window and block all snapshots to that node.
     pub fn tick_passing(&mut self, lane: &mut LaneState) {
         let Some(passing) = self.passing.as_ref().filter(|passing| !passing.unacked.is_empty()) else {
             return;
@@ -216,8 +219,8 @@ impl Partition {
             lane.stats.refused.epoch += 1;
             return;
         }
-        // Only a learner completes an eligible replica, or the process that has returned with its data. And an in-sync
-        // replica needs no overlay.
+        // Accept an overlay only from a learner, or from a process that has restarted with a dead learner's data. An
+        // in-sync replica needs no overlay.
         let table = &lane.facts.table;
         let is_learner = |&learner: &NodeId| learner == from || !table.is_live(learner);
         let learns = table.assignment(self.id).is_some_and(|it| it.learners.iter().any(is_learner));
@@ -260,7 +263,7 @@ impl Partition {
 }
 
 impl Copy {
-    /// Applies changes of a learner, which are newer than every acknowledged write here.
+    /// Applies a learner's changes, which are newer than every acknowledged write in this replica.
     pub(super) fn overlay(&mut self, lane: &mut LaneState, id: PartitionId, records: &[u8]) {
         let Copy { shard, hlc, dedup, .. } = self;
         let mut rest = records;
@@ -275,7 +278,7 @@ impl Copy {
     }
 }
 
-/// Applies one part. Returns whether it was the last; `None` if it was refused.
+/// Applies one part of an overlay. Returns whether it was the last part, or `None` if the part was refused.
 fn merge_into(
     id: PartitionId,
     copy: &mut Option<Copy>,
@@ -303,12 +306,12 @@ fn merge_into(
         return None;
     }
     if number == 0 {
-        // From now on the copy doesn't match its own tail, even if the other parts never arrive (seed
-        // 901884). Nor do its replies to its own writes count that are overwritten now (seed 4002183).
+        // From now on, the replica no longer matches its own tail, even if the other parts never arrive. Its stored
+        // exactly-once replies are invalid too, because the overlay may overwrite those writes.
         copy.commit = copy.last;
         copy.tail.trim(copy.last);
         copy.dedup.forget_replies();
-        // Until all parts are there, collections may have later versions without all of their elements.
+        // Until all parts have arrived, a collection may have a later version but lack some of its elements.
         copy.is_spoilt = true;
     }
     copy.overlay(lane, id, records);
@@ -350,8 +353,8 @@ mod tests {
         RequestTag { client: ClientId(client), request: 0, acknowledged_below: 0, age_ms: 0 }
     }
 
-    /// An eligible replica has answered its own client's increment with 53, which no other replica
-    /// acknowledged. The overlay brings another client's 53.
+    /// The eligible replica stored the reply 53 for an increment that no other replica acknowledged. The overlay
+    /// contains another client's increment, which also returned 53.
     #[test]
     fn a_reply_to_a_write_that_an_overlay_overwrites_is_in_doubt() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
@@ -376,8 +379,8 @@ mod tests {
         assert_eq!(copy.dedup.check(&tag(3), 8), Verdict::Forgotten);
         assert_eq!(copy.dedup.check(&tag(1), 8), Verdict::Duplicate(b":53\r\n"));
     }
-    /// Regression: the node was a learner again, in the epoch in which its earlier process had ended, and hadn't been
-    /// attached yet.
+    /// Regression: the node became a learner again in the same epoch in which its earlier process had ended, and had
+    /// not been attached yet.
     #[test]
     fn a_copy_from_the_disk_is_not_current() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
@@ -391,7 +394,7 @@ mod tests {
         }
     }
 
-    /// Regression: the node reported the records of its earlier process, and sent its own, of which there were none.
+    /// Regression: the node reported its earlier process's records, but then sent its own records, which were empty.
     #[test]
     fn a_node_that_is_a_learner_twice_reports_the_latest_records() {
         let records = |after, last| Taken::Records { after: Sequence(after), last: Sequence(last) };
@@ -408,7 +411,8 @@ mod tests {
         assert!(!counts_instead(Taken::Nothing, earlier) && counts_instead(Taken::Lost, earlier));
     }
 
-    /// Regression: `partitions_recovered` missed it if the node was a learner in the first table that it saw.
+    /// Regression: `partitions_recovered` did not count the recovery if the node was a learner in the first table that
+    /// it saw.
     #[test]
     fn a_recovery_from_the_disk_of_a_learner_is_counted() {
         use crate::engine::table::Assignment;

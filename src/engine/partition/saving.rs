@@ -1,8 +1,8 @@
-//! What the journal is told about a partition, beside the records of its operations: that its copy begins empty, is gone,
-//! or came from another node and is yet to be written.
+//! Writes a partition's replication events to the journal: records received from the primary, and the fact that the
+//! replica started empty, was dropped, or was received from another node and still has to be written.
 //!
-//! A learner that has a journal reports its copy as complete only once all of it is on the disk: other copies may be
-//! dropped then.
+//! A learner with a journal reports its replica as complete only once the whole replica is on disk, because the report
+//! allows other replicas to be dropped.
 
 use super::{Copy, Partition};
 use crate::engine::ids::{MapId, PartitionId, Sequence};
@@ -11,10 +11,11 @@ use crate::engine::lane::LaneState;
 use crate::engine::message::Records;
 use crate::engine::record::{self, Effect};
 
-/// A key whose collection is to be written again, as another key had it when it was written.
+/// A key that was given another key's collection while the journal was being compacted. The collection must be written
+/// under this key too, because the journal may lack the source key.
 pub type SharedKey = (MapId, Box<[u8]>);
 
-/// Appends the keys that these records gave the collections of others.
+/// Appends the destination key of each `Effect::Share` in `records` to `keys`.
 pub(super) fn note_shared(keys: &mut Vec<SharedKey>, mut records: &[u8]) {
     while let Ok(effect) = record::decode(&mut records) {
         if let Effect::Share { map, key, .. } = effect {
@@ -27,20 +28,20 @@ pub(super) fn note_shared(keys: &mut Vec<SharedKey>, mut records: &[u8]) {
 }
 
 impl LaneState {
-    /// Writes records that another node has sent, and that were applied, to the journal.
+    /// Writes records to the journal after they were received from another node and applied.
     #[inline]
     pub(super) fn journal_records(&mut self, message: &Records<'_>) {
         if let Some(journal) = &mut self.journal {
             let &Records { partition, epoch, first, count, goes_on, records, .. } = message;
             journal.part(&Item::Records { partition, epoch, first, count, records }, goes_on);
             if self.rewritten == Some(partition) {
-                // The other key of a collection may be missing in the journal: then the collection follows.
+                // The journal may lack the source key of a shared collection, so the collection is written later.
                 note_shared(&mut self.shared, records);
             }
         }
     }
 
-    /// This node is a learner of a partition, and receives the records after this one.
+    /// Records in the journal that this node is a learner of the partition, and receives the records after `after`.
     pub(super) fn journal_learns(&mut self, partition: PartitionId, after: Sequence) {
         if let Some(journal) = &mut self.journal {
             journal.push(&Item::Learns { partition, after });
@@ -55,14 +56,14 @@ impl LaneState {
         }
     }
 
-    /// The records of this learner no longer count.
+    /// Records in the journal that the records received as a learner are no longer valid.
     pub(super) fn journal_unlearned(&mut self, partition: PartitionId) {
         if let Some(journal) = &mut self.journal {
             journal.push(&Item::Unlearned { partition });
         }
     }
 
-    /// The copy of a partition is gone, or replaced by another one.
+    /// Records in the journal that the partition's replica was dropped or replaced.
     pub(super) fn journal_gone(&mut self, partition: PartitionId) {
         if let Some(journal) = &mut self.journal {
             journal.push(&Item::Gone { partition });
@@ -72,7 +73,7 @@ impl LaneState {
 }
 
 impl Partition {
-    /// The copy begins empty.
+    /// Records in the journal that the replica starts empty.
     pub(super) fn journal_empty(&self, lane: &mut LaneState) {
         if let Some(journal) = &mut lane.journal {
             journal.push(&Item::Empty { partition: self.id });
@@ -80,9 +81,9 @@ impl Partition {
         }
     }
 
-    /// Puts a copy here that another node has sent.
+    /// Replaces the local replica with one received from another node, and queues it to be written to the journal.
     pub(super) fn take_copy(&mut self, lane: &mut LaneState, mut copy: Copy) {
-        // Without the old copy that it took entries from, the journal needs all of it.
+        // If the old replica that supplied the reused entries is gone, the whole new replica must be written.
         copy.kept.take_if(|_| self.copy.as_ref().is_none_or(|old| !old.is_used_up));
         if let Some(old) = self.copy.take() {
             lane.condemn(old.shard);

@@ -1,16 +1,16 @@
-//! Snapshots: how a learner receives its copy.
+//! Snapshots, from which a learner builds its replica.
 //!
-//! The primary attaches the learner, which receives every record from then on. Then it sends the
-//! entries in the order of their hashes, in chunks, with a limit of unacknowledged bytes per peer. At
-//! the end the learner compares count and digest at one sequence.
+//! The primary first attaches the learner, which receives every record from then on. The primary then sends the
+//! existing entries in chunks, in hash order, with a limit on the unacknowledged bytes per peer. Finally, the learner
+//! compares its entry count and digest with the primary's at the same sequence.
 //!
-//! The learner keeps what is newer than a chunk's entry. Until the snapshot ends it remembers deletes
-//! and expiry changes of keys that it doesn't have yet, so that no chunk brings old data back. A chunk
-//! that arrives before the records of its writes waits for them: otherwise an eligible replica that is
-//! completed from this learner could get writes without their exactly-once replies.
+//! The learner keeps any entry that is newer than the one in a chunk. Until the snapshot ends, it also remembers
+//! deletes and expiry changes of keys that it does not have yet, so that no chunk restores old data. If a chunk arrives
+//! before the records of the writes that it contains, the chunk waits for those records. Otherwise an eligible replica
+//! that is recovered from this learner could receive writes without their exactly-once replies.
 //!
-//! - [`source`]: reads a copy as records.
-//! - [`base`]: for learners that have an old copy.
+//! - [`source`]: reads a replica as records.
+//! - [`base`]: incremental snapshots for learners that have an old replica.
 //! - [`sending`]: the primary's side, for each learner.
 //! - [`staging`]: the learner's side.
 

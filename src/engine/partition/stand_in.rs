@@ -1,7 +1,7 @@
-//! Stand-ins: learners that take the writes of a partition while a member with a data directory is away.
+//! Stand-ins: learners that receive a partition's writes while a member with a data directory is away.
 //!
-//! The snapshot for a stand-in is deferred, because the absent member may return with its copy. Until then, the second
-//! copy of a write consists of that eligible replica and the records that the stand-in has received since.
+//! The snapshot for a stand-in is deferred, because the absent member may return with its replica. Until then, that
+//! eligible replica and the records that the stand-in has received together serve as the second replica.
 //!
 //! **Invariant.** A snapshot is deferred only while the learner has every record that it has acknowledged since the
 //! partition table made it a learner. Three rules maintain this:
@@ -23,10 +23,11 @@ use crate::engine::table::Assignment;
 pub(super) struct Attachment {
     /// The table version that made this node a learner.
     since: Option<TableVersion>,
-    /// Whether the records end in a prefix of the current primary's log. They are in the unfinished copy if there is one,
-    /// and otherwise in the complete copy.
+    /// True if the learner's records belong to a prefix of the current primary's log. The records are in the staging
+    /// replica if there is one, and otherwise in the complete replica.
     pub(super) is_prefix: bool,
-    /// The last dropped record that may have been acknowledged to a client, while the eligible replicas lack it.
+    /// The last record that this learner dropped although the record may have been acknowledged to a client and the
+    /// eligible replicas lack it.
     dropped_until: Option<Sequence>,
 }
 
@@ -39,10 +40,11 @@ pub(super) struct Absences {
 }
 
 impl Absences {
-    /// Takes note of a new assignment. `has_restarted` says that the partition continues from this node's data directory.
+    /// Applies a new assignment. `has_restarted` is true if the partition is resuming from this node's data directory.
     ///
-    /// After a restart, the primary has no log from which a stand-in could receive the last records that the eligible
-    /// replicas may lack. The two would not add up to a copy, so nothing is deferred.
+    /// After a restart, the primary has no log from which to send a stand-in the last records that the eligible
+    /// replicas may lack. The stand-in and an eligible replica would not form a complete replica, so the snapshot is
+    /// not deferred.
     pub(super) fn update(&mut self, assignment: &Assignment, now_us: u64, has_restarted: bool) {
         let since_us = |node: NodeId| {
             let known = self.since_us.iter().find(|(known, _)| *known == node);
@@ -58,7 +60,7 @@ impl Absences {
 }
 
 impl Partition {
-    /// The copy in which this learner has records that a new attempt could continue from.
+    /// The replica, staging or complete, whose records a new attempt could continue from.
     fn continuable(&self) -> Option<&Copy> {
         let complete = || self.copy.as_ref().filter(|copy| !copy.former && !copy.is_back);
         let staged = self.staging.as_ref().map(|staging| &staging.copy);
@@ -70,7 +72,8 @@ impl Partition {
         self.continuable().is_some_and(|copy| after <= copy.last)
     }
 
-    /// Whether this learner has completed its copy, perhaps in an earlier epoch, and the primary's log continues it.
+    /// Whether this learner has completed its replica, possibly in an earlier epoch, and the primary's log continues
+    /// from that replica.
     pub(super) fn has_completed(&self) -> bool {
         self.staging.is_none() && self.continuable().is_some()
     }
@@ -85,7 +88,7 @@ impl Partition {
             self.attachment.dropped_until = None;
         }
         if self.merging.is_some() && self.staging.is_none() {
-            // An overlay has changed the complete copy, which is no longer the result of a log.
+            // An overlay has changed the complete replica, so it no longer corresponds to a prefix of any log.
             self.give_up_records(lane, Sequence::MAX);
         }
     }
@@ -100,13 +103,13 @@ impl Partition {
         }
     }
 
-    /// The sequence up to which the log of the current primary is known to be the log of the primary in `assignment`.
+    /// The sequence up to which the current primary's log is known to equal the log of the primary in `assignment`.
     fn log_shared_until(&self, lane: &LaneState, assignment: &Assignment) -> Option<Sequence> {
         if assignment.primary == self.primary && assignment.epoch == self.epoch.next() {
             return Some(Sequence::MAX);
         }
         if lane.may_have_missed_rebuilds {
-            // The table describes the copy that the node has now, which may be another one.
+            // The current primary's replica may have been rebuilt, so the table may describe a different replica.
             return None;
         }
         if assignment.isr.contains(&self.primary) {
@@ -116,7 +119,8 @@ impl Partition {
         listed.map(|former| former.shared_until).min()
     }
 
-    /// No later attempt continues from the records of this learner. Those beyond `shared_until` were never acknowledged.
+    /// Prevents later attempts from continuing from this learner's records. Records beyond `shared_until` were never
+    /// acknowledged.
     pub(super) fn give_up_records(&mut self, lane: &LaneState, shared_until: Sequence) {
         let last = self.continuable().map(|copy| copy.last.min(shared_until));
         let has_records = self.staging.as_ref().is_none_or(|staging| staging.copy.last > staging.after());
@@ -126,8 +130,9 @@ impl Partition {
         self.attachment.is_prefix = false;
     }
 
-    /// Whether the records of this learner end before an acknowledged write that it once had. It must not report them then,
-    /// because the controller takes the last record of the learners as a bound of what was acknowledged.
+    /// Whether `last` precedes a possibly acknowledged write that this learner has dropped. If so, the learner must not
+    /// report its records, because the controller treats the learners' last record as an upper bound on the
+    /// acknowledged writes.
     pub(super) fn is_behind_dropped(&self, last: Sequence) -> bool {
         self.attachment.dropped_until.is_some_and(|dropped| last < dropped)
     }

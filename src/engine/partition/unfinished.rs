@@ -1,4 +1,4 @@
-//! Parts of an operation that spans several messages, until the last one has arrived.
+//! Buffers the parts of an operation that spans several messages, until the last part arrives.
 
 use super::log::Group;
 use crate::engine::ids::Sequence;
@@ -22,7 +22,7 @@ impl Unfinished {
         self.parts.last().map(Group::last)
     }
 
-    /// Bytes of records.
+    /// The total size of the buffered records, in bytes.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -38,7 +38,7 @@ impl Unfinished {
         std::mem::take(self).parts
     }
 
-    /// Drops all parts: the last one will not arrive.
+    /// Drops all parts. Called when the last part can no longer arrive.
     pub fn clear(&mut self) {
         *self = Unfinished::default();
     }

@@ -1,4 +1,5 @@
-//! Acknowledgements and refusals of the other replicas, their lag, and the commit.
+//! How a primary handles its followers' acknowledgements and refusals, detects lagging followers, and advances the
+//! commit.
 
 use super::{Context, Follower, Primary};
 use crate::engine::controller::Report;
@@ -10,7 +11,7 @@ use crate::engine::partition::{Partition, Role};
 use crate::engine::peers::Mark;
 
 impl Partition {
-    /// `node` has acknowledged the records that `mark` describes.
+    /// Handles the acknowledgement by `node` of the records that `mark` describes.
     pub fn acked(&mut self, lane: &mut LaneState, node: NodeId, mark: Mark) {
         let Mark { epoch, sequence, attempt, fence, .. } = mark;
         if epoch != self.epoch {
@@ -43,7 +44,7 @@ impl Partition {
         primary.followers.iter().any(|follower| follower.node == node && follower.is_in_sync())
     }
 
-    /// `node` has refused records that were sent under `attempt`.
+    /// Handles the refusal by `node` of records that were sent under `attempt`.
     pub fn refused(&mut self, lane: &mut LaneState, node: NodeId, attempt: u64, refusal: Refusal) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(index) = primary.place_of(node) else { return };
@@ -58,12 +59,12 @@ impl Partition {
                 cx.lane.stats.fenced += 1;
                 cx.lane.outbox.pull_table(node);
                 if promised > cx.epoch {
-                    // The seal was abandoned or is in progress: a new epoch settles which.
+                    // The seal is either in progress or abandoned. A new epoch resolves both cases.
                     cx.lane.outbox.report(Report::HandoverCancel { partition: cx.id, epoch: cx.epoch });
                 }
             }
             Refusal::Unknown => {
-                // It lacks the table, or lost its attachment; the timer sends the records again.
+                // The follower lacks the table, or has lost its attachment. The timer resends the records.
                 let follower = &mut primary.followers[index];
                 if !follower.is_bound() {
                     return primary.restart_snapshot(&mut cx, index);
@@ -76,7 +77,7 @@ impl Partition {
         }
     }
 
-    /// Timers of the primary: resend, lag, commit notices, snapshots.
+    /// Runs the primary's timers: resending, lag detection, commit notices and snapshots.
     pub fn tick_primary(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.drop_expired_leases(cx.lane);
@@ -93,7 +94,7 @@ impl Partition {
         self.tick_seal(lane);
     }
 
-    /// Starts the lag timer of replicas without a link, whether anything is written or not.
+    /// Starts the lag timer of each follower that has no link, even if the partition is idle.
     pub fn look_for_links(&mut self, lane: &mut LaneState) {
         if lane.facts.config.mutation.is(Mutant::IdleCopiesStay) {
             return;
@@ -105,7 +106,8 @@ impl Partition {
         }
     }
 
-    /// A new link to `node` is up: records sent over the old one may be lost.
+    /// Handles a new link to `node`. Records sent over the old link may have been lost, so they are resent, or a
+    /// learner's snapshot restarts.
     pub fn relinked(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(index) = primary.place_of(node) else { return };
@@ -138,7 +140,7 @@ impl Primary {
         self.followers.iter().position(|follower| follower.node == node)
     }
 
-    /// A follower lacks the records from `expected` on.
+    /// Handles a follower's report that it lacks the records from `expected` on.
     fn fill_gap(&mut self, cx: &mut Context<'_>, index: usize, expected: Sequence) {
         let sent_last = self.sent_last(cx.copy);
         let Context { lane, copy, id: partition, epoch } = cx;
@@ -146,7 +148,7 @@ impl Primary {
         let follower = &mut self.followers[index];
         let node = follower.node;
         if expected.0 > 0 && expected <= follower.acked {
-            // An old refusal: it has acknowledged more since.
+            // The refusal is stale, because the follower has acknowledged more records since.
             return;
         }
         if expected.0 == 0 || expected > copy.last.next() {
@@ -161,7 +163,7 @@ impl Primary {
             return lane.outbox.report(Report::Lagging { partition, epoch, node, sound: false });
         }
         if expected <= sent_last && copy.tail.from(expected).is_none() {
-            // The records that it lacks are no longer kept: only a snapshot has their effects.
+            // The missing records are no longer kept, so the follower needs a snapshot.
             lane.outbox.report(Report::Lagging { partition, epoch, node, sound: true });
         }
         let has = Sequence(expected.0 - 1);
@@ -170,14 +172,14 @@ impl Primary {
         self.resend(cx, index);
     }
 
-    /// Timers of one follower.
+    /// Runs the timers of one follower.
     fn tick_follower(&mut self, cx: &mut Context<'_>, index: usize) {
         let (partition, epoch, now_us) = (cx.id, cx.epoch, cx.lane.facts.now.mono_us);
         let follower = &mut self.followers[index];
         let node = follower.node;
         let lagging = Report::Lagging { partition, epoch, node, sound: true };
         if !cx.lane.peers.linked(node) {
-            // This node reaches the controller but not the follower: another node has to replace the follower.
+            // If this node can reach the controller but not the follower, another node has to replace the follower.
             let since_us = follower.lagging_since(now_us, cx.lane.runs_since_us);
             // A member that has just joined may still be dialling.
             let was_linked = cx.lane.peers.get(node).is_some();

@@ -1,6 +1,8 @@
-//! Operations that wait for a key: for a lock to be released, or, as *pops*, for an element to be added. They are queued
-//! by key in the order of their arrival (`queue.rs`), and run again when their key is written; pops only once their
-//! client's node has answered (`waking.rs`). Other operations don't wait for them.
+//! Blocking operations, which wait for a lock to be released or, in the case of *pops*, for an element to be added.
+//!
+//! They are queued per key in order of arrival (`queue.rs`), and run again when their key is written. A pop runs only
+//! after its client's node has confirmed that the client is still waiting (`waking.rs`). Blocked operations do not
+//! delay other operations.
 
 mod queue;
 mod waking;
@@ -20,25 +22,26 @@ use queue::{BlockedOp, Position};
 use smallvec::SmallVec;
 use waking::Presence;
 
-/// Operations that run again in one step. The others follow with the next tick.
+/// The maximum number of blocked operations that are retried in one step. The rest follow with the next tick.
 const SERVED_AT_ONCE_MAX: usize = 256;
-/// The pause before an operation is tried again that couldn't run, as during a handover.
+/// The delay before retrying an operation that could not run, for example during a handover.
 const RETRY_US: u64 = 50_000;
 
-/// A command had no effect, and may wait for its key. Whatever happens, it should look again at this wall time.
+/// The result of a command that had no effect and may block. It is retried at wall time `at_ms`, even if its key is not
+/// written.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LookAgain {
     pub at_ms: u64,
 }
 
 impl Primary {
-    /// Whether an operation that can run at its deadline may still wait for a key.
+    /// Whether an operation with this deadline still has time to wait for a key.
     #[inline]
     pub(super) fn may_wait(lane: &LaneState, deadline_us: u64) -> bool {
         lane.facts.now.mono_us < lane.facts.waits_until_us(deadline_us)
     }
 
-    /// Runs a command that may wait. If it has to, queues it until one of its keys is written.
+    /// Runs a blocking command. If the command has to wait, queues it until one of its keys is written.
     #[cold]
     pub(super) fn run_or_block(
         &mut self,
@@ -60,7 +63,7 @@ impl Primary {
             Err(look) => look,
         };
         let blocked = self.blocked.get_or_insert_default();
-        // Locks are given in the order in which they were asked for at this primary.
+        // Locks are granted in the order in which the requests reached this primary.
         let position =
             blocked.new_position(if pops.is_some() { arrived_us(cx.lane, op, deadline_us) } else { 0 });
         let presence = if is_behind { Presence::heard(cx.lane.facts.now.mono_us) } else { Presence::Unknown };
@@ -80,8 +83,8 @@ impl Primary {
         self.blocked.as_ref().is_some_and(|blocked| !blocked.written.is_empty())
     }
 
-    /// Runs the operations again that wait for keys that have been written: for each key in the order of arrival, until
-    /// one has to continue to wait.
+    /// Retries the operations that wait for written keys. For each key, they run in order of arrival until one has to
+    /// keep waiting.
     #[cold]
     pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
         let mut served = 0;
@@ -101,7 +104,7 @@ impl Primary {
         }
     }
 
-    /// Runs an operation with the memory that there is: if it doesn't suffice, the reply says so.
+    /// Runs an operation without first making room in memory. If memory is short, the reply is an error.
     fn run_with_room(
         &mut self,
         cx: &mut Context<'_>,
@@ -130,7 +133,7 @@ impl Primary {
         again_us.is_none()
     }
 
-    /// Runs an operation that waited, and answers it. If it continues to wait, returns when to look at it again.
+    /// Runs a blocked operation and answers it. If it has to keep waiting, returns the time of its next check.
     fn try_again(&mut self, cx: &mut Context<'_>, waiting: &BlockedOp, sources: Sources) -> Option<u64> {
         let now_us = cx.lane.facts.now.mono_us;
         let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
@@ -151,7 +154,7 @@ impl Primary {
         None
     }
 
-    /// Looks at an operation whose time to look again has come.
+    /// Checks a blocked operation whose timer has expired.
     fn look_at(&mut self, cx: &mut Context<'_>, position: Position) {
         let Some(blocked) = &mut self.blocked else { return };
         let Some(waiting) = blocked.ops.get(&position) else { return };
@@ -163,13 +166,15 @@ impl Primary {
     }
 }
 
-/// When the node of its client received an operation. Its deadline says that, and goes with it from primary to primary.
+/// When the client's node received the operation. The time is derived from the deadline, which is preserved when the
+/// operation moves to another primary.
 fn arrived_us(lane: &LaneState, op: &Op<'_>, deadline_us: u64) -> i64 {
     let arrived_us = deadline_us as i64 - (lane.facts.config.op_timeout_us + op.wait_us()) as i64;
     arrived_us.min(lane.facts.now.mono_us as i64)
 }
 
-/// When an operation runs again by itself: at the wall time that the command has named, or when its time is up.
+/// When to retry an operation even if its keys are not written: at the wall time that the command requested, or at its
+/// timeout if that is earlier.
 fn again_us(lane: &LaneState, deadline_us: u64, look: LookAgain) -> u64 {
     let now = lane.facts.now;
     let look_us = now.mono_us.saturating_add(look.at_ms.saturating_sub(now.wall_ms).saturating_mul(1_000));
@@ -186,7 +191,7 @@ pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes
 }
 
 impl Partition {
-    /// Runs the operations again whose time has come.
+    /// Retries the blocked operations whose timers have expired.
     pub(super) fn tick_blocked(&mut self, lane: &mut LaneState) {
         if self.promised > self.epoch {
             return;
@@ -202,7 +207,8 @@ impl Partition {
         }
     }
 
-    /// `node` has answered that the client of its operation `id` still waits. Returns false if that doesn't wait here.
+    /// Handles the confirmation from `node` that the client of its operation `id` is still waiting. Returns false if
+    /// that operation is not blocked here.
     pub fn claim(&mut self, lane: &mut LaneState, node: NodeId, id: u64) -> bool {
         let is_sealed = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return false };
@@ -214,7 +220,7 @@ impl Partition {
         waits
     }
 
-    /// Ends the waiting operations of those that are gone: nothing is taken for them.
+    /// Cancels the blocked operations whose requesters are gone, so that nothing is popped or locked for them.
     pub fn unblock(&mut self, lane: &mut LaneState, is_gone: &dyn Fn(ReplyTo) -> bool) {
         let Role::Primary(primary) = &mut self.role else { return };
         let Some(blocked) = &mut primary.blocked else { return };
@@ -230,7 +236,8 @@ impl Partition {
 }
 
 impl Primary {
-    /// This node's term as primary ends: the waiting operations run again at the next primary, in the same order.
+    /// Sends the blocked operations back to be retried at the next primary, in the same order. Called when this node
+    /// stops serving as primary.
     pub(in crate::engine::partition) fn hand_over_blocked(&mut self, lane: &mut LaneState) {
         let Some(blocked) = self.blocked.take() else { return };
         for BlockedOp { reply_to, op, deadline_us, .. } in blocked.ops.into_values() {

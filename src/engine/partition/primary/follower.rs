@@ -9,47 +9,49 @@ use crate::engine::partition::snapshot::Sending;
 pub struct Follower {
     /// The node.
     pub node: NodeId,
-    /// How far it has come.
+    /// The follower's progress towards being in sync.
     pub stage: Stage,
-    /// The table version that began its attachment as a learner, and names it.
+    /// The table version that made the node a learner. It identifies the attachment.
     pub(in crate::engine::partition) since: TableVersion,
-    /// The attempt to attach it as a learner that its copy comes from; 0 if it was in sync from the
-    /// start. Its acks for an earlier attempt don't count: it has dropped those records (seed 1245).
+    /// The attach attempt that built the follower's replica; 0 if the follower was in sync from the start. Acks for an
+    /// earlier attempt are ignored, because the follower may have dropped those records.
     pub attempt: u64,
-    /// It has everything up to here.
+    /// The follower has acknowledged every record up to this sequence.
     pub acked: Sequence,
-    /// It was sent everything up to here.
+    /// Every record up to this sequence has been sent to the follower.
     pub sent: Sequence,
-    /// When it last made progress or was sent to again.
+    /// When the follower last made progress, or when records were last resent to it.
     pub progress_us: u64,
-    /// Since when it lags without progress; reported beyond the bound.
+    /// Since when the follower has lagged without progress. It is reported to the controller if this lasts too long.
     pub lagging_since_us: Option<u64>,
-    /// It refused records because it lacked this table. They are sent again once it has it, but only once per table.
+    /// The table version that the follower lacked when it refused records. The records are resent when the follower has
+    /// that table, but only once per table.
     pub(super) lacks_table: Option<TableVersion>,
     /// The last table for which records were sent again.
     pub(super) sent_again_for: TableVersion,
     /// The last commit that was sent to it.
     pub commit_told: Sequence,
-    /// The last round of fences in which it confirmed the epoch.
+    /// The last round of fenced reads in which the follower confirmed the epoch.
     pub(super) confirmed: u64,
 }
 
-/// How far another replica has come. A learner passes through all stages; its snapshot can begin again at any time
-/// before it is complete.
+/// A follower's progress towards being in sync. A learner passes through all stages in order, but its snapshot can
+/// restart at any time before it is complete.
 #[derive(Debug)]
 pub enum Stage {
     /// A learner that was asked to attach, and acknowledges nothing yet.
     Attaching(Box<Sending>),
     /// A learner that acknowledges records, while it receives a snapshot of the entries before them.
     Copying(Box<Sending>),
-    /// A learner with a complete copy. The controller is told so until the partition table lists it as in sync.
+    /// A learner with a complete replica. The primary repeats its report to the controller until the partition table
+    /// lists the learner as in sync.
     Complete(Box<Sending>),
-    /// In sync, by the partition table.
+    /// Listed as in sync in the partition table.
     InSync,
 }
 
 impl Stage {
-    /// A learner enters the next stage.
+    /// Moves a learner to the next stage, up to `Complete`.
     pub(in crate::engine::partition) fn advance(&mut self) {
         *self = match std::mem::replace(self, Stage::InSync) {
             Stage::Attaching(sending) => Stage::Copying(sending),
@@ -60,12 +62,12 @@ impl Stage {
 }
 
 impl Follower {
-    /// Since when it has lagged, as far as this node has run without a pause.
+    /// Since when the follower has lagged, ignoring any time before this node's last pause.
     pub(super) fn lagging_since(&mut self, now_us: u64, runs_since_us: u64) -> u64 {
         (*self.lagging_since_us.get_or_insert(now_us)).max(runs_since_us)
     }
 
-    /// An in-sync replica with everything up to `acked`, which is sent what comes after `sent`.
+    /// Creates an in-sync follower that has every record up to `acked`, and will be sent the records after `sent`.
     pub(super) fn in_sync(node: NodeId, acked: Sequence, sent: Sequence, now_us: u64) -> Follower {
         Follower {
             node,
@@ -106,13 +108,13 @@ impl Follower {
         self.is_attached() && self.attempt == attempt
     }
 
-    /// Whether it stays in the ack set until the table says otherwise: it is in sync or was
-    /// reported as complete. The controller may list a reported learner as in sync at any moment.
+    /// Whether the follower must stay in the ack set until the table removes it. This holds if it is in sync, or was
+    /// reported as complete, because the controller may list a reported learner as in sync at any moment.
     pub fn is_bound(&self) -> bool {
         matches!(self.stage, Stage::Complete(_) | Stage::InSync)
     }
 
-    /// The snapshot for it, if it is a learner.
+    /// The state of the follower's snapshot, if the follower is a learner.
     pub fn sending(&self) -> Option<&Sending> {
         match &self.stage {
             Stage::Attaching(sending) | Stage::Copying(sending) | Stage::Complete(sending) => Some(sending),
@@ -120,19 +122,21 @@ impl Follower {
         }
     }
 
-    /// The snapshot that it receives now.
+    /// The state of the follower's snapshot, if the follower is in the `Copying` stage.
     pub(in crate::engine::partition) fn copying(&mut self) -> Option<&mut Sending> {
         if let Stage::Copying(sending) = &mut self.stage { Some(sending) } else { None }
     }
 
-    /// Whether records sent to it may be lost: it has made no progress for a while, though it answered later
-    /// batches. A slow link keeps the order, so nothing that is still in flight is sent again.
+    /// Whether records sent to the follower may have been lost: it has made no progress for `resend_us`, although it
+    /// has answered later batches. A slow link preserves order, so records that are merely still in flight are not
+    /// resent.
     pub(super) fn may_have_lost(&self, lane: &LaneState) -> bool {
         lane.facts.now.mono_us >= self.progress_us + lane.facts.config.resend_us
             && lane.peers.answered_us(self.node) >= self.progress_us
     }
 
-    /// Whether it has received the table that it lacked when it refused records. If not, sends it a heartbeat.
+    /// Whether the follower now has the table that it lacked when it refused records. If it still lacks the table,
+    /// sends it a heartbeat.
     pub(super) fn has_learned(&mut self, lane: &mut LaneState) -> bool {
         let Some(version) = self.lacks_table else { return false };
         let learned = lane.peers.has_table(self.node, version);

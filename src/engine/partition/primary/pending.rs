@@ -4,11 +4,11 @@ use crate::engine::hashed_map::HashedMap;
 use crate::engine::ids::Sequence;
 use arrayvec::ArrayVec;
 
-/// Keys that are kept in place: most partitions have no more at a time.
+/// The number of keys stored inline. Most partitions have no more pending keys than this at a time.
 const FEW: usize = 2;
 
-/// Keys with uncommitted writes, by hash (a collision only makes a reader wait), each with its last record.
-/// Some that have been committed meanwhile may still be among them.
+/// Maps the hash of each key with uncommitted writes to the sequence of its last record. A hash collision only makes a
+/// reader wait. Keys may remain here after their writes have been committed.
 #[derive(Default)]
 pub(super) struct Pending {
     few: ArrayVec<(u64, Sequence), FEW>,
@@ -22,19 +22,20 @@ impl Pending {
         self.few.is_empty()
     }
 
-    /// The last record of a pending key.
+    /// The sequence of the last record of a pending key.
     pub(super) fn get(&self, hash: u64) -> Option<Sequence> {
         let among_few = self.few.iter().find(|(key, _)| *key == hash).map(|(_, sequence)| *sequence);
         among_few.or_else(|| self.more.get(&hash).copied())
     }
 
-    /// Marks the key as pending for this record, the latest so far. Committed keys make room.
+    /// Marks the key as pending until `sequence`, the latest record so far. Committed keys are removed when room is
+    /// needed.
     #[inline]
     pub(super) fn insert(&mut self, hash: u64, sequence: Sequence, commit: Sequence) {
         if let Some((_, last)) = self.few.iter_mut().find(|(key, _)| *key == hash) {
             *last = sequence;
         } else if let Some(committed) = self.few.iter_mut().find(|(_, last)| *last <= commit) {
-            // If the key is among `more` as well, that is for an earlier record.
+            // If the key is also in `more`, that entry is for an earlier record.
             *committed = (hash, sequence);
         } else if self.few.try_push((hash, sequence)).is_err() {
             if self.more.len() == self.more.capacity() {
@@ -44,7 +45,8 @@ impl Pending {
         }
     }
 
-    /// Removes committed keys. Under a steady load there may never be a moment at which all are committed.
+    /// Removes committed keys. This is needed because under steady load there may never be a moment when all keys are
+    /// committed.
     #[cold]
     fn forget_committed(&mut self, commit: Sequence) {
         self.more.retain(|_, last| *last > commit);
@@ -52,13 +54,13 @@ impl Pending {
         self.more.reserve(self.more.len().max(16));
     }
 
-    /// Everything is committed.
+    /// Removes all keys. Called when every write is committed.
     #[inline]
     pub(super) fn clear(&mut self) {
         self.few.clear();
         if !self.more.is_empty() {
             self.more.clear();
-            // Clearing takes time for each slot.
+            // Shrink the map, because the cost of clearing it is proportional to its capacity.
             self.more.shrink_to(1_024);
         }
     }

@@ -1,5 +1,5 @@
-//! A node's term as primary: how it begins, continues under a later epoch, follows the partition
-//! table's ack set, and ends.
+//! The lifecycle of a primary: promotion, continuing in a later epoch, updating the ack set from the partition table,
+//! and stepping down.
 
 use super::replies::{ReleaseCondition, next_waiter, refuse_waiter};
 use super::sharing::Shared;
@@ -11,7 +11,7 @@ use crate::engine::partition::{Partition, Role};
 use crate::engine::table::Assignment;
 
 impl Partition {
-    /// Makes this node the primary, with the data of its copy.
+    /// Makes this node the primary, with the data of its replica.
     pub(in crate::engine::partition) fn promote(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         let Some(copy) = &mut self.copy else { return };
         copy.lead_from_here();
@@ -21,7 +21,7 @@ impl Partition {
         {
             copy.part_from(before, copy.last);
         }
-        // Records that aren't known to be committed are pending until the whole in-sync set has them (equalise).
+        // Records that are not known to be committed stay pending until the whole in-sync set has them.
         for group in copy.tail.groups() {
             let mut rest = &group.records[..];
             while !rest.is_empty() {
@@ -32,8 +32,8 @@ impl Partition {
                 primary.pending.insert(hash, copy.last, copy.commit);
             }
         }
-        // A copy built from a snapshot has only the records that came after it: earlier writes of
-        // any key may be pending.
+        // A replica built from a snapshot has only the records after the snapshot, so an earlier write to any key may
+        // still be pending.
         let covered = copy.tail.groups().next().map_or(copy.last, |group| Sequence(group.first.0 - 1));
         if covered > copy.commit {
             primary.pending.insert(WHOLE_PARTITION, copy.last, copy.commit);
@@ -78,7 +78,7 @@ impl Partition {
         } else {
             primary.log.clear();
         }
-        // An earlier primary that has to acknowledge in this epoch reads no more once it has.
+        // An earlier primary that is in sync stops serving reads by the time it acknowledges a write in this epoch.
         earlier_leases.retain(|old_lease| old_lease.may_read(cx.lane));
         for old_lease in &mut earlier_leases {
             old_lease.in_sync = assignment.isr.contains(&old_lease.node);
@@ -99,8 +99,8 @@ impl Partition {
         lane.outbox.wake(self.id);
     }
 
-    /// Ends this node's term as primary: uncommitted writes are in doubt, waiting reads run again
-    /// at the next primary.
+    /// Ends this node's term as primary. The outcome of uncommitted writes is unknown, and waiting reads are retried at
+    /// the next primary.
     pub(in crate::engine) fn step_down(&mut self, lane: &mut LaneState) {
         let role = std::mem::replace(&mut self.role, Role::Unassigned);
         let Role::Primary(mut primary) = role else {
@@ -132,7 +132,7 @@ impl Partition {
         for follower in &primary.followers {
             lane.abandon_sending(follower);
         }
-        // Effects that were executed and never sent exist only here: if there are any, this copy has diverged.
+        // Effects that were executed but never sent exist only here, so this replica has diverged.
         if primary.log.count() > 0 && primary.has_subscribers() {
             tracing::debug!(partition = %self.id, "no longer primary; some effects were never sent");
         }
@@ -149,7 +149,7 @@ impl Primary {
                 copy.part_from(follower.node, follower.acked);
             }
         }
-        // A learner that was removed and attached again meanwhile has no records of the earlier attempt.
+        // A learner that was removed and added again meanwhile has lost the records of its earlier attachment.
         let stays = |follower: &Follower| {
             assignment.isr.contains(&follower.node)
                 || (!follower.is_in_sync() && assignment.attachment(follower.node) == Some(follower.since))
@@ -164,7 +164,7 @@ impl Primary {
         copy.parted.retain(|node, _| !assignment.isr.contains(node));
     }
 
-    /// The table lists `node` as in sync.
+    /// Adds or updates the follower for `node`, which the table lists as in sync.
     fn follow_in_sync(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(index) = self.place_of(node) else {
             let (commit, last, now_us) = (cx.copy.commit, cx.copy.last, cx.lane.facts.now.mono_us);
@@ -174,7 +174,7 @@ impl Primary {
         let follower = &mut self.followers[index];
         cx.lane.abandon_sending(follower);
         if !follower.is_attached() {
-            // This primary never reported it as complete: its last record is unknown.
+            // This primary never reported the node as complete, so the node's last record is unknown.
             follower.attempt = cx.lane.next_attempt();
             follower.acked = Sequence(0);
             follower.sent = Sequence(0);
@@ -182,7 +182,7 @@ impl Primary {
         follower.stage = Stage::InSync;
     }
 
-    /// The table lists `node` as a learner.
+    /// Starts attaching `node`, which the table lists as a learner, unless it is already a follower.
     fn follow_learner(
         &mut self,
         cx: &mut Context<'_>,
@@ -196,7 +196,7 @@ impl Primary {
         }
         let shared = Shared::uncommitted(cx.copy);
         if is_sealed && shared.is_some() {
-            // This primary may log nothing more; that of the next epoch adds the learner.
+            // A sealed primary cannot log the shared elements. The primary of the next epoch adds the learner.
             return;
         }
         let since = assignment.attachment(node).unwrap_or_default();

@@ -12,12 +12,12 @@ use crate::engine::peers::Mark;
 const GROUP_RECORDS_MAX: usize = 256;
 
 impl Primary {
-    /// The last record that was sent, or that was there when this node became primary.
+    /// The sequence of the last record that was sent, or that the replica already had when this node became primary.
     pub(in crate::engine::partition) fn sent_last(&self, copy: &Copy) -> Sequence {
         Sequence(copy.last.0 - self.log.count() as u64)
     }
 
-    /// Moves the log into the tail, and sends it to the followers that were sent everything before it.
+    /// Moves the log into the tail, and sends it to each follower that has been sent all earlier records.
     pub(super) fn send_log(&mut self, cx: &mut Context<'_>) {
         let Context { lane, copy, id, epoch } = cx;
         let config = &lane.facts.config;
@@ -70,7 +70,7 @@ impl Primary {
         }
     }
 
-    /// Asks a follower for its last record, and sends it the commit.
+    /// Sends a follower an empty `Records` message, which checks its last sequence and tells it the commit.
     pub(in crate::engine::partition) fn probe(&mut self, cx: &mut Context<'_>, index: usize) {
         let &mut Context { ref mut lane, ref copy, id: partition, epoch } = cx;
         let (follower, fence) = (&self.followers[index], self.fence_round);
@@ -99,7 +99,8 @@ impl Partition {
         if primary.unsent() > 0 {
             return;
         }
-        // Sent behind the records, so that followers compare it at the same sequence, in a busy partition, too.
+        // Send the digest after the records, so that followers compare it at the same sequence even in a busy
+        // partition.
         let digest = copy.shard.digest();
         for follower in primary.followers.iter().filter(|it| it.is_in_sync() && it.sent == copy.last) {
             let message =

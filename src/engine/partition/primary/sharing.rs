@@ -1,10 +1,12 @@
-//! Records that share a collection: when one is renamed, copied or stored under another key, the record names the key that has it already,
-//! instead of repeating what may be millions of elements.
+//! Records that share a collection. When a collection is renamed, copied or stored under another key, the record refers
+//! to the source key instead of repeating what may be millions of elements.
 //!
-//! Only a complete copy can apply such a record, as that of a learner may lack the other key. So it is logged only while
-//! all other replicas have complete copies. A learner that is added before the record is committed receives it, too.
-//! Therefore the elements are logged after all, as a part of the same operation: replicas apply the whole of it or
-//! nothing, and nothing of it is committed before the learner has it.
+//! Only a complete replica can apply such a record, because a learner may lack the source key. The record is therefore
+//! logged only while all followers have complete replicas.
+//!
+//! However, a learner that is added before the record is committed receives the record too. In that case the primary
+//! also logs the elements, as part of the same operation. Replicas apply the whole operation or none of it, and no part
+//! of it is committed before the learner has it.
 
 use super::{Context, Follower, Primary};
 use crate::engine::ids::{MapId, Sequence};
@@ -17,9 +19,9 @@ use std::collections::BTreeSet;
 
 /// The collections that uncommitted records share.
 pub(super) struct Shared {
-    /// None of these records comes before this one.
+    /// The start of the first group that contains such a record.
     from: Sequence,
-    /// The keys that were given the collections of other keys.
+    /// The destination keys of those records.
     keys: BTreeSet<(MapId, Box<[u8]>)>,
 }
 
@@ -41,14 +43,15 @@ impl Shared {
 }
 
 impl Primary {
-    /// Whether records may share collections: all their receivers have complete copies.
+    /// Whether records may share collections, which requires all followers to have complete replicas.
     #[inline]
     pub(super) fn may_share(&self, lane: &LaneState) -> bool {
         self.followers.iter().all(Follower::is_bound)
             || lane.facts.config.mutation.is(Mutant::ShareWithLearners)
     }
 
-    /// Logs the elements of these collections, for learners. The log must have been sent.
+    /// Logs the elements of the shared collections, so that learners receive them. All earlier records must have been
+    /// sent.
     pub(super) fn spell_out(&mut self, cx: &mut Context<'_>, shared: &Shared) {
         debug_assert!(self.log.is_empty(), "the elements follow the records that share them");
         for (map, key) in &shared.keys {
@@ -56,7 +59,7 @@ impl Primary {
             let mut push = |effect: &Effect<'_>| self.log.push_hashed(effect, Some(key.hash));
             match cx.copy.shard.get(&cx.lane.memory.arena, key) {
                 Some(entry) => entry.each_effect(push),
-                // It has been deleted since. Something has to follow the records that continue here.
+                // The key has been deleted since. The operation still needs a final record, so log the delete.
                 None => push(&Effect::Delete { map: *map, key: key.key, version: cx.copy.hlc.last() }),
             }
         }

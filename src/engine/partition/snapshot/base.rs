@@ -1,8 +1,9 @@
-//! Snapshots for a learner that has an old copy of the partition, as after a restart with its data folder.
+//! Incremental snapshots for a learner that has an old replica (the *base*), for example after a restart with its data
+//! directory.
 //!
-//! Instead of the entries, the primary sends their *outline*: the hash of each key with the version of its entry. The
-//! learner moves the entries that it has from its old copy to the new one, and asks for the others. At the end count and
-//! digest are compared as always: if they differ, the old copy is not used again.
+//! Instead of the entries, the primary sends their *outline*: the key hash and version of each entry. The learner moves
+//! matching entries from its old replica to the staging replica, and asks for the others. At the end, the entry count
+//! and digest are compared as for any snapshot. If they differ, the old replica is not used again.
 
 use super::source::Reader;
 use super::staging::Staging;
@@ -13,21 +14,21 @@ use crate::engine::partition::{Copy, Partition};
 use crate::engine::store::{Arena, KeyRef, ScanLimit, Shard};
 use std::collections::VecDeque;
 
-/// Bytes of an entry in an outline: two numbers.
+/// The size of one entry in an outline: a key hash and a version, 8 bytes each.
 const OUTLINED_BYTES: usize = 16;
-/// The most entries of one outline.
+/// The maximum number of entries in one outline.
 const ENTRIES_MAX: usize = 1_024;
-/// The most keys that a learner may lack and that were not sent yet.
+/// The maximum number of keys that a learner has requested and that are not sent yet.
 const LACKED_MAX: usize = 1 << 20;
 
-/// The primary's side: how far the copy was outlined, and what the learner lacks.
+/// The primary's state: how much of its replica it has outlined, and which keys the learner has requested.
 #[derive(Debug, Default)]
 pub struct Outlining {
     cursor: u64,
     lacked: VecDeque<u64>,
 }
 
-/// The number at the start of these bytes.
+/// Decodes the little-endian `u64` at the start of `bytes`.
 fn number(bytes: &[u8]) -> u64 {
     bytes.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
 }
@@ -38,12 +39,13 @@ impl Outlining {
         self.cursor == Shard::CURSOR_END && self.lacked.is_empty()
     }
 
-    /// The hashes of the next keys that the learner lacks.
+    /// Takes the hash of the next key that the learner lacks.
     pub fn next_lacked(&mut self) -> Option<u64> {
         self.lacked.pop_front()
     }
 
-    /// Outlines entries of about `bytes_max` bytes. Returns the outline and how many bytes they have.
+    /// Outlines about `bytes_max` bytes of entries. Returns the outline, and the size of the keys and values that it
+    /// covers.
     pub fn next(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize) -> (Vec<u8>, usize) {
         let (mut outline, mut bytes) = (Vec::new(), 0);
         if self.cursor != Shard::CURSOR_END {
@@ -57,7 +59,7 @@ impl Outlining {
         (outline, bytes)
     }
 
-    /// The learner lacks these keys.
+    /// Queues the key hashes that the learner lacks, up to `LACKED_MAX`.
     pub fn lacks(&mut self, hashes: &[u8]) {
         let room = LACKED_MAX.saturating_sub(self.lacked.len());
         self.lacked.extend(hashes.chunks_exact(8).map(number).take(room));
@@ -65,16 +67,17 @@ impl Outlining {
 }
 
 impl Copy {
-    /// Whether a learner may take the entries of this old copy.
+    /// Whether a learner may reuse the entries of this old replica.
     fn is_base(&self) -> bool {
         self.is_back && self.is_saved && !self.is_spoilt
     }
 }
 
 impl Partition {
-    /// The unfinished copy is about to be dropped: the old one gets its entries back. If some have changed or are gone, the
-    /// partition can't be recovered from it any more before the next start: the journal still has all of it. Learners can
-    /// still take the others.
+    /// Returns reused entries to the old replica before the staging replica is dropped.
+    ///
+    /// If some entries cannot be returned, the partition cannot be recovered from the old replica until the next
+    /// restart, which restores the whole replica from the journal. A learner can still reuse the remaining entries.
     pub(in crate::engine::partition) fn save_base(&mut self, lane: &mut LaneState) {
         let Some(base) = self.copy.as_mut().filter(|base| base.is_used_up) else { return };
         let Some(staging) = self.staging.as_mut().filter(|_| !base.is_spoilt) else { return };
@@ -87,9 +90,10 @@ impl Partition {
         base.is_used_up = base.has_lost;
     }
 
-    /// Completes the old copy, from which the partition may have to be recovered: with the entries that the unfinished copy
-    /// has from it, and the changes that this learner has received since. Takes some entries at a time; returns whether that
-    /// is done.
+    /// Makes the old replica complete again, because the partition may have to be recovered from it. Returns the reused
+    /// entries to it, and then applies the changes that this learner has received since.
+    ///
+    /// Each call moves a limited number of entries. Returns false if another call is needed.
     pub(in crate::engine::partition) fn restore_base(&mut self, lane: &mut LaneState) -> bool {
         let can_be_whole = |base: &&mut Copy| base.is_used_up && !base.is_spoilt && !base.has_lost;
         let Some(base) = self.copy.as_mut().filter(can_be_whole) else { return true };
@@ -101,7 +105,7 @@ impl Partition {
         if !staging.adopted.is_empty() {
             return false;
         }
-        // The journal has the old copy, and needs these as well.
+        // The journal contains the old replica, so these changes must be written to the journal too.
         let part_bytes = lane.facts.config.chunk_bytes;
         for part in staging.overlay_changes(&lane.memory.arena, part_bytes) {
             base.overlay(lane, self.id, &part);
@@ -118,8 +122,8 @@ impl Partition {
         true
     }
 
-    /// Asks the primary for outlines, which it never defers. A learner does so if it has entries already, from an old copy or
-    /// an earlier attempt, and if it cannot wait for its snapshot.
+    /// Asks the primary for outlines, which the primary never defers. A learner asks if it already has entries, from an
+    /// old replica or an earlier attempt, or if it cannot wait for its snapshot.
     pub(in crate::engine::partition) fn offer_base(
         &self,
         lane: &mut LaneState,
@@ -134,7 +138,7 @@ impl Partition {
         }
     }
 
-    /// The learner asks for outlines, and for its snapshot at once.
+    /// Handles a learner's request for outlines and for an immediate snapshot.
     pub fn has_base(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64) {
         match self.sending_to(lane, from, attempt) {
             Some((primary, _, index)) => primary.followers[index].hurry(),
@@ -142,7 +146,7 @@ impl Partition {
         }
     }
 
-    /// A part of the primary's outline.
+    /// Applies a part of the primary's outline, or buffers it until the records that it depends on have arrived.
     pub fn outline(
         &mut self,
         lane: &mut LaneState,
@@ -169,7 +173,7 @@ impl Partition {
         }
     }
 
-    /// A learner has answered an outline.
+    /// Handles a learner's answer to an outline, which lists the keys that the learner lacks.
     pub fn lacks(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64, number: u32, hashes: &[u8]) {
         if let Some((primary, _, index)) = self.sending_to(lane, from, attempt) {
             primary.followers[index].lacks(hashes);
@@ -179,7 +183,7 @@ impl Partition {
 }
 
 impl Staging {
-    /// Returns an entry to the old copy that it was taken from. False if it has changed since, or is gone.
+    /// Moves a reused entry back to the old replica. Returns false if the entry has since been changed or deleted.
     fn return_entry(&mut self, lane: &mut LaneState, base: &mut Copy, hash: u64) -> bool {
         let arena = &mut lane.memory.arena;
         let changed_from = self.first_version.unwrap_or(Version::MAX);
@@ -189,12 +193,12 @@ impl Staging {
         true
     }
 
-    /// Whether all of this entry is here already: records or an earlier attempt have brought it.
+    /// Whether the staging replica already has the whole entry, from records or from an earlier attempt.
     pub(super) fn has_received(&self, arena: &Arena, hash: u64, version: Version) -> bool {
         let mut is_whole = false;
         let is_adopted = || self.adopted_earlier().binary_search(&hash).is_ok();
         self.copy.shard.with_hash(arena, hash, |entry| {
-            // Of a collection, records bring only the elements that have changed.
+            // For a collection, records contain only the changed elements.
             is_whole |= entry.version >= version && (!entry.value.kind().is_collection() || is_adopted());
         });
         is_whole
@@ -220,7 +224,7 @@ impl Staging {
                 (Some(base), Some((map, key))) if !self.is_changed(arena, map, &key, version) => {
                     self.copy.shard.adopt(arena, &mut base.shard, &KeyRef::new(map, &key));
                     self.copy.hlc.observe(version);
-                    // The journal has the whole old copy until the new one is complete.
+                    // The journal keeps the whole old replica until the new one is complete.
                     base.is_used_up = true;
                     self.adopted.push(hash);
                 }

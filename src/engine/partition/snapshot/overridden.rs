@@ -1,5 +1,5 @@
-//! The elements of one collection that a learner's records have decided. Older states of them must not return: not from a
-//! chunk that arrives later, and not from the eligible replica that an overlay completes.
+//! Tracks the elements of one collection that a learner's records have removed or overridden. An older state of these
+//! elements must not reappear, either from a late chunk or from the eligible replica to which an overlay is applied.
 
 use crate::engine::ids::{MapId, Version};
 use crate::engine::record::Effect;
@@ -13,9 +13,10 @@ use std::ops::Range;
 /// The names and the ranges that records have removed from a collection.
 pub(super) struct Overridden {
     pub kind: EntryKind,
-    /// Of a sorted set also the members that were set: a cut may have removed them since, by a score that older states lack.
+    /// The names of removed elements. For a sorted set, this includes members that were set, because a later cut may
+    /// have removed them by a score that older states do not have.
     names: HashSet<Box<[u8]>>,
-    /// The ranges of cuts, the end of each by its start. They don't overlap.
+    /// The ranges removed by cuts, as a map from start to end. The ranges do not overlap.
     cuts: BTreeMap<Box<[u8]>, Box<[u8]>>,
 }
 
@@ -56,13 +57,14 @@ impl Overridden {
         self.cuts.insert(from, until);
     }
 
-    /// The last range that doesn't start after a place.
+    /// The last range that starts at or before `place`.
     fn last_cut_from(&self, place: &[u8]) -> Option<(&[u8], &[u8])> {
         let last = self.cuts.range::<[u8], _>((Unbounded, Included(place))).next_back();
         last.map(|(start, end)| (&start[..], &end[..]))
     }
 
-    /// Whether an element of a chunk is out of date, unless the learner has it from a record.
+    /// Whether records have overridden this element of a chunk. The caller also checks the elements that the learner
+    /// holds.
     pub(super) fn has(&self, element: &Element<'_>) -> bool {
         let is_cut = |place: &[u8]| self.last_cut_from(place).is_some_and(|(_, end)| place < end);
         self.names.contains(element.name)
@@ -70,8 +72,9 @@ impl Overridden {
                 && self.kind.order().cut_place(element).is_some_and(|place| is_cut(&place)))
     }
 
-    /// Visits the effects that remove these elements from another copy, in parts of about `part_bytes`. Those that the learner
-    /// has, in `held`, must follow. Effects that are visited together must be applied together.
+    /// Visits the effects that remove these elements from another replica, in parts of about `part_bytes`. The caller
+    /// must send the elements that the learner has (`held`) afterwards. Effects that are visited together must be
+    /// applied together.
     pub(super) fn each_effect(
         &self,
         (map, key): (MapId, &[u8]),
@@ -82,15 +85,15 @@ impl Overridden {
     ) {
         let (kind, mut changes) = (self.kind, Vec::new());
         let is_gone = |name: &&[u8]| held.is_none_or(|held| held.get(name).is_none());
-        // The order must not depend on the hashes of this process: equal seeds give equal runs.
+        // Sort, because hash order differs between processes, and simulations with the same seed must be identical.
         let mut names: Vec<_> = self.names.iter().map(Box::as_ref).filter(is_gone).collect();
         names.sort_unstable();
         names.iter().for_each(|name| packed::push(&Change::Remove(name), &mut changes));
         for changes in packed::parts(&changes, part_bytes.max(1)) {
             visit(&[Effect::Change { map, key, changes, kind, expire_at_ms, version }]);
         }
-        // Elements may have been added in a range since, as on a stack. The other copy may have them, and must not lose them if
-        // the overlay is broken off.
+        // Elements may have been added to a range after it was cut, as on a stack. Send them together with the cut,
+        // because the other replica may have them and must not lose them if the overlay is interrupted.
         let (held, place_of) =
             (held.unwrap_or(Collection::EMPTY), |it: &Element<'_>| kind.order().cut_place(it));
         for (from, until) in &self.cuts {
@@ -153,7 +156,8 @@ mod tests {
         }
     }
 
-    /// A random change or cut of the collection at a key, which is filled if there is none.
+    /// A random change or cut of the collection at a fixed key. If the key is missing, the record creates the
+    /// collection.
     fn random_record(shard: &Shard, arena: &Arena, version: Version, random: &mut Random) -> Vec<u8> {
         const NAMES: u64 = 300;
         let (map, key, expire_at_ms, mut record) = (MapId(0), &b"k"[..], 0, Vec::new());
@@ -183,7 +187,8 @@ mod tests {
         record
     }
 
-    /// Chunks arrive late. The primary may die at any time: then the learner completes a copy from when it attached.
+    /// Chunks arrive late, and the primary may die at any time. The learner's overlay must then bring up to date a
+    /// replica that stopped when the learner attached.
     #[test]
     fn a_learner_and_its_overlay_end_with_the_elements_of_the_primary() {
         let now = Now { mono_us: 0, wall_ms: 0 };
@@ -224,7 +229,7 @@ mod tests {
         }
     }
 
-    /// Regression: one part of an overlay cut the items that were pushed after a pop, and only a later part brought them back.
+    /// Regression: one part of an overlay cut items that were pushed after a pop, and only a later part restored them.
     #[test]
     fn no_part_of_an_overlay_removes_items_that_the_learner_has() {
         let (now, mut lane) =

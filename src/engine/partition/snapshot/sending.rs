@@ -1,4 +1,5 @@
-//! Sending a snapshot to a learner, with a limit of unacknowledged bytes per node.
+//! The primary's side of a snapshot: attaches a learner, sends it chunks, and reports its completion to the controller.
+//! The unacknowledged bytes per node are limited.
 
 use super::source::{Chunk, Source};
 use crate::engine::controller::Report;
@@ -19,14 +20,14 @@ const COMPLETE_REPEAT_US: u64 = 300_000;
 #[derive(Debug, Default)]
 pub struct Sending {
     attached_us: u64,
-    /// Until when nothing commits, unless the learner attaches before.
+    /// Commits are held until this time, or until the learner attaches.
     holds_commits_until_us: u64,
     source: Source,
     next_chunk: u32,
     unacked: BTreeMap<u32, usize>,
     last_progress_us: u64,
     end_sent_us: Option<u64>,
-    /// Whether the end was ever sent: an earlier verdict is invalid.
+    /// True once `SnapshotEnd` has been sent in this attempt. A verdict that arrives before that is invalid.
     end_told: bool,
     /// Whether the learner may have acknowledged records in an earlier attempt.
     is_repeated: bool,
@@ -34,9 +35,9 @@ pub struct Sending {
     is_urgent: bool,
     /// Whether the snapshot waits for the return of an eligible replica.
     pub is_deferred: bool,
-    /// Bytes sent, for progress.
+    /// Bytes sent, for progress reports.
     pub bytes_sent: u64,
-    /// When it began.
+    /// When this attempt began.
     pub started_us: u64,
 }
 
@@ -51,7 +52,7 @@ impl Sending {
         self.source.left_bytes(copy)
     }
 
-    /// Entries sent, for progress.
+    /// Entries sent, for progress reports.
     pub fn entries_sent(&self) -> u64 {
         self.source.entries()
     }
@@ -80,9 +81,9 @@ impl Primary {
         follower.attempt = lane.next_attempt();
         follower.acked = Sequence(0);
         follower.lagging_since_us = None;
-        // The learner receives uncommitted records as it does all later ones: so it has a record of
-        // every write that is acknowledged from now on. Its records never start before the commit: a
-        // learner's last record bounds what was acknowledged.
+        // Send the learner the uncommitted records too, so that it has a record of every write that is acknowledged
+        // from now on. Its records never start before the commit, because a learner's last record is used as an upper
+        // bound on the acknowledged writes.
         let kept_from = copy.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
         follower.sent = kept_from.filter(|&after| after >= copy.commit).unwrap_or(executed);
         let now_us = lane.facts.now.mono_us;
@@ -107,13 +108,13 @@ impl Primary {
         let Stage::Attaching(sending) = stage else { return };
         sending.attached_us = cx.lane.facts.now.mono_us;
         if !cx.lane.peers.has_table(node, since) {
-            // The answer to it comes first, and names the learner's table.
+            // The heartbeat's ack arrives before `Attached`, and reports the learner's table version.
             cx.lane.outbox.send_heartbeat_now(node);
         }
         cx.lane.outbox.send(node, &Message::Attach { partition: cx.id, epoch: cx.epoch, attempt, after });
     }
 
-    /// Timers of one learner's snapshot.
+    /// Runs the timers of one learner's snapshot.
     pub(in crate::engine::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
         let now_us = cx.lane.facts.now.mono_us;
         let Follower { node, since, ref mut stage, .. } = self.followers[index];
@@ -146,10 +147,11 @@ impl Primary {
         }
     }
 
-    /// Sends a chunk if it is this snapshot's turn, or asks for a turn. After the last chunk, sends the end.
+    /// Sends a chunk if this snapshot has a turn to send, and otherwise queues for a turn. After the last chunk, sends
+    /// `SnapshotEnd`.
     pub(in crate::engine::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
         let (unsent, has_old_leases) = (self.unsent(), self.has_old_leases(cx.lane));
-        // A learner that has missed tables relies on this: no copy was completed since it was last attached.
+        // No replica may complete while a learner is reattaching. A learner that has missed tables relies on this.
         let awaits_learner = self.followers.iter().any(Follower::is_reattaching);
         let absent_since_us = self.absent_since_us;
         let Follower { node, attempt, sent, .. } = self.followers[index];
@@ -182,7 +184,7 @@ impl Primary {
             let chunk = Message::SnapshotChunk { partition, attempt, number, as_of, crc, entries, dedup };
             lane.outbox.send_bulk(node, sent, &chunk);
         }
-        // The end is compared at one sequence: all executed effects must have been sent before it.
+        // The digests are compared at one sequence, so all executed effects must be sent before `SnapshotEnd`.
         if sending.source.is_at_end()
             && sending.unacked.is_empty()
             && sending.end_sent_us.is_none()
@@ -219,7 +221,7 @@ impl Follower {
         matches!(&self.stage, Stage::Attaching(sending) if sending.is_repeated)
     }
 
-    /// The learner asks for its snapshot at once. A learner that asks while attaching is sent outlines.
+    /// Handles the learner's request for an immediate snapshot. A learner that asks while attaching is sent outlines.
     pub(super) fn hurry(&mut self) {
         match &mut self.stage {
             Stage::Attaching(sending) => {
@@ -231,7 +233,7 @@ impl Follower {
         }
     }
 
-    /// The learner lacks the entries of these keys.
+    /// Queues the entries that the learner lacks, given their key hashes.
     pub(super) fn lacks(&mut self, hashes: &[u8]) {
         if let Some(sending) = self.copying() {
             sending.source.lacks(hashes);
@@ -240,7 +242,7 @@ impl Follower {
 }
 
 impl Context<'_> {
-    /// Reports a learner's copy as complete.
+    /// Reports to the controller that a learner's replica is complete.
     fn report_complete(&mut self, learner: NodeId, since: TableVersion) {
         let (partition, epoch) = (self.id, self.epoch);
         self.lane.outbox.report(Report::Completed { partition, epoch, learner, since });
@@ -248,7 +250,7 @@ impl Context<'_> {
 }
 
 impl Partition {
-    /// The snapshot being sent to `node` in this attempt: returns the primary, with the index of the follower.
+    /// Returns the primary, its context and the follower's index, if `node` is a learner in this attempt.
     pub(super) fn sending_to<'a>(
         &'a mut self,
         lane: &'a mut LaneState,
@@ -262,15 +264,15 @@ impl Partition {
         matches.then_some((primary, cx, index))
     }
 
-    /// The learner is ready for records.
+    /// Handles a learner's confirmation that it is ready for records, and adds the learner to the ack set.
     pub fn attached(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64) {
         let Some((primary, mut cx, index)) = self.sending_to(lane, from, attempt) else {
             lane.stats.refused.unasked += 1;
             return;
         };
         let follower = &mut primary.followers[index];
-        // Under an older table it may be a learner of an earlier attachment. The tables in between would end that, and
-        // drop its acknowledged records.
+        // A learner with an older table may still be in an earlier attachment. When it installed the tables in between,
+        // it would end that attachment and drop records that it had acknowledged.
         if follower.is_attached() || !cx.lane.peers.has_table(from, follower.since) {
             return;
         }
@@ -281,14 +283,16 @@ impl Partition {
         follower.acked = follower.sent;
         follower.progress_us = now_us;
         follower.lagging_since_us = None;
-        // Records between the attach and now can be sent if none of them is committed: an attached learner has all
-        // that are. Otherwise a new attempt begins here, and its snapshot covers them.
+        // An attached learner must have every committed record. So the records since `Attach` are sent only if none of
+        // them is committed yet. Otherwise a new attempt begins, and its snapshot covers them.
         let sent = follower.sent;
         let is_behind = sent < primary.sent_last(cx.copy);
         if sent < cx.copy.commit || (is_behind && cx.copy.tail.from(sent.next()).is_none()) {
-            // The learner has answered in this epoch, and its records cannot be continued: nothing has to wait for it.
+            // The learner has answered in this epoch and cannot continue from its records, so the attempt does not
+            // count as repeated.
             primary.begin_attempt(&mut cx, index, false);
-            // A busy partition would commit during every attempt. For a slow learner, commits would wait in vain.
+            // Hold commits, or a busy partition would commit during every attempt. Holding them for a slow learner
+            // would not help.
             if is_prompt && let Stage::Attaching(sending) = &mut primary.followers[index].stage {
                 sending.holds_commits_until_us = now_us + COMMITS_HELD_US;
             }
@@ -303,7 +307,7 @@ impl Partition {
         self.advance_commit(lane);
     }
 
-    /// A chunk was applied: the window has room again.
+    /// Handles the acknowledgement of a chunk, which frees room in the send window.
     pub fn snapshot_acked(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64, number: u32) {
         let landed = self.sending_to(lane, from, attempt).and_then(|(primary, mut cx, index)| {
             let sending = primary.followers[index].copying()?;
@@ -318,7 +322,7 @@ impl Partition {
         }
     }
 
-    /// The learner has compared count and digest.
+    /// Handles the learner's verdict on the entry count and digest.
     pub fn snapshot_done(
         &mut self,
         lane: &mut LaneState,
@@ -365,8 +369,8 @@ mod tests {
     use crate::engine::lane::PeerFact;
     use crate::engine::table::Assignment;
 
-    /// Regression: a node that had been paused completed a copy as a learner of long ago, and dropped it with the
-    /// partition tables that it had missed.
+    /// Regression: a node that had been paused completed its replica under an outdated attachment, and then dropped the
+    /// replica when it installed the partition tables that it had missed.
     #[test]
     fn a_learner_attaches_only_under_the_table_that_made_it_one() {
         let (me, learner, since) = (NodeId(1), NodeId(2), TableVersion(13));

@@ -1,4 +1,4 @@
-//! A copy as records, chunk by chunk, while it is written to.
+//! Reads a replica as records, one chunk at a time, while writes to it continue.
 
 use super::base::Outlining;
 use crate::engine::ids::MapId;
@@ -7,19 +7,19 @@ use crate::engine::record::{self, Effect};
 use crate::engine::store::elements::Place;
 use crate::engine::store::{Arena, EntryView, KeyRef, ScanLimit, Shard};
 
-/// A chunk ends with the piece in which it reaches this many elements of large collections: the learner applies it at once,
-/// and an element takes as long as an entry.
+/// A chunk ends after the piece (leaf) that brings it to this many elements of large collections. The learner applies a
+/// chunk in one step, and an element takes as long to apply as an entry.
 const ELEMENTS_PER_CHUNK: usize = 32;
-/// At most so many chunks that end early take the room of a full one in the window.
+/// A chunk that ends early takes at least a full chunk's size divided by this number in the send window.
 const SHORT_CHUNKS_MAX: usize = 4;
 
 /// Reads entries as records, in the order of their hashes. Large collections are read in parts.
 #[derive(Debug, Default)]
 pub struct Reader {
     cursor: u64,
-    /// Large collections that the cursor has passed.
+    /// Large collections that the cursor has passed and that are not fully read yet.
     large: Vec<Unread>,
-    /// Elements of them after which a read ends; `None` if only bytes count.
+    /// How many more elements of large collections the current read may take; `None` if only bytes are limited.
     elements_left: Option<usize>,
 }
 
@@ -29,8 +29,8 @@ struct Unread {
     map: MapId,
     key: Box<[u8]>,
     from: Place,
-    /// The place of its last element when reading began, if it has an order. Later ones are in records, and may be added faster
-    /// than they could be read.
+    /// For an ordered collection, the place of the last element when reading began. Reading stops there, because later
+    /// elements arrive as records, and may be added faster than they can be read.
     last: Option<Place>,
 }
 
@@ -46,7 +46,7 @@ impl Reader {
         self.cursor == Shard::CURSOR_END && self.large.is_empty()
     }
 
-    /// Also reads the large collection of this key, though the key may have been passed already.
+    /// Queues this key's large collection for reading, even if the cursor has already passed the key.
     pub fn add(&mut self, map: MapId, key: Box<[u8]>) {
         self.large.push(Unread::of(map, key));
     }
@@ -56,7 +56,8 @@ impl Reader {
         *self = Reader { cursor: Shard::CURSOR_END, ..Reader::default() };
     }
 
-    /// Appends about `bytes_max` bytes of the entries that are `wanted`. Returns how many entries were begun.
+    /// Appends about `bytes_max` bytes of the entries that are `wanted`. Returns the number of entries that it started
+    /// to read.
     pub fn read(
         &mut self,
         shard: &Shard,
@@ -68,7 +69,7 @@ impl Reader {
         self.read_some(shard, arena, bytes_max, usize::MAX, wanted, out)
     }
 
-    /// As [`Reader::read`], and passes no more than about `unwanted_max` entries that are not wanted.
+    /// Like [`Reader::read`], but stops after skipping about `unwanted_max` unwanted entries.
     pub fn read_some(
         &mut self,
         shard: &Shard,
@@ -82,7 +83,7 @@ impl Reader {
         while out.len() < end && unwanted < unwanted_max && self.elements_left != Some(0) && !self.is_at_end()
         {
             if let Some(mut unread) = self.large.pop() {
-                // If it has been deleted or replaced since, records say so.
+                // If the collection has been deleted or replaced since, the records carry that change.
                 let entry = shard.get(arena, KeyRef::new(unread.map, &unread.key));
                 let next = entry.and_then(|entry| self.read_part(&entry, &mut unread, end - out.len(), out));
                 self.large.extend(next.map(|from| Unread { from, ..unread }));
@@ -131,7 +132,8 @@ impl Reader {
     }
 }
 
-/// The record of a small entry. That of a collection leaves elements in place that the receiver has from other records.
+/// The record for a small entry. A collection is encoded as a change, so that the receiver keeps the elements that it
+/// has from other records.
 fn whole<'a>(entry: &EntryView<'a>) -> Effect<'a> {
     match entry.effect() {
         Effect::Put { map, key, value, kind, expire_at_ms, version } if kind.is_collection() => {
@@ -141,26 +143,26 @@ fn whole<'a>(entry: &EntryView<'a>) -> Effect<'a> {
     }
 }
 
-/// Reads a copy as records: its entries, and then its replies to exactly-once writes. Writes made meanwhile are in the
-/// record log.
+/// Reads a replica as chunks: first its entries, then its replies to exactly-once writes. Writes made meanwhile reach
+/// the learner through the record log.
 #[derive(Debug, Default)]
 pub struct Source {
     reader: Reader,
-    /// If the learner has an old copy.
+    /// Set if the learner is sent outlines, because it may already have some entries.
     outlining: Option<Outlining>,
     entries: u64,
     has_dedup: bool,
 }
 
-/// A part of a copy.
+/// One chunk of a snapshot.
 pub struct Chunk {
     /// Entries as records.
     pub entries: Vec<u8>,
     /// Exactly-once state; usually empty.
     pub dedup: Vec<u8>,
-    /// In place of both: the outline of entries.
+    /// An outline of entries. If it is not empty, `entries` and `dedup` are empty.
     pub outline: Vec<u8>,
-    /// What applying it costs the learner, as bytes of entries.
+    /// The learner's cost of applying the chunk, expressed in bytes of entries.
     pub bytes: usize,
 }
 
@@ -170,7 +172,7 @@ impl Source {
         self.reader.is_at_end() && self.has_dedup && self.outlining.as_ref().is_none_or(Outlining::is_at_end)
     }
 
-    /// The learner has an old copy: it is sent outlines.
+    /// Switches to sending outlines, for a learner that has an old replica. Has no effect once entries have been read.
     pub fn outline(&mut self) {
         if self.entries == 0 && self.outlining.is_none() {
             self.reader.skip_all();
@@ -178,7 +180,7 @@ impl Source {
         }
     }
 
-    /// The learner lacks the entries of these keys.
+    /// Queues the entries that the learner lacks, given their key hashes.
     pub fn lacks(&mut self, hashes: &[u8]) {
         self.outlining.iter_mut().for_each(|outlining| outlining.lacks(hashes));
     }
@@ -211,7 +213,7 @@ impl Source {
                 self.entries += 1;
             }
             if entries.is_empty() {
-                // Entries that the learner has cost it less than those that it is sent.
+                // The learner checks entries faster than it stores them, so an outline covers more bytes than a chunk.
                 let (outline, bytes) = outlining.next(&copy.shard, arena, 8 * bytes_max);
                 if !outline.is_empty() {
                     let bytes = outline.len().max(bytes / 8);

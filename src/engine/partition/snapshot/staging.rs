@@ -1,4 +1,5 @@
-//! A learner's copy while it is being built.
+//! The learner's side of a snapshot: builds a staging replica from the primary's chunks and from the records that
+//! arrive meanwhile.
 
 use super::overridden::Overridden;
 use super::source::Reader;
@@ -13,38 +14,38 @@ use crate::engine::store::elements::{Change, Element, packed};
 use crate::engine::store::{Arena, EntryKind, KeyRef};
 use std::collections::{HashMap, VecDeque};
 
-/// A learner's copy while it is being built.
+/// A staging replica: the replica that a learner is still building.
 pub struct Staging {
     /// The data received so far.
     pub copy: Copy,
     attempt: u64,
     primary: NodeId,
-    /// Changes by records to keys whose entries may still arrive in a chunk.
+    /// Deletes and expiry changes that records made to keys whose older entries may still arrive in a chunk.
     overrides: HashMap<(MapId, Box<[u8]>), Override>,
-    /// Elements that records have removed from collections, of which parts may still arrive in chunks.
+    /// Elements that records removed from collections whose older parts may still arrive in chunks.
     removed: HashMap<(MapId, Box<[u8]>), Overridden>,
     cleared: Vec<(MapId, Version)>,
-    /// Chunks that wait for records, in the order of arrival. Limited by the primary's window: they
-    /// are acknowledged when they are applied.
+    /// Chunks that wait for records, in order of arrival. The primary's send window bounds this queue, because a chunk
+    /// is acknowledged only when it is applied.
     early: VecDeque<Early>,
     early_bytes: usize,
-    /// The sequence at which it attached: later writes arrive as records.
+    /// The sequence at which the learner attached. Later writes arrive as records.
     after: Sequence,
     /// The version of the first record received; no later record is older.
     pub(super) first_version: Option<Version>,
-    /// The hashes of the keys whose entries were taken from the old copy.
+    /// The key hashes of the entries that were moved here from the old replica.
     pub(super) adopted: Vec<u64>,
-    /// How many of them were taken in earlier attempts. Those come first, in order.
+    /// How many of `adopted` were moved in earlier attempts. Those hashes come first, and are sorted.
     adopted_earlier: usize,
     /// Whether a chunk has been applied.
     pub(super) has_chunks: bool,
-    /// Whether some entries from the old copy have changed since, or are gone, and could not be returned.
+    /// True if some entries could not be returned to the old replica, because they had been changed or deleted.
     pub(super) has_lost: bool,
     /// Whether the journal has the records received.
     pub(in crate::engine) is_journaled: bool,
 }
 
-/// A chunk that is ahead of the records.
+/// A chunk that arrived before the records of the writes that it contains.
 struct Early {
     number: u32,
     as_of: Sequence,
@@ -61,7 +62,7 @@ enum Override {
 }
 
 impl Partition {
-    /// The primary attaches this node as a learner.
+    /// Handles the primary's request to attach this node as a learner.
     pub fn attach(
         &mut self,
         lane: &mut LaneState,
@@ -101,10 +102,10 @@ impl Partition {
         lane.outbox.send(from, &Message::Attached { partition: self.id, attempt });
     }
 
-    /// Begins an empty copy, which receives the records after `after`.
+    /// Starts an empty staging replica, which receives the records after `after`.
     fn begin_copy(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64, after: Sequence) {
         self.drop_staging(lane);
-        // A complete copy is only kept until it is replaced.
+        // An existing complete replica becomes an old one, which is kept only until it is replaced.
         self.copy.iter_mut().for_each(|copy| copy.former = true);
         if lane.facts.config.mutation.is(Mutant::WipeOnReattach) {
             self.discard_copy(lane);
@@ -114,8 +115,8 @@ impl Partition {
         lane.journal_learns(self.id, after);
     }
 
-    /// Makes the copy that this learner has, complete or not, the copy of a new attempt. The journal needs no item for this,
-    /// because the next records follow those that it has.
+    /// Carries the learner's replica, staging or complete, over to a new attempt. This needs no journal item, because
+    /// the next records directly follow those already in the journal.
     fn continue_copy(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         if let Some(staging) = &mut self.staging {
             (staging.copy.epoch, staging.primary, staging.attempt) = (self.epoch, primary, attempt);
@@ -125,21 +126,21 @@ impl Partition {
             staging.adopted_earlier = staging.adopted.len();
         } else if let Some(copy) = &mut self.copy {
             (copy.epoch, copy.attempt) = (self.epoch, attempt);
-            // A sync that is in progress confirms the copy of the earlier attempt only.
+            // A disk sync that is already in progress confirms the replica only for the earlier attempt.
             if !copy.is_saved && !lane.unsaved.contains(&self.id) {
                 lane.unsaved.push_back(self.id);
             }
         }
     }
 
-    /// The complete copy of this learner, if it belongs to this attempt of `from`.
+    /// This learner's complete replica, if it belongs to the given attempt of primary `from`.
     fn completed_in(&self, from: NodeId, attempt: u64) -> Option<&Copy> {
         let copy = self.copy.as_ref().filter(|_| self.follows(from));
         copy.filter(|copy| copy.is_current(self.epoch) && copy.attempt == attempt)
     }
 
-    /// Answers a chunk or an outline that arrives without an unfinished copy. An attempt that continues from a complete copy
-    /// needs nothing of it.
+    /// Handles a chunk or an outline that arrives when there is no staging replica. If the attempt continues from a
+    /// complete replica, the data is not needed and `answer` is sent. Otherwise the message is counted as refused.
     pub(super) fn skip_chunk(&self, lane: &mut LaneState, from: NodeId, attempt: u64, answer: &Message<'_>) {
         match self.has_completed() && self.completed_in(from, attempt).is_some() {
             true => lane.outbox.send(from, answer),
@@ -147,7 +148,7 @@ impl Partition {
         }
     }
 
-    /// A chunk of the snapshot.
+    /// Applies a snapshot chunk, or buffers it until the records that it depends on have arrived.
     #[allow(clippy::too_many_arguments)]
     pub fn snapshot_chunk(
         &mut self,
@@ -167,7 +168,7 @@ impl Partition {
         if !staging.is_sent_by(lane, from, attempt, self.epoch) {
             return;
         }
-        // An empty chunk is useless, and any number of them could be sent at no cost.
+        // Refuse empty chunks: they are useless, and the byte limits would not bound their number.
         let bytes = entries.len() + dedup.len();
         if crc32fast::hash(entries) != crc || bytes == 0 {
             lane.stats.refused.malformed += 1;
@@ -184,7 +185,8 @@ impl Partition {
         staging.keep_early(lane, number, as_of, entries, dedup, false);
     }
 
-    /// The snapshot has ended: compares count and digest.
+    /// Handles the end of the snapshot: compares the entry count and digest with the primary's, and replies with a
+    /// verdict.
     #[allow(clippy::too_many_arguments)]
     pub fn snapshot_end(
         &mut self,
@@ -201,7 +203,8 @@ impl Partition {
             lane.outbox.send(from, &Message::SnapshotDone { partition: id, attempt, verdict });
         };
         let Some(staging) = &mut self.staging else {
-            // The copy is complete already: the answer was lost or waited for the disk, or an earlier attempt completed it.
+            // The replica is already complete. Either the verdict was lost or was waiting for the disk, or an earlier
+            // attempt completed the replica.
             let Some(copy) = self.completed_in(from, attempt) else {
                 lane.stats.refused.unasked += 1;
                 return;
@@ -228,7 +231,7 @@ impl Partition {
             return;
         }
         staging.copy.hlc.observe(clock);
-        // The replacement is complete: only now may the old copy be dropped.
+        // Only now that its replacement is complete may the old replica be dropped.
         if let Some(staging) = self.staging.take() {
             let until = staging.first_version.unwrap_or(Version(staging.copy.hlc.last().0.saturating_add(1)));
             let kept = Kept::of(staging.adopted, until);
@@ -240,7 +243,7 @@ impl Partition {
 }
 
 impl Copy {
-    /// The answer about a copy that equals the primary's.
+    /// The verdict for a replica that equals the primary's: `NotYet` until the replica is saved.
     fn verdict(&self, lane: &LaneState) -> SnapshotVerdict {
         match self.is_saved || lane.facts.config.mutation.is(Mutant::ReportUnsaved) {
             true => SnapshotVerdict::Equal,
@@ -250,7 +253,7 @@ impl Copy {
 }
 
 impl Staging {
-    /// A copy that has nothing yet, and receives the records after this one.
+    /// Creates an empty staging replica, which receives the records after `after`.
     pub(in crate::engine) fn new(epoch: Epoch, primary: NodeId, attempt: u64, after: Sequence) -> Staging {
         let mut copy = Copy::empty(epoch);
         // The primary will send the commit.
@@ -274,23 +277,23 @@ impl Staging {
         }
     }
 
-    /// The primary's attempt that it is part of.
+    /// The number of the attempt that this replica belongs to.
     pub fn attempt(&self) -> u64 {
         self.attempt
     }
 
-    /// The hashes of the keys whose entries earlier attempts took from the old copy, in order.
+    /// The sorted key hashes of the entries that earlier attempts moved here from the old replica.
     pub(super) fn adopted_earlier(&self) -> &[u64] {
         self.adopted.get(..self.adopted_earlier).unwrap_or_default()
     }
 
-    /// The primary that sends it.
+    /// The primary that sends the snapshot.
     pub(in crate::engine::partition) fn primary(&self) -> NodeId {
         self.primary
     }
 
-    /// Whether this node sends the snapshot in this attempt, and the attempt is of the present epoch. Messages of others,
-    /// and of abandoned attempts, are counted as refused.
+    /// Whether `node`, `attempt` and `epoch` match the snapshot being received. A message from another node or from an
+    /// abandoned attempt is counted as refused.
     pub(super) fn is_sent_by(&self, lane: &mut LaneState, node: NodeId, attempt: u64, epoch: Epoch) -> bool {
         if self.primary != node {
             lane.stats.refused.sender += 1;
@@ -367,7 +370,7 @@ impl Staging {
         }
     }
 
-    /// Applies records to the unfinished copy, and remembers the changes that later chunks must not undo.
+    /// Applies records to the staging replica, and remembers the changes that later chunks must not undo.
     pub(in crate::engine) fn records(
         &mut self,
         lane: &mut LaneState,
@@ -395,7 +398,7 @@ impl Staging {
         while !rest.is_empty() {
             let Ok(effect) = record::decode(&mut rest) else { break };
             let effect = match effect {
-                // The other key may be missing here. The elements follow, as a part of this operation.
+                // The source key may be missing here. The elements follow later in the same operation.
                 Effect::Share { map, key, version, .. } => Effect::Delete { map, key, version },
                 effect => effect,
             };
@@ -407,7 +410,7 @@ impl Staging {
                     let key = (map, Box::from(key));
                     self.removed.remove(&key);
                     match kind.is_collection() {
-                        // Chunks may have elements of the collection that this one replaces.
+                        // Later chunks may contain elements of the collection that this record replaces.
                         true => self.overrides.insert(key, Override::Deleted(version)),
                         false => self.overrides.remove(&key),
                     };
@@ -421,21 +424,23 @@ impl Staging {
                 | Effect::Cut { map, key, kind, expire_at_ms, version, .. } => {
                     let key = (map, Box::from(key));
                     if self.removed.get(&key).is_some_and(|removed| removed.kind != kind) {
-                        // Records have removed all elements of the collection before this one.
+                        // The kind has changed, so earlier records removed all elements of the key's previous
+                        // collection.
                         self.removed.remove(&key);
                         self.overrides.insert(key, Override::Deleted(version));
                     } else if !matches!(self.overrides.get(&key), Some(Override::Deleted(_))) {
                         let removed =
                             self.removed.entry(key.clone()).or_insert_with(|| Overridden::new(kind));
                         removed.note(&effect);
-                        // In case that this removes all elements that are here, but not those in chunks.
+                        // Remember the expiry: this record may remove all local elements while more are still to arrive
+                        // in chunks.
                         self.overrides.insert(key, Override::Expires(version, expire_at_ms));
                     }
                 }
                 Effect::Expire { map, key, expire_at_ms, version } => {
                     let held = copy.shard.get(&lane.memory.arena, KeyRef::new(map, key));
                     let key = (map, Box::from(key));
-                    // Elements of a collection that is here may still arrive in chunks, with the earlier expiry.
+                    // Even if the collection exists here, more elements may arrive in chunks, with the earlier expiry.
                     if held.is_none_or(|entry| entry.value.kind().is_collection())
                         && !matches!(self.overrides.get(&key), Some(Override::Deleted(_)))
                     {
@@ -463,13 +468,14 @@ impl Staging {
         Ok(())
     }
 
-    /// The sequence at which it attached.
+    /// The sequence at which the learner attached.
     pub fn after(&self) -> Sequence {
         self.after
     }
 
-    /// The changes that the records received since attaching made to keys without an entry here: clears, deletes and
-    /// expiries. In parts of about `part_bytes`, to be applied in order and before [`Staging::overlay_entries`].
+    /// Encodes the changes since attaching that the entries do not show: clears, deletes, expiry changes and removed
+    /// elements. Returns parts of about `part_bytes`, which must be applied in order and before
+    /// [`Staging::overlay_entries`].
     pub(in crate::engine::partition) fn overlay_changes(
         &self,
         arena: &Arena,
@@ -497,7 +503,7 @@ impl Staging {
                 }
             }]);
         }
-        // The order must not depend on the hashes of this process: equal seeds give equal runs.
+        // Sort, because hash order differs between processes, and simulations with the same seed must be identical.
         let mut removed: Vec<_> = self.removed.iter().collect();
         removed.sort_unstable_by_key(|(key, _)| *key);
         for (key, removed) in removed {
@@ -510,7 +516,7 @@ impl Staging {
         parts
     }
 
-    /// Appends about `part_bytes` of the entries that are as new as the records received since attaching.
+    /// Appends about `part_bytes` of the entries that were written since the learner attached.
     pub(in crate::engine::partition) fn overlay_entries(
         &self,
         arena: &Arena,
@@ -569,7 +575,7 @@ impl Staging {
         Ok(())
     }
 
-    /// Whether records received since attaching have changed or deleted this key, whose entry has this version.
+    /// Whether records received since attaching have changed or deleted the key. `version` is that of the old entry.
     pub(super) fn is_changed(&self, arena: &Arena, map: MapId, key: &[u8], version: Version) -> bool {
         self.cleared.iter().any(|&(cleared, at)| cleared == map && version <= at)
             || self.copy.shard.get(arena, KeyRef::new(map, key)).is_some()
@@ -601,7 +607,7 @@ mod tests {
     use crate::engine::record::{Limits, RecordLog, VALUE_BYTES_MAX};
     use bytes::Bytes;
 
-    /// A partition that this primary has attached as a learner, with its lane.
+    /// Creates a partition that `primary` has attached as a learner, and its lane.
     fn learner(primary: NodeId, epoch: Epoch, attempt: u64, config: EngineConfig) -> (LaneState, Partition) {
         let mut lane = LaneState::new(NodeId(2), config, 1);
         let mut partition = Partition::new(PartitionId(0));
@@ -611,8 +617,8 @@ mod tests {
         (lane, partition)
     }
 
-    /// If the primary dies before the record reaches the learner, an eligible replica would be completed
-    /// with neither the write nor its reply. Once the record has arrived, it would get both.
+    /// A recovered eligible replica must get both the write and its reply, or neither. It gets neither if the primary
+    /// dies before the record reaches the learner, and both afterwards.
     #[test]
     fn a_chunk_waits_for_the_records_of_what_is_in_it() {
         let (primary, epoch, attempt) = (NodeId(1), Epoch(1), 7);
@@ -665,7 +671,7 @@ mod tests {
         assert_eq!(lane.stats.snapshot_bytes_received, entries.len() as u64);
     }
 
-    /// Regression: the elements that were still on their way replaced the new value, and the copy was made again.
+    /// Regression: elements in a late chunk replaced the new value, so the replica had to be rebuilt.
     #[test]
     fn a_string_that_replaced_a_collection_stays() {
         let (primary, epoch, attempt) = (NodeId(1), Epoch(1), 7);
@@ -695,7 +701,7 @@ mod tests {
             records: &records,
         };
         partition.records(&mut lane, primary, &records, &message).expect("taken");
-        // Regression: a node that returned asked for every entry once more that was written meanwhile.
+        // Regression: a restarted node requested every entry again that had been written during its snapshot.
         let staging = partition.staging.as_ref().expect("it learns");
         let hash = KeyRef::new(MapId(0), b"k").hash;
         assert!(staging.has_received(&lane.memory.arena, hash, Version(9)));
@@ -710,7 +716,7 @@ mod tests {
         assert_eq!(held.expect("an entry").value.kind(), EntryKind::String);
     }
 
-    /// Regression: a backup that was started with a lower limit than its primary could never build a copy again.
+    /// Regression: a follower that was started with lower limits than its primary could never rebuild its replica.
     #[test]
     fn copies_take_what_their_primary_took_whatever_their_own_limits() {
         let (primary, epoch, attempt) = (NodeId(1), Epoch(1), 7);

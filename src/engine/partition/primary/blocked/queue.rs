@@ -1,4 +1,4 @@
-//! The operations of a partition that wait, by key and in the order of their arrival.
+//! The queues of a partition's blocked operations, by key and in order of arrival.
 
 use super::waking::Presence;
 use crate::engine::ids::NodeId;
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// An operation's place in the order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
-    /// When its client sent it, on this node's boot-time clock. That may have been before this machine started.
+    /// When the operation arrived, on this node's boot-time clock. Negative if that was before this machine started.
     arrived_us: i64,
     number: u64,
 }
@@ -21,7 +21,7 @@ impl Position {
     const LAST: Position = Position { arrived_us: i64::MAX, number: u64::MAX };
 }
 
-/// An operation that waits.
+/// A blocked operation.
 #[derive(Debug)]
 pub(super) struct BlockedOp {
     pub reply_to: ReplyTo,
@@ -31,13 +31,13 @@ pub(super) struct BlockedOp {
     pub keys: SmallVec<[u64; 1]>,
     /// The kind of collection that it pops from; `None` if it waits for a lock.
     pub pops: Option<EntryKind>,
-    /// Whether the node of its client is known to run.
+    /// Whether the client's node is known to be alive.
     pub presence: Presence,
-    /// When it is looked at again, though no key of its was written.
+    /// When the operation is checked again, even if none of its keys is written.
     pub again_us: u64,
 }
 
-/// The hash of a key, and the number of the kind of collection that is awaited there.
+/// Identifies a queue: the hash of a key, and the kind of collection awaited there (`None` for a lock).
 type Line = (u64, Option<u8>);
 
 fn line(key: u64, pops: Option<EntryKind>) -> Line {
@@ -49,18 +49,18 @@ fn line(key: u64, pops: Option<EntryKind>) -> Line {
 pub(in crate::engine::partition::primary) struct Blocked {
     pub(super) ops: BTreeMap<Position, BlockedOp>,
     next_number: u64,
-    /// A key has a line for each kind, so that no operation holds up those that wait for another.
+    /// Each key has one queue per kind, so that an operation never delays operations that wait for a different kind.
     lines: BTreeSet<(Line, Position)>,
-    /// The operations of other nodes, by node and its number for them.
+    /// Operations forwarded by other nodes, by node and that node's id for the operation.
     forwarded: BTreeMap<(NodeId, u64), Position>,
     /// Keys that were written since their operations ran.
     pub(super) written: VecDeque<u64>,
-    /// No operation is looked at again before this.
+    /// No operation's timer expires before this time.
     due_us: u64,
 }
 
 impl Blocked {
-    /// A position after those of all operations that arrived no later.
+    /// Returns a position after all operations that arrived at or before `arrived_us`.
     pub(super) fn new_position(&mut self, arrived_us: i64) -> Position {
         self.next_number += 1;
         Position { arrived_us, number: self.next_number }
@@ -112,19 +112,19 @@ impl Blocked {
         }
     }
 
-    /// Has the lines of an operation served again, as if its keys were written.
+    /// Schedules an operation's queues to be served again, as if its keys had been written.
     pub(super) fn note_keys_of(&mut self, position: Position) {
         self.written.extend(self.ops.get(&position).into_iter().flat_map(|blocked| &blocked.keys));
     }
 
-    /// Has the lines of a pop that has ended served again: elements may have been kept for it.
+    /// Schedules the queues of a finished pop to be served again, because elements may have been reserved for it.
     pub(super) fn note_ended(&mut self, ended: &BlockedOp) {
         if ended.pops.is_some() {
             ended.keys.iter().for_each(|&key| self.note_written(Some(key)));
         }
     }
 
-    /// Has an operation looked at again at this time, or earlier.
+    /// Schedules an operation to be checked again no later than `at_us`.
     pub(super) fn look_again(&mut self, position: Position, at_us: u64) {
         if let Some(blocked) = self.ops.get_mut(&position) {
             blocked.again_us = blocked.again_us.min(at_us);
@@ -132,7 +132,7 @@ impl Blocked {
         }
     }
 
-    /// The operations that are looked at again now.
+    /// Returns the operations whose timers have expired.
     pub(super) fn take_due(&mut self, now_us: u64) -> Vec<Position> {
         if now_us < self.due_us {
             return Vec::new();

@@ -1,6 +1,8 @@
-//! Which waiting pop gets an element. An element that is popped for a client of a dead node is lost, and links are given
-//! up only after seconds. So the primary first asks that node ([`Message::Wake`]), and pops when it has answered
-//! ([`Message::Claim`]). Meanwhile the element is kept from later pops that wait.
+//! Decides which blocked pop gets an element.
+//!
+//! An element that is popped for a client of a dead node is lost, and a dead link takes seconds to detect. The primary
+//! therefore first asks the client's node ([`Message::Wake`]), and pops only when that node has answered
+//! ([`Message::Claim`]). Meanwhile the element is reserved, so that later blocked pops cannot take it.
 
 use super::queue::{Blocked, BlockedOp, Position};
 use crate::engine::command::Sources;
@@ -11,37 +13,37 @@ use crate::engine::partition::primary::{Context, ReplyTo};
 use crate::engine::store::EntryKind;
 use smallvec::SmallVec;
 
-/// How long an element is kept for a node that doesn't answer.
+/// How long an element stays reserved for a node that does not answer.
 const KEPT_US: u64 = 250_000;
-/// How long an answer counts, while earlier pops wait for theirs.
+/// How long a node's answer stays valid while earlier pops are still waiting for their answers.
 const CLAIMED_US: u64 = 100_000;
 /// The pause before a silent node is asked again.
 const ASK_AGAIN_US: u64 = 1_000_000;
-/// Pops of one key whose nodes are asked at the same time.
+/// The maximum number of pops per key whose nodes are asked at the same time.
 const ASKED_MAX: usize = 64;
 
-/// Whether the node of a pop's client is known to run.
+/// Whether the node of a pop's client is known to be alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// It wasn't asked.
+    /// The node has not been asked.
     Unknown,
-    /// It was asked because of this key. Elements are kept for it until this time.
+    /// The node was asked because `key` has elements. They are reserved for the pop until `until_us`.
     Asked { key: u64, until_us: u64 },
-    /// It hasn't answered in time: later pops go first. It isn't asked again before this time.
+    /// The node did not answer in time, so later pops go first. It is not asked again before `until_us`.
     Silent { until_us: u64 },
-    /// It counts as running until this time.
+    /// The node is considered alive until `until_us`.
     Claimed { until_us: u64 },
 }
 
 impl Presence {
-    /// Of a node that was heard just now.
+    /// The presence of a node that was just heard from.
     pub(super) fn heard(now_us: u64) -> Presence {
         Presence::Claimed { until_us: now_us + CLAIMED_US }
     }
 }
 
 impl BlockedOp {
-    /// Whether an element may be popped for it now.
+    /// Whether an element may be popped for this operation now: its client is local, or its node has answered recently.
     fn is_present(&self, now_us: u64) -> bool {
         !matches!(self.reply_to, ReplyTo::Node(..))
             || matches!(self.presence, Presence::Claimed { until_us } if now_us < until_us)
@@ -59,13 +61,13 @@ fn collection(cx: &Context<'_>, key: u64) -> Option<(EntryKind, usize)> {
 }
 
 impl Blocked {
-    /// Whether a key has elements that pops wait for: a new pop has to queue behind them.
+    /// Whether the key's elements are reserved for blocked pops, so that a new pop has to queue behind them.
     pub(super) fn is_kept(&self, cx: &Context<'_>, key: u64) -> bool {
         collection(cx, key).is_some_and(|(kind, _)| self.line(key, Some(kind)).next().is_some())
     }
 
-    /// The pop that may take from a key now. If the next one in line can't yet, asks the nodes of as many pops as there
-    /// are elements.
+    /// Returns the pop that may take an element from `key` now. If the next pop in the queue is not confirmed yet, asks
+    /// the nodes of as many pops as there are elements.
     pub(super) fn next_pop(&mut self, cx: &mut Context<'_>, key: u64) -> Option<Position> {
         let (kind, elements) = collection(cx, key)?;
         let now_us = cx.lane.facts.now.mono_us;
@@ -107,11 +109,11 @@ impl Blocked {
         }
     }
 
-    /// `node` has answered for the operation with this number. Returns false if that doesn't wait here.
+    /// Handles the answer from `node` for its operation `id`. Returns false if that operation is not blocked here.
     pub(super) fn claim(&mut self, node: NodeId, id: u64, now_us: u64) -> bool {
         let Some(position) = self.forwarded(node, id) else { return false };
         let Some(blocked) = self.ops.get_mut(&position) else { return false };
-        // As in Redis, it takes from the key that was written first.
+        // As in Redis, the pop takes from the key that was written first.
         if let Presence::Asked { key, .. } = std::mem::replace(&mut blocked.presence, Presence::heard(now_us))
         {
             self.written.push_back(key);
@@ -120,7 +122,8 @@ impl Blocked {
         true
     }
 
-    /// Looks at a pop that may still wait: its node may have been silent for too long, or it couldn't run before.
+    /// Checks a pop whose timer has expired before its timeout. Either its node has been silent for too long, or the
+    /// pop could not run earlier.
     pub(super) fn look_at_pop(&mut self, lane: &mut LaneState, position: Position) {
         let Some(blocked) = self.ops.get_mut(&position) else { return };
         let (now_us, ends_us) = (lane.facts.now.mono_us, lane.facts.waits_until_us(blocked.deadline_us));
@@ -136,8 +139,8 @@ impl Blocked {
         self.note_keys_of(position);
     }
 
-    /// Lets other pops go before all those of a silent node, each until the node answers for it. Otherwise an element would
-    /// be kept for one after the other.
+    /// Lets other pops overtake all pops of a silent node, until the node answers for each of them. Otherwise an
+    /// element would be reserved for each of that node's pops in turn.
     fn pass_over(&mut self, lane: &mut LaneState, node: NodeId) {
         let now_us = lane.facts.now.mono_us;
         let is_passed = |blocked: &BlockedOp| {
@@ -153,7 +156,8 @@ impl Blocked {
         }
     }
 
-    /// Where a pop whose time is up may still take from: a key with more elements than there are pops before it.
+    /// The key from which a timed-out pop may still take an element: one that has more elements than there are pops
+    /// ahead of it.
     pub(super) fn last_chance(&self, cx: &Context<'_>, position: Position) -> Sources {
         let present = self.ops.get(&position).filter(|blocked| blocked.is_present(cx.lane.facts.now.mono_us));
         let Some(BlockedOp { keys, pops, .. }) = present else { return Sources::None };
