@@ -1,10 +1,11 @@
-//! Messages between engines.
+//! The messages that nodes exchange, and their wire format.
 //!
-//! A frame is the sender's incarnation (u64, little-endian) and one or more messages one after the other. [`Records`]
-//! have a layout of their own, as there may be one for each write; all other messages are in postcard's. Bulk bytes
-//! (records, requests, replies) are borrowed from the frame. If a message does not decode, the rest of its frame is
-//! dropped and counted, and its batch is not acknowledged. The transport has bounded the length of the frame before
-//! it was read.
+//! A frame consists of the sender's incarnation (u64, little-endian), followed by one or more messages. [`Records`]
+//! have a custom layout, because there may be one such message per write. All other messages are encoded with postcard.
+//! Decoded messages borrow bulk bytes (records, requests, replies) from the frame.
+//!
+//! If a message cannot be decoded, the rest of its frame is dropped and counted, and its batch is not acknowledged. The
+//! transport limits the length of a frame before reading it.
 
 mod possible;
 
@@ -29,9 +30,9 @@ pub enum Message<'a> {
     Ack(Ack),
     /// A client's operation, forwarded to the partition's primary.
     Forward {
-        /// The forwarding node's number for it.
+        /// The id that the forwarding node gave the operation.
         id: u64,
-        /// How long the forwarding node still waits, in milliseconds.
+        /// How much longer the forwarding node will wait, in milliseconds.
         patience_ms: u32,
         /// The encoded operation ([`OwnedOp`](super::op::OwnedOp)).
         #[serde(serialize_with = "at_once")]
@@ -53,9 +54,9 @@ pub enum Message<'a> {
         partition: PartitionId,
         /// The primary's epoch.
         epoch: Epoch,
-        /// The number of the attempt; grows.
+        /// The number of the attempt. Later attempts have higher numbers.
         attempt: u64,
-        /// Up to this sequence, the learner gets everything by snapshot only.
+        /// The learner receives the writes up to this sequence only through the snapshot.
         after: Sequence,
     },
     /// The learner is ready for records.
@@ -73,7 +74,7 @@ pub enum Message<'a> {
         attempt: u64,
         /// 0, 1, 2, …
         number: u32,
-        /// The last record that the primary had executed when it made the chunk: the chunk has nothing of later ones.
+        /// The last record that the primary had executed when it made the chunk. The chunk contains no later writes.
         as_of: Sequence,
         /// CRC-32 of `entries`.
         crc: u32,
@@ -93,19 +94,19 @@ pub enum Message<'a> {
         /// The chunk.
         number: u32,
     },
-    /// All chunks are applied: the count and the digest that the copy must have at `sequence`.
+    /// Sent after all chunks are applied. Gives the entry count and digest that the replica must have at `sequence`.
     SnapshotEnd {
         /// The partition.
         partition: PartitionId,
         /// The attempt.
         attempt: u64,
-        /// Where the comparison holds.
+        /// The sequence at which the count and digest were taken.
         sequence: Sequence,
-        /// Entries.
+        /// The number of entries.
         count: u64,
         /// The digest.
         digest: u64,
-        /// The source's clock: a snapshot has no entries for deletes, and their versions must not be assigned again.
+        /// The primary's clock. A snapshot has no entries for deleted keys, but their versions must not be reused.
         clock: Version,
     },
     /// The learner's answer to [`Message::SnapshotEnd`].
@@ -117,24 +118,24 @@ pub enum Message<'a> {
         /// The verdict.
         verdict: SnapshotVerdict,
     },
-    /// Anti-entropy: the primary's digest at a sequence that all copies have acknowledged.
+    /// Anti-entropy: the primary's digest, which an in-sync replica compares with its own at the same sequence.
     Digest {
         /// The partition.
         partition: PartitionId,
         /// The primary's epoch.
         epoch: Epoch,
-        /// Where the digest holds.
+        /// The sequence at which the digest was taken.
         sequence: Sequence,
         /// The digest.
         digest: u64,
     },
-    /// The copies differ at equal sequence, which indicates a bug.
+    /// The replica's digest differs from the primary's at the same sequence, which indicates a bug.
     DigestMismatch {
         /// The partition.
         partition: PartitionId,
         /// The primary's epoch.
         epoch: Epoch,
-        /// Where they differ.
+        /// The sequence at which the digests differ.
         sequence: Sequence,
     },
     /// Part of the records that a learner received before its primary died, for an eligible replica that lacks them.
@@ -150,7 +151,7 @@ pub enum Message<'a> {
         /// Records to apply in this order.
         #[serde(serialize_with = "at_once")]
         records: &'a [u8],
-        /// With the last part: the state that the eligible replica reaches.
+        /// Set only in the last part: the state that the eligible replica reaches.
         end: Option<OverlayEnd<'a>>,
     },
     /// Acknowledges a part of an overlay.
@@ -164,9 +165,9 @@ pub enum Message<'a> {
     },
     /// The whole partition table.
     Table(Box<Table>),
-    /// The changes that lead to the next partition table, for nodes that have the one before.
+    /// The changes that lead to the next partition table, for nodes that have the previous table.
     TableStep(TableStep),
-    /// Asks for the partition table if it is newer than this.
+    /// Asks for the receiver's partition table, if it is newer than the sender's.
     TablePull {
         /// The sender's incarnation.
         incarnation: Incarnation,
@@ -182,7 +183,7 @@ pub enum Message<'a> {
     },
     /// An order from the controller.
     Order {
-        /// The Raft term that the controller leads: nodes that know of a later term don't obey.
+        /// The controller's Raft term. A node that knows of a later term ignores the order.
         term: u64,
         /// What to do.
         order: Order,
@@ -200,7 +201,7 @@ pub enum Message<'a> {
     Sealed(Sealed),
     /// A publication, for the receiving node's subscribers.
     Publish {
-        /// The publishing node's number for it.
+        /// The id that the publishing node gave the publication.
         number: u64,
         /// Whether the channel is a sharded one.
         sharded: bool,
@@ -213,7 +214,7 @@ pub enum Message<'a> {
     },
     /// The answer to a [`Message::Publish`].
     Published {
-        /// The publishing node's number.
+        /// The `number` of the `Publish` message.
         number: u64,
         /// The number of subscribers that it was delivered to.
         receivers: u64,
@@ -227,28 +228,28 @@ pub enum Message<'a> {
     Time {
         /// The `asked_us` of the [`Message::TimePull`].
         asked_us: u64,
-        /// The cluster whose time it is; 0 if the answering node is in none and sends its own wall clock.
+        /// The answering node's incarnation; 0 if that node belongs to no cluster and sends its own wall clock.
         incarnation: Incarnation,
         /// The time, in milliseconds since the Unix epoch.
         wall_ms: u64,
     },
     /// The sender's build.
     Build {
-        /// Its version.
+        /// The program's version.
         version: &'a str,
-        /// Whether the sender keeps the cluster at its level.
+        /// True if the sender prevents the cluster's level from being raised.
         holds_level: bool,
     },
-    /// The client of a [`Message::Forward`] is gone: if the operation waits for a key, it ends.
+    /// The client of a [`Message::Forward`] is gone. If the operation is blocked on a key, it is cancelled.
     Cancel {
         /// The `id` of the [`Message::Forward`].
         id: u64,
     },
-    /// Events of keys, for the receiving node's subscribers.
+    /// Keyspace notifications, for the receiving node's subscribers.
     Events {
-        /// The sending node's number for them.
+        /// The id that the sending node gave these notifications.
         number: u64,
-        /// Whether the receiving node has missed earlier ones.
+        /// True if earlier notifications for the receiving node were dropped.
         missed: bool,
         /// The events, encoded ([`Event`](super::notifications::Event)).
         #[serde(serialize_with = "at_once")]
@@ -256,25 +257,25 @@ pub enum Message<'a> {
     },
     /// The sizes of the databases that the sending node leads.
     Databases(Vec<DatabaseLoad>),
-    /// The learner asks for its snapshot at once. Sent before [`Message::Attached`], it also asks for outlines: the learner
-    /// may have some of the entries.
+    /// The learner asks for its snapshot at once. If sent before [`Message::Attached`], this also asks for outlines,
+    /// because the learner may already have some of the entries.
     Base {
         /// The partition.
         partition: PartitionId,
         /// The attempt.
         attempt: u64,
     },
-    /// Part of a snapshot for a learner with an old copy: for each entry the hash of its key and its version.
+    /// Part of a snapshot for a learner with an old replica. Lists the key hash and version of each entry.
     Outline {
         /// The partition.
         partition: PartitionId,
         /// The attempt.
         attempt: u64,
-        /// The number of the chunk that it is sent as.
+        /// The chunk number. Outlines and chunks share one numbering.
         number: u32,
         /// As for [`Message::SnapshotChunk`].
         as_of: Sequence,
-        /// Pairs of numbers, little-endian.
+        /// Pairs of key hash and version, each a little-endian `u64`.
         #[serde(serialize_with = "at_once")]
         entries: &'a [u8],
     },
@@ -290,20 +291,20 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         hashes: &'a [u8],
     },
-    /// The sender has a data folder. Sent before [`Message::Build`].
+    /// The sender has a data directory. Sent before [`Message::Build`].
     Returned(Box<Returned>),
-    /// Whether the sender's disk falls behind with its journal.
+    /// Whether the sender's journal writes are falling behind.
     DiskLate(bool),
-    /// A node asks one that has returned whether it may continue the cluster with it, and that one agrees.
+    /// Proposes a new incarnation to a node that has returned with its data directory, or accepts that proposal.
     Unite {
-        /// When the node asked, by its own clock.
+        /// When the proposal was sent, on the proposer's clock.
         asked_us: u64,
-        /// The incarnation that it would begin.
+        /// The proposed incarnation.
         incarnation: Incarnation,
-        /// Whether this is the answer.
+        /// False in the proposal, true in the acceptance.
         agreed: bool,
     },
-    /// There is an element for a [`Message::Forward`] that waits to pop one: does its client still wait?
+    /// An element is available for a blocked pop ([`Message::Forward`]). Asks whether the client is still waiting.
     Wake {
         /// The `id` of the [`Message::Forward`].
         id: u64,
@@ -317,17 +318,18 @@ pub enum Message<'a> {
     },
     /// News about the sender's data directory, or about the receiver's. From level 4 on.
     Store(StoreNews),
-    /// Whether the sender's disk is full, so that primaries refuse the writes that it would have to keep. A node repeats
-    /// this while its disk stays full.
+    /// Whether the sender's disk is full. If so, primaries refuse writes that the sender would have to store. A node
+    /// repeats this message while its disk stays full.
     DiskFull(bool),
-    /// Consecutive records of one partition, from its primary. Not in postcard's layout, hence the last variant:
-    /// serde would number variants after it differently for writing and for reading.
+    /// Consecutive records of one partition, from its primary. This variant is not encoded with postcard, and must stay
+    /// last, because serde would number any later variants differently when writing and when reading.
     #[serde(skip)]
     Records(Records<'a>),
 }
 
 impl Message<'_> {
-    /// The first level that has this message: nodes that support only earlier ones can't read a frame with it.
+    /// The first level that has this message. A node that supports only earlier levels cannot read a frame that
+    /// contains it.
     pub fn since(&self) -> Level {
         match self {
             Message::TimePull { .. }
@@ -423,7 +425,7 @@ pub struct OverlayEnd<'a> {
     pub dedup: &'a [u8],
 }
 
-/// The head of a batch.
+/// The header of a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Batch {
     /// Numbers the sender's batches to this peer, from 1. 0 is a heartbeat.
@@ -440,16 +442,17 @@ pub struct Batch {
     pub load: Option<Box<Load>>,
 }
 
-/// The load of a node, which it reports to all others: for status pages, and so that they evict for a full node.
+/// The load that a node reports to all other nodes. It is used for status pages, and so that primaries evict entries
+/// for a full node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
     /// Entries in the partitions it is primary of.
     pub keys: u64,
-    /// Bytes its entries take, backups included.
+    /// Bytes used by the node's entries, in all of its replicas.
     pub bytes: u64,
     /// Operations since its start.
     pub operations: u64,
-    /// Its memory bound; 0 is none.
+    /// The node's memory limit; 0 means no limit.
     pub bytes_max: u64,
     /// Client connections.
     pub clients: u32,
@@ -459,27 +462,28 @@ pub struct Load {
     pub snapshot_bytes: u64,
     /// Seconds since its start.
     pub uptime_s: u64,
-    /// Bytes of copies that it has yet to send, estimated.
+    /// The estimated snapshot bytes that the node still has to send.
     pub copy_left_bytes: u64,
-    /// Copies and primaries that still have to move; reported by the Raft leader.
+    /// The number of replicas and primaries that still have to move; reported by the Raft leader.
     pub moves_wanted: u32,
 }
 
-/// The size of a database at a node that is primary of it, or of a part of it.
+/// The size of a database on a node that is the primary of all or part of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DatabaseLoad {
-    /// Its number.
+    /// The database number.
     pub number: u8,
-    /// Its keys.
+    /// The number of keys.
     pub keys: u64,
-    /// The bytes that they take.
+    /// The bytes that those keys use.
     pub bytes: u64,
-    /// How many bytes it may have, if it is kept together: more would not fit a single node. `None` is no bound.
+    /// The size limit in bytes of a database that is kept in one partition, and so must fit on one node; `None` means
+    /// no limit.
     pub room: Option<u64>,
 }
 
 impl DatabaseLoad {
-    /// Whether it is about to reach its bound.
+    /// Whether the database has reached 80% of its limit.
     pub fn is_tight(&self) -> bool {
         self.room.is_some_and(|room| self.bytes >= room / 5 * 4)
     }
@@ -488,9 +492,9 @@ impl DatabaseLoad {
 /// The answer to a batch.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ack {
-    /// The batch.
+    /// The number of the acknowledged batch.
     pub number: u64,
-    /// Its `sent_us`.
+    /// The batch's `sent_us`.
     pub echo_us: u64,
     /// Whether this grants the sender of the batch a read lease.
     pub granted: bool,
@@ -507,7 +511,7 @@ pub enum Refusal {
     Gap(Sequence),
     /// A later epoch was promised.
     Fenced(Epoch),
-    /// The copy isn't attached (yet), or this node's partition table is older.
+    /// The replica is not attached, or this node's partition table is older.
     Unknown,
 }
 
@@ -534,9 +538,10 @@ pub struct Records<'a> {
 }
 
 impl<'a> Records<'a> {
-    /// The first byte. No other message has it: postcard would write it only for a variant number above 127.
+    /// The first byte of the message. No other message starts with it, because postcard would write it only for a
+    /// variant number above 127.
     const MARK: u8 = 0xff;
-    /// The same, if the operation continues in the next message.
+    /// The first byte if the operation continues in the next message.
     const MARK_GOES_ON: u8 = 0xfe;
     const HEAD_BYTES: usize = 35;
 
@@ -574,9 +579,9 @@ impl<'a> Records<'a> {
 pub enum ForwardOutcome {
     /// Executed; the reply follows.
     Done,
-    /// Not executed: the route was stale. With the version of the answering node's partition table.
+    /// Not executed, because the route was stale. Contains the version of the answering node's partition table.
     Stale(TableVersion),
-    /// Not executed: `patience_ms` ran out. With the error to answer.
+    /// Not executed, because `patience_ms` ran out. Contains the reason to give the client.
     Expired(Unavailable),
     /// Unknown: the primary was deposed while the operation waited for its commit.
     InDoubt,
@@ -585,9 +590,9 @@ pub enum ForwardOutcome {
 /// Why an operation could not run before its timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unavailable {
-    /// The partition is changing hands.
+    /// The partition is moving to another primary.
     ChangingHands,
-    /// Fewer copies than `min_copies`.
+    /// Fewer than `min_copies` replicas are available.
     CopiesShort,
     /// No majority or no primary.
     NoPrimary,
@@ -607,16 +612,16 @@ impl Unavailable {
 /// The learner's verdict on a finished snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SnapshotVerdict {
-    /// Count and digest are equal: the copy is complete.
+    /// The entry count and digest match, so the replica is complete.
     Equal,
-    /// They differ: start over.
+    /// The count or the digest differs, so the snapshot must start over.
     Different,
-    /// The learner isn't at that sequence: compare again.
+    /// The learner is not at that sequence, or its replica is not on disk yet. The primary should ask again.
     NotYet,
 }
 
-/// Serializes a slice at once. Serde takes it for a sequence and would pass its bytes one by one, with the same
-/// result.
+/// Serializes a byte slice in one call. By default, serde treats a slice as a sequence and passes its bytes one by one,
+/// which gives the same output more slowly.
 fn at_once<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }

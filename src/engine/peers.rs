@@ -1,10 +1,11 @@
-//! The other nodes as this engine sees them: links, batches in flight, read leases.
+//! This node's state for each peer: the link, the batches in flight, and the read leases.
 //!
 //! Batching: urgent messages (answers, forwarded operations) leave with the next flush. Records leave at once while
 //! fewer than [`PeerConfig::batches_in_flight`] batches are unacknowledged; otherwise they wait for an ack, or until
 //! there are [`PeerConfig::batch_bytes`] of them.
 //!
-//! Urgent messages are sent only once, so no more of them may be in flight than a link takes: see [`Peer::has_room`].
+//! Urgent messages are never resent, so the bytes in flight must not exceed what a link can buffer. See
+//! [`Peer::has_room`].
 
 mod backlog;
 pub mod builds;
@@ -24,16 +25,17 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::ops::Bound;
 
-/// Bounds of batching and leases.
+/// Limits and timeouts for batching and leases.
 #[derive(Clone, Copy, Debug)]
 pub struct PeerConfig {
-    /// Unacknowledged record batches to one peer before further records wait.
+    /// The number of unacknowledged batches to one peer at which further records start to wait.
     pub batches_in_flight: usize,
-    /// Waiting records of this many bytes leave without waiting for an ack (up to `batches_in_flight_max`).
+    /// Waiting records are sent without waiting for an ack once they reach this many bytes, up to
+    /// `batches_in_flight_max` batches.
     pub batch_bytes: usize,
     /// Maximum number of unacknowledged batches to one peer.
     pub batches_in_flight_max: usize,
-    /// A batch that leaves takes no further records beyond this many bytes.
+    /// No more records are added to a batch once it has this many bytes.
     pub batch_bytes_max: usize,
     /// A batch without an answer for this long counts as lost, if a later one was answered.
     pub batch_timeout_us: u64,
@@ -63,7 +65,7 @@ impl Default for PeerConfig {
     }
 }
 
-/// The state of a follower that an ack confirms, for one message of records.
+/// What an ack of one `Records` message confirms about the follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
     /// The partition.
@@ -74,7 +76,7 @@ pub struct Mark {
     pub sequence: Sequence,
     /// The attempt to attach the follower that the records belong to (see `Follower::attempt`).
     pub attempt: u64,
-    /// The round of fences that the ack answers; 0 for none.
+    /// The round of fenced reads that the ack answers; 0 for none.
     pub fence: u64,
 }
 
@@ -91,7 +93,7 @@ struct InFlight {
 pub struct Peer {
     /// Whether a link to it is up.
     pub linked: bool,
-    /// Whether it returns if it ends.
+    /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
     /// The newest table version it is known to hold.
     pub table_version: TableVersion,
@@ -103,24 +105,24 @@ pub struct Peer {
     pub linked_us: u64,
     /// When anything was last received from it.
     pub heard_us: u64,
-    /// Where other nodes reach it.
+    /// The address at which other nodes reach the peer.
     pub quic: Option<SocketAddr>,
     /// The latest time at which its process can have started, according to the uptime in its heartbeats.
     pub began_by_us: Option<u64>,
-    /// Whether it reports that it is the Raft leader and can decide.
+    /// Whether the peer reports that it is the Raft leader and has a quorum.
     pub leads: bool,
     /// The incarnation of its latest frame on this link; 0 if it belongs to no cluster.
     pub stated: Option<Incarnation>,
-    /// Since when its frames have been of another cluster than this node's, or of none.
+    /// Since when the peer's frames have named a different cluster than this node's, or no cluster.
     pub astray_us: Option<u64>,
     /// Smoothed time between a batch and its ack, in microseconds; 0 is unknown.
     pub rtt_us: u64,
     urgent: Vec<u8>,
-    /// Urgent bytes that have left and may not have arrived.
+    /// Urgent bytes that were sent and may not have arrived yet.
     backlog: Backlog,
-    /// Whether events of keys were not sent to it, for lack of room.
+    /// True if keyspace notifications for the peer were dropped because too many bytes were in flight.
     misses_events: bool,
-    /// Bytes of replies to it that wait here for a commit or a lease.
+    /// Bytes of replies to the peer that are waiting for a commit or a lease.
     held_back: usize,
     control: Vec<u8>,
     records: Vec<u8>,
@@ -132,9 +134,9 @@ pub struct Peer {
     answered_us: u64,
     /// When this node last evicted entries because the peer was nearly full.
     evicted_for_us: u64,
-    /// When the last heartbeat left: no answer to one echoes a later time.
+    /// When the last heartbeat was sent. A valid ack of a heartbeat cannot echo a later time.
     heartbeat_sent_us: u64,
-    /// When it last got a whole partition table on request.
+    /// When the peer was last sent a whole partition table at its request.
     table_told_us: Option<u64>,
     lease_until_us: u64,
     granted_until_us: u64,
@@ -145,7 +147,7 @@ pub struct Peer {
     forwards: Arrivals,
 }
 
-/// The numbers of a peer's messages that have arrived, in a sliding window as for replay protection (RFC 6479).
+/// A sliding window of the message numbers received from a peer, as used for replay protection (RFC 6479).
 #[derive(Debug)]
 struct Arrivals {
     latest: u64,
@@ -184,19 +186,19 @@ impl Arrivals {
     }
 }
 
-/// Minimum time between two whole partition tables sent to one peer on request: half as long as it waits before it
-/// asks again.
+/// The minimum time between two whole partition tables sent to one peer on request. This is half the interval at which
+/// the peer repeats its request.
 const TABLE_TOLD_EVERY_US: u64 = 50_000;
-/// A frame takes no further message beyond this many bytes, as links limit the size of frames.
+/// No more messages are added to a frame once it has this many bytes, because links limit the size of frames.
 pub(super) const BATCH_BYTES_MAX: usize = 8 << 20;
 /// The longest operation or reply that fits into a frame together with the messages that may precede it.
 pub const OPERATION_BYTES_MAX: usize = Class::Hot.frame_bytes_max() - BATCH_BYTES_MAX - (64 << 10);
-/// So do the longest entry and the records before it in its group.
+/// The largest entry, plus the records before it in its group, must fit into a frame too.
 const _: () = assert!((KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (2 << 20) <= OPERATION_BYTES_MAX);
-/// Maximum bytes of operations and replies in flight to a peer; beyond it, further ones wait. A link has room for
-/// more: for the last of them, and for records.
+/// The maximum bytes of operations and replies in flight to a peer; further ones wait. A link can buffer more than
+/// this, which leaves room for the message that crosses the limit, and for records.
 const URGENT_BYTES_MAX: usize = 64 << 20;
-/// Beyond this many bytes of records in flight to a peer, it gets no more than the usual number of batches.
+/// With this many bytes of records in flight to a peer, `batches_in_flight` may no longer be exceeded.
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// How to treat an operation that another node sent.
@@ -213,9 +215,9 @@ pub enum Arrival {
 /// Why an ack is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckFault {
-    /// It names a batch or a time that never existed.
+    /// The ack names a batch or a send time that never existed.
     Impossible,
-    /// The batch was already answered, or given up.
+    /// The batch was already answered, or was abandoned as lost.
     Unasked,
 }
 
@@ -224,32 +226,33 @@ pub enum AckFault {
 pub struct Peers {
     config: PeerConfig,
     peers: BTreeMap<NodeId, Peer>,
-    /// The builds of the nodes that were linked; those of members are kept while they are away.
+    /// The builds of the nodes that have been linked. A member's build is remembered while the member is away.
     pub builds: Builds,
     /// Written at the start of every frame.
     pub incarnation: Incarnation,
     /// Sent in every batch.
     pub table_version: TableVersion,
-    /// The version of the latest partition table that ended an epoch. A peer that doesn't have it gets no lease: it
-    /// may still consider itself primary in that epoch, and no longer be in this node's table.
+    /// The version of the latest partition table that ended an epoch. A peer with an older table gets no lease, because
+    /// it may still consider itself primary in that epoch, even if this node's table no longer lists it.
     epochs_version: TableVersion,
     /// Sent in every batch.
     pub term: u64,
     /// Sent in every batch.
     pub leader: Option<NodeId>,
-    /// Whether most voters answer, if this node is the Raft leader; without them it doesn't report that it leads.
+    /// If this node is the Raft leader: whether a quorum of voters answers it. Without a quorum, it does not announce
+    /// itself as leader.
     pub is_quorate: bool,
     /// Sent in heartbeats.
     pub load: Load,
-    /// Answers to batches sent before this time don't count: see [`Peers::distrust_leases`].
+    /// Acks of batches sent before this time renew no leases. See [`Peers::distrust_leases`].
     trusted_from_us: u64,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
-    /// Peers whose facts have changed since the lanes got them.
+    /// Peers whose facts have changed since they were last passed to the lanes.
     news: SmallVec<[NodeId; 4]>,
 }
 
 impl Peers {
-    /// No peers yet.
+    /// Creates an empty set of peers.
     pub fn new(config: PeerConfig) -> Peers {
         Peers {
             config,
@@ -268,7 +271,7 @@ impl Peers {
         }
     }
 
-    /// The bounds in force.
+    /// The current limits and timeouts.
     pub fn config(&self) -> &PeerConfig {
         &self.config
     }
@@ -298,14 +301,14 @@ impl Peers {
         self.builds.level(node).min(self.config.level_max)
     }
 
-    /// The next linked node after this one, in a circle.
+    /// The next linked node after `node` in id order, wrapping around.
     pub fn linked_after(&self, node: NodeId) -> Option<NodeId> {
         let after = self.peers.range((Bound::Excluded(node), Bound::Unbounded));
         let mut circle = after.chain(self.peers.range(..=node));
         circle.find(|(_, peer)| peer.linked).map(|(&next, _)| next)
     }
 
-    /// A link came up: nothing of the old one is in flight any more.
+    /// Handles a new link to `node`. Everything queued or in flight on the old link is forgotten.
     pub fn link_up(&mut self, node: NodeId, now_us: u64) {
         let peer = self.peers.entry(node).or_default();
         peer.clear();
@@ -317,7 +320,7 @@ impl Peers {
         self.note(node);
     }
 
-    /// The link went down. Leases granted and held continue: they are promises about time.
+    /// Handles the loss of the link to `node`. Leases in both directions stay valid until they expire.
     pub fn link_down(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.clear();
@@ -326,7 +329,7 @@ impl Peers {
         }
     }
 
-    /// Forgets peers that are gone for good; a lease granted to them must have run out.
+    /// Forgets the peers that `keep` rejects, unless they are still linked or hold an unexpired lease from this node.
     pub fn retain(&mut self, now_us: u64, mut keep: impl FnMut(NodeId) -> bool) {
         let Peers { peers, news, .. } = self;
         peers.retain(|&node, peer| {
@@ -364,7 +367,7 @@ impl Peers {
         }
     }
 
-    /// Notes whether `node` returns if it ends.
+    /// Notes whether `node` can come back with its replicas after its process ends.
     pub fn returns(&mut self, node: NodeId, returns: Returns) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.returns = returns;
@@ -407,7 +410,8 @@ impl Peers {
         }
     }
 
-    /// Sends events of keys. A node that has no room for them misses them, and is told so with the next ones.
+    /// Sends keyspace notifications. If too many bytes are in flight to `node`, they are dropped, and the next `Events`
+    /// message reports the gap.
     pub fn send_events(&mut self, node: NodeId, number: u64, events: &[u8]) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
         if !peer.has_room() {
@@ -448,7 +452,7 @@ impl Peers {
             }
         }
         to.full.clear();
-        // Messages that follow records needn't wait for others once those records have all left.
+        // Messages that must follow records are sent as urgent if no records are waiting.
         let is_behind = !to.marks.is_empty() || !peer.records.is_empty();
         pour(&mut to.records, if is_behind { &mut peer.records } else { &mut peer.urgent });
         peer.marks.append(&mut to.marks);
@@ -497,12 +501,12 @@ impl Peers {
         }
     }
 
-    /// Whether records, acknowledgements or replies wait for the next frame to `node`.
+    /// Whether records, acknowledgements or replies are queued for the next frame to `node`.
     pub fn has_mail_for(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| !peer.urgent.is_empty() || !peer.records.is_empty())
     }
 
-    /// Whether a flush may have something to assemble or to hand out. Heartbeats come with the tick.
+    /// Whether there are messages to flush or frames to poll. Heartbeats are not included, because the tick sends them.
     pub fn wants_flush(&self) -> bool {
         !self.outgoing.is_empty() || self.peers.values().any(Peer::has_queued)
     }
@@ -578,10 +582,11 @@ impl Peers {
         self.peers.values().any(|peer| !peer.records.is_empty())
     }
 
-    /// Takes an ack: renews the lease, and returns the marks of the batch.
+    /// Handles an ack: renews the lease, and returns the marks of the acknowledged batch.
     ///
     /// # Errors
-    /// If the ack can't be an answer, or no such batch is in flight (any more). The ack then has no effect.
+    /// Fails if the ack cannot match anything that was sent, or if its batch is no longer in flight. The ack then has
+    /// no effect.
     pub fn acked(&mut self, node: NodeId, now_us: u64, ack: &Ack) -> Result<Vec<Mark>, AckFault> {
         self.note(node);
         let Some(peer) = self.peers.get_mut(&node) else { return Err(AckFault::Unasked) };
@@ -616,7 +621,7 @@ impl Peers {
         Ok(marks)
     }
 
-    /// Whether `node` gets the whole partition table that it asked for now: at most once per `TABLE_TOLD_EVERY_US`.
+    /// Whether `node` may be sent the whole partition table now, which is allowed once per `TABLE_TOLD_EVERY_US`.
     pub fn may_tell_table(&mut self, node: NodeId, now_us: u64) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         let due = peer.table_told_us.is_none_or(|told_us| now_us >= told_us + TABLE_TOLD_EVERY_US);
@@ -626,8 +631,8 @@ impl Peers {
         due
     }
 
-    /// Gives up batches that are unanswered for too long while a later one was answered; their partitions send again
-    /// by themselves. On a slow link, which keeps their order, the answer may still come.
+    /// Abandons batches that have timed out although a later batch was answered. Their partitions resend the records
+    /// themselves. If no later batch was answered, the link may just be slow, and the ack may still arrive.
     pub fn expire_batches(&mut self, now_us: u64) {
         for peer in self.peers.values_mut() {
             while let Some(oldest) = peer.in_flight.front()
@@ -639,8 +644,8 @@ impl Peers {
         }
     }
 
-    /// When the latest batch was sent that `node` has answered, with or without a lease: at that time, it was up and
-    /// in reach of this node.
+    /// The send time of the latest batch that `node` has answered, with or without a lease. The node was alive and
+    /// reachable at that time.
     pub fn answered_us(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.answered_us)
     }
@@ -652,13 +657,14 @@ impl Peers {
         }
     }
 
-    /// As [`Peers::send_heartbeat_now`], for all peers: it reports this node's load to them.
+    /// Like [`Peers::send_heartbeat_now`], but for all peers. The heartbeats report this node's load.
     pub fn send_heartbeats_now(&mut self) {
         self.peers.values_mut().for_each(|peer| peer.batch_sent_us = 0);
     }
 
-    /// Whether to evict for a full peer now. Not before it has answered a batch sent since the last time: its
-    /// reported load may not reflect the deletes in flight, and this node would evict for the same bytes twice.
+    /// Whether this node may evict entries for a full peer now. The peer must first have answered a batch sent after
+    /// the last eviction. Otherwise its reported load may not reflect the deletes in flight, and this node would evict
+    /// twice for the same bytes.
     pub fn may_evict_for(&mut self, node: NodeId, now_us: u64) -> bool {
         self.note(node);
         let peer = self.peers.entry(node).or_default();
@@ -669,7 +675,7 @@ impl Peers {
         heard_of_it
     }
 
-    /// A new incarnation starts: versions start again, and old promises are void.
+    /// Starts a new incarnation. Table versions restart, and earlier promises no longer apply.
     pub fn new_incarnation(&mut self, incarnation: Incarnation) {
         self.incarnation = incarnation;
         self.epochs_version = TableVersion(0);
@@ -695,7 +701,7 @@ fn pour(from: &mut Vec<u8>, to: &mut Vec<u8>) {
 }
 
 impl Peer {
-    /// The facts about it that the lanes get.
+    /// The facts about this peer that are passed to the lanes.
     fn fact(&self) -> PeerFact {
         let &Peer { linked, returns, table_version, answered_us, lease_until_us, granted_until_us, .. } =
             self;
@@ -718,7 +724,7 @@ impl Peer {
                 let message = message::next(&mut rest);
                 debug_assert!(message.is_ok(), "what was encoded here can be decoded");
                 if message.is_err() {
-                    // All of it, rather than the same again for ever.
+                    // Send everything, rather than failing on the same bytes forever.
                     rest = &[];
                 }
                 marked += usize::from(matches!(message, Ok(Message::Records(_))));
@@ -741,12 +747,12 @@ impl Peer {
         let mut frame = Vec::with_capacity(8 + self.urgent.len());
         message::begin(incarnation, &mut frame);
         self.backlog.sent(self.urgent.len());
-        // Frees the buffer as well: this much is seldom needed.
+        // This also frees the buffer, because such a large one is rarely needed.
         frame.append(&mut std::mem::take(&mut self.urgent));
         frame.into()
     }
 
-    /// Whether further operations may be sent to it, or run for it: the bytes in flight are limited.
+    /// Whether the bytes in flight are below the limit, so that more operations may be sent to this peer or run for it.
     #[inline]
     pub fn has_room(&self) -> bool {
         self.urgent.len() + self.backlog.bytes() + self.held_back < URGENT_BYTES_MAX

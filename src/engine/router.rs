@@ -1,9 +1,11 @@
-//! Operations in flight: forwarded to another primary, or parked (queued until they can run).
+//! Tracks the operations that are forwarded to another node's primary, or parked (queued until they can run).
 //!
-//! An operation is forwarded to its primary. A node without a link to the primary sends it over one other member. A
-//! node that isn't the primary answers "stale" with the version of its partition table, unless it is asked to forward
-//! the operation. It never asks another node to do so, so there are no loops. If a link is lost, operations that were
-//! sent over it are in doubt if they may have written; the others, and exactly-once writes, run again.
+//! An operation is forwarded to its partition's primary. A node without a link to the primary relays the operation
+//! through one other member. A node that is not the primary answers "stale" with the version of its partition table,
+//! unless it was asked to relay the operation. A relay never asks another node to relay, so there are no loops.
+//!
+//! If a link is lost, the outcome is unknown for operations that were sent over it and may have written. Exactly-once
+//! writes and all other operations are retried.
 
 mod relays;
 
@@ -15,14 +17,14 @@ use super::partition::primary::ReplyTo;
 use crate::engine::router::relays::Relays;
 use std::collections::{BTreeMap, VecDeque};
 
-/// Time that the node that was asked waits beyond its primary's timeout: a clean refusal at that timeout is still in
-/// flight then.
+/// How long the forwarding node waits beyond the primary's timeout. A definite refusal that the primary sends at its
+/// timeout needs this time to arrive.
 const ANSWER_US: u64 = 1_000_000;
 
-/// A forwarded operation, until its answer comes.
+/// A forwarded operation that awaits its answer.
 #[derive(Clone, Debug)]
 pub struct Forwarded {
-    /// Gets the reply: a local client, or a node without a link to the primary.
+    /// The receiver of the reply: a local client, or a node without a link to the primary.
     pub reply_to: ReplyTo,
     /// The operation.
     pub op: OwnedOp,
@@ -32,7 +34,7 @@ pub struct Forwarded {
     pub to: NodeId,
     /// When it times out at its primary; the answer may take a little longer.
     pub deadline_us: u64,
-    /// Whether it may wait for a key, and its client is gone: it isn't sent again.
+    /// True if this is a blocking operation whose client is gone. It is not sent again.
     pub is_cancelled: bool,
 }
 
@@ -42,12 +44,12 @@ impl Forwarded {
     }
 }
 
-/// Operations in flight, parked and held.
+/// The operations that are in flight, parked or held.
 #[derive(Debug, Default)]
 pub struct Router {
     /// Relays to primaries without a link.
     pub relays: Relays,
-    /// By partition: the member over which operations in flight go to the primary, and how many.
+    /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
     next_id: u64,
     /// No answer is overdue before this.
@@ -71,13 +73,13 @@ impl Router {
         self.len() == 0
     }
 
-    /// A number for a message to other nodes, either an operation or a publication.
+    /// Returns a new id for a forwarded operation or a publication.
     pub fn number(&mut self) -> u64 {
         self.next_id += 1;
         self.next_id
     }
 
-    /// Adds a forwarded operation and numbers it. Returns the number, and the operation as it is kept.
+    /// Registers a forwarded operation. Returns its id, and a reference to the stored operation.
     pub fn forward(&mut self, forwarded: Forwarded) -> (u64, &OwnedOp) {
         self.next_id += 1;
         self.due_us = self.due_us.min(forwarded.overdue_us());
@@ -89,7 +91,7 @@ impl Router {
         (self.next_id, &kept.op)
     }
 
-    /// Takes the operation that `from` answers; `None` if it isn't expected from there.
+    /// Removes and returns the operation that `from` has answered; `None` if no such operation was sent to `from`.
     pub fn answered(&mut self, from: NodeId, id: u64) -> Option<Forwarded> {
         if self.forwarded.get(&id).is_some_and(|forwarded| forwarded.to == from) {
             let forwarded = self.forwarded.remove(&id)?;
@@ -100,13 +102,12 @@ impl Router {
         }
     }
 
-    /// The member over which operations on a partition are in flight to its primary: later ones must not overtake
-    /// them.
+    /// The member that is currently relaying operations on this partition. Later operations must not overtake them.
     pub fn relayed_over(&self, partition: PartitionId) -> Option<NodeId> {
         self.relayed.get(&partition).map(|&(over, _)| over)
     }
 
-    /// An operation is no longer in flight.
+    /// Updates the relay count for an operation that is no longer in flight.
     fn ended(&mut self, forwarded: &Forwarded) {
         let partition = forwarded.op.encoded().partition();
         if forwarded.to != forwarded.primary
@@ -141,8 +142,8 @@ impl Router {
         taken.into_iter().map(|(_, forwarded)| forwarded).collect()
     }
 
-    /// Cancels the operations in flight that may wait for keys, of those that are gone. Returns the node that each was sent
-    /// to, and its number.
+    /// Cancels the blocking operations in flight whose requesters are gone. Returns each operation's id, with the node
+    /// that it was sent to.
     pub fn cancel_waiting(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<(NodeId, u64)> {
         let mut cancelled = Vec::new();
         for (&id, forwarded) in &mut self.forwarded {
@@ -154,18 +155,18 @@ impl Router {
         cancelled
     }
 
-    /// The operation in flight to `node` with this number, unless it is cancelled.
+    /// The operation in flight to `node` with this id, unless it is cancelled.
     pub fn awaited(&self, node: NodeId, id: u64) -> Option<&Forwarded> {
         self.forwarded.get(&id).filter(|forwarded| forwarded.to == node && !forwarded.is_cancelled)
     }
 
-    /// The operation in flight whose reply goes there, with its number.
+    /// The operation in flight whose reply goes to `reply_to`, with its id.
     pub fn forwarded_for(&self, reply_to: ReplyTo) -> Option<(u64, &Forwarded)> {
         let mut all = self.forwarded.iter().map(|(&id, forwarded)| (id, forwarded));
         all.find(|(_, forwarded)| forwarded.reply_to == reply_to)
     }
 
-    /// Takes the operations that are parked or held here and may wait for keys, of those that are gone.
+    /// Removes and returns the parked or held blocking operations whose requesters are gone.
     pub fn take_waiting(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) -> Vec<Parked> {
         let gone = |parked: &Parked| parked.op.encoded().waits() && is_gone(parked.reply_to);
         let mut taken = Vec::new();
@@ -216,7 +217,7 @@ impl Router {
         self.held.keys().copied().collect()
     }
 
-    /// Takes the next operation held of `node`, if it `may` run.
+    /// Takes the next held operation of `node`, if `may` allows it to run.
     pub fn next_held(&mut self, node: NodeId, may: impl FnOnce(&Parked) -> bool) -> Option<Parked> {
         let queue = self.held.get_mut(&node)?;
         let next = queue.pop_front_if(|next| may(next))?;
@@ -227,7 +228,7 @@ impl Router {
         Some(next)
     }
 
-    /// Drops the operations held of `node`, which no longer waits for them.
+    /// Drops the held operations of `node`, which no longer waits for them.
     pub fn drop_held(&mut self, node: NodeId) {
         self.held_count -= self.held.remove(&node).map_or(0, |queue| queue.len());
     }

@@ -1,4 +1,4 @@
-//! Facts that a node and its lanes share.
+//! The node-wide state that lanes need: time, configuration, the partition table, and memory and disk pressure.
 
 use crate::engine::config::EngineConfig;
 use crate::engine::database::Spread;
@@ -13,37 +13,38 @@ use smallvec::SmallVec;
 use std::fmt::Write as _;
 use std::sync::Arc;
 
-/// Facts that a node and its lanes share: the node sends changes to the lanes.
+/// Node-wide state of which each lane has a copy. The node passes changes on to the lanes.
 #[derive(Clone)]
 pub struct Facts {
     /// This node.
     pub me: NodeId,
-    /// The time of the call being served.
+    /// The time of the current call into the engine.
     pub now: Now,
     /// Limits and timeouts.
     pub config: EngineConfig,
-    /// The partition table in force.
+    /// The current partition table.
     pub table: Arc<Table>,
-    /// Until when this node may assume that the majority that it needs answers it.
+    /// Until when this node may assume that it is in contact with the majority that it needs.
     pub majority_until_us: u64,
     /// When the set of live members last changed.
     pub live_since_us: u64,
     /// The other nodes whose memory is full.
     pub full: SmallVec<[NodeId; 4]>,
-    /// The databases here that no other node would have room for.
+    /// The databases on this node that would not fit on any other node.
     pub outgrown: SmallVec<[MapId; 2]>,
-    /// The earlier processes that have used this node's data folder: they have ended.
+    /// The earlier processes that used this node's data directory. All of them have ended.
     pub processes: Arc<[NodeId]>,
-    /// Whether the disk with the data folder is full.
+    /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
-    /// The longest write for which that disk has room; `None` if it has room for any.
+    /// The size of the largest write for which that disk has room; `None` if any write fits.
     pub disk_room_bytes: Option<u64>,
-    /// The other nodes whose disks are full, each with the time until which that counts unless it says so again.
+    /// The other nodes whose disks are full, each with the time at which its report expires unless it is repeated.
     pub full_disks: SmallVec<[(NodeId, u64); 2]>,
-    /// Whether any of these may keep a write from finding room.
+    /// True if a write may be refused because a peer's memory is full, a database is too large, or a disk is short of
+    /// space.
     pub is_tight: bool,
     copies_min: usize,
-    /// One part in this many of the memory is kept free for the copies of a lost node.
+    /// The fraction `1 / reserved_part` of the memory is kept free for rebuilding a lost node's replicas.
     reserved_part: u64,
 }
 
@@ -71,7 +72,7 @@ impl Facts {
         }
     }
 
-    /// Replaces the table in force, and returns the one before.
+    /// Replaces the current table, and returns the previous one.
     pub fn set_table(&mut self, table: Arc<Table>) -> Arc<Table> {
         let before = std::mem::replace(&mut self.table, table);
         self.copies_min = self.table.copies_needed();
@@ -81,7 +82,7 @@ impl Facts {
         before
     }
 
-    /// Copies everything from the node's facts but the time and the table, which are set separately.
+    /// Copies everything from the node's facts except the time and the table, which are set separately.
     pub fn learn(&mut self, others: &Facts) {
         self.config = others.config;
         self.majority_until_us = others.majority_until_us;
@@ -97,7 +98,7 @@ impl Facts {
         self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || is_disk_tight;
     }
 
-    /// Copies that a write needs, by the table in force.
+    /// The number of replicas that a write needs under the current table.
     #[inline]
     pub fn copies_min(&self) -> usize {
         self.copies_min
@@ -121,13 +122,13 @@ impl Facts {
         Failure { fate: Fate::NotRun(reason), error }
     }
 
-    /// Whether the table in force names this node as a partition's primary.
+    /// Whether the current table names this node as the partition's primary.
     fn is_led_here(&self, partition: PartitionId) -> bool {
         self.table.assignment(partition).is_some_and(|assignment| assignment.primary == self.me)
     }
 
-    /// Whether a majority of the members answered within the time of a lease, if one is needed. Without
-    /// it this node acknowledges and reads nothing, whatever copies it has.
+    /// Whether a majority of the members answered within the duration of a lease, or no majority is needed. Without a
+    /// needed majority, this node acknowledges no writes and serves no reads, whatever replicas it has.
     #[inline]
     pub fn sees_majority(&self) -> bool {
         self.now.mono_us < self.majority_until_us
@@ -140,7 +141,7 @@ impl Facts {
         self.now.mono_us >= until_us.saturating_add(self.config.minority_timeout_us)
     }
 
-    /// How long operations wait now.
+    /// The current timeout for operations: `minority_timeout_us` in a minority, otherwise `op_timeout_us`.
     pub fn present_timeout_us(&self) -> u64 {
         if self.in_minority() { self.config.minority_timeout_us } else { self.config.op_timeout_us }
     }
@@ -151,22 +152,23 @@ impl Facts {
         self.now.mono_us + self.config.op_timeout_us
     }
 
-    /// Until when an operation with this deadline waits for its key: the rest of the time is for answering it.
+    /// Until when an operation with this deadline may block on its key. The remaining time is reserved for answering
+    /// it.
     #[inline]
     pub fn waits_until_us(&self, deadline_us: u64) -> u64 {
         deadline_us.saturating_sub(self.config.op_timeout_us)
     }
 
-    /// Whether an operation has waited long enough.
+    /// Whether an operation has passed its deadline, or has waited longer than the current timeout.
     pub fn is_overdue(&self, deadline_us: u64) -> bool {
         let waited_us = (self.now.mono_us + self.config.op_timeout_us).saturating_sub(deadline_us);
         self.now.mono_us >= deadline_us || waited_us >= self.present_timeout_us()
     }
 
-    /// Whether the table lists the full number of complete copies on live nodes, so that one here is
-    /// superfluous. A node that was away and isn't listed as up still counts itself: it is running.
+    /// Whether the table lists the full number of in-sync replicas on live nodes, so that this node's replica is not
+    /// needed. This node counts itself as an available member even if the table does not list it as up yet.
     pub fn enough_copies(&self, assignment: &Assignment) -> bool {
-        // Until the ends of this node's earlier processes are noticed, those of others may not be noticed either.
+        // If the table still lists an earlier process of this node, it may list other dead processes too.
         if assignment.isr.iter().any(|node| self.processes.contains(node)) {
             return false;
         }
@@ -177,9 +179,11 @@ impl Facts {
         live >= usize::from(self.table.settings.replicas).min(up + usize::from(!me_up))
     }
 
-    /// Bytes, of its memory bound, up to which a node accepts writes. With more members than copies, each keeps room
-    /// for its share of what another one holds: when a node is lost, its copies are rebuilt on the others. If any key
-    /// may be evicted, nothing is reserved: room is made when it is needed.
+    /// How many bytes of the memory limit `bytes_max` writes may fill.
+    ///
+    /// With more members than replicas, each node reserves room for its share of another node's data, because a lost
+    /// node's replicas are rebuilt on the others. If any key may be evicted, nothing is reserved, because eviction can
+    /// make room when it is needed.
     #[inline]
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
         if self.config.eviction == Eviction::AllKeysLru || self.config.mutation.is(Mutant::NoReserve) {
@@ -207,7 +211,7 @@ impl Facts {
         )
     }
 
-    /// The error for a write to this map that finds no memory, without the leading `-`.
+    /// The error for a write to this map when memory is full, without the leading `-`.
     pub fn out_of_memory(&self, map: MapId) -> String {
         if self.outgrown.contains(&map) {
             return format!(

@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 pub struct Memory {
     /// Entry memory of this lane.
     pub arena: Arena,
-    /// Bytes of the other lanes' entries when last measured: the memory bound is per node.
+    /// Bytes of the other lanes' entries when last measured. The memory limit applies to the whole node.
     pub elsewhere_bytes: u64,
-    /// Shards given up, to be reclaimed in bounded steps.
+    /// Discarded shards, which are freed in bounded steps.
     to_free: VecDeque<Shard>,
 }
 
@@ -24,22 +24,21 @@ impl Memory {
         self.arena.bytes_used() + self.elsewhere_bytes
     }
 
-    /// The same, including cleared entries that are not freed yet.
+    /// Like `bytes_used`, but including cleared entries that are not freed yet.
     #[inline]
     pub fn bytes_held(&self) -> u64 {
         self.arena.bytes_held() + self.elsewhere_bytes
     }
 
-    /// Takes the copy of a partition that this node gives up. Its memory counts as free from now on, and is freed in
-    /// bounded steps.
+    /// Discards a replica's entries. Their memory counts as free immediately, and is actually freed in bounded steps.
     pub fn condemn(&mut self, mut shard: Shard) {
         if !shard.release_some(&mut self.arena, 0) {
             self.to_free.push_back(shard);
         }
     }
 
-    /// Frees about `budget` entries of copies that were given up, or as many pieces of deleted collections. Returns
-    /// whether there were any.
+    /// Frees about `budget` entries of discarded replicas, or as many pieces (leaves) of deleted collections. Returns
+    /// whether there was anything to free.
     pub fn reclaim(&mut self, budget: usize) -> bool {
         let Some(shard) = self.to_free.front_mut() else { return self.arena.free_some(budget) };
         if shard.release_some(&mut self.arena, budget) {

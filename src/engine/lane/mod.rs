@@ -1,12 +1,13 @@
-//! Lanes: groups of partitions. Only one thread works in a lane at a time, and only in that lane.
+//! A lane is a group of partitions that share memory and an outbox. A lane is used by one thread at a time, and that
+//! thread touches no other lane meanwhile.
 //!
-//! A lane and the node exchange only values. A lane receives [`Facts`], and [`PeerFacts`] about the other nodes;
-//! messages, reports and replies leave through its [`Outbox`]. It never sees links, membership or the controller.
+//! A lane and the node exchange only values. The lane receives [`Facts`], and [`PeerFacts`] about the other nodes. Its
+//! messages, reports and replies leave through its [`Outbox`]. It has no access to links, membership or the controller.
 //!
 //! - [`state`](LaneState): state that the partitions of a lane share.
 //! - `room.rs`: eviction, and freeing cleared entries.
 //! - `timers.rs`: housekeeping, in bounded steps.
-//! - `snapshots.rs`: how fast snapshots are sent.
+//! - `snapshots.rs`: rate limits and scheduling for outgoing snapshots.
 
 mod facts;
 mod memory;
@@ -40,13 +41,13 @@ use std::sync::Arc;
 /// Partitions and the state that they share.
 pub struct Lane {
     partitions: Vec<Partition>,
-    /// The state that they share.
+    /// The state that the partitions share.
     pub state: LaneState,
-    /// The partition whose turn it is for expiry, eviction or freeing.
+    /// Round-robin index of the partition to visit for expiry, eviction or freeing.
     cursor: usize,
-    /// The second of the wall clock at which no expired entry was left.
+    /// The wall-clock second in which a search last found no expired entries left.
     nothing_due_at_s: u64,
-    /// The partition in which memory of a cut was freed last.
+    /// The index of the partition in which the memory of a cut was last freed.
     cut_cursor: usize,
     digest_cursor: usize,
     digest_owed_us: u64,
@@ -72,12 +73,12 @@ impl Lane {
         }
     }
 
-    /// Its partitions.
+    /// The lane's partitions.
     pub fn partitions(&self) -> &[Partition] {
         &self.partitions
     }
 
-    /// Sets which events of keys are published.
+    /// Sets which classes of keyspace notifications are published.
     fn observe(&mut self, classes: Classes) {
         let notifications = &mut self.state.notifications;
         match classes.is_on() {
@@ -86,7 +87,7 @@ impl Lane {
         }
     }
 
-    /// Writes the partition table in force to the journal, if there is one.
+    /// Writes the current partition table to the journal, if there is one.
     pub fn journal_table(&mut self) {
         let LaneState { journal, facts, .. } = &mut self.state;
         if let Some(journal) = journal
@@ -97,13 +98,14 @@ impl Lane {
         }
     }
 
-    /// Applies a newer partition table to the partitions; `before` is the one in force until now.
+    /// Applies a newer partition table to the partitions. `before` is the table that it replaces.
     pub fn install(&mut self, before: &Table, table: &Arc<Table>) {
-        // Those of partitions that this node leads no longer are dropped after this.
+        // Release committed notifications first, because a demoted primary discards its notifications.
         self.release_notifications();
         self.observe(table.notifications);
         self.state.facts.set_table(table.clone());
-        // From this level on, a primary completes no copy before the learners of earlier epochs have attached.
+        // From level `STAND_INS` on, a primary completes no replica before the learners of earlier epochs have
+        // attached.
         let is_known = table.version == before.version.next() || before.level >= Level::STAND_INS;
         self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
         self.journal_table();
@@ -112,7 +114,7 @@ impl Lane {
             let Some(assignment) = table.partitions.get(partition.id.index()) else { continue };
             let is_unchanged = before.incarnation == table.incarnation
                 && before.partitions.get(partition.id.index()) == Some(assignment);
-            // A copy that was only kept may have become superfluous by a change elsewhere.
+            // An old replica may have become unnecessary through a change elsewhere in the table.
             let is_kept = matches!(partition.role, Role::Unassigned) && partition.copy.is_some();
             if !is_unchanged || is_kept {
                 partition.install(&mut self.state, assignment);
@@ -122,7 +124,7 @@ impl Lane {
     }
 }
 
-/// All lanes of a node. For reading, they behave like one list of partitions.
+/// All lanes of a node. For reading, they can be indexed like a single list of partitions.
 pub struct Lanes {
     lanes: Vec<Lane>,
     partition_count: usize,
@@ -144,7 +146,7 @@ impl Lanes {
         }
     }
 
-    /// Replaces all partitions by `count` empty ones. The earlier ones must have been reset.
+    /// Replaces all partitions with `count` empty ones. The existing partitions must have been reset.
     pub fn replace_partitions(&mut self, count: u16) {
         self.partition_count = usize::from(count);
         let lanes = self.lanes.len();
@@ -160,7 +162,7 @@ impl Lanes {
         self.partition_count
     }
 
-    /// Whether there is none.
+    /// Whether there are no partitions.
     pub fn is_empty(&self) -> bool {
         self.partition_count == 0
     }
@@ -211,12 +213,12 @@ impl Lanes {
         &self.lanes
     }
 
-    /// The lanes, to be entered one after the other.
+    /// The lanes, for mutable access.
     pub fn lanes_mut(&mut self) -> &mut [Lane] {
         &mut self.lanes
     }
 
-    /// Sums something up over the lanes.
+    /// Sums `of` over all lanes.
     pub fn sum(&self, of: impl Fn(&Lane) -> u64) -> u64 {
         self.lanes.iter().map(of).sum()
     }

@@ -11,7 +11,7 @@ use crate::engine::peers::{BATCH_BYTES_MAX, Mark, OPERATION_BYTES_MAX};
 use bytes::Bytes;
 use std::collections::{BTreeSet, VecDeque};
 
-/// Shorter replies that are held back don't count; longer ones are few.
+/// Held-back replies shorter than this are not counted towards a peer's limit. Longer replies are rare.
 const HELD_BACK_BYTES_MIN: usize = 4 << 10;
 const REPLY_TOO_LONG: &[u8] = b"-ERR The reply is too long to be passed on; ask for fewer keys at a time\r\n";
 
@@ -38,7 +38,7 @@ impl Parked {
 /// Outgoing messages of partitions. The node collects them before anything is sent.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// Written into the frames that are made here.
+    /// The incarnation written at the start of bulk frames.
     pub incarnation: Incarnation,
     /// Sorted by node.
     to_peers: Vec<(NodeId, ToPeer)>,
@@ -47,41 +47,41 @@ pub struct Outbox {
     /// Replies for local clients.
     pub completions: VecDeque<(Ticket, ReplyBytes)>,
     for_node: ForNode,
-    /// Whether there is anything but replies for local clients.
+    /// True if there is any output other than replies for local clients.
     has_mail: bool,
 }
 
 /// Requests to the node itself.
 #[derive(Debug, Default)]
 pub struct ForNode {
-    /// Operations to run again: their primary's term ended before they were answered.
+    /// Operations to retry, because their primary's term ended before they were answered.
     pub to_retry: VecDeque<Parked>,
     /// Partitions whose parked operations may run now.
     pub runnable: BTreeSet<PartitionId>,
     /// Reports to the controller.
     pub reports: Vec<Report>,
-    /// Nodes that are asked for their partition table.
+    /// Nodes to ask for their partition table.
     pub pulls: BTreeSet<NodeId>,
-    /// Events of keys, to be published.
+    /// Keyspace notifications to publish.
     pub events: Vec<Event>,
 }
 
 /// Outgoing messages to one peer.
 #[derive(Debug, Default)]
 pub struct ToPeer {
-    /// Messages that may leave at once.
+    /// Encoded messages that are sent with the next flush.
     pub urgent: Vec<u8>,
-    /// Earlier messages, which fill a frame each.
+    /// Earlier contents of `urgent`, each of which fills a frame.
     pub full: Vec<Vec<u8>>,
-    /// Records, and messages behind them.
+    /// Encoded records, and messages that must arrive after them.
     pub records: Vec<u8>,
     /// For each group of records, the mark that its ack confirms.
     pub marks: Vec<Mark>,
     /// Bulk frames, ready to leave.
     pub bulk: Vec<Bytes>,
-    /// Change, since the last collection, of the bytes of replies to it that wait here for a commit or a lease.
+    /// The change, since the last collection, in the bytes of replies to this peer that wait for a commit or a lease.
     pub held_back: isize,
-    /// Whether to send it a heartbeat with the next flush.
+    /// Whether to send this peer a heartbeat with the next flush.
     pub sends_heartbeat_now: bool,
 }
 
@@ -96,7 +96,7 @@ impl ToPeer {
     }
 }
 
-/// The messages to `node`, among those to all peers.
+/// The entry for `node` in `to_peers`, which is inserted if it is missing.
 #[inline]
 fn slot(to_peers: &mut Vec<(NodeId, ToPeer)>, node: NodeId) -> &mut ToPeer {
     let place = match &to_peers[..] {
@@ -130,7 +130,7 @@ impl Outbox {
         self.send(node, &forward_reply(id, outcome, reply));
     }
 
-    /// A reply of this many bytes to `node` is held back.
+    /// Notes that a reply of `bytes` to `node` is being held back.
     #[inline]
     pub fn reply_waits(&mut self, node: NodeId, bytes: usize) {
         if bytes >= HELD_BACK_BYTES_MIN {
@@ -138,7 +138,7 @@ impl Outbox {
         }
     }
 
-    /// That reply is no longer held back.
+    /// Notes that a reply of `bytes` to `node` is no longer held back.
     #[inline]
     pub fn reply_waited(&mut self, node: NodeId, bytes: usize) {
         if bytes >= HELD_BACK_BYTES_MIN {
@@ -174,12 +174,12 @@ impl Outbox {
         to.marks.push(mark);
     }
 
-    /// Sends `node` a heartbeat with the next flush: the answer names the partition table that it has.
+    /// Sends `node` a heartbeat with the next flush. The ack reports the version of that node's partition table.
     pub fn send_heartbeat_now(&mut self, node: NodeId) {
         self.to(node).sends_heartbeat_now = true;
     }
 
-    /// Operations parked for the partition may run now.
+    /// Tells the node that the operations parked for this partition may run now.
     pub fn wake(&mut self, partition: PartitionId) {
         self.for_node().runnable.insert(partition);
     }
@@ -204,12 +204,12 @@ impl Outbox {
         self.for_node().pulls.insert(node);
     }
 
-    /// Has an operation run again: its primary's term ended before it was answered.
+    /// Queues an operation for a retry, because its primary's term ended before it was answered.
     pub fn to_retry(&mut self, parked: Parked) {
         self.for_node().to_retry.push_back(parked);
     }
 
-    /// Publishes an event of a key.
+    /// Publishes a keyspace notification.
     pub fn notify(&mut self, event: Event) {
         self.for_node().events.push(event);
     }
@@ -219,14 +219,14 @@ impl Outbox {
         &mut self.for_node
     }
 
-    /// Whether there is anything but replies for local clients.
+    /// Whether there is any output other than replies for local clients.
     #[inline]
     pub fn has_mail(&self) -> bool {
         self.has_mail
     }
 
-    /// Takes everything out but the replies for local clients. Messages to a peer are passed to `take`, which returns
-    /// whether the peer is still known.
+    /// Takes all output except the replies for local clients. Each peer's messages are passed to `take`, which returns
+    /// whether that peer is still known.
     pub fn collect(&mut self, mut take: impl FnMut(NodeId, &mut ToPeer) -> bool) -> ForNode {
         self.has_mail = false;
         empty(&mut self.scratch);

@@ -2,19 +2,19 @@
 
 use crate::engine::ids::{NodeId, TableVersion};
 
-/// Whether a node returns with its copies after its process has ended.
+/// Whether a node can come back with its replicas after its process has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Returns {
-    /// It has no data folder.
+    /// The node has no data directory.
     #[default]
     Never,
-    /// It has one.
+    /// The node has a data directory.
     Perhaps,
-    /// It has returned as another node.
+    /// The node has restarted under a new node id.
     As {
-        /// That node.
+        /// The new node id.
         node: NodeId,
-        /// When it said so.
+        /// When the new process announced its return.
         at_us: u64,
     },
 }
@@ -24,7 +24,7 @@ pub enum Returns {
 pub struct PeerFact {
     /// Whether a link to it is up.
     pub linked: bool,
-    /// Whether it returns if it ends.
+    /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
     /// The newest version of the partition table that it is known to have.
     pub table_version: TableVersion,
@@ -32,7 +32,7 @@ pub struct PeerFact {
     pub answered_us: u64,
     /// Until when this node holds a read lease from it.
     pub lease_until_us: u64,
-    /// Until when it may believe that it holds a read lease from this node.
+    /// Until when the peer may believe that it holds a read lease from this node.
     pub granted_until_us: u64,
 }
 
@@ -61,7 +61,7 @@ impl PeerFacts {
     #[inline]
     fn place(&self, node: NodeId) -> Result<usize, usize> {
         match &self.peers[..] {
-            // In most clusters each partition has another copy or two, and there are no more nodes.
+            // Fast path for small clusters, which have only one or two peers.
             [(first, _), ..] if *first == node => Ok(0),
             peers => peers.binary_search_by_key(&node, |(peer, _)| *peer),
         }

@@ -1,5 +1,5 @@
-//! Room in memory, for writes here and at the nodes that hold copies. Cleared and expired entries are freed first,
-//! then others are evicted. Some memory is kept free for the copies of a lost node.
+//! Makes room in memory for writes, on this node and on the nodes that hold its replicas. Cleared and expired entries
+//! are freed first, and then other entries are evicted. Some memory is kept free for rebuilding a lost node's replicas.
 
 use super::Lane;
 use crate::engine::partition::Partition;
@@ -15,7 +15,8 @@ impl Lane {
         self.make_room(bytes);
     }
 
-    /// Makes room for a part of a copy that is built here: its sender doesn't know what else this node receives.
+    /// Makes room for a part of a replica that is being built here. The sender cannot do this, because it does not know
+    /// what else this node receives.
     pub fn make_room_for_copy(&mut self, bytes: usize) {
         let bytes_max = self.state.facts.config.bytes_max;
         if bytes_max > 0 && self.state.memory.bytes_held() + bytes as u64 > bytes_max {
@@ -29,11 +30,11 @@ impl Lane {
         self.cursor
     }
 
-    /// Frees cleared entries until `bytes` more fit, or none are left. They count as free, so that writes succeed
-    /// at once; but the process must not grow beyond the bound meanwhile.
+    /// Frees cleared entries until `bytes` more fit, or none are left. Cleared entries already count as free, so that
+    /// writes succeed immediately, but the memory actually held must not exceed the limit.
     fn free_cleared(&mut self, bytes: usize) {
         while !self.state.room_now(bytes) && self.state.memory.reclaim(FREED_AT_A_TIME) {}
-        // That takes long, so not for a write that doesn't fit in any case.
+        // Freeing cuts is slow, so skip it for a write that would not fit anyway.
         while self.state.room_for(bytes) && !self.state.room_now(bytes) && self.free_cut() {}
         let arena = &self.state.memory.arena;
         if arena.bytes_held() == arena.bytes_used() {
@@ -70,11 +71,11 @@ impl Lane {
                 }
             }
         }
-        // Expiries are looked for by the second: there are no more before the next one.
+        // Expired entries are found with a resolution of one second, so there will be no more until the next second.
         self.nothing_due_at_s = now_s;
     }
 
-    /// Evicts from one partition after the other until `bytes` more fit, or none can give more.
+    /// Evicts from the partitions in turn until `bytes` more fit, or nothing more can be evicted.
     fn make_room(&mut self, bytes: usize) {
         if !self.may_make_room(bytes) {
             return;
@@ -92,8 +93,8 @@ impl Lane {
         }
     }
 
-    /// Whether evicting all entries of the partitions that this node is the primary of would be enough for
-    /// `bytes`. Otherwise a large value would evict everything, and be refused all the same.
+    /// Whether `bytes` would fit after evicting all entries of this node's primaries. Without this check, a large value
+    /// could evict everything and still be refused.
     fn may_make_room(&self, bytes: usize) -> bool {
         let bytes_max = self.state.facts.config.bytes_max;
         if bytes as u64 <= bytes_max / 64 {
@@ -104,14 +105,14 @@ impl Lane {
         self.state.memory.bytes_used() + bytes as u64 <= bytes_max + evictable
     }
 
-    /// Bytes of the entries in these partitions. Memory of cuts counts as free.
+    /// Bytes of the entries in the partitions that `which` selects. Memory of cuts counts as free.
     pub fn led_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
         let led = self.partitions.iter().filter(|partition| which(partition));
         let shards = led.filter_map(|partition| partition.copy.as_ref()).map(|copy| &copy.shard);
         shards.map(|shard| shard.bytes() - shard.cut_bytes(&self.state.memory.arena)).sum()
     }
 
-    /// Evicts `bytes` from these partitions, or as many as they can give.
+    /// Evicts up to `bytes` from the partitions that `which` selects.
     pub fn evict_from(&mut self, bytes: u64, which: impl Fn(&Partition) -> bool) {
         let (mut left, mut fruitless) = (bytes, 0);
         while fruitless < self.partitions.len() && left > 0 {

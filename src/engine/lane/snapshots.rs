@@ -1,22 +1,25 @@
-//! How fast snapshots are sent: a window per node, a budget for all, and one chunk per turn.
+//! Rate limits and scheduling for outgoing snapshots.
+//!
+//! Each receiving node has a window of unacknowledged bytes, and all receivers share a budget of bytes per second.
+//! Snapshots take turns, and send one chunk per turn.
 
 use super::Lane;
 use crate::engine::config::EngineConfig;
 use crate::engine::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// Snapshot bytes in flight, and when the budget covers those sent so far.
+/// The send windows, the rate budget, and the queues of snapshots that wait for a turn.
 #[derive(Debug, Default)]
 pub struct SnapshotPace {
     in_flight: BTreeMap<NodeId, usize>,
-    /// When the budget covers everything sent so far.
+    /// The time at which the rate budget will cover everything sent so far.
     paid_us: u64,
-    /// The partitions that have chunks to send to a node. The first keeps its place: their snapshots end one after the other, not
-    /// all at the last moment.
+    /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
+    /// done, so that snapshots finish one after another instead of all at the end.
     waiting: BTreeMap<NodeId, VecDeque<PartitionId>>,
-    /// The receiver of the last turn: they take turns.
+    /// The receiver of the last turn. Receivers are served round-robin.
     last: Option<NodeId>,
-    /// Whether a turn has begun, and its chunk is not sent yet.
+    /// True if a turn has begun and its chunk is not sent yet.
     is_turn: bool,
 }
 
@@ -28,7 +31,7 @@ impl Lane {
         !pace.waiting.is_empty() && pace.next_due(now_us, &self.state.facts.config).is_some()
     }
 
-    /// Gives a turn to a snapshot that waits and has room. Returns whether there was one.
+    /// Gives a turn to a waiting snapshot that the window and the budget allow. Returns whether there was one.
     pub fn send_chunk(&mut self) -> bool {
         let Lane { partitions, state, .. } = self;
         let Some((node, id)) = state.snapshots.begin_turn(state.facts.now.mono_us, &state.facts.config)
@@ -42,16 +45,16 @@ impl Lane {
 }
 
 impl SnapshotPace {
-    /// Whether the budget of snapshot bytes, and the window to `node`, have room.
+    /// Whether both the rate budget and the window to `node` have room.
     fn has_room(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
-        // Only the next tick may notice that the budget has room again: that until then may be used at once.
+        // The budget may not be checked again before the next tick, so the budget until then may be spent now.
         const AHEAD_US: u64 = 20_000;
         let is_affordable = self.paid_us <= now_us + AHEAD_US;
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
         is_affordable && in_flight < config.snapshot_window_bytes / config.lanes.max(1)
     }
 
-    /// The next node that has room, and for which chunks wait.
+    /// The next node, in round-robin order, that has waiting chunks and room for them.
     fn next_due(&self, now_us: u64, config: &EngineConfig) -> Option<NodeId> {
         let due = self.waiting.keys().copied().filter(|&node| self.has_room(now_us, config, node));
         due.min_by_key(|&node| (Some(node) <= self.last, node))
@@ -83,7 +86,8 @@ impl SnapshotPace {
         self.is_turn
     }
 
-    /// As [`SnapshotPace::may_send`], for an overlay. It comes before all snapshots: its partition is offline meanwhile.
+    /// Like [`SnapshotPace::may_send`], but for an overlay. An overlay goes before all snapshots, because its partition
+    /// is offline until it completes.
     pub fn may_send_overlay(&mut self, node: NodeId, partition: PartitionId) -> bool {
         if !self.is_turn {
             let queue = self.waiting.entry(node).or_default();
@@ -93,12 +97,12 @@ impl SnapshotPace {
         self.is_turn
     }
 
-    /// The partitions are about to be replaced.
+    /// Clears the queues. Call it before the partitions are replaced.
     pub(super) fn forget_partitions(&mut self) {
         self.waiting.clear();
     }
 
-    /// A chunk of `sent` bytes leaves for `node`. It takes `bytes` of the window.
+    /// Accounts for a chunk of `sent` bytes to `node`, and ends the turn. The chunk takes `bytes` in the window.
     pub fn sent(&mut self, now_us: u64, config: &EngineConfig, node: NodeId, bytes: usize, sent: usize) {
         self.is_turn = false;
         *self.in_flight.entry(node).or_default() += bytes;
@@ -108,7 +112,7 @@ impl SnapshotPace {
         }
     }
 
-    /// A chunk was applied at `node`, or will never be.
+    /// Frees `bytes` of the window to `node`, because a chunk was applied there or was abandoned.
     pub fn landed(&mut self, node: NodeId, bytes: usize) {
         if let Some(in_flight) = self.in_flight.get_mut(&node) {
             *in_flight = in_flight.saturating_sub(bytes);

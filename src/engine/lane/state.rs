@@ -14,9 +14,9 @@ use crate::engine::stats::Stats;
 use crate::engine::store::{Eviction, Shard};
 use std::collections::VecDeque;
 
-/// A node that has returned is given its partitions within this time.
+/// The controller is expected to assign partitions to a restarted node within this time.
 const PLACED_WITHIN_US: u64 = 1_000_000;
-/// A node that has ended counts as down within this time after its link has.
+/// A dead node is expected to be marked as down within this time after its link closes.
 const DOWN_WITHIN_US: u64 = 10_000_000;
 
 /// State that the partitions of a lane share.
@@ -33,41 +33,42 @@ pub struct LaneState {
     pub stats: Stats,
     /// Replies that primaries here hold back, one queue per primary.
     pub(in crate::engine) waiters: Queues<Waiter>,
-    /// Effects of the current operation at a copy without followers.
+    /// The effects of the current operation, for a primary without followers.
     pub(in crate::engine) lone_log: RecordLog,
     /// Items for the journal, if this node has one.
     pub journal: Option<Box<Buffer>>,
-    /// The partition that is being written to the journal again.
+    /// The partition that journal compaction is currently rewriting.
     pub(in crate::engine) rewritten: Option<PartitionId>,
-    /// Keys that were given the collections of others meanwhile: the journal may lack those.
+    /// Keys that were given another key's collection during that rewrite. The journal may lack those collections.
     pub(in crate::engine) shared: Vec<SharedKey>,
-    /// Partitions whose copies came from other nodes and are yet to be written to the journal.
+    /// Partitions whose replicas were received from other nodes and still have to be written to the journal.
     pub(in crate::engine) unsaved: VecDeque<PartitionId>,
-    /// Entries that were returned to old copies, and since when they are counted.
+    /// The start of the current rate-limit period, and the number of entries returned to old replicas in it.
     restored: (u64, usize),
-    /// Whether all room that could be made for the current write has been made.
+    /// True if no more memory can be freed for the current write, so it must run or fail now.
     pub(in crate::engine) has_made_room: bool,
-    /// Events of keys that are to be published, if any are.
+    /// Keyspace notifications waiting to be published; `None` if notifications are off.
     pub notifications: Option<Box<Notifications>>,
-    /// Whether a replica may have been rebuilt between the partition table in force and the one before it here, without the
-    /// learners of this node having been attached meanwhile.
+    /// True if this node skipped partition tables during which a replica may have been rebuilt without this node's
+    /// learners being attached.
     pub(in crate::engine) may_have_missed_rebuilds: bool,
-    /// The last tick.
+    /// The time of the last tick.
     pub(super) ticked_us: u64,
-    /// Since when the process runs without a pause. Nothing that others failed to do before counts against them.
+    /// Since when this process has run without a pause. Delays of other nodes before this time are not counted as lag.
     pub(in crate::engine) runs_since_us: u64,
     /// Partitions with effects to send.
     pub(super) dirty: Vec<PartitionId>,
     /// Partitions whose timers have to be checked.
     pub(in crate::engine) needs_tick: PartitionSet,
-    /// When snapshots may send their chunks.
+    /// Decides when snapshots may send their chunks.
     pub snapshots: SnapshotPace,
     entropy: u64,
     attempts: u64,
 }
 
 impl LaneState {
-    /// How many of `wanted` entries may be returned to old copies now: many would keep clients waiting.
+    /// How many of `wanted` entries may be returned to old replicas now. The rate is limited so that clients are not
+    /// delayed.
     pub(in crate::engine) fn entries_to_restore(&mut self, wanted: usize) -> usize {
         const PERIOD_US: u64 = 100_000;
         const PER_PERIOD_MAX: usize = 50_000;
@@ -108,7 +109,7 @@ impl LaneState {
         }
     }
 
-    /// The partitions are about to be replaced: these sets name some that will no longer exist.
+    /// Clears all state that refers to partitions. Call it before the partitions are replaced.
     pub(super) fn forget_partitions(&mut self) {
         self.needs_tick = PartitionSet::default();
         self.rewritten = None;
@@ -119,7 +120,7 @@ impl LaneState {
         self.snapshots.forget_partitions();
     }
 
-    /// Writes may have been committed: their events can leave with the next flush.
+    /// Schedules pending notifications for the next flush, because their writes may have been committed.
     #[inline]
     pub fn look_for_events(&mut self) {
         if let Some(notifications) = &mut self.notifications {
@@ -133,13 +134,13 @@ impl LaneState {
         next_random(&mut self.entropy)
     }
 
-    /// A number for a snapshot attempt: later ones are higher.
+    /// Returns a number for a snapshot attempt that is higher than all earlier ones.
     pub fn next_attempt(&mut self) -> u64 {
         self.attempts = (self.attempts + 1).max(self.facts.now.mono_us);
         self.attempts
     }
 
-    /// The partition has effects to send.
+    /// Notes that the partition has effects to send.
     #[inline]
     pub fn dirty(&mut self, partition: PartitionId) {
         if self.dirty.last() != Some(&partition) {
@@ -147,38 +148,38 @@ impl LaneState {
         }
     }
 
-    /// The partition's timers have to be checked.
+    /// Schedules the partition's timers to run with the next tick.
     #[inline]
     pub fn mark_for_tick(&mut self, partition: PartitionId) {
         self.needs_tick.insert(partition);
     }
 
-    /// Whether reports reach the controller, if there is one: directly, or through the majority that
-    /// answers this node.
+    /// Whether reports can reach the controller, if there is one: either directly, or through the majority that answers
+    /// this node.
     pub fn reaches_controller(&self) -> bool {
         let linked =
             self.peers.leader.is_some_and(|leader| leader == self.facts.me || self.peers.linked(leader));
         linked || (self.facts.table.goes_by_majority() && self.facts.sees_majority())
     }
 
-    /// Gives up a copy: its memory is freed in bounded steps.
+    /// Discards a replica's entries. Their memory is freed in bounded steps.
     pub fn condemn(&mut self, shard: Shard) {
         self.memory.condemn(shard);
     }
 
-    /// Whether another node than `learner` is expected to return with its copy of a partition. It left the in-sync set at
-    /// `since_us`.
+    /// Whether an eligible replica of the partition is expected to return on a node other than `learner`. `since_us` is
+    /// when the replica left the in-sync set.
     pub fn expects_return(&self, partition: PartitionId, learner: NodeId, since_us: u64) -> bool {
         let Some(assignment) = self.facts.table.assignment(partition) else { return false };
         let (now_us, config) = (self.facts.now.mono_us, &self.facts.config);
-        // It takes a moment until a node that is out of sync counts as down.
+        // A dead node leaves the in-sync set some time before it is marked as down.
         let is_dying = |peer: &PeerFact| !peer.linked && now_us < since_us + DOWN_WITHIN_US;
         let may_return = |node: NodeId| {
             let away = self.peers.get(node).filter(|peer| !self.facts.table.is_live(node) || is_dying(peer));
             away.is_some_and(|peer| match peer.returns {
                 Returns::Never => false,
                 Returns::Perhaps => true,
-                // It may be given other partitions.
+                // The restarted node may be assigned other partitions instead of this one.
                 Returns::As { node, at_us } => {
                     node != learner
                         && (assignment.learners.contains(&node) || now_us < at_us + PLACED_WITHIN_US)
@@ -190,7 +191,7 @@ impl LaneState {
             && assignment.former.iter().any(|former| may_return(former.node))
     }
 
-    /// Whether a write of `bytes` more fits into the memory bound.
+    /// Whether a write of `bytes` fits within the memory limit.
     #[inline]
     pub fn room_for(&self, bytes: usize) -> bool {
         let (bytes, bytes_max) = (bytes as u64, self.facts.config.bytes_max);
@@ -198,7 +199,7 @@ impl LaneState {
             && self.memory.arena.bytes_left() > bytes
     }
 
-    /// As [`LaneState::room_for`], but cleared entries that are not freed yet count, too.
+    /// Like [`LaneState::room_for`], but also counts cleared entries that are not freed yet.
     #[inline]
     pub fn room_now(&self, bytes: usize) -> bool {
         let (bytes, bytes_max) = (bytes as u64, self.facts.config.bytes_max);
@@ -206,8 +207,8 @@ impl LaneState {
             && self.memory.arena.bytes_left() > bytes
     }
 
-    /// Bytes to evict so that `bytes` more fit, with a little room under the bound; 0 if nothing may be
-    /// evicted, or if they could never fit.
+    /// The number of bytes to evict so that `bytes` more fit, with a small margin below the limit. Returns 0 if
+    /// eviction is off, or if `bytes` could never fit.
     pub fn eviction_goal(&self, bytes: usize) -> u64 {
         let bytes_max = self.facts.config.bytes_max;
         let target = self.facts.bytes_writable(bytes_max) - bytes_max / 64;
@@ -217,7 +218,7 @@ impl LaneState {
         (self.memory.bytes_used() + bytes as u64).saturating_sub(target)
     }
 
-    /// A chunk of `sent` bytes was sent to `node`; it counts as `bytes` in the window.
+    /// Accounts for a chunk of `sent` bytes that was sent to `node`. It takes `bytes` in the send window.
     pub fn snapshot_sent(&mut self, node: NodeId, bytes: usize, sent: usize) {
         self.snapshots.sent(self.facts.now.mono_us, &self.facts.config, node, bytes, sent);
         self.stats.snapshot_bytes_sent += sent as u64;
@@ -231,7 +232,7 @@ impl LaneState {
             || self.notifications.as_ref().is_some_and(|notifications| notifications.is_due)
     }
 
-    /// Gives up the snapshot that a follower is sent, if there is one.
+    /// Releases the send window that the follower's snapshot occupies, if the follower has one.
     pub fn abandon_sending(&mut self, follower: &Follower) {
         if let Some(sending) = follower.sending() {
             self.snapshots.landed(follower.node, sending.in_flight_bytes());

@@ -1,17 +1,18 @@
-//! Housekeeping of a lane, in bounded steps: requests wait meanwhile.
+//! A lane's periodic work: partition timers, flushing, expiry, digests and freeing memory. The work is done in bounded
+//! steps, because requests wait while it runs.
 
 use super::Lane;
 use crate::engine::ids::PartitionId;
 use crate::engine::mutants::Mutant;
 use crate::engine::partition::{Partition, Role};
 
-/// Idle clients of one partition whose exactly-once replies are forgotten at a time.
+/// The maximum number of idle clients per partition whose exactly-once replies are dropped in one step.
 const FORGET_AT_A_TIME: usize = 64;
 
-/// Steps in which a tick frees memory. Drivers add more between requests.
+/// The number of steps of freeing memory per tick. Drivers run more steps between requests.
 const FREED_STEPS: usize = 4;
 
-/// Without a tick for this time, the process was paused.
+/// If there was no tick for this long, the process is assumed to have been paused.
 const PAUSE_US: u64 = 1_000_000;
 
 /// Totals over all partitions of a lane.
@@ -21,14 +22,14 @@ pub struct Survey {
     pub keys: u64,
     /// Snapshots being sent from here.
     pub migrations: u32,
-    /// Bytes that they have still to send, estimated.
+    /// The estimated bytes that those snapshots still have to send.
     pub copy_left_bytes: u64,
-    /// Whether some entry expires, or was cleared and isn't freed yet.
+    /// True if some entry has an expiry, or was cleared and is not freed yet.
     pub wants_tick: bool,
 }
 
 impl Lane {
-    /// Runs the timers of the partitions that need it, and frees memory of copies that were given up.
+    /// Runs the timers of the partitions that need it, and frees some memory of discarded replicas.
     pub fn tick(&mut self) {
         let Lane { partitions, state, .. } = self;
         let (lanes, now_us) = (state.facts.config.lanes.max(1), state.facts.now.mono_us);
@@ -50,7 +51,7 @@ impl Lane {
         }
     }
 
-    /// Frees a little memory of deleted collections, of copies that were given up, or of cuts. Returns whether there was any.
+    /// Frees a little memory of deleted collections, discarded replicas or cuts. Returns whether there was any.
     pub fn free_some(&mut self) -> bool {
         self.state.memory.free_some() || self.free_cut()
     }
@@ -84,7 +85,7 @@ impl Lane {
         }
     }
 
-    /// Hands the events whose writes are committed to the node.
+    /// Passes the keyspace notifications of committed writes to the node.
     #[cold]
     pub(super) fn release_notifications(&mut self) {
         let Lane { partitions, state, .. } = self;
@@ -97,8 +98,9 @@ impl Lane {
         notifications.release(committed, |event| state.outbox.notify(event));
     }
 
-    /// Expires entries, forgets idle clients and tidies memory, in a slice of the partitions: all are visited within
-    /// a second (at rest, where nothing expires, within ten). The slices are small because requests wait meanwhile.
+    /// Expires entries, forgets idle clients and tidies memory in a slice of the partitions. All partitions are visited
+    /// within a second, or within ten seconds on an idle node where nothing expires. The slices are small because
+    /// requests wait meanwhile.
     pub fn tick_expiry(&mut self) {
         const SLICES: usize = 40;
         let count = self.partitions.len();
@@ -147,7 +149,7 @@ impl Lane {
         }
     }
 
-    /// Computes all totals in one pass over the partitions: reading each costs cache misses.
+    /// Computes all totals in a single pass, because visiting each partition costs cache misses.
     pub fn survey(&mut self) -> Survey {
         let Lane { partitions, state, .. } = self;
         let mut survey = Survey::default();
@@ -156,7 +158,7 @@ impl Lane {
             let expiring = copy.shard.expiring() + copy.shard.with_expiring_elements();
             survey.wants_tick |= expiring > 0 || copy.shard.has_trash();
             let Role::Primary(primary) = &partition.role else { continue };
-            // Only stragglers: busy partitions mark themselves.
+            // This is only a fallback, because busy partitions schedule their own ticks.
             if partition.wants_tick() {
                 state.needs_tick.insert(partition.id);
             }
