@@ -1,4 +1,4 @@
-//! Files cut off anywhere, changed anywhere, or of random bytes.
+//! Tests with files that are truncated or corrupted at any offset, or consist of random bytes.
 
 use super::file::{Entry, FileError, FileReader, FileWriter, NamedMap, Part};
 use super::{push_string, types};

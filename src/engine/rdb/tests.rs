@@ -1,4 +1,4 @@
-//! Dumps of every encoding: those of version 10 and later are by Redis 7.0, the others were read by it.
+//! Tests with dumps of every encoding. Redis 7.0 wrote those of version 10 and later, and was able to read the others.
 
 use super::*;
 use proptest::prelude::*;

@@ -1,7 +1,8 @@
-//! Elements of collections: the fields of hashes, the members of sets and sorted sets, the items of lists.
+//! Storage for the elements of collections: hash fields, members of sets and sorted sets, and list items.
 //!
-//! A small collection is one piece of bytes, in which its elements follow each other ([`packed`]): the value of its
-//! entry. A larger one consists of many such pieces ([`Elements`]), in the [`Order`] of the collection.
+//! A small collection is a single *piece*: a byte string of consecutive elements ([`packed`]), stored as the value of
+//! its entry. A large collection ([`Elements`]) is a shallow tree with many such pieces as its leaves, sorted in the
+//! collection's [`Order`].
 
 use smallvec::SmallVec;
 
@@ -11,13 +12,14 @@ mod pieces;
 pub use packed::{Change, Element};
 pub use pieces::{BUILT_BYTES_MIN, Elements, Hint, Iter};
 
-/// The largest collection that is kept in one piece, and the largest piece of a larger one with several elements.
+/// The maximum size of a small collection, in bytes. It is also the target size limit of a piece in a large one, except
+/// that the pieces of lists may be twice as large, and a single element may be larger.
 pub(super) const PIECE_BYTES_MAX: usize = 1_024;
 
 /// The order of a collection's elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Order {
-    /// None that clients see. Large collections are ordered by the hashes of the names.
+    /// Unordered, as far as clients can tell. Large collections are sorted by the hashes of the names.
     #[default]
     Hash,
     /// By name.
@@ -26,16 +28,16 @@ pub enum Order {
     Value,
 }
 
-/// A place in the order of a large collection: elements are at the places that follow from their names.
+/// A sort key in a large collection. An element's place is derived from its name: it is the name or the name's hash.
 pub type Place = SmallVec<[u8; 16]>;
 
 /// The effect of changes to a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Changed {
-    /// Elements that were not there before.
+    /// The number of elements that were added.
     pub added: usize,
-    /// Elements that are gone.
+    /// The number of elements that were removed.
     pub removed: usize,
-    /// Elements that the collection has now.
+    /// The number of elements after the changes.
     pub count: usize,
 }

@@ -1,4 +1,4 @@
-//! The storage engine against a model, and its promises on scans, digests and memory.
+//! Tests of the storage engine against a model, and of its guarantees for scans, digests and memory.
 
 use super::value::string::StringValue;
 use super::*;

@@ -1,8 +1,8 @@
-//! Elements in one piece of bytes, one after the other.
+//! The packed encoding of elements, used in small collections, in the pieces of large ones, and in records.
 //!
-//! Each is `name_len << 2 | flags` and `value_len` as numbers of variable length, `expire_at_ms u48` (little-endian) if
-//! the first flag is set, its name and its value. The second flag marks an element that was removed, which has no value:
-//! only records contain such elements.
+//! Elements follow each other directly. Each consists of `name_len << 2 | flags` and `value_len` as varints,
+//! `expire_at_ms u48` (little-endian) if the `EXPIRES` flag is set, the name, and the value. The `REMOVED` flag marks
+//! the removal of an element, which has neither a value nor a value length. Only records contain removals.
 
 use super::{Order, Place};
 use crate::engine::store::due::{NEVER_S, due_s};
@@ -16,7 +16,7 @@ const FLAG_BITS: u32 = 2;
 const EXPIRY_BYTES: usize = 6;
 /// The latest expiry of an element: the year 4199, as in Redis.
 pub const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
-/// The bits of the hashes that order elements: a scan's cursor has to fit into the numbers of all clients.
+/// The number of hash bits that order elements. It is limited so that every client can represent a scan cursor exactly.
 const ORDER_BITS: u32 = 48;
 /// The most bytes that an element takes besides its name and value.
 pub const AROUND_BYTES_MAX: usize = 5 + 5 + EXPIRY_BYTES;
@@ -35,9 +35,9 @@ pub struct Element<'a> {
 /// A change of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// The element is there, in place of any other of its name.
+    /// Adds the element, or replaces the element with the same name.
     Put(Element<'a>),
-    /// No element has this name.
+    /// Removes the element with this name, if there is one.
     Remove(&'a [u8]),
 }
 
@@ -47,13 +47,13 @@ impl<'a> Element<'a> {
         Element { name, value, expire_at_ms: 0 }
     }
 
-    /// Whether it has expired at a time in wall milliseconds; 0 is before any expiry.
+    /// Whether the element has expired at the wall time `now_ms`. Nothing has expired at time 0.
     #[inline]
     pub fn has_expired(&self, now_ms: u64) -> bool {
         self.expire_at_ms != 0 && self.expire_at_ms <= now_ms
     }
 
-    /// The hash of the element. Those of all elements are added up for the digest of a collection.
+    /// The hash of the element. The digest of a collection is the sum of its elements' hashes.
     #[inline]
     pub fn hash(&self) -> u64 {
         self.hash_with(name_hash(self.name))
@@ -82,19 +82,19 @@ impl<'a> Change<'a> {
     }
 }
 
-/// The place of an element in the orders by hash. It has 8 bytes, although the last ones are 0: bounds of that length are
-/// compared as numbers.
+/// The sort key of a name in a collection that is ordered by hash. It is padded with zeros to 8 bytes, because bounds
+/// of that length are compared as integers.
 #[inline]
 pub fn hashed_place(name: &[u8]) -> [u8; 8] {
     (name_hash(name) & u64::MAX << (64 - ORDER_BITS)).to_be_bytes()
 }
 
-/// The place of the element of this name.
+/// The sort key of the element with this name.
 pub fn place_of(order: Order, name: &[u8]) -> Place {
     Place::from_slice(place_in(order, name, &mut [0; 8]))
 }
 
-/// As [`place_of`], without a copy if it is the name itself. Otherwise it is in `room`.
+/// Like [`place_of`], but without copying: returns `name` itself, or its hash written to `room`.
 #[inline]
 pub fn place_in<'n>(order: Order, name: &'n [u8], room: &'n mut [u8; 8]) -> &'n [u8] {
     if order == Order::Name {
@@ -104,17 +104,17 @@ pub fn place_in<'n>(order: Order, name: &'n [u8], room: &'n mut [u8; 8]) -> &'n 
     room
 }
 
-/// The place for a cursor of a scan; 0 is the start.
+/// The sort key at which a scan cursor continues; cursor 0 is the start.
 pub fn place_at(cursor: u64) -> Place {
     if cursor == 0 { Place::new() } else { Place::from_slice(&(cursor << (64 - ORDER_BITS)).to_be_bytes()) }
 }
 
-/// The cursor for a place that follows from a hash.
+/// The scan cursor for a sort key that is a hash.
 pub fn cursor_at(place: &Place) -> u64 {
     place.iter().fold(0, |cursor, &byte| cursor << 8 | u64::from(byte)) >> (64 - ORDER_BITS)
 }
 
-/// Where a new element belongs among those of a piece.
+/// The byte offset at which to insert `new` into a packed collection.
 pub fn position_of(order: Order, bytes: &[u8], new: &Element<'_>) -> usize {
     let is_before = |element: &Element<'_>| match order {
         Order::Hash => true,
@@ -191,7 +191,7 @@ pub fn len_of(change: &Change<'_>) -> usize {
         }
 }
 
-/// The bytes of a change: its header, which is written to an empty one, its name and its value.
+/// Encodes a change as three slices: header, name and value. The header is written to `header`, which must be empty.
 #[inline(always)]
 pub fn encode<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] {
     match *change {
@@ -230,7 +230,7 @@ fn encode_any<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] 
     }
 }
 
-/// Appends an element, or the mark of a removed one.
+/// Appends an encoded change: an element, or the removal of one.
 #[inline(always)]
 pub fn push(change: &Change<'_>, out: &mut Vec<u8>) {
     let mut header = Header::new();
@@ -264,7 +264,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
     }
 }
 
-/// Takes the next element of a piece, which has no removed ones.
+/// Takes the next element of a piece. Pieces contain no removals.
 #[inline(always)]
 pub fn take_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
     match take(rest)? {
@@ -299,7 +299,7 @@ pub fn changes(bytes: &[u8]) -> impl Iterator<Item = Change<'_>> {
     std::iter::from_fn(move || take(&mut rest))
 }
 
-/// The name of the next change, and what follows the change. Reads nothing else of it.
+/// Returns the name of the next change and the bytes after that change, without decoding the rest of it.
 #[inline]
 fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
     let head = take_number(&mut rest)?;
@@ -309,10 +309,11 @@ fn step(mut rest: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((rest.get(name_at..name_end)?, rest.get(name_end + value_len..)?))
 }
 
-/// The changes from the first one on whose name is not `skipped`.
+/// Skips changes while `skipped` returns true for their names, and returns the remaining bytes.
 #[inline]
 fn skip_while(mut rest: &[u8], mut skipped: impl FnMut(&[u8]) -> bool) -> &[u8] {
-    // Short elements often have one length, as ids do. While they have, a step needn't wait for the bytes of the one before.
+    // Short elements, such as ids, often have equal lengths. While that holds, the next offset doesn't depend on a
+    // load, so the CPU can overlap the iterations.
     if let [head @ 0..0x80, value_len @ 0..0x80, ..] = *rest
         && usize::from(head) & (EXPIRES | REMOVED) == 0
     {
@@ -334,13 +335,13 @@ fn skip_while(mut rest: &[u8], mut skipped: impl FnMut(&[u8]) -> bool) -> &[u8] 
     rest
 }
 
-/// What follows the first `count` changes.
+/// The bytes after the first `count` changes.
 pub fn after(bytes: &[u8], count: usize) -> &[u8] {
     let mut left = 0..count;
     skip_while(bytes, |_| left.next().is_some())
 }
 
-/// Whether bytes consist of changes only.
+/// Whether `bytes` is a sequence of well-formed changes.
 pub fn is_valid(mut bytes: &[u8]) -> bool {
     while !bytes.is_empty() {
         if take(&mut bytes).is_none() {
@@ -358,7 +359,7 @@ pub fn elements(bytes: &[u8]) -> impl Iterator<Item = Element<'_>> {
     })
 }
 
-/// How many elements there are, and the second from which the first of them has expired.
+/// Returns the number of elements, and their earliest expiry rounded up to wall seconds.
 pub fn survey(bytes: &[u8]) -> (usize, u32) {
     elements(bytes).fold((0, NEVER_S), |(count, first_s), element| match element.expire_at_ms {
         0 => (count + 1, first_s),
@@ -366,14 +367,15 @@ pub fn survey(bytes: &[u8]) -> (usize, u32) {
     })
 }
 
-/// The element of this name, with its place.
+/// The element with this name, and its byte range.
 #[inline]
 pub fn find<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Element<'a>)> {
     let (place, found) = seek(Order::Hash, bytes, name);
     found.map(|element| (place, element))
 }
 
-/// The element of this name with its place, or the place for a new one in a piece of a large collection.
+/// Looks up a name in a piece of a large collection. Returns the element's byte range and the element, or else an empty
+/// range at the offset where it would be inserted.
 #[inline(always)]
 pub fn seek<'a>(order: Order, bytes: &'a [u8], name: &[u8]) -> (Range<usize>, Option<Element<'a>>) {
     let mut rest = match order {
@@ -389,7 +391,7 @@ pub fn seek<'a>(order: Order, bytes: &'a [u8], name: &[u8]) -> (Range<usize>, Op
     }
 }
 
-/// Whether two names are equal. Most that differ do so in their last bytes.
+/// Whether two names are equal. Compares the last bytes first, because most names differ there.
 #[inline]
 pub fn is_same(name: &[u8], other: &[u8]) -> bool {
     name.len() == other.len()
@@ -397,7 +399,7 @@ pub fn is_same(name: &[u8], other: &[u8]) -> bool {
         && (name.len() == 8 || name == other)
 }
 
-/// Whether a name or place comes before another one. Most that differ do so in their first bytes.
+/// Whether a name or sort key is less than another. Compares the first 8 bytes as integers, which usually decides.
 #[inline]
 pub fn is_before(name: &[u8], other: &[u8]) -> bool {
     match (name.first_chunk(), other.first_chunk()) {
@@ -414,7 +416,7 @@ pub fn digest(bytes: &[u8]) -> u64 {
     elements(bytes).fold(0, |sum, element| sum.wrapping_add(element.hash()))
 }
 
-/// Cuts changes into parts of about `bytes_max`, at least one change each.
+/// Splits encoded changes into parts of about `bytes_max` bytes, each with at least one change.
 pub fn parts(bytes: &[u8], bytes_max: usize) -> impl Iterator<Item = &[u8]> {
     let mut rest = bytes;
     std::iter::from_fn(move || {
@@ -454,7 +456,7 @@ mod tests {
         assert_eq!(parts(&bytes, 100).collect::<Vec<_>>().concat(), bytes);
     }
 
-    /// Nodes of other builds read these bytes.
+    /// The encoding must stay stable, because nodes that run other builds read it.
     #[test]
     fn elements_have_the_bytes_that_are_noted() {
         let mut bytes = Vec::new();

@@ -1,10 +1,10 @@
-//! A large collection: pieces of packed elements, in the [`Order`] of the collection.
+//! A large collection: a shallow tree whose leaves are pieces of packed elements, in the [`Order`] of the collection.
 //!
-//! A *piece* has the elements whose places lie between its own lower bound and that of the next piece. Up to
-//! [`GROUP_LEN_MAX`] pieces form a *group*. So a change moves bytes within one piece, and at times the bounds of
-//! others; every element has a fixed place in the order, which scans and snapshots use.
+//! A *piece* holds the elements whose places (sort keys) lie between its own lower bound and that of the next piece. Up
+//! to [`GROUP_LEN_MAX`] pieces form a *group*. A change therefore moves bytes only within one piece, and occasionally
+//! splits or merges pieces. An element's place never changes, so scans and snapshots can resume from a place.
 //!
-//! Pieces are shared between copies of a collection until one of them changes.
+//! Pieces are copy-on-write: clones of a collection share them until one clone changes.
 
 use super::packed::{self, Change, Element};
 use super::{Changed, Order, PIECE_BYTES_MAX, Place};
@@ -41,9 +41,10 @@ pub use iter::Iter;
 use prefetching::HINTS_MAX;
 pub use prefetching::Hint;
 
-/// Pieces of lists are larger: the names of items add ten bytes to each, which leaves less for everything else.
+/// Pieces of lists are larger, to offset the ten bytes that each item's name adds.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
-/// Items of lists that are removed together: they are next to each other. Others have to be sorted first.
+/// The most list items that are removed in one batch. They are adjacent, so batches lose nothing. Other collections
+/// take all consecutive removals as one batch, because the names must be sorted first.
 const ITEMS_MAX: usize = 4_096;
 const GROUP_LEN_MAX: usize = 128;
 /// Looking at this many pieces takes as long as freeing one.
@@ -57,7 +58,7 @@ struct Group {
     /// The sum of its elements' hashes.
     digest: u64,
     expiries: Expiries,
-    /// At least one.
+    /// Never empty.
     pieces: Arc<Vec<Piece>>,
 }
 
@@ -67,12 +68,12 @@ enum Index {
     #[default]
     Only,
     ByName,
-    /// Its names are those of [`ranked`].
+    /// A sorted set's index by score. The names of its entries are built by [`ranked`].
     ByValue,
 }
 
 impl Index {
-    /// The element that an entry stands for.
+    /// Converts an entry of this index to the element that it represents.
     #[inline(always)]
     fn element_of<'a>(self, entry: Element<'a>) -> Element<'a> {
         if self == Index::ByValue { member_of(&entry) } else { entry }
@@ -94,7 +95,7 @@ impl Index {
 #[derive(Clone, Debug)]
 pub struct Elements {
     order: Order,
-    /// The largest piece with several elements.
+    /// A piece with several elements is split when it exceeds this many bytes.
     piece_bytes_max: usize,
     groups: Vec<Group>,
     count: usize,
@@ -102,19 +103,21 @@ pub struct Elements {
     digest: u64,
     /// Bytes of memory that the pieces take.
     bytes: u64,
-    /// The same elements by value.
+    /// A sorted set's second index, which orders the same elements by score.
     ranking: Option<Box<Elements>>,
     index: Index,
-    /// Groups that a cut has taken out, until they are freed. They count only in `bytes`.
+    /// Groups that a cut has detached and that are not freed yet. They count towards `bytes`, but not `count` or
+    /// `digest`.
     cut: Vec<Group>,
-    /// The number of their elements.
+    /// The number of elements in `cut`.
     cut_count: usize,
-    /// From when on the first element that expires has expired. Too early only within [`Elements::change`].
+    /// The earliest expiry of any element, rounded up to wall seconds. During [`Elements::change`] it may be too early.
     due_s: u32,
     is_due_too_early: bool,
-    /// The name and value of no element, present or past, have as many as 2 to this power of bytes.
+    /// Every element, present or past, has fewer than `2^longest_bits` bytes of name and value.
     longest_bits: u8,
-    /// The indexes of the group and the piece that the next lookup tries first: those of the last one, or prefetched ones.
+    /// The indexes of the group and the piece that the next lookup tries first, set by the last lookup or by
+    /// prefetching.
     expected: Cell<(usize, usize)>,
 }
 
@@ -139,7 +142,7 @@ impl Default for Elements {
     }
 }
 
-/// The name of an element in the index by value.
+/// The name of an element in the index by value: its value, followed by its own name.
 fn ranked(element: &Element<'_>) -> SmallVec<[u8; 48]> {
     let mut name = SmallVec::from_slice(element.value);
     name.extend_from_slice(element.name);
@@ -149,7 +152,7 @@ fn ranked(element: &Element<'_>) -> SmallVec<[u8; 48]> {
 /// The member that an entry of the index by value stands for.
 #[inline(always)]
 fn member_of<'a>(entry: &Element<'a>) -> Element<'a> {
-    /// The length of the values that order a collection. Only a faulty node sends a member with another one.
+    /// The length of an encoded score. Only a faulty node sends a member whose value has another length.
     const VALUE_BYTES: usize = 8;
     let (value, name) = entry.name.split_at(VALUE_BYTES.min(entry.name.len()));
     Element::new(name, value)
@@ -176,16 +179,17 @@ impl PartialEq for Elements {
 
 impl Eq for Elements {}
 
-/// The place of an element in the orders by hash, as a number.
+/// The sort key of a name in a collection that is ordered by hash, as an integer.
 fn hashed(name: &[u8]) -> u64 {
     u64::from_be_bytes(packed::hashed_place(name))
 }
 
-/// The index of the item with the element at a position among `len`, and the position in that item. `count` tells how many
-/// elements an item has. Lists are used at both ends, so the items are counted from the nearer one.
+/// Finds which of `items` (groups or pieces) holds the element at `position`. Returns the item's index and the position
+/// within the item. `len` is the total number of elements, and `count` gives the number in one item. The search starts
+/// from the nearer end, because lists are mostly accessed at their ends.
 #[inline(always)]
 fn holding<T>(items: &[T], len: usize, position: usize, count: impl Fn(&T) -> usize) -> (usize, usize) {
-    /// Items that are passed at a time, until the position is near.
+    /// The number of items to skip at a time, until the position is near.
     const STEP: usize = 8;
     const NEAR: usize = 128;
     let sum = |items: &[T; STEP]| items.iter().map(&count).sum::<usize>();
@@ -221,7 +225,7 @@ fn holding<T>(items: &[T], len: usize, position: usize, count: impl Fn(&T) -> us
 }
 
 impl Elements {
-    /// A collection of the elements in one piece.
+    /// Builds a large collection from packed elements.
     pub fn of(order: Order, bytes: &[u8]) -> Elements {
         let mut elements = Elements { order, ..Elements::default() };
         match order {
@@ -241,23 +245,24 @@ impl Elements {
         elements
     }
 
-    /// The index that has the positions of the elements, and no [stale](cut) ones: that by value, if there is one.
+    /// The index that defines the positions of the elements and has no [stale](cut) ones. For a sorted set this is the
+    /// index by value; otherwise it is `self`.
     #[inline(always)]
     fn ordered(&self) -> &Elements {
         self.ranking.as_deref().unwrap_or(self)
     }
 
-    /// How many there are.
+    /// The number of elements, including expired ones.
     pub fn len(&self) -> usize {
         self.ordered().count
     }
 
-    /// Whether there is none.
+    /// Whether there are no elements.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Bytes of memory that they take.
+    /// The memory that the collection uses, in bytes.
     #[inline]
     pub fn bytes(&self) -> u64 {
         let own = |it: &Elements| {
@@ -266,7 +271,7 @@ impl Elements {
         own(self) + self.ranking.as_deref().map_or(0, own)
     }
 
-    /// A bound for the bytes of an element's name and value.
+    /// An upper bound on the combined size of any element's name and value, in bytes.
     pub fn element_bytes_max(&self) -> usize {
         1 << self.longest_bits
     }
@@ -287,7 +292,7 @@ impl Elements {
         self.stored(name).filter(|element| !self.is_stale(element))
     }
 
-    /// As [`Elements::get`], even if it is stale.
+    /// Like [`Elements::get`], but also finds a stale member: one that a cut has removed but not freed yet.
     #[inline(always)]
     fn stored(&self, name: &[u8]) -> Option<Element<'_>> {
         let (group_at, at) = self.locate(packed::place_in(self.order, name, &mut [0; 8]))?;
@@ -335,10 +340,10 @@ impl Elements {
         Iter::new(&[], &[], &self.ordered().groups, self.ordered().index)
     }
 
-    /// Visits the elements from a place in the order on, piece by piece, until `visit` returns false after a piece.
-    /// Returns the place to continue from; `None` at the end.
+    /// Visits the elements from the place `from` on, piece by piece, and stops when `goes_on` returns false after a
+    /// piece. Returns the place to continue from; `None` at the end.
     ///
-    /// An element that exists all the time is visited exactly once, whatever else changes between two calls.
+    /// An element that exists throughout the walk is visited exactly once, whatever else changes between two calls.
     /// [Stale](Elements::is_stale) members are visited, too.
     pub fn walk<'a>(
         &'a self,
@@ -366,8 +371,8 @@ impl Elements {
         pieces.peek().map(|piece| Place::from_slice(&piece.from))
     }
 
-    /// Appends the elements from a place in the order on, up to the end of the piece that reaches a limit. Returns the place
-    /// to continue from, `None` at the end, and their number.
+    /// Appends the packed elements from the place `from` on, and stops after the piece in which `limit` is reached.
+    /// Returns the place to continue from (`None` at the end) and the number of elements appended.
     ///
     /// A sorted set is read by value: a member whose value changes between two calls may be missed, or read twice.
     pub fn read(&self, from: &Place, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<Place>, usize) {
@@ -387,7 +392,7 @@ impl Elements {
         self.order.cut_place(&self.at(self.len().checked_sub(1)?)?)
     }
 
-    /// Makes changes, in their order.
+    /// Applies the changes in order.
     pub fn change<'a>(&mut self, changes: impl Iterator<Item = Change<'a>>) -> Changed {
         let (mut changed, mut changes) = (Changed::default(), changes.peekable());
         while let Some(change) = changes.next() {
@@ -443,11 +448,11 @@ impl Elements {
         self.len() - before
     }
 
-    /// Removes elements. Those that are next to each other are removed together. Returns how many were there.
+    /// Removes the named elements, with one operation for neighbours in the same piece. Returns how many existed.
     fn remove(&mut self, mut names: Vec<&[u8]>) -> usize {
         let before = self.len();
         let ranking = self.ranking.take().map(|mut ranking| {
-            // Neighbours in one order are scattered over the pieces of the other.
+            // Sort the names separately for each index, because neighbours in one index are scattered in the other.
             let there = names.iter().filter_map(|name| self.stored(name));
             let mut entries: Vec<_> = there.map(|element| ranked(&element)).collect();
             entries.sort_unstable();
@@ -465,8 +470,8 @@ impl Elements {
         before - self.len()
     }
 
-    /// Removes the first of these elements, and those after it that are in the same piece. Returns how many names belong to
-    /// the piece.
+    /// Removes `first`, which is the first of `names`, and the following names that belong to the same piece. Returns
+    /// how many names were processed.
     fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> usize {
         let located = self.locate(packed::place_in(self.order, first, &mut [0; 8]));
         let Some((group_at, at)) = located else { return names.len() };
@@ -494,8 +499,8 @@ impl Elements {
         of_piece
     }
 
-    /// Removes neighbours from a piece that is ordered by name, all at once: from a name on, while `goes` accepts their names
-    /// and they never expire. Returns their number.
+    /// Removes a run of adjacent elements from a piece that is ordered by name. The run starts at the name `from`, and
+    /// ends before the first element that `goes` rejects or that has an expiry. Returns the number removed.
     #[inline(always)]
     fn remove_neighbours(
         &mut self,
@@ -560,7 +565,7 @@ impl Elements {
         };
         let new = if let Change::Put(element) = change { Some(element) } else { None };
         let gained = new.map_or(0, hash).wrapping_sub(found.as_ref().map_or(0, hash));
-        // Most changes of fields: nothing moves.
+        // Fast path for most field updates: the length is unchanged, so overwrite the value in place.
         if let (Some(new), Some(old), None) = (new, &found, &self.ranking)
             && (new.value.len(), new.expire_at_ms) == (old.value.len(), old.expire_at_ms)
         {
@@ -584,7 +589,7 @@ impl Elements {
             return 0;
         }
         let grown = i32::from(new.is_some()) - i32::from(found.is_some());
-        // The old member may be stale.
+        // The old member may be stale, so the index by value decides whether the count changed.
         let ranking_grown = self.ranking.as_mut().map(|ranking| {
             found.map_or(0, |old| ranking.change_one(&Change::Remove(&ranked(&old))))
                 + new.map_or(0, |new| ranking.change_one(&Change::Put(Element::new(&ranked(new), b""))))
@@ -625,7 +630,7 @@ impl Elements {
                 self.bytes -= piece.size();
                 budget -= 1;
             } else {
-                // It is empty, or another copy of the collection shares it.
+                // The group is empty, or a clone of the collection shares it.
                 self.bytes -= group.pieces.iter().map(Piece::size).sum::<u64>();
                 budget = budget.saturating_sub(1 + group.pieces.len() / PIECES_PASSED);
                 self.groups.pop();

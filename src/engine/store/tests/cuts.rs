@@ -1,4 +1,4 @@
-//! Cuts at a primary and its backup, which free their memory at different times.
+//! Tests of cuts on a primary and a replica, which free the memory at different times.
 
 use super::*;
 use crate::engine::store::elements::{Change, Element, packed};
@@ -65,7 +65,7 @@ fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
     }
 }
 
-/// While a journal is read whose first segments are gone, a copy has only some of the elements.
+/// During the replay of a journal whose first segments were deleted, a replica has only some of the elements.
 #[test]
 fn a_copy_with_some_of_the_elements_loses_those_of_the_range() {
     for kind in [EntryKind::List, EntryKind::SortedSet] {

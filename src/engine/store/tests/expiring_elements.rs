@@ -1,5 +1,5 @@
-//! Elements that expire, against a model: commands never see them, and the primary removes them in steps that its
-//! backup follows.
+//! Tests of expiring elements against a model. Commands never see expired elements, and the primary removes them in
+//! steps that a replica applies, too.
 
 use super::*;
 use crate::engine::store::elements::{Change, Element, packed};

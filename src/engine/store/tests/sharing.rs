@@ -1,5 +1,5 @@
-//! Collections that several keys share after a copy: each changes on its own, here and at the backup, which is told
-//! only where the elements are.
+//! Tests of collections that several keys share after COPY. Each key must change independently, both on the primary and
+//! on a replica, which receives only a reference to the source key.
 
 use super::*;
 use crate::engine::store::elements::{Change, Element, packed};
@@ -136,11 +136,11 @@ fn a_copy_is_one_short_record_if_all_receivers_can_look_the_elements_up() {
     };
     assert!(logged(true, false) < 100);
     assert!(logged(false, false) > 900_000);
-    // A trial may be kept when there are other receivers than now.
+    // The set of receiving replicas may change before a trial is kept, so a trial logs all elements.
     assert!(logged(true, true) > 900_000);
 }
 
-/// A copy that was built from a snapshot has a collection in one piece that was larger once.
+/// A replica built from a snapshot may use the small format for a collection that has shrunk on the primary.
 #[test]
 fn a_backup_copies_what_it_has_in_another_form() {
     let mut primary = Primary::new();
@@ -163,7 +163,7 @@ fn a_backup_copies_what_it_has_in_another_form() {
     assert_eq!(backup.digest(), primary.shard.digest());
 }
 
-/// Only a copy that differs from its primary's can lack the other key; the next comparison of digests finds it.
+/// Only a replica that has diverged from its primary can lack the source key. The next digest comparison detects this.
 #[test]
 fn without_the_other_key_there_is_nothing_to_share() {
     let mut primary = Primary::new();

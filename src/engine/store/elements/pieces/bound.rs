@@ -1,15 +1,15 @@
-//! Lower bounds of pieces, which are compared as numbers.
+//! The lower bounds of pieces. Their first 8 bytes are stored inline, so that most comparisons are of integers.
 
 use crate::engine::store::elements::Place;
 use std::ops::Deref;
 
-/// The first 8 bytes of a place, with zeros after a shorter one. Places with different heads are in the order of these.
+/// The *head* of a place: its first 8 bytes, padded with zeros. Places with different heads sort like their heads.
 #[inline]
 fn head_of(place: &[u8]) -> [u8; 8] {
     place.first_chunk().copied().unwrap_or_else(|| std::array::from_fn(|at| *place.get(at).unwrap_or(&0)))
 }
 
-/// A place that is looked for.
+/// The place that a search looks for, with its head as an integer.
 #[derive(Clone, Copy)]
 pub(super) struct Sought<'a> {
     pub head: u64,
@@ -27,7 +27,7 @@ impl Sought<'_> {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Bound {
     head: [u8; 8],
-    /// The place, unless it is the head. A head of zeros alone stands for the empty place.
+    /// The full place, if `head` alone can't represent it. Without it, a head of all zeros means the empty place.
     other: Option<Box<Place>>,
 }
 
@@ -37,7 +37,8 @@ impl Bound {
         if *bound == *place { bound } else { Bound { other: Some(Box::new(place.into())), ..bound } }
     }
 
-    /// A bound for `place` that is above `below`. It is as long as a head, if that tells them apart.
+    /// A bound that is above `below` and at most `place`: the shortest prefix of `place` that differs from `below`, but
+    /// no shorter than a head.
     pub(super) fn between(below: &[u8], place: &[u8]) -> Bound {
         let same = below.iter().zip(place).take_while(|(a, b)| a == b).count();
         Bound::new(&place[..place.len().min(size_of::<u64>().max(same + 1))])

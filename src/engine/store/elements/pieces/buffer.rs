@@ -1,29 +1,29 @@
-//! The bytes of a piece: changed in place, unless another copy of the collection shares them.
+//! The copy-on-write buffer of a piece. It is changed in place unless a clone of the collection shares it.
 
 use crate::engine::store::arena::heap_bytes;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 
-/// Bytes of an allocation that are no room for elements: two reference counts, and a word that the allocator adds.
+/// The overhead of an allocation: two reference counts, and a word that the allocator adds.
 pub(super) const OVERHEAD_BYTES: usize = 3 * size_of::<usize>();
-/// The least difference between the sizes of two allocations.
+/// Allocation sizes are multiples of this many bytes.
 const STEP_BYTES: usize = 128;
 
-/// Bytes in an allocation whose size depends only on their number.
+/// A byte buffer whose allocation size depends only on its current length.
 #[derive(Clone, Debug)]
 pub(super) struct Buffer {
     room: Arc<[u8]>,
     len: usize,
 }
 
-/// The room of the allocation for `len` bytes.
+/// The usable capacity of the allocation for `len` bytes.
 #[inline]
 fn room_for(len: usize) -> usize {
     heap_bytes((len + OVERHEAD_BYTES).next_multiple_of(STEP_BYTES)) as usize - OVERHEAD_BYTES
 }
 
 impl Buffer {
-    /// These parts, end to end.
+    /// A buffer with the concatenation of `parts`.
     pub(super) fn of(parts: &[&[u8]]) -> Buffer {
         let len = parts.iter().map(|part| part.len()).sum();
         let mut room: Arc<[u8]> = std::iter::repeat_n(0, room_for(len)).collect();

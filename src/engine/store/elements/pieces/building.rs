@@ -1,18 +1,18 @@
-//! Builds a new collection from many elements at once: in their order, so that no piece is written twice.
+//! Bulk loading: builds a large collection by sorting its elements first, so that each piece is written only once.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, Group, OVERHEAD_BYTES, Piece, hashed, ranked};
 use crate::engine::store::due::NEVER_S;
 use crate::engine::store::elements::packed::{self, Change, Element};
 use crate::engine::store::elements::{Order, PIECE_BYTES_MAX, Place};
 
-/// From this size on, building at once is faster.
+/// From this many bytes of elements on, bulk loading is faster than inserting one by one.
 pub const BUILT_BYTES_MIN: usize = 8 * PIECE_BYTES_MAX;
 /// New pieces and groups have some room for later elements.
 const PIECE_BYTES: usize = PIECE_BYTES_MAX / 8 * 7 - OVERHEAD_BYTES;
 const GROUP_LEN: usize = GROUP_LEN_MAX / 4 * 3;
 
 impl Elements {
-    /// Fills an empty collection. Of elements with the same name, the last one counts.
+    /// Fills an empty collection. If several elements have the same name, the last one wins.
     pub(super) fn build(&mut self, elements: Vec<Element<'_>>) {
         let order = self.order;
         let mut sorted: Vec<(u64, Element<'_>)> = match order {
@@ -56,7 +56,7 @@ fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Piece> {
     let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX);
     for element in elements {
         let (change, place) = (Change::Put(*element), packed::place_of(order, element.name));
-        // Elements at the same place are in the same piece.
+        // Elements with the same sort key must stay in the same piece.
         if !bytes.is_empty() && bytes.len() + packed::len_of(&change) > PIECE_BYTES && place != last {
             pieces.push(Piece::new(std::mem::take(&mut from), &[&bytes]));
             bytes.clear();

@@ -1,7 +1,8 @@
-//! Cuts: a range of a list or a sorted set is removed in a time that hardly depends on its length.
+//! Cuts (range deletes): removing a range of a list or a sorted set in a time that hardly depends on its length.
 //!
-//! The groups of the range leave the order as they are, and are freed later, piece by piece. Until then the members of a
-//! sorted set are still in its index by name, as *stale* ones: a member counts only if the index by value has it, too.
+//! The groups in the range are detached intact, and are freed later, piece by piece. Until then, the removed members of
+//! a sorted set remain in its index by name, where they are called *stale*. A member exists only if the index by value
+//! has it, too.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Piece, member_of, ranked};
 use crate::engine::store::due::NEVER_S;
@@ -10,13 +11,13 @@ use crate::engine::store::elements::{Changed, Order, Place};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Pieces of a list that are freed in the time of removing the stale members of one piece.
+/// Freeing this many pieces of a list takes about as long as removing the stale members of one piece.
 const LIST_PIECES_PER_STEP: usize = 64;
-/// The most pieces of a short range of a list. A cut of groups hashes up to as many.
+/// A range of a list counts as short up to this many pieces. Detaching groups may have to hash as many pieces.
 const SHORT_PIECES_MAX: usize = GROUP_LEN_MAX / 2;
 
 impl Order {
-    /// The place of an element for a cut; `None` if clients see no order.
+    /// The sort key by which cuts select an element; `None` for unordered collections.
     pub fn cut_place(self, element: &Element<'_>) -> Option<Place> {
         match self {
             Order::Hash => None,
@@ -27,7 +28,8 @@ impl Order {
 }
 
 impl Elements {
-    /// Removes the elements whose [places](Order::cut_place) are in a range. [`Elements::free_cut`] frees the memory that is left.
+    /// Removes the elements whose [places](Order::cut_place) are in a range. Call [`Elements::free_cut`] later to free
+    /// the remaining memory.
     pub fn cut(&mut self, places: Range<&[u8]>) -> Changed {
         let before = self.len();
         match &mut self.ranking {
@@ -38,7 +40,8 @@ impl Elements {
         Changed { removed: before - self.len(), count: self.len(), ..Changed::default() }
     }
 
-    /// A range of a list. A short one is removed in place, and freed at once: a new group would move all others.
+    /// Removes a range of a list. A short range is removed in place and freed at once, because splitting off a new
+    /// group would shift all other groups.
     fn cut_items(&mut self, places: Range<&[u8]>) {
         let (Some((group_at, first)), Some(last)) = (self.locate(places.start), self.locate(places.end))
         else {
@@ -55,7 +58,7 @@ impl Elements {
         self.locate(places.start).into_iter().for_each(|first| self.cut_piece(first, &places));
     }
 
-    /// Removes whole pieces, but not the first of their group.
+    /// Removes whole pieces. The range must not include the first piece of the group.
     fn remove_pieces(&mut self, group_at: usize, range: Range<usize>) {
         let group = &mut self.groups[group_at];
         let lost = self.index.digest_of(&group.pieces[range.clone()]);
@@ -113,7 +116,8 @@ impl Elements {
         !self.ordered().cut.is_empty()
     }
 
-    /// An estimate of the [bytes](Elements::bytes) that are still to be freed, as if all elements were of one size.
+    /// An estimate of the [bytes](Elements::bytes) that are still to be freed, assuming that all elements have equal
+    /// size.
     #[inline]
     pub fn cut_bytes(&self) -> u64 {
         match self.ordered().cut_count as u128 {
@@ -156,7 +160,7 @@ impl Elements {
         self.ranking = Some(ranking);
     }
 
-    /// Takes a piece of the groups that were cut.
+    /// Removes one piece from the detached groups, so that the caller can free it.
     pub(super) fn pop_cut(&mut self) -> Option<Piece> {
         let pieces = Arc::make_mut(&mut self.cut.last_mut()?.pieces);
         let piece = pieces.pop();

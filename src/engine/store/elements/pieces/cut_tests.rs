@@ -1,4 +1,4 @@
-//! Lists and sorted sets beside a model, while ranges are cut and their memory is freed.
+//! Tests of lists and sorted sets against a model, while ranges are cut and their memory is freed.
 
 use super::tests::{Model, check};
 use super::*;
@@ -12,7 +12,7 @@ fn places(order: Order, model: &Model) -> Vec<(Place, Vec<u8>)> {
     all
 }
 
-/// Also what scans, snapshots and ranks see.
+/// Checks the collection as scans, snapshots and rank queries see it.
 fn check_readers(elements: &Elements, order: Order, model: &Model) {
     check(elements, model);
     let (mut from, mut read) = (Some(Place::new()), Vec::new());

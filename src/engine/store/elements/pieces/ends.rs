@@ -1,16 +1,16 @@
-//! The ends of a collection that is ordered by name, where a list grows.
+//! Fast paths for adding elements at either end of a collection that is ordered by name, as list pushes do.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, Piece};
 use crate::engine::store::elements::packed::{self, Element};
 use std::sync::Arc;
 
-/// The pieces of a new group at an end: few, as their elements are hashed again. With one, a stack would add and remove the group all
-/// the time.
+/// The number of pieces that are split off into a new group at an end. It is small, because their elements are hashed
+/// again. It is more than one, because a list used as a stack would otherwise keep adding and removing the group.
 const END_GROUP_LEN: usize = 4;
 
 impl Elements {
-    /// Adds the first of these items to the piece at one end, all at once: as many as fit there, of those that each lie beyond
-    /// the one before. Returns their number.
+    /// Adds a prefix of `new` to the first or last piece in one operation, and returns the prefix's length. The prefix
+    /// ends when the piece is full, or at an item that has an expiry or doesn't extend that end of the collection.
     pub(super) fn add_at_end(&mut self, new: &[Element<'_>]) -> usize {
         let ([first, second, ..], Some(last_at)) = (new, self.groups.len().checked_sub(1)) else { return 0 };
         let is_front = packed::is_before(second.name, first.name);
@@ -40,7 +40,8 @@ impl Elements {
         added.len()
     }
 
-    /// Adds an empty piece at one end, for an element of this name. So the other pieces stay full while a list grows.
+    /// Adds an empty piece at one end, for an element with this name. Unlike a split, this keeps the other pieces full
+    /// while a list grows.
     pub(super) fn add_piece(&mut self, is_first: bool, name: &[u8]) {
         let group_at = if is_first { 0 } else { self.groups.len() - 1 };
         let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);

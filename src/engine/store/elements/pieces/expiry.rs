@@ -1,21 +1,22 @@
-//! When elements of a large collection expire. Most are counted and found without looking at each of them, even if
-//! millions expire at the same time.
+//! Expiry bookkeeping for the elements of a large collection. Each piece and each group keeps a summary of its
+//! expiries, so that expired elements can usually be counted and found without visiting every element, even if millions
+//! expire at once.
 
 use super::{Elements, Group, Piece};
 use crate::engine::store::due::{NEVER_S, due_s};
 use crate::engine::store::elements::packed::{self, Change};
 use std::sync::Arc;
 
-/// The expiries of the elements in a group.
+/// A summary of the expiries of the elements in a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Expiries {
     /// Number of elements that expire.
     count: usize,
-    /// From when on the first of them has expired.
+    /// The earliest expiry, rounded up to wall seconds.
     due_s: u32,
-    /// None of them expires earlier, in wall milliseconds.
+    /// A lower bound on the expiries, in wall milliseconds.
     from_ms: u64,
-    /// None of them expires later.
+    /// An upper bound on the expiries, in wall milliseconds.
     until_ms: u64,
 }
 
@@ -26,7 +27,7 @@ impl Default for Expiries {
 }
 
 impl Expiries {
-    /// Those of the elements in these pieces.
+    /// Computes the summary for these pieces.
     pub(super) fn of(pieces: &[Piece]) -> Expiries {
         let mut expiries = Expiries::default();
         for piece in pieces.iter().filter(|piece| piece.due_s != NEVER_S) {
@@ -40,7 +41,7 @@ impl Expiries {
         expiries
     }
 
-    /// Those of both.
+    /// Combines two summaries.
     pub(super) fn and(self, other: Expiries) -> Expiries {
         Expiries {
             count: self.count + other.count,
@@ -50,7 +51,8 @@ impl Expiries {
         }
     }
 
-    /// An element of the piece at a position now has another expiry; 0 is never, or no element.
+    /// Records that the expiry of an element in piece `at` changed from `old_ms` to `new_ms`. 0 means that the element
+    /// has no expiry or doesn't exist.
     fn note(&mut self, pieces: &mut [Piece], at: usize, old_ms: u64, new_ms: u64) {
         if new_ms != 0 {
             self.count += 1;
@@ -68,7 +70,7 @@ impl Expiries {
         self.note_due(pieces, at, before_s);
     }
 
-    /// Elements that expire are gone. Which ones is known only if none are left.
+    /// Records that `count` expiring elements were removed. The bounds are only reset once none are left.
     fn note_gone(&mut self, count: usize) {
         self.count -= count;
         if self.count == 0 {
@@ -76,7 +78,7 @@ impl Expiries {
         }
     }
 
-    /// The piece at a position was due at `before_s`.
+    /// Updates `due_s` after the earliest expiry of piece `at` has changed from `before_s`.
     fn note_due(&mut self, pieces: &[Piece], at: usize, before_s: u32) {
         if pieces[at].due_s <= self.due_s {
             self.due_s = pieces[at].due_s;
@@ -103,12 +105,13 @@ fn may_have_expired(due_s: u32, now_ms: u64) -> bool {
 }
 
 impl Elements {
-    /// From when on the first element that expires has expired.
+    /// The earliest expiry of any element, rounded up to wall seconds.
     pub fn due_s(&self) -> u32 {
         self.due_s
     }
 
-    /// An element of a piece now has another expiry; 0 is never, or no element.
+    /// Records that the expiry of an element changed from `old_ms` to `new_ms`. 0 means that the element has no expiry
+    /// or doesn't exist.
     pub(super) fn note_expiry(&mut self, group: usize, at: usize, old_ms: u64, new_ms: u64) {
         let Group { expiries, pieces, .. } = &mut self.groups[group];
         let before_s = expiries.due_s;
@@ -116,7 +119,7 @@ impl Elements {
         self.note_due(group, before_s);
     }
 
-    /// The group was due at `before_s`.
+    /// Updates `due_s`, or marks it as outdated, after the earliest expiry of a group has changed from `before_s`.
     fn note_due(&mut self, group: usize, before_s: u32) {
         let due_s = self.groups[group].expiries.due_s;
         if due_s <= self.due_s {
@@ -134,7 +137,7 @@ impl Elements {
         let kept_max = if names.len() < piece.count as usize { piece.bytes.len() } else { 0 };
         let (mut kept, mut next, mut expired) = (Vec::with_capacity(kept_max), 0, 0);
         for element in packed::elements(&piece.bytes) {
-            // Usually they are in the order of the piece.
+            // The names are usually in the same order as the piece's elements.
             match names[next..].iter().position(|name| packed::is_same(name, element.name)) {
                 Some(0) => next += 1,
                 Some(_) => {}
@@ -160,7 +163,7 @@ impl Elements {
         removed
     }
 
-    /// Computes when the first element expires, if it isn't known after some changes.
+    /// Recomputes the earliest expiry if changes have marked it as outdated.
     pub(super) fn correct_due(&mut self) {
         if std::mem::take(&mut self.is_due_too_early) {
             self.due_s = self.groups.iter().map(|group| group.expiries.due_s).min().unwrap_or(NEVER_S);
@@ -215,8 +218,8 @@ impl Elements {
         })
     }
 
-    /// Appends the removal of elements that have expired, up to `count_max` of them. Returns their number. Those of the
-    /// present second follow in the next one.
+    /// Appends removals for up to `count_max` expired elements to `changes`, and returns their number. Elements that
+    /// expired during the current second may be left until the next one.
     pub fn remove_expired(&self, now_ms: u64, count_max: usize, changes: &mut Vec<u8>) -> usize {
         let now_s = now_ms / 1_000;
         let is_due = |due_s: u32| u64::from(due_s) <= now_s;

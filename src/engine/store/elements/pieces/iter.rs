@@ -1,4 +1,4 @@
-//! The elements of a collection, one after the other.
+//! Iteration over the elements of a collection.
 
 use super::{Group, Index, Piece};
 use crate::engine::store::elements::packed::{self, Element};

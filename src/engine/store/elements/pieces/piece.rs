@@ -1,4 +1,4 @@
-//! One piece of a large collection.
+//! A piece: one leaf of a large collection, which holds a run of packed elements.
 
 use super::bound::Bound;
 use super::buffer::Buffer;
@@ -11,9 +11,9 @@ use std::ops::Range;
 pub(super) struct Piece {
     pub from: Bound,
     pub count: u32,
-    /// From when on the first element that expires has expired.
+    /// The earliest expiry of any element, rounded up to wall seconds.
     pub due_s: u32,
-    /// The bytes of each element, if they are known to be of one length, as ids are; otherwise 0.
+    /// The encoded size of each element if all are known to have the same size, as ids do; otherwise 0.
     stride: u32,
     pub bytes: Buffer,
 }
@@ -54,7 +54,8 @@ impl Piece {
         (skipped + place.start..skipped + place.end, found)
     }
 
-    /// The bytes of the elements before a name, perhaps without the last one. They must be ordered by name and have a stride.
+    /// The byte offset at which to start searching for `name`: that of the first element not before `name`, or of the
+    /// element preceding that one. The piece must be ordered by name and have a stride.
     fn bytes_before(&self, name: &[u8]) -> usize {
         let is_before = |at| self.is_before(at, name);
         // Lists are used at their ends.
@@ -76,7 +77,7 @@ impl Piece {
         self.at(position).is_some_and(|element| packed::is_before(element.name, name))
     }
 
-    /// Makes a change at the place that [`Piece::seek`] has found.
+    /// Applies a change at the byte range that [`Piece::seek`] returned.
     #[inline]
     pub(super) fn change(&mut self, place: Range<usize>, change: &Change<'_>) {
         self.count -= u32::from(!place.is_empty());
@@ -89,7 +90,7 @@ impl Piece {
         self.bytes.replace(place, parts);
     }
 
-    /// Adds elements that never expire at the front, where the last of them comes first, or at the back.
+    /// Adds elements without an expiry at the back, or at the front in reverse order.
     pub(super) fn add_at_end(&mut self, is_front: bool, new: &[Element<'_>]) {
         let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX / 2);
         for at in 0..new.len() {
@@ -104,13 +105,13 @@ impl Piece {
         self.count += new.len() as u32;
     }
 
-    /// Removes `count` neighbouring elements that never expire, which have these bytes.
+    /// Removes the byte range `bytes`, which must hold `count` elements without an expiry.
     pub(super) fn remove(&mut self, bytes: Range<usize>, count: usize) {
         self.bytes.replace(bytes, [&[]; 3]);
         self.count -= count as u32;
     }
 
-    /// Moves the upper half of the elements into a new piece; `None` if there is no place to cut.
+    /// Moves the upper half of the elements into a new piece; `None` if there is no valid split point.
     pub(super) fn split(&mut self, order: Order) -> Option<Piece> {
         let (lower, upper) =
             if order == Order::Name { self.halves_by_name() } else { self.halves_by_hash() }?;
@@ -131,7 +132,7 @@ impl Piece {
         let mut sorted = Vec::with_capacity(self.count as usize);
         sorted.extend(places.zip(packed::parts(&self.bytes, 1)));
         sorted.sort_unstable_by_key(|&(place, _)| place);
-        // Elements at the same place are in the same piece.
+        // Elements with the same sort key must stay in the same piece.
         let cuts = (1..sorted.len()).filter(|&at| sorted[at - 1].0 != sorted[at].0);
         let middle = cuts.min_by_key(|at| at.abs_diff(sorted.len() / 2))?;
         let from = Bound::new(&sorted[middle].0.to_be_bytes());

@@ -1,9 +1,9 @@
 //! Prefetching for the lookups of later commands.
 //!
-//! A lookup in a large collection misses the caches twice: for the bounds of the pieces, and for the elements. Each miss
-//! first needs its address translated, which is slow in a virtual machine. The processor waits for
-//! translations, but does several at a time: so those of a batch are asked for together. The rest of a piece is read
-//! while the command before its own runs.
+//! A lookup in a large collection has two cache misses: one for the bounds of the pieces, and one for the elements.
+//! Each miss first needs an address translation, which is slow in a virtual machine. The CPU stalls on translations but
+//! can do several in parallel, so this module requests those of a whole batch together. The rest of a command's piece
+//! is prefetched while the previous command runs.
 
 use super::{Elements, Group, Piece, Sought};
 use crate::engine::store::elements::{Order, packed};
@@ -13,16 +13,17 @@ use prefetch_index::prefetch_index;
 const CACHE_LINE_BYTES: usize = 64;
 /// For longer pieces the processor's own prefetcher reads ahead.
 const LINES_MAX: usize = 32;
-/// Lookups whose cache misses overlap.
+/// The number of lookups that are prefetched together, so that their cache misses overlap.
 pub const HINTS_MAX: usize = 16;
-/// Of lookups that follow each other directly, each prefetches the piece for the one this many after it.
+/// In a batch of lookups, each one prefetches the piece for the lookup this many positions later.
 const AHEAD: usize = 2;
 
-/// Where a lookup will probably end: the indexes of a group and a piece. The collection may change before it.
+/// The indexes of the group and the piece in which a lookup will probably end. This is only a hint, because the
+/// collection may change before the lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct Hint(usize, usize);
 
-/// The hints for lookups in one collection that follow each other directly.
+/// The hints for a batch of consecutive lookups in one collection.
 pub struct Hints([Option<Hint>; HINTS_MAX + AHEAD]);
 
 impl Elements {
@@ -35,7 +36,7 @@ impl Elements {
         Hints(hints)
     }
 
-    /// Continues with that, before the lookup at this index.
+    /// Applies the hint for lookup number `at`, and prefetches for a later lookup. Call it just before lookup `at`.
     #[inline]
     pub fn follow(&self, Hints(hints): &Hints, at: usize) {
         if let Some(&[Some(hint), .., later]) = hints.get(at..=at + AHEAD) {
@@ -44,8 +45,8 @@ impl Elements {
         }
     }
 
-    /// Finds the pieces for elements of these names, and prefetches their ends. A lookup gets no hint if its piece is
-    /// probably in a cache.
+    /// Finds the piece for each name, and prefetches the piece's first and last bytes. A lookup gets no hint if its
+    /// piece is probably cached already.
     pub fn find_hints<'a, 'h>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8], &'h mut Option<Hint>)>) {
         let far = lookups.filter(|(elements, ..)| elements.groups.len() > 1 && elements.order != Order::Name);
         let mut guesses = far.filter_map(|(elements, name, hint)| {
@@ -53,7 +54,7 @@ impl Elements {
             let (group_at, guess) = elements.approach(Sought::new(&place))?;
             Some((&elements.groups[group_at], place, hint.insert(Hint(group_at, guess))))
         });
-        // Each loop that misses does little else, so that more misses overlap.
+        // Keep each loop that misses the cache short, so that more misses overlap.
         loop {
             let mut next = ArrayVec::<_, HINTS_MAX>::new();
             next.extend(guesses.by_ref().take(HINTS_MAX));
@@ -82,7 +83,7 @@ impl Elements {
         }
     }
 
-    /// The next lookup tries this piece first.
+    /// Makes the next lookup try this piece first.
     #[inline]
     pub fn expect(&self, Hint(group_at, at): Hint) {
         self.expected.set((group_at, at));

@@ -1,22 +1,22 @@
-//! Finds the piece of a place, with few cache misses.
+//! Finds the piece that covers a place (sort key), with few cache misses.
 //!
-//! Hashes and ordinals are spread evenly, and so are most scores within a group. So the search begins where the place would
-//! be if all pieces were alike.
+//! Hashes and list ordinals are evenly distributed, and so are most scores within a group. The search therefore starts
+//! at an interpolated guess.
 
 use super::{Elements, GROUP_LEN_MAX, Group, Sought};
 use crate::engine::store::elements::Order;
 use std::ops::Range;
 
-/// The index that a head would have among the `len` pieces of a group, if they were spread evenly over these heads.
+/// Estimates which of a group's `len` pieces covers `head`, assuming that they divide the range `heads` evenly.
 #[inline]
 fn interpolated(head: u64, heads: Range<u64>, len: usize) -> usize {
-    // The product has to fit.
+    // Drop enough low bits that the product below can't overflow.
     const SHIFT: u32 = GROUP_LEN_MAX.ilog2() + 1;
     let [part, all] = [head, heads.end].map(|head| head.saturating_sub(heads.start) >> SHIFT);
     ((part * len as u64 / all.max(1)) as usize).min(len - 1)
 }
 
-/// The index of the last item that is not `above`; 0 if there is none. Looks around `guess`, in steps that double.
+/// The index of the last item for which `is_above` is false; 0 if there is none. Searches exponentially from `guess`.
 #[inline(always)]
 fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usize {
     let (mut low, mut high, mut step) = (guess, guess + 1, 1);
@@ -92,7 +92,7 @@ impl Elements {
     fn search(&self, place: Sought<'_>) -> Option<(usize, usize)> {
         let (group_at, guess) = self.approach(place)?;
         let group = &self.groups[group_at];
-        // The ends of a list are in a cache.
+        // The ends of a list are probably cached, so they need no prefetching.
         let is_end = (group_at, guess) == (0, 0)
             || (group_at + 1, guess + 1) == (self.groups.len(), group.pieces.len());
         if !is_end {

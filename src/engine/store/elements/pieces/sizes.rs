@@ -49,13 +49,13 @@ impl Elements {
         let lower = &mut self.groups[at];
         let pieces = Arc::make_mut(&mut lower.pieces);
         let upper = pieces.split_off(pieces_at);
-        // Only the smaller part is read.
+        // Hash only the smaller part, and derive the other digest by subtraction.
         let digest = match upper.len() <= pieces.len() {
             true => self.index.digest_of(&upper),
             false => lower.digest.wrapping_sub(self.index.digest_of(pieces)),
         };
         let upper = Group::of(upper, digest);
-        // A list that grows at its end doesn't come back to them.
+        // Release the spare capacity, because a list that grows at its end adds no more pieces to this group.
         pieces.shrink_to_fit();
         lower.count -= upper.count;
         lower.digest = lower.digest.wrapping_sub(upper.digest);
@@ -63,7 +63,8 @@ impl Elements {
         self.groups.insert(at + 1, upper);
     }
 
-    /// Merges a small group with a neighbour, if both fit into one. An empty one is removed, however large they are.
+    /// Merges a small group with a neighbour, if both fit into one group. An empty group is removed regardless of the
+    /// size of its neighbours.
     pub(super) fn merge_group(&mut self, at: usize) {
         if self.groups.len() > 1 && self.groups[at].count == 0 {
             self.bytes -= self.groups.remove(at).pieces.iter().map(Piece::size).sum::<u64>();

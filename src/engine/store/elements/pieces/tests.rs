@@ -1,4 +1,4 @@
-//! Large collections beside a model.
+//! Tests of large collections against a model.
 
 use super::*;
 use std::collections::BTreeMap;
@@ -204,7 +204,7 @@ fn many_elements_are_the_same_built_at_once_or_one_by_one() {
     }
 }
 
-/// As lists do that are queues or logs.
+/// Changes at both ends, as in lists that are used as queues or logs.
 #[test]
 fn a_collection_grows_and_shrinks_at_its_ends() {
     const MIDDLE: u64 = 1 << 40;
