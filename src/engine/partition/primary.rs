@@ -3,7 +3,7 @@
 //! - `primary.rs`: executing operations.
 //! - `promotion.rs`: how a node's term as primary begins, changes and ends.
 //! - `follower.rs`, `sending.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
-//! - `sharing.rs`: records that say only where a collection is.
+//! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
 //! - `blocked.rs`: operations that wait for a key.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
 
@@ -44,15 +44,15 @@ use smallvec::SmallVec;
 pub enum ReplyTo {
     /// A client of this node.
     Local(Ticket),
-    /// The node that forwarded the operation, and its number for it.
+    /// The node that forwarded the operation, and that node's id for the operation.
     Node(NodeId, u64),
-    /// No receiver: expiry, eviction.
+    /// No receiver, as for expiry and eviction.
     Nobody,
 }
 
-/// The primary's state beyond its copy.
+/// The state that a primary keeps in addition to its replica.
 ///
-/// Fields that every operation reads come first, to save cache misses.
+/// Fields that every operation reads come first, to reduce cache misses.
 #[derive(Default)]
 #[repr(C, align(64))]
 pub struct Primary {
@@ -62,9 +62,10 @@ pub struct Primary {
     old_leases: Vec<OldLease>,
     /// The handover in progress.
     pub handover: Option<Box<Handover>>,
-    /// Whether the partition table lists eligible replicas, to recover from if this copy is lost.
+    /// True if the partition table lists eligible replicas, from which the partition could be recovered without this
+    /// replica.
     replaceable: bool,
-    /// Whether the other replicas have not answered for longer than operations wait.
+    /// True if the other replicas have not answered for longer than the operation timeout.
     gives_up: bool,
     pending: Pending,
     /// Replies held back: a queue in [`LaneState::waiters`].
@@ -73,18 +74,18 @@ pub struct Primary {
     log: RecordLog,
     /// Number of fence rounds sent so far. Reads executed now wait for the next one, which the flush sends.
     fence_round: u64,
-    /// Whether reads wait for the next round.
+    /// True if fenced reads are waiting for the next round.
     fence_due: bool,
     fence_sent_us: u64,
     /// Operations that wait for keys.
     blocked: Option<Box<Blocked>>,
-    /// When this node promised the epoch after this one.
+    /// When this node promised the next epoch.
     pub(super) sealed_us: Option<u64>,
     /// Since when the eligible replicas have been away, if snapshots may wait for their return.
     pub(super) absent_since_us: Option<u64>,
 }
 
-/// A primary's partition, and the lane that it is in.
+/// What the methods of `Primary` work on: the lane, the replica, and the partition's id and epoch.
 pub(super) struct Context<'a> {
     pub lane: &'a mut LaneState,
     pub copy: &'a mut Copy,
@@ -96,11 +97,12 @@ pub(super) struct Context<'a> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OldLease {
     pub(super) node: NodeId,
-    /// Until when it may believe that it holds the lease.
+    /// Until when `node` may believe that it holds the lease.
     pub(super) until_us: u64,
-    /// Once it has this table, it no longer reads on the lease.
+    /// Once `node` has this table version, it no longer serves reads under the lease.
     pub(super) version: TableVersion,
-    /// Whether it is in sync: commits wait for its ack in any case. Nothing commits while one of the others may read.
+    /// True if `node` is in sync, so that commits wait for its ack anyway. While an earlier primary that is not in sync
+    /// may still serve reads, nothing commits.
     pub(super) in_sync: bool,
 }
 
@@ -117,7 +119,7 @@ impl OldLease {
     }
 }
 
-/// The pending key of a record that concerns all keys.
+/// The key hash under which a record that affects all keys is marked as pending.
 const WHOLE_PARTITION: u64 = 0;
 
 /// The result of an attempt to execute an operation.
@@ -125,9 +127,9 @@ const WHOLE_PARTITION: u64 = 0;
 pub enum Executed {
     /// The reply has been appended to the output.
     Done,
-    /// An error of the engine's own has been appended to the output.
+    /// An error raised by the engine, not by the command, has been appended to the output.
     Failed(Fate),
-    /// The reply, of this many bytes, follows when it may be released.
+    /// The reply, of this many bytes, is held back and will be delivered later.
     Waiting(usize),
     /// Not executed; try again later.
     NotNow(Unavailable),
@@ -187,7 +189,7 @@ impl Partition {
         executed
     }
 
-    /// Runs the housekeeping of the primary: expiry in bounded steps.
+    /// Removes expired entries and elements, up to about `budget`. Returns the amount of work done.
     pub fn sweep(&mut self, lane: &mut LaneState, budget: usize) -> usize {
         let Some((primary, mut cx)) = self.keeps_house(lane) else { return 0 };
         let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| {
@@ -201,8 +203,8 @@ impl Partition {
         entries + elements.work
     }
 
-    /// Evicts `goal` bytes, or as many as this partition can give in one step, and trims maps that are over their
-    /// own bounds. Returns the number of bytes freed.
+    /// Evicts `goal` bytes, or as many as one step can free in this partition, and trims maps that exceed their own
+    /// limits. Returns the number of bytes freed.
     pub fn evict(&mut self, lane: &mut LaneState, goal: u64) -> u64 {
         let Some((primary, mut cx)) = self.keeps_house(lane) else { return 0 };
         let policy = cx.lane.facts.config.eviction;
@@ -213,7 +215,7 @@ impl Partition {
         freed
     }
 
-    /// The primary, if it may delete entries of its own accord now.
+    /// The primary and its context, if it may expire or evict entries now.
     fn keeps_house<'a>(&'a mut self, lane: &'a mut LaneState) -> Option<(&'a mut Primary, Context<'a>)> {
         let is_sealed = self.promised > self.epoch;
         let (primary, cx) = self.as_primary(lane)?;
@@ -221,7 +223,7 @@ impl Partition {
         may.then_some((primary, cx))
     }
 
-    /// Reads the fields that an operation needs, except the copy's index, for
+    /// Loads the fields that an operation needs into the CPU cache, except for the replica's index. Used by
     /// [`Engine::prefetch`](crate::engine::node::Engine::prefetch).
     #[inline]
     pub fn prefetch_role(&self) -> u64 {
@@ -245,7 +247,7 @@ impl Partition {
         self.advance_commit(lane);
     }
 
-    /// The reason why this node, its primary, can't serve all operations on the partition.
+    /// The reason why this node cannot serve all operations on the partition; `None` if it can.
     pub fn obstacle(&self, lane: &LaneState) -> Option<Unavailable> {
         match &self.role {
             Role::Primary(_) if self.promised > self.epoch => Some(Unavailable::ChangingHands),
@@ -256,7 +258,7 @@ impl Partition {
         }
     }
 
-    /// Sets whether the partition has not been served for longer than operations wait.
+    /// Sets whether the partition has been unavailable for longer than the operation timeout.
     pub fn give_up(&mut self, gives_up: bool) {
         if let Role::Primary(primary) = &mut self.role {
             primary.gives_up = gives_up;
@@ -280,8 +282,8 @@ impl Partition {
     }
 }
 
-/// Whether a read would log a record: the delete of an expired entry, or an access that the other replicas must know
-/// of. A drained primary must not do that: its successor's log would lack the record.
+/// Whether a read would log a record: the delete of an expired entry, or an access time that the other replicas need. A
+/// primary that has drained for a handover must not log one, because its successor's log would lack the record.
 fn read_would_write(lane: &LaneState, copy: &Copy, op: &Op<'_>) -> bool {
     let expired = |key| {
         let entry = copy.shard.get(&lane.memory.arena, KeyRef::new(op.map, key));
@@ -292,7 +294,7 @@ fn read_would_write(lane: &LaneState, copy: &Copy, op: &Op<'_>) -> bool {
         || (op.spec.flags.has(Flags::TRANSACTION) && command::transaction_keys(op.args).any(expired))
 }
 
-/// The first key of an operation, whose hash may be known.
+/// The first key of an operation. Reuses the key's hash if it is already known.
 #[inline(always)]
 fn first_key<'a>(op: &Op<'_>, key: &'a [u8]) -> KeyRef<'a> {
     match op.key_hash {
@@ -302,9 +304,9 @@ fn first_key<'a>(op: &Op<'_>, key: &'a [u8]) -> KeyRef<'a> {
 }
 
 impl Primary {
-    /// The fast path of a [`Flags::PLAIN_READ`], which nearly all reads take: nothing is pending and the leases
-    /// are valid. Returns false if the read has to take the normal path; nothing has changed then, but for a
-    /// random number that is used up.
+    /// The fast path of a [`Flags::PLAIN_READ`], which nearly all reads take. It applies when no write is pending and
+    /// the leases are valid. Returns false if the read has to take the normal path. In that case the only side effect
+    /// is that a random number was consumed.
     #[inline(always)]
     fn read_at_once(&self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
         let Context { lane, copy, .. } = cx;
@@ -326,7 +328,8 @@ impl Primary {
         true
     }
 
-    /// As [`Primary::read_at_once`], for a collection. Only its last use may have changed if it returns false.
+    /// Like [`Primary::read_at_once`], but for a collection. If it returns false, only the collection's last access may
+    /// have changed.
     #[inline(never)]
     fn read_collection_at_once(
         &self,
@@ -357,7 +360,7 @@ impl Primary {
     fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<Unavailable> {
         let Context { lane, copy, .. } = cx;
         if self.gives_up && !self.leased(lane) {
-            // An operation executed now would end in doubt.
+            // The outcome of an operation executed now would be unknown to its client.
             return Some(Unavailable::NoPrimary);
         }
         let short = self.is_short(lane);
@@ -375,7 +378,7 @@ impl Primary {
         (!lane.facts.sees_majority()).then_some(Unavailable::NoPrimary)
     }
 
-    /// Whether a write that may need memory finds it on all nodes with a copy.
+    /// Whether there is room for a write, in memory and on disk, on all nodes with a replica.
     #[inline(always)]
     fn has_room(&self, lane: &LaneState, op: &Op<'_>) -> bool {
         let bytes = op.bytes();
@@ -400,7 +403,7 @@ impl Primary {
     /// Runs an operation, and logs its effects. A pop takes only from its `sources`.
     ///
     /// # Errors
-    /// It found nothing, and may wait for its key.
+    /// Returns `LookAgain` if a blocking command found nothing and may wait for its key.
     #[inline(always)]
     fn run(
         &mut self,
@@ -447,7 +450,7 @@ impl Primary {
             (keys.lookups_and_hits(), keys.look_again_ms())
         });
         if at_ms != 0 && op.spec.flags.has(Flags::BLOCKING) && Primary::may_wait(cx.lane, deadline_us) {
-            // It may have deleted an entry that had expired.
+            // The command may have deleted an expired entry.
             self.account(cx, logged);
             out.truncate(start);
             return Err(LookAgain { at_ms });
@@ -456,7 +459,7 @@ impl Primary {
             cx.lane.stats.hits += hits;
             cx.lane.stats.misses += lookups - hits;
         }
-        // A write without effect isn't remembered: running it again does no harm.
+        // The reply to a write without effects is not stored, because running the write again does no harm.
         if logged > 0
             && let Some(tag) = op.exactly_once
         {
@@ -477,12 +480,12 @@ impl Primary {
         Ok(self.answer(cx, reply_to, Release { sequence, condition }, Some(op), out, start))
     }
 
-    /// Copies that take part in every write, this one included.
+    /// The number of replicas that take part in every write, including this one.
     pub fn ack_set_len(&self) -> usize {
         1 + self.followers.iter().filter(|follower| follower.is_attached()).count()
     }
 
-    /// Whether there are other replicas: they receive the records.
+    /// Whether there are followers to send records to.
     #[inline]
     fn has_subscribers(&self) -> bool {
         !self.followers.is_empty()
@@ -493,10 +496,13 @@ impl Primary {
         self.log.count()
     }
 
-    /// Whether records that the whole ack set has may be committed: only when no earlier primary could still serve
-    /// reads without them. With too few copies, commits wait for the learners that are about to attach. If there are
-    /// none, records are committed, but their writes are not acknowledged (see [`Primary::release`]). While there are
-    /// eligible replicas, commits also wait for a learner that is attached again: its records would have a gap otherwise.
+    /// Whether records that the whole ack set has may be committed.
+    ///
+    /// - Commits wait until no earlier primary can still serve reads that would miss these records.
+    /// - With too few replicas, commits wait for the learners that are about to attach. If there are no such learners,
+    ///   the records are committed, but their writes are not acknowledged (see [`Primary::release`]).
+    /// - While there are eligible replicas, commits also wait for a learner that is reattaching, because its records
+    ///   would otherwise have a gap.
     #[inline]
     fn may_commit(&mut self, lane: &LaneState) -> bool {
         if !self.old_leases.is_empty() {
@@ -511,8 +517,9 @@ impl Primary {
         self.old_leases.iter().all(|old_lease| old_lease.in_sync) && !self.followers.iter().any(is_awaited)
     }
 
-    /// Whether an earlier primary may still read on a lease from this node. Until then no learner becomes complete: a
-    /// complete replica may be the next primary, and would commit regardless of leases that it has not given itself.
+    /// Whether an earlier primary may still serve reads under a lease from this node. While that is so, no learner may
+    /// become complete. A complete replica could be the next primary, and would commit without waiting for leases that
+    /// it did not grant itself.
     pub(super) fn has_old_leases(&mut self, lane: &LaneState) -> bool {
         self.drop_expired_leases(lane);
         !self.old_leases.is_empty()
@@ -523,15 +530,15 @@ impl Primary {
         self.old_leases.retain(|old_lease| old_lease.may_read(lane));
     }
 
-    /// Whether fewer copies take part than a write needs.
+    /// Whether the ack set has fewer replicas than a write needs.
     #[inline]
     fn is_short(&self, lane: &LaneState) -> bool {
         self.ack_set_len() < lane.facts.copies_min()
     }
 
-    /// Whether this node holds a valid lease from the whole ack set and, while there are eligible
-    /// replicas, from every learner, attached or not: one might be recovered with a learner's help.
-    /// Without a majority no node reads.
+    /// Whether this node holds a valid lease from the whole ack set, and sees the majority that it needs. While there
+    /// are eligible replicas, it also needs a lease from every learner, attached or not, because an eligible replica
+    /// could be recovered with a learner's help.
     #[inline(always)]
     fn leased(&self, lane: &LaneState) -> bool {
         let now_us = lane.facts.now.mono_us;
@@ -543,7 +550,7 @@ impl Primary {
         (leased && lane.facts.sees_majority()) || lane.facts.config.mutation.is(Mutant::IgnoreLease)
     }
 
-    /// Runs something on the partition's keys. Returns how many effects it logged, and its result.
+    /// Calls `run` with the partition's keyspace. Returns the number of effects that it logged, and its result.
     #[inline(always)]
     fn with_keyspace<R>(
         &mut self,
@@ -586,7 +593,7 @@ impl Primary {
         (log.count() - before, result)
     }
 
-    /// Records the reply of an exactly-once write beside its effects.
+    /// Stores the reply to an exactly-once write, and logs the reply after the write's effects.
     fn remember(&mut self, cx: &mut Context<'_>, tag: &RequestTag, reply: &[u8]) {
         let Context { lane, copy, .. } = cx;
         let update = DedupUpdate::of(tag, copy.hlc.last().wall_ms(), reply);
@@ -595,8 +602,8 @@ impl Primary {
         log.push(&Effect::Remember(update));
     }
 
-    /// Assigns sequences to the last `logged` effects. Without followers they are committed at once;
-    /// otherwise their keys are pending from now on. Returns whether there were any.
+    /// Assigns sequences to the last `logged` effects, and writes them to the journal. Without attached followers they
+    /// are normally committed at once; otherwise their keys become pending. Returns whether there were any effects.
     #[inline(always)]
     fn account(&mut self, cx: &mut Context<'_>, logged: usize) -> bool {
         if logged == 0 {
@@ -634,7 +641,8 @@ impl Primary {
         true
     }
 
-    /// The sequence a read of these keys has to wait for; committed already when nothing is pending.
+    /// The sequence that must be committed before a read of the operation's keys may be answered. If none of the keys
+    /// is pending, this is the current commit.
     #[inline]
     fn pending_sequence(&self, op: &Op<'_>, copy: &Copy) -> Sequence {
         if self.pending.is_empty() {

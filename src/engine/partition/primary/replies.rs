@@ -9,24 +9,25 @@ use crate::engine::op::{IN_DOUBT, Long, Op, OwnedOp, ReplyBytes, Splice};
 use crate::engine::partition::Partition;
 use crate::engine::partition::queues::Queue;
 
-/// From when on a reply may leave.
+/// When a held-back reply may be released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Release {
-    /// Once the records up to this one are committed,
+    /// The records up to this sequence must be committed.
     pub sequence: Sequence,
-    /// and this holds.
+    /// This condition must hold as well.
     pub condition: ReleaseCondition,
 }
 
-/// The condition for releasing a reply, beside the commit of all writes that it shows.
+/// What a reply must wait for, in addition to the commit of all writes that it reflects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReleaseCondition {
-    /// None: the reply to a write.
+    /// Nothing else. Used for the reply to a write.
     Commit,
-    /// A read: leases that are valid when the reply leaves.
+    /// For a read: the leases must be valid when the reply is released.
     Leases,
-    /// A read that trusts no clock: the whole ack set has confirmed the epoch in this round or a later one. Leases
-    /// can't show that without a clock: a lane learns too late which of them answer messages sent after the read.
+    /// For a fenced read, which relies on no clock: the whole ack set must have confirmed the epoch in this round or a
+    /// later one. Lease renewals cannot serve this purpose, because a lane learns too late which of them answer
+    /// messages sent after the read.
     Fence(u64),
 }
 
@@ -36,7 +37,7 @@ pub struct Waiter {
     since_us: u64,
     pub(super) reply_to: ReplyTo,
     reply: ReplyBytes,
-    /// The operation, to run again at the next primary if this node's term ends first; reads only.
+    /// For a local client's read: the operation, to be retried at the next primary if this node's term ends first.
     pub(super) again: Option<OwnedOp>,
 }
 
@@ -49,7 +50,8 @@ pub(super) fn next_waiter(lane: &mut LaneState, queue: &mut Queue) -> Option<Wai
     Some(waiter)
 }
 
-/// Answers an operation whose reply can't be released: a read was not served, a write is in doubt.
+/// Answers an operation whose reply cannot be released. A read is reported as not executed, and a write as having an
+/// unknown outcome.
 pub(super) fn refuse_waiter(
     lane: &mut LaneState,
     partition: PartitionId,
@@ -73,7 +75,7 @@ pub(super) fn refuse_waiter(
 }
 
 impl Partition {
-    /// Refuses replies that have waited too long for copies, leases or fences.
+    /// Fails the replies that have waited too long for replicas, leases or fences.
     pub(super) fn tick_waiters(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let is_fenced = |waiter: &Waiter| matches!(waiter.release.condition, ReleaseCondition::Fence(_));
@@ -107,27 +109,27 @@ impl Primary {
         match condition {
             ReleaseCondition::Commit => true,
             ReleaseCondition::Leases => leased(),
-            // A primary without followers needs no confirmation, not even in a minority: so check the majority, too.
+            // A primary without followers is always confirmed, even in a minority, so check the majority too.
             ReleaseCondition::Fence(round) => self.is_confirmed(round) && lane.facts.sees_majority(),
         }
     }
 
-    /// Whether the whole ack set has confirmed the epoch in this round or a later one: no other node could have been
-    /// primary when the round began. While there are eligible replicas, at least one follower has to confirm.
+    /// Whether the whole ack set has confirmed the epoch in this round or a later one, which proves that no other node
+    /// was primary when the round began. While there are eligible replicas, at least one follower has to confirm.
     fn is_confirmed(&self, round: u64) -> bool {
         let mut attached = self.followers.iter().filter(|follower| follower.is_attached()).peekable();
         (!self.replaceable || attached.peek().is_some())
             && attached.all(|follower| follower.confirmed >= round)
     }
 
-    /// The fence round that a read executed now waits for: all reads until the next flush share one.
+    /// The fence round that a read executed now waits for. All reads until the next flush share that round.
     pub(super) fn next_fence(&mut self, cx: &mut Context<'_>) -> ReleaseCondition {
         self.fence_due = true;
         cx.lane.dirty(cx.id);
         ReleaseCondition::Fence(self.fence_round + 1)
     }
 
-    /// Asks all of the ack set to confirm the epoch.
+    /// Starts a fence round, which asks the whole ack set to confirm the epoch.
     pub(super) fn send_fence(&mut self, cx: &mut Context<'_>) {
         self.fence_due = false;
         self.fence_round += 1;
@@ -139,7 +141,7 @@ impl Primary {
         }
     }
 
-    /// Leaves the reply in `out`, from `start` on, if it may leave at once; otherwise holds it back.
+    /// Leaves the reply in `out[start..]` if it may be released at once, and otherwise holds it back.
     #[inline]
     pub(super) fn answer(
         &mut self,
@@ -170,7 +172,7 @@ impl Primary {
         start: usize,
     ) -> Executed {
         let lane = &mut *cx.lane;
-        // Sequences in the queue must not go down: wait for the latest of those before.
+        // Sequences in the queue must not decrease, so wait at least as long as the previous reply.
         if let Some(last) = lane.waiters.back(&self.waiters) {
             release.sequence = release.sequence.max(last.release.sequence);
         }
@@ -182,8 +184,8 @@ impl Primary {
         };
         let (since_us, reply) = (lane.facts.now.mono_us, ReplyBytes::new());
         let waiter = Waiter { release, since_us, reply_to, reply, again };
-        // The reply is written in place: moving it right after it was written byte by byte would stall
-        // until those writes are done.
+        // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
+        // until those stores complete.
         let reply = &mut lane.waiters.push_back(&mut self.waiters, waiter).reply;
         match op.and_then(|op| op.long).and_then(Long::take) {
             None => reply.extend_from_slice(&out[start..]),
@@ -204,7 +206,7 @@ impl Primary {
         Executed::Waiting(bytes)
     }
 
-    /// Releases the replies that may leave, in order.
+    /// Releases, in order, the replies whose conditions hold.
     pub(super) fn release(&mut self, cx: &mut Context<'_>) {
         let Context { lane, copy, id, .. } = cx;
         let is_next =
