@@ -1,9 +1,9 @@
-//! Maps with numbers as keys that are already well distributed.
+//! A hash map for `u64` keys that are already well distributed.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
-/// A map whose keys are hashes or counters: they are not hashed again.
+/// A map that uses its keys, which are hashes or counters, directly as hash values.
 pub(super) type HashedMap<V> = HashMap<u64, V, BuildHasherDefault<PassThrough>>;
 
 #[derive(Default)]

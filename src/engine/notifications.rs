@@ -1,9 +1,9 @@
 //! Keyspace notifications: events of keys, published on the channels `__keyspace@…` and `__keyevent@…`.
 //!
-//! The partition table has the classes of events that are published. While there are any, each lane has
-//! [`Notifications`]: commands, expiry and eviction add events, which leave once their writes are committed. The node
-//! of the primary sends them to all others, and each node publishes them to its own subscribers
-//! (`node/notifying.rs`). `command/events.rs` has the events of each command.
+//! The partition table stores which classes of events are enabled. While any are enabled, each lane has a
+//! [`Notifications`] queue. Commands, expiry and eviction add events to the queue, which releases them once their
+//! writes are committed. The primary's node then sends the events to all other nodes, and each node publishes them to
+//! its own subscribers (`node/notifying.rs`). `command/events.rs` defines the events of each command.
 
 use super::database::Places;
 use super::ids::{MapId, PartitionId, Sequence};
@@ -41,7 +41,7 @@ impl Classes {
     pub const EVICTED: Classes = Classes(1 << 9);
     /// Commands on streams.
     pub const STREAM: Classes = Classes(1 << 10);
-    /// Of modules, which don't exist here.
+    /// Events of modules. Ringdove has no modules.
     const MODULE: Classes = Classes(1 << 11);
     /// New keys.
     pub const NEW: Classes = Classes(1 << 12);
@@ -65,7 +65,7 @@ impl Classes {
         ('E', Classes::KEYEVENT),
         ('m', Classes::MISS),
     ];
-    /// How many of them the letter `A` stands for: the first ones.
+    /// The number of leading entries of `LETTERS` that the letter `A` stands for.
     const ALL_COUNT: usize = 10;
 
     /// The classes that these letters stand for; `None` if one is unknown.
@@ -81,19 +81,19 @@ impl Classes {
         Classes(Classes::LETTERS[..Classes::ALL_COUNT].iter().fold(0, |all, (_, class)| all | class.0))
     }
 
-    /// Whether there is any of `others` among them.
+    /// True if this set contains any of `others`.
     pub fn has(self, others: Classes) -> bool {
         self.0 & others.0 != 0
     }
 
-    /// Whether anything is published.
+    /// True if anything is published, which requires both a kind of channel and a class of events.
     pub fn is_on(self) -> bool {
         let channels = Classes::KEYSPACE.0 | Classes::KEYEVENT.0;
         self.has(Classes(channels)) && self.has(Classes(!channels))
     }
 }
 
-/// As CONFIG GET shows them.
+/// Formats the classes as CONFIG GET shows them.
 impl fmt::Display for Classes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let all = Classes::all();
@@ -101,7 +101,7 @@ impl fmt::Display for Classes {
         if has_all {
             f.write_str("A")?;
         }
-        // Like Redis: no new keys beside `A`.
+        // Like Redis, omit `n` (new keys) when `A` is shown.
         let hidden = if has_all { Classes(all.0 | Classes::NEW.0) } else { Classes::NONE };
         let shown = Classes::LETTERS.iter().filter(|(_, class)| self.has(*class) && !hidden.has(*class));
         shown.map(|(letter, _)| letter).try_for_each(|letter| write!(f, "{letter}"))
@@ -113,13 +113,13 @@ impl fmt::Display for Classes {
 pub struct Event {
     /// The database.
     pub map: MapId,
-    /// Its name.
+    /// The name of the event, such as `set` or `del`.
     pub name: &'static str,
     /// The key.
     pub key: Box<[u8]>,
 }
 
-/// An event as nodes tell each other.
+/// An event in the form in which nodes send it to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Told<'a> {
     /// The kinds of channels to publish it on.
@@ -133,7 +133,8 @@ pub struct Told<'a> {
 }
 
 impl Event {
-    /// The event as it is published where these classes are; `None` if its map is no database.
+    /// Converts the event for sending, with `classes` as the enabled classes. Returns `None` if the event's map is not
+    /// a database.
     pub fn told(&self, classes: Classes, places: &Places) -> Option<Told<'_>> {
         let database = places.number_of(self.map)? as u8;
         Some(Told { classes, database, name: self.name.as_bytes(), key: &self.key })
@@ -141,7 +142,7 @@ impl Event {
 }
 
 impl<'a> Told<'a> {
-    /// Appends it to a message: `classes u16, database u8, name_len u8, key_len u32`, name, key.
+    /// Appends the event to a message: `classes u16, database u8, name_len u8, key_len u32`, name, key.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.classes.0.to_le_bytes());
         out.extend_from_slice(&[self.database, self.name.len() as u8]);
@@ -150,7 +151,7 @@ impl<'a> Told<'a> {
         out.extend_from_slice(self.key);
     }
 
-    /// Takes one from the front of `input`; `None` if there is none.
+    /// Decodes an event from the front of `input`, and advances `input`. Returns `None` if there is no complete event.
     pub fn decode(input: &mut &'a [u8]) -> Option<Told<'a>> {
         let (&[low, high, database, name_len, ref key_len @ ..], rest) = input.split_first_chunk::<8>()?;
         let (name, rest) = rest.split_at_checked(usize::from(name_len))?;
@@ -160,36 +161,40 @@ impl<'a> Told<'a> {
     }
 }
 
-/// The events of a lane's partitions that are not committed yet.
+/// The events of a lane's partitions that are waiting for their writes to be committed.
 #[derive(Debug, Default)]
 pub struct Notifications {
     /// The classes of events that are published.
     pub classes: Classes,
-    /// The partition in which an operation runs now.
+    /// The partition of the current operation.
     partition: PartitionId,
-    /// Its last record before that operation, and the number of records that its log had then.
+    /// The partition's last sequence number and, in `logged`, the number of records in the log, both from before the
+    /// current operation.
     last: Sequence,
     logged: usize,
-    /// Events with the record that has to be committed before they leave, in the order in which they occurred.
+    /// The queued events in the order in which they occurred, each with the record that must be committed before the
+    /// event is released.
     waiting: VecDeque<(PartitionId, Sequence, Event)>,
-    /// Whether some of them may be able to leave now.
+    /// True if some queued events may be ready for release.
     pub is_due: bool,
 }
 
 impl Notifications {
-    /// For a lane of which these classes of events are published.
+    /// Creates an empty queue that collects events of these classes.
     pub fn new(classes: Classes) -> Notifications {
         Notifications { classes, ..Notifications::default() }
     }
 
-    /// An operation begins: its partition, the last record there, and the number of records in the log.
+    /// Starts an operation in `partition`. `last` is the partition's last sequence number, and `logged` is the number
+    /// of records in the log.
     pub fn begin(&mut self, partition: PartitionId, last: Sequence, logged: usize) {
         (self.partition, self.last, self.logged) = (partition, last, logged);
     }
 
-    /// Adds an event of the operation, which has led to `logged` records in the log so far.
+    /// Queues an event of the current operation if its class is enabled. `logged` is the current number of records in
+    /// the log.
     pub fn add(&mut self, class: Classes, name: &'static str, key: &KeyRef<'_>, logged: usize) {
-        // Named maps are no databases.
+        // Only databases have notifications; named maps don't.
         if self.classes.has(class) && key.map.database().is_some() {
             let after = Sequence(self.last.0 + logged.saturating_sub(self.logged) as u64);
             let event = Event { map: key.map, name, key: key.key.into() };
@@ -198,30 +203,31 @@ impl Notifications {
         }
     }
 
-    /// How many events wait.
+    /// The number of queued events.
     pub fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Whether none waits.
+    /// True if no event is queued.
     pub fn is_empty(&self) -> bool {
         self.waiting.is_empty()
     }
 
-    /// Takes out the events from number `from` on: their operation may still be undone.
+    /// Removes and returns the events from index `from` on, for an operation that may still be undone.
     pub fn take_from(&mut self, from: usize) -> Vec<Event> {
         self.waiting.drain(from.min(self.waiting.len())..).map(|(.., event)| event).collect()
     }
 
-    /// Adds events that were taken out. Their operation has led to `logged` records in the log.
+    /// Queues the events that `take_from` removed again. `logged` is the current number of records in the log.
     pub fn put(&mut self, events: Vec<Event>, logged: usize) {
         let after = Sequence(self.last.0 + logged.saturating_sub(self.logged) as u64);
         self.waiting.extend(events.into_iter().map(|event| (self.partition, after, event)));
         self.is_due = true;
     }
 
-    /// Hands out the events whose writes are committed. `committed` is the last committed record of a partition; `None`
-    /// where this node isn't the primary any more, and so doesn't know what becomes of the others.
+    /// Passes the events whose writes are committed to `publish`. `committed` returns the last committed sequence
+    /// number of a partition, or `None` if this node is no longer its primary. The events of such a partition are
+    /// dropped, because this node doesn't know whether their writes will be committed.
     pub fn release(
         &mut self,
         committed: impl Fn(PartitionId) -> Option<Sequence>,

@@ -1,8 +1,8 @@
 //! Publish and subscribe: the subscriptions at this node, and the publications in progress.
 //!
-//! Nothing is stored, so it needs no partition and no majority. A publication is sent to every other member that is
-//! linked. Each delivers it to its own subscribers and reports their number; the publisher gets the sum. The engine's
-//! part of this is in `node/publishing.rs`.
+//! Messages are not stored, so publishing needs neither a partition nor a quorum. The publishing node sends a message
+//! to every member to which it has a link. Each member delivers the message to its own subscribers and reports their
+//! number, and the publisher receives the sum. `node/publishing.rs` implements this exchange.
 
 mod registry;
 mod under_way;
@@ -25,7 +25,8 @@ pub enum Kind {
     Channel,
     /// All channels that match a glob pattern.
     Pattern,
-    /// A channel of Redis's sharded publish/subscribe: a namespace of its own, without patterns.
+    /// A channel of Redis's sharded publish/subscribe. These channels have their own namespace, which patterns don't
+    /// match.
     Shard,
 }
 
@@ -40,12 +41,12 @@ pub struct Publication<'a> {
     pub payload: &'a [u8],
 }
 
-/// A message as subscribers get it; subscriptions to the same name share it.
+/// A message as it is delivered to subscribers. All subscriptions to the same name share one `Delivery`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
     /// The kind of the subscription.
     pub kind: Kind,
-    /// The pattern, if it names one.
+    /// The pattern that matched, if this is a pattern subscription.
     pub pattern: Option<Bytes>,
     /// The channel.
     pub channel: Bytes,
@@ -59,7 +60,7 @@ impl Delivery {
         self.pattern.as_ref().unwrap_or(&self.channel)
     }
 
-    /// The bytes that it counts for in a queue, as if it were not shared.
+    /// The number of bytes that this delivery counts for in a queue, ignoring that it may be shared.
     pub fn bytes(&self) -> usize {
         const AROUND: usize = 128;
         AROUND + self.name().len() + self.channel.len() + self.payload.len()

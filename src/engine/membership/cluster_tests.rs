@@ -22,7 +22,7 @@ fn gossip_id(node: usize) -> GossipId {
     GossipId { node: node_id(node), generation: 0, quic }
 }
 
-/// Spread over the whole range, as random ids are, and in another order than the indices.
+/// Node ids are spread over the whole range, like random ids, and are ordered differently from the node indices.
 fn node_id(node: usize) -> NodeId {
     NodeId((node as u64 + 1).wrapping_mul(0x9E37_79B9_7F4A_7C15))
 }
@@ -170,7 +170,7 @@ impl Network {
         self.lives[i] = Life::Paused;
     }
 
-    /// Timers first: this is the worst order, as waiting datagrams may refute suspicions.
+    /// Fires timers before delivering datagrams. This is the worst order, as queued datagrams may refute suspicions.
     fn resume(&mut self, i: usize) {
         self.lives[i] = Life::Runs;
         self.nodes[i].tick(now(self.at_us));
@@ -283,14 +283,14 @@ fn a_paused_node_takes_nobody_down_with_it_and_comes_back() {
             network.run(12 * S);
             assert_eq!(network.downs(|node| node != 1), Vec::<&Report>::new());
             network.assert_all_know_all();
-            // Of two, neither can know which of them was away.
+            // In a cluster of two, neither node can know which of them was unreachable.
             let renewed = |i: usize| network.nodes[i].identity().generation == 1;
             assert!(renewed(1) || (count == 2 && renewed(0)));
         }
     }
 }
 
-/// Loss makes for suspicions that are open when the pause begins and overdue when it ends.
+/// Packet loss creates suspicions that are open when the pause begins and overdue when it ends.
 #[test]
 fn suspicions_from_before_a_pause_are_not_carried_out_after_it() {
     let mut postponed = 0;
@@ -320,7 +320,7 @@ fn a_cut_off_node_comes_back_without_taking_others_down() {
             network.run(20 * S);
             let wronged = network.downs(|node| node != 2);
             let elsewhere = wronged.iter().filter(|report| report.at != 2).count();
-            // After a long cut the node has to declare the others down, but none of them may believe that.
+            // After a long isolation the node must declare the others down, but no other node may believe it.
             assert!(wronged.is_empty() || cut_us > 10 * S);
             assert_eq!(elsewhere, 0, "cut for {cut_us} us, seed {seed}");
             network.assert_all_know_all();

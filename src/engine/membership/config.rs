@@ -4,44 +4,45 @@ use super::wire::SWIM_BYTES_MAX;
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
 
-/// Settings of membership. With the defaults, in simulation, every healthy node stayed up under
-/// 30 % packet loss, and every killed one was found within seconds.
+/// The settings of the membership protocol. In simulations with the defaults, no healthy node was declared down at 30%
+/// packet loss, and every killed node was detected within seconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MembershipConfig {
-    /// How often one member is probed, in random round-robin order.
+    /// The interval between probes. Each probe goes to one member, in random round-robin order.
     pub probe_period_ms: u64,
-    /// How long a direct answer may take before other members are asked to probe. Less than half of
-    /// `probe_period_ms`, so that the indirect answer has time.
+    /// The time to wait for a direct answer before asking other members to probe. It should be less than half of
+    /// `probe_period_ms`, to leave time for the indirect answer.
     pub probe_rtt_ms: u64,
-    /// How many members are asked to probe.
+    /// The number of members that are asked to probe indirectly.
     pub indirect_probes: usize,
-    /// How long a suspected member has to refute, in a cluster of up to ten. Grows with the
-    /// logarithm of the number of members.
+    /// The time that a suspect has to refute a suspicion, in a cluster of up to ten members. In larger clusters, the
+    /// time grows with the logarithm of the number of members.
     pub suspect_ms: u64,
-    /// How often updates are passed on.
+    /// The interval between gossip rounds, which pass on membership updates.
     pub gossip_period_ms: u64,
-    /// To how many members updates are passed on at a time.
+    /// The number of members that receive updates in each gossip round.
     pub gossip_fanout: usize,
-    /// How often one update is passed on in all.
+    /// The maximum number of times that this node passes on one update.
     pub transmissions_max: u8,
-    /// How often members that are down are asked to join again (after a healed split).
+    /// The interval at which members that are down are invited to rejoin, in case a network split has healed.
     pub announce_down_period_ms: u64,
-    /// How many of them at a time.
+    /// The number of members that are invited to rejoin in each round.
     pub announce_down_fanout: usize,
     /// How often a node that has no live member to talk to announces itself again to its seeds.
     pub join_period_ms: u64,
     /// How often the whole state is exchanged with one random member (g4).
     pub push_pull_period_ms: u64,
-    /// How long after its death a member is still part of the exchanged state. Well below
-    /// `remove_down_after_ms`, or nodes would remind each other of the dead for ever.
+    /// How long a member that is down is still included in state exchanges. This must be well below
+    /// `remove_down_after_ms`, or nodes would keep reminding each other of dead members forever.
     pub push_pull_down_ms: u64,
-    /// After how long a dead member is forgotten.
+    /// The time after which a member that is down is forgotten.
     pub remove_down_after_ms: u64,
-    /// After how long without any datagram this node takes its own network for failed (g2).
+    /// The time without any datagram after which this node assumes that its own network has failed (g2).
     pub deaf_after_ms: u64,
     /// How late a suspicion's timer may fire before this node assumes that it was paused (g2).
     pub stall_ms: u64,
-    /// Maximum time by which missing datagrams postpone a suspicion: all other members may really be dead.
+    /// The maximum time for which a lack of datagrams postpones a suspicion. The limit is needed because all other
+    /// members may really be dead.
     pub deaf_postpone_ms_max: u64,
     /// How recently a QUIC link must have received something to count as live (g3).
     pub link_live_ms: u64,
@@ -76,9 +77,9 @@ impl Default for MembershipConfig {
 }
 
 impl MembershipConfig {
-    /// How long a suspected member has to refute, in a cluster of `members`, in microseconds:
-    /// `suspect_ms × max(1, log₁₀ members)`, the logarithm taken linear within each decade so that
-    /// every machine computes the same.
+    /// The time in microseconds that a suspect has to refute a suspicion, in a cluster of `members` nodes: `suspect_ms
+    /// × max(1, log₁₀ members)`. The logarithm is interpolated linearly between powers of ten, so that every machine
+    /// computes the same result.
     pub(super) fn suspect_us(&self, members: usize) -> u64 {
         let base_us = self.suspect_ms.saturating_mul(1_000);
         let members = members.max(1) as u64;
@@ -108,7 +109,8 @@ impl MembershipConfig {
             remove_down_after: Some(Duration::from_millis(self.remove_down_after_ms.max(1))),
             max_packet_size: at_least_one(SWIM_BYTES_MAX),
             notify_down_members: true,
-            // The exchange of the whole state (g4) does this better.
+            // foca's periodic announcements are unnecessary, because the full state exchange (g4) does their job
+            // better.
             periodic_announce: None,
             periodic_announce_to_down_members: periodic(
                 self.announce_down_period_ms,

@@ -1,4 +1,4 @@
-//! Counters of membership.
+//! Counters of the membership protocol. The labels g1 to g3 refer to the guards that `mod.rs` lists.
 
 /// Counts since the start of the node, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -7,11 +7,12 @@ pub struct MembershipCounters {
     pub datagrams_in: u64,
     /// Datagrams handed out for sending.
     pub datagrams_out: u64,
-    /// Datagrams refused because they are malformed, too large, or false about their sender or this node.
+    /// Datagrams refused because they are malformed or too large, or make a false claim about their sender or this
+    /// node.
     pub refused_malformed: u64,
     /// Datagrams refused because they belong to another incarnation of the cluster.
     pub refused_incarnation: u64,
-    /// Datagrams refused because they name more members than may be known at once.
+    /// Datagrams refused because they would grow the list of known members beyond `members_max`.
     pub refused_full: u64,
     /// State exchanges refused because their sender isn't a live member (yet, or any more).
     pub refused_stranger: u64,
@@ -25,7 +26,7 @@ pub struct MembershipCounters {
     pub refuted: u64,
     /// Members that went down in this node's view, those that left included.
     pub downs: u64,
-    /// Suspicions of this node dropped when they expired because they had been refuted (g1).
+    /// Suspicions that this node raised, but dropped when their timers expired because they had been refuted (g1).
     pub dropped_refuted: u64,
     /// Times a suspicion was postponed because this node received no datagrams or was paused (g2).
     pub postponed_deaf: u64,
@@ -33,7 +34,7 @@ pub struct MembershipCounters {
     pub postponed_link: u64,
     /// Times this node found itself declared down and joined again with a new generation.
     pub renewals: u64,
-    /// Errors of the protocol itself. Stays 0 unless there is a bug or a hostile member.
+    /// Errors returned by foca. Stays 0 unless there is a bug or a hostile member.
     pub protocol_errors: u64,
 }
 

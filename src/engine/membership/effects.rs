@@ -1,4 +1,4 @@
-//! Requests of foca: collected during a call, carried out after it.
+//! The actions that foca requests. They are collected during a call into foca, and carried out after the call.
 
 use super::identity::GossipId;
 use super::wire;
@@ -7,13 +7,13 @@ use bytes::Bytes;
 use foca::{Notification, Timer};
 use std::time::Duration;
 
-/// One request of foca.
+/// An action that foca requests.
 pub(super) enum Effect {
     /// Send a datagram.
     Send(GossipId, Bytes),
     /// Fire a timer later.
     Schedule(Timer<GossipId>, Duration),
-    /// Whether there is a live member to talk to.
+    /// This node now has (true) or no longer has (false) a live member to talk to.
     Connected(bool),
     /// This node was declared down and took the next generation.
     Renewed,
@@ -26,7 +26,7 @@ pub(super) struct Effects {
 }
 
 impl Effects {
-    /// For one call; datagrams carry `incarnation`.
+    /// Creates the collector for one call into foca. Outgoing datagrams carry the cluster's `incarnation`.
     pub(super) fn new(incarnation: Incarnation) -> Effects {
         Effects { wishes: Vec::new(), incarnation }
     }
@@ -45,7 +45,7 @@ impl foca::Runtime<GossipId> for Effects {
                 self.wishes.push(Effect::Connected(false));
             }
             Notification::Rejoin(_) => self.wishes.push(Effect::Renewed),
-            // The roster finds these by comparison, so that the reported changes are always consistent.
+            // The roster detects these changes by comparing states, so that the reported changes are always consistent.
             Notification::MemberUp(_) | Notification::MemberDown(_) | Notification::Rename(_, _) => {}
         }
     }

@@ -1,13 +1,13 @@
-//! How far this node trusts its own observations (g5).
+//! Local health: how far this node trusts its own observations (guard g5 in `mod.rs`).
 //!
-//! Source: Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate
-//! Failure Detection" (2017). The paper counts missing answers of nodes that were asked to probe. foca doesn't report
-//! those, so this counts errors: refuted suspicions of this node, and suspicions against it.
+//! Source: Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection" (2017).
+//! The paper counts missing answers to requests for indirect probes. foca doesn't report those, so this module counts
+//! false suspicions instead: those that this node raised, and those raised against it.
 
-/// The highest score: timeouts are three times as long.
+/// The highest score, at which timeouts are three times as long.
 const SCORE_MAX: u64 = 4;
 
-/// A score from 0 (healthy) up. Every sign that this node is slow or cut off raises it, every
+/// A health score, where 0 is healthy. Every sign that this node is slow or cut off raises the score, and every
 /// answered probe lowers it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct LocalHealth {
@@ -15,17 +15,18 @@ pub(super) struct LocalHealth {
 }
 
 impl LocalHealth {
-    /// This node suspected a live member, was suspected itself, receives no datagrams or was paused.
+    /// Raises the score, because this node suspected a live member, was suspected itself, receives no datagrams or was
+    /// paused.
     pub(super) fn doubt(&mut self) {
         self.score = (self.score + 1).min(SCORE_MAX);
     }
 
-    /// A probe of ours was answered.
+    /// Lowers the score, because a probe from this node was answered.
     pub(super) fn probe_answered(&mut self) {
         self.score = self.score.saturating_sub(1);
     }
 
-    /// A timeout, longer by half for every point of the score.
+    /// Lengthens a timeout by 50% for every point of the score.
     pub(super) fn stretch_us(self, timeout_us: u64) -> u64 {
         timeout_us.saturating_add(timeout_us.saturating_mul(self.score) / 2)
     }

@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 
 /// A node's identity in gossip: the node, its QUIC address and its generation.
 ///
-/// SWIM never revokes a *down*. A live node that was declared down takes the next generation and
-/// joins again: the same node (and the same data), a newer identity.
+/// In SWIM, an identity that was declared down stays down. A live node that was declared down therefore increments its
+/// generation and rejoins under a new identity, with the same node id and the same data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GossipId {
-    /// The node. One generation of it is alive at a time.
+    /// The node id. Only one generation of a node is alive at a time.
     #[serde(with = "node_bytes")]
     pub node: NodeId,
-    /// How often the node had to renew its identity. Only the node itself raises it.
+    /// The number of times that the node has renewed its identity. Only the node itself increments it.
     pub generation: u16,
     /// Where the node accepts QUIC connections.
     pub quic: SocketAddr,
@@ -30,8 +30,8 @@ impl foca::Identity for GossipId {
         self.node
     }
 
-    /// The later generation wins. Two addresses within one generation can't come from an honest
-    /// node; the order of the addresses then makes all members keep the same one.
+    /// The later generation wins. A correct node never has two addresses within one generation. If that happens anyway,
+    /// the greater address wins, so that all members keep the same identity.
     fn win_addr_conflict(&self, adversary: &Self) -> bool {
         (self.generation, self.quic) > (adversary.generation, adversary.quic)
     }

@@ -1,20 +1,21 @@
 //! Membership: which nodes are in the cluster, and which of them are suspected to have failed.
 //!
-//! SWIM gossip (Das, Gupta and Motivala, 2002) by the `foca` crate, with guards around it. They
-//! keep a lossy network, or slowness of this node itself, from getting healthy nodes declared down:
+//! This module runs SWIM gossip (Das, Gupta and Motivala, 2002) with the `foca` crate. Five guards prevent healthy
+//! nodes from being declared down because the network is lossy or this node is slow. Other comments refer to the guards
+//! by these labels:
 //!
-//! - g1: a suspicion that was refuted in the meantime is dropped when it expires;
-//! - g2: it is postponed while this node receives no datagrams (its own network may have failed) or
-//!   has just been paused;
-//! - g3: it is postponed while this node's QUIC link to the suspect is live;
-//! - g4: every few seconds the whole state is exchanged with one random member;
-//! - g5: timeouts grow while this node's own health is doubtful (Lifeguard, Dadgar et al., 2017).
+//! - g1: A suspicion is dropped when its timer expires if it has been refuted in the meantime.
+//! - g2: A suspicion is postponed while this node receives no datagrams (its own network may have failed), or if this
+//!   node has just been paused.
+//! - g3: A suspicion is postponed while this node's QUIC link to the suspect is live.
+//! - g4: Every few seconds, this node exchanges its whole member list with one random member.
+//! - g5: Timeouts grow while this node's local health is poor (Lifeguard, Dadgar et al., 2017).
 //!
-//! A wrong suspicion costs latency, never safety: nothing here decides which node holds which partition.
+//! A false suspicion can delay requests but cannot lose data, because this module doesn't decide which node holds which
+//! partition.
 //!
-//! **Architecture Invariant:** time, entropy and datagrams come in as arguments; everything that
-//! should happen outside comes out of [`Membership::poll`]. The same calls with the same seed give
-//! the same outputs.
+//! **Architecture Invariant:** time, entropy and datagrams are passed in as arguments, and all external effects are
+//! returned by [`Membership::poll`]. The same calls with the same seed produce the same outputs.
 //!
 //! Modules: [`identity`](GossipId), [`config`](MembershipConfig), `wire` (the bytes of a datagram),
 //! `timers`, `health` and `suspicion` (the guards), `roster` (the state of each member), `effects`

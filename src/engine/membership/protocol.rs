@@ -1,4 +1,4 @@
-//! [`Membership`]: foca, its timers and the guards around it.
+//! [`Membership`], which drives foca, runs its timers and applies the guards g1 to g5 that `mod.rs` lists.
 
 use super::config::MembershipConfig;
 use super::counters::MembershipCounters;
@@ -20,21 +20,21 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Maximum seeds that are remembered.
+/// The maximum number of seeds that this node remembers.
 const SEEDS_MAX: usize = 16;
-/// To how many nodes at a time a node without live members announces itself.
+/// The number of nodes to which this node announces itself in each round while it knows no live member.
 const KNOCK_FANOUT: usize = 3;
-/// How often this node announces that it leaves.
+/// The number of gossip rounds in which this node announces that it is leaving.
 const LEAVE_ROUNDS: u8 = 5;
 
 /// A datagram to send, or a change among the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MembershipOutput {
-    /// Send a datagram, unreliably. To be dropped if it can't go at once.
+    /// Send a datagram, unreliably. The driver should drop the datagram if it can't be sent immediately.
     Send {
-        /// The node; the address may have been taken over by another one.
+        /// The intended receiver. Another node may have taken over its address.
         to: NodeId,
-        /// Where it accepts QUIC connections.
+        /// The address at which the receiver accepts QUIC connections.
         addr: SocketAddr,
         /// At most [`DATAGRAM_BYTES_MAX`](super::DATAGRAM_BYTES_MAX) bytes.
         bytes: Bytes,
@@ -60,13 +60,13 @@ enum Due {
     },
 }
 
-/// The source of the cluster's incarnation that this node uses.
+/// The cluster's incarnation as far as this node knows it, and how the node learned it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum KnownIncarnation {
     /// The incarnation isn't known yet. Sent as 0.
     Unknown,
-    /// That of the first datagram addressed to this node. Keeps a joining node from mixing two
-    /// clusters until its own incarnation is set.
+    /// Adopted from the first datagram addressed to this node. This keeps a joining node from mixing the members of two
+    /// clusters before its incarnation is set.
     Overheard(Incarnation),
     /// Set by [`Membership::set_incarnation`].
     Told(Incarnation),
@@ -81,12 +81,11 @@ impl KnownIncarnation {
     }
 }
 
-/// The membership part of one node.
+/// The state machine that runs the membership protocol for one node.
 ///
-/// Call order: after each call of `join`, `datagram`, `tick`, `leave` or `set_incarnation`, drain
-/// [`poll`](Self::poll); then see [`next_wake`](Self::next_wake). After a pause of the process,
-/// hand over waiting datagrams before calling [`tick`](Self::tick): they may refute what the
-/// timers suspect.
+/// After each call of `join`, `datagram`, `tick`, `leave` or `set_incarnation`, drain [`poll`](Self::poll) and then
+/// check [`next_wake`](Self::next_wake). After a pause of the process, deliver the queued datagrams before calling
+/// [`tick`](Self::tick), because they may refute suspicions whose timers have expired.
 pub struct Membership {
     foca: Foca<GossipId, PostcardCodec, StdRng, foca::NoCustomBroadcast>,
     config: MembershipConfig,
@@ -99,7 +98,8 @@ pub struct Membership {
     suspicions: BTreeMap<NodeId, Suspicion>,
     links_heard_us: BTreeMap<NodeId, u64>,
     health: LocalHealth,
-    /// This node's SWIM incarnation within its generation, as far as it had to raise it to refute suspicions.
+    /// This node's SWIM incarnation number in its current generation. The number grows with each suspicion against this
+    /// node that it refutes.
     refuted_up_to: foca::Incarnation,
     heard_us: u64,
     hearing_since_us: u64,
@@ -110,8 +110,8 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// A node that knows no members yet. `quic` is the address at which others reach it; `seed`
-    /// determines all random choices.
+    /// Creates the state of a node that knows no members yet. `quic` is the address at which other nodes reach this
+    /// one. `seed` determines all random choices.
     pub fn new(me: NodeId, quic: SocketAddr, config: MembershipConfig, seed: u64) -> Membership {
         let identity = GossipId { node: me, generation: 0, quic };
         let mut membership = Membership {
@@ -139,14 +139,15 @@ impl Membership {
         membership
     }
 
-    /// Our own identity.
+    /// This node's current identity.
     pub fn identity(&self) -> GossipId {
         *self.foca.identity()
     }
 
-    /// Joins the cluster that `seed` belongs to. Only its node and address matter. This node
-    /// announces itself again until a member answers, and whenever it has no live member left. Of
-    /// more than 16 seeds the oldest is forgotten.
+    /// Joins the cluster that `seed` belongs to. Only the node id and the address of `seed` matter.
+    ///
+    /// This node keeps announcing itself until a member answers, and starts again whenever it has no live member left.
+    /// It remembers the 16 most recent seeds.
     pub fn join(&mut self, now: Now, seed: GossipId) {
         if self.left || seed.node == self.identity().node {
             return;
@@ -159,7 +160,8 @@ impl Membership {
         self.foca_call(now, |foca, effects| foca.announce(seed, effects));
     }
 
-    /// Handles a datagram that arrived over the authenticated link from `from`. A faulty one is counted, never fatal.
+    /// Handles a datagram that arrived over the authenticated link from `from`. An invalid datagram is counted and
+    /// dropped.
     pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
         if self.left {
             self.counters.refused_left += 1;
@@ -191,7 +193,7 @@ impl Membership {
         if !self.admit_news(now, source, news) {
             return;
         }
-        // As with gossip, a state is only taken from members that are not down.
+        // As with gossip, accept a state exchange only from a member that is not down.
         let known = self.roster.get(source.node);
         let member = known.is_some_and(|entry| entry.is_active() && entry.id == source);
         if matches!(datagram.body, Body::Exchange { .. }) && !member {
@@ -205,8 +207,8 @@ impl Membership {
             self.join(now, source);
         }
         match datagram.body {
-            // foca accepts no more bytes than it may send, and the first released build sends more: pass the
-            // updates separately.
+            // foca rejects messages that are larger than those it may send, but the first released build sends larger
+            // ones. Pass the header and the updates to foca separately.
             Body::Swim { bytes, header_bytes, updates, .. } if bytes.len() > SWIM_BYTES_MAX => {
                 self.foca_call(now, |foca, effects| foca.handle_data(&bytes[..header_bytes], effects));
                 if self.roster.get(source.node).is_some_and(|entry| entry.is_active() && entry.id == source) {
@@ -260,8 +262,8 @@ impl Membership {
         }
     }
 
-    /// When [`tick`](Self::tick) has something to do next, on the boot-time clock. `None` once a
-    /// leaving node has sent its last announcement.
+    /// The time on the boot-time clock at which [`tick`](Self::tick) next has work to do. Returns `None` once a leaving
+    /// node has sent its last announcement.
     pub fn next_wake(&self) -> Option<u64> {
         self.timers.next_due_us()
     }
@@ -277,9 +279,9 @@ impl Membership {
         self.schedule_leave(now, LEAVE_ROUNDS);
     }
 
-    /// Sets the incarnation of the cluster, which comes from a trusted source (a link's hello, the
-    /// partition table). From now on datagrams of other incarnations are refused. Members that a
-    /// joining node knows from another cluster are forgotten.
+    /// Sets the incarnation of the cluster, which must come from a trusted source (a link's hello or the partition
+    /// table). From now on, datagrams of other incarnations are refused. If this node had adopted another cluster's
+    /// incarnation while joining, it forgets that cluster's members.
     pub fn set_incarnation(&mut self, now: Now, incarnation: Incarnation) {
         let before = self.incarnation;
         self.incarnation = KnownIncarnation::Told(incarnation);
@@ -288,9 +290,9 @@ impl Membership {
         }
     }
 
-    /// This node now belongs to another cluster or, for incarnation 0, to none. It forgets the members of the old
-    /// one. Some of them may be in the new cluster as well and may have declared this node down, so it takes the next
-    /// generation.
+    /// Moves this node to another cluster, or to no cluster if `incarnation` is 0. The node forgets the members of its
+    /// old cluster. It also takes the next generation, because some of those members may be in the new cluster too, and
+    /// may have declared this node down.
     pub fn change_cluster(&mut self, now: Now, incarnation: Incarnation) {
         let belonged = matches!(self.incarnation, KnownIncarnation::Told(before) if before != incarnation);
         if belonged {
@@ -312,7 +314,7 @@ impl Membership {
         self.outputs.pop_front()
     }
 
-    /// The members that are not down, ourselves not included, in order of their ids.
+    /// The members that are not down, excluding this node, in order of their ids.
     pub fn members(&self) -> impl Iterator<Item = MemberView> {
         self.roster.active().map(|entry| MemberView {
             node: entry.id.node,
@@ -324,7 +326,7 @@ impl Membership {
         })
     }
 
-    /// Whether a node is a member that is not down. This node is one until it leaves.
+    /// True if `node` is a member that is not down. This node counts as alive until it leaves.
     pub fn is_alive(&self, node: NodeId) -> bool {
         if node == self.identity().node {
             return !self.left;
@@ -349,7 +351,8 @@ impl Membership {
         theirs == ours || ours == unknown || (theirs == unknown && announce)
     }
 
-    /// Whether updates are accepted: they must not be false about this node, nor name more members than may be known.
+    /// Returns true if the membership updates are acceptable: they must contain nothing false about this node, and must
+    /// not grow the roster beyond `members_max`. Forgets members that are down if that makes room.
     fn admit_news(&mut self, now: Now, source: GossipId, news: &[Member<GossipId>]) -> bool {
         let me = self.identity();
         // Only this node raises its generation, and it knows its own address.
@@ -389,8 +392,9 @@ impl Membership {
         self.heard_us = self.heard_us.max(now.mono_us);
     }
 
-    /// Whether this node has declared all others down and now receives a datagram from one of them.
-    /// Then this node was the one cut off, and its opinions of the others are void.
+    /// True if no other member is alive in this node's view, but `source`, which this node itself declared down, has
+    /// just sent a datagram. In that case this node was the one that was cut off, and its view of the other members is
+    /// invalid.
     fn wrongly_alone(&self, source: GossipId) -> bool {
         self.roster.active().next().is_none()
             && self
@@ -399,8 +403,8 @@ impl Membership {
                 .is_some_and(|entry| entry.declared_by_us && entry.id.generation >= source.generation)
     }
 
-    /// Forgets all members and rejoins with the next generation, as the others will have declared
-    /// the present one down.
+    /// Forgets all members and takes the next generation, because the other members will have declared the current
+    /// generation down.
     fn start_over(&mut self, now: Now) {
         let Some(identity) = self.identity().renew() else {
             return;
@@ -482,8 +486,8 @@ impl Membership {
         }
     }
 
-    /// While there is no live member to talk to: announces this node to seeds and known members, or
-    /// else to those that are down.
+    /// If this node has no live member to talk to, announces it to some seeds and known members. If there are none,
+    /// announces it to members that are down. Always schedules the next round.
     fn knock(&mut self, now: Now) {
         let mut after_ms = self.config.join_period_ms;
         if !self.connected {
@@ -548,14 +552,15 @@ impl Membership {
         }
     }
 
-    /// foca ignores timers that it set before it lost contact, so no suspicion may wait for one.
+    /// Drops all open suspicions and their timers. foca ignores timers that it set before it lost contact, so these
+    /// suspicions could never complete.
     fn drop_suspicions(&mut self) {
         self.suspicions.clear();
         self.timers.retain(|due| !matches!(due, Due::Foca(Timer::ChangeSuspectToDown { .. })));
     }
 
-    /// Schedules a timer for foca, later if this node's health is doubtful (g5). Of one suspicion
-    /// only the first timer counts.
+    /// Schedules a timer for foca. Probe and suspicion timers are lengthened while this node's local health is poor
+    /// (g5). Further timers for a suspicion that is already open are ignored.
     fn schedule(&mut self, now: Now, timer: Timer<GossipId>, after: Duration) {
         let mut after_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         match &timer {
@@ -575,7 +580,7 @@ impl Membership {
                 }
                 self.suspicions.insert(member_id.node, suspicion);
             }
-            // Stretched alike, so that the indirect probe stays within its period.
+            // Stretch both timers by the same factor, so that the indirect probe stays within the probe period.
             Timer::ProbeRandomMember(_) | Timer::SendIndirectProbe { .. } => {
                 after_us = self.health.stretch_us(after_us);
             }
@@ -587,7 +592,7 @@ impl Membership {
         self.timers.submit(now.mono_us.saturating_add(after_us), Due::Foca(timer));
     }
 
-    /// Reports changes among the members.
+    /// Updates the roster from foca's state, and queues an output for each member that is newly up, suspect or down.
     fn look(&mut self, now: Now) {
         let Membership { foca, roster, outputs, counters, .. } = self;
         let mut settled = false;
@@ -613,7 +618,8 @@ impl Membership {
         }
     }
 
-    /// Forgets suspicions that no longer hold. If one of this node's own was refuted, this node's health is doubtful.
+    /// Forgets suspicions that no longer hold. Each refuted suspicion that this node had raised worsens its local
+    /// health.
     fn settle_suspicions(&mut self) {
         let Membership { roster, suspicions, links_heard_us, health, .. } = self;
         suspicions.retain(|&node, suspicion| {
@@ -627,8 +633,8 @@ impl Membership {
         links_heard_us.retain(|&node, _| roster.get(node).is_some_and(|entry| entry.is_active()));
     }
 
-    /// Sends a datagram to a known node, at its known address: a peer's message must not make this
-    /// node send anywhere else.
+    /// Sends a datagram to a known member or seed, at the recorded address. The address in `to` is ignored, so that a
+    /// peer's message can't make this node send to an arbitrary address.
     fn send(&mut self, to: GossipId, bytes: Bytes) {
         let node = to.node;
         let known = self.roster.get(node).map(|entry| entry.id.quic);
@@ -638,7 +644,7 @@ impl Membership {
                 self.counters.datagrams_out += 1;
                 self.outputs.push_back(MembershipOutput::Send { to: node, addr, bytes });
             }
-            // To foca, earlier generations of this node are members like any other.
+            // foca treats earlier generations of this node as ordinary members. Don't count those as unknown targets.
             None if node == self.identity().node => {}
             None => self.counters.unknown_targets += 1,
         }

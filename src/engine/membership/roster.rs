@@ -1,4 +1,4 @@
-//! The known state of each member, and its changes since the last comparison with foca.
+//! A copy of foca's member list. Comparing the copy with foca's current state yields the membership changes.
 
 use super::identity::GossipId;
 use crate::engine::ids::NodeId;
@@ -9,9 +9,9 @@ use std::net::SocketAddr;
 /// The state of a member that is not down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MemberState {
-    /// It answers.
+    /// The member is not suspected of having failed.
     Alive,
-    /// It didn't answer a member's probes; it has some time left to refute the suspicion.
+    /// The member did not answer another member's probes, but still has time to refute the suspicion.
     Suspect,
 }
 
@@ -20,9 +20,9 @@ pub enum MemberState {
 pub struct MemberView {
     /// The node.
     pub node: NodeId,
-    /// Where it accepts QUIC connections.
+    /// The address at which the node accepts QUIC connections.
     pub quic: SocketAddr,
-    /// Its state.
+    /// Whether the member is alive or suspect.
     pub state: MemberState,
 }
 
@@ -41,9 +41,9 @@ pub(super) struct Entry {
     pub(super) id: GossipId,
     pub(super) incarnation: foca::Incarnation,
     pub(super) state: State,
-    /// When it went down, if it is.
+    /// The time at which the member went down. Only meaningful while it is down.
     pub(super) down_since_us: u64,
-    /// Whether this node's own suspicion declared it down.
+    /// True if this node declared the member down itself, rather than learning it through gossip.
     pub(super) declared_by_us: bool,
     seen_at_look: u64,
 }
@@ -54,7 +54,7 @@ impl Entry {
     }
 }
 
-/// All known members except this node. One identity per node: foca keeps the winning one.
+/// All known members except this node. Each node has one identity, because foca resolves conflicts between identities.
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     entries: BTreeMap<NodeId, Entry>,
@@ -62,7 +62,7 @@ pub(super) struct Roster {
 }
 
 impl Roster {
-    /// Compares with foca's state and reports the changes, in foca's order.
+    /// Updates the roster from foca's state, and calls `changed` for each difference, in foca's order.
     pub(super) fn look<'m>(
         &mut self,
         me: NodeId,

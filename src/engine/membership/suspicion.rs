@@ -1,4 +1,4 @@
-//! Decides whether an expired suspicion declares its member down (g1, g2, g3).
+//! Decides whether to declare a member down when its suspicion timer expires (guards g1, g2 and g3 in `mod.rs`).
 
 use super::config::MembershipConfig;
 use super::roster::Entry;
@@ -9,28 +9,28 @@ use foca::State;
 pub(super) struct Suspicion {
     /// Generation of the suspect's identity when it was suspected.
     pub(super) generation: u16,
-    /// Its incarnation then. To refute, the suspect raises it.
+    /// The suspect's SWIM incarnation number at that time. The suspect refutes the suspicion by raising this number.
     pub(super) incarnation: foca::Incarnation,
-    /// When it was first due.
+    /// The time at which the timer was first due, before any postponement.
     pub(super) first_due_us: u64,
 }
 
-/// This node's own reception of messages when the timer fires.
+/// The evidence for judging a suspicion when its timer fires: mainly, what this node has received recently.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Senses {
-    /// Now.
+    /// The current time.
     pub(super) now_us: u64,
     /// When the timer should have fired.
     pub(super) due_us: u64,
     /// When any datagram was last accepted.
     pub(super) heard_us: u64,
-    /// Since when datagrams have been coming without a gap.
+    /// The time since which datagrams have been arriving without a gap longer than `deaf_after_ms`.
     pub(super) hearing_since_us: u64,
     /// When this node's QUIC link to the suspect last received something, if there is one.
     pub(super) link_heard_us: Option<u64>,
-    /// How long a suspect has to refute.
+    /// The time that a suspect is given to refute a suspicion.
     pub(super) suspect_us: u64,
-    /// Members that are not down, the suspect included.
+    /// The number of other members that are not down, including the suspect.
     pub(super) active: usize,
 }
 
@@ -39,7 +39,7 @@ pub(super) struct Senses {
 pub(super) enum Verdict {
     /// Declare the member down.
     Declare,
-    /// It has been refuted, or settled otherwise: forget it (g1).
+    /// The suspicion was refuted or is otherwise obsolete: forget it (g1).
     Refuted,
     /// This node receives no datagrams or was paused: check again after this many microseconds (g2).
     Deaf { again_us: u64 },
@@ -57,7 +57,8 @@ impl Suspicion {
         })
     }
 
-    /// Decides. The order matters only for what is counted.
+    /// Decides what to do with this expired suspicion. The order of the checks only affects which counter is
+    /// incremented.
     pub(super) fn judge(
         &self,
         config: &MembershipConfig,
@@ -72,12 +73,12 @@ impl Suspicion {
         if senses.link_heard_us.is_some_and(|at| since_us(at) <= ms(config.link_live_ms)) {
             return Verdict::Linked { again_us: ms(config.probe_period_ms).max(1) };
         }
-        // Paused: a refutation may be waiting unread. The suspect gets its whole time again.
+        // This node was paused, so a refutation may be waiting unread. Give the suspect the full timeout again.
         if since_us(senses.due_us) > ms(config.stall_ms) {
             return Verdict::Deaf { again_us: senses.suspect_us.max(1) };
         }
-        // Deaf: no datagrams arrive, or not long enough again for a refutation to have arrived.
-        // With a single other member, silence says nothing about this node's own network.
+        // This node is deaf if no datagrams arrive, or if they resumed too recently for a refutation to have arrived.
+        // With only one other member, silence says nothing about this node's own network.
         let silent = since_us(senses.heard_us) > ms(config.deaf_after_ms);
         let listening_us = since_us(senses.hearing_since_us);
         let deaf = senses.active > 1 && (silent || listening_us < senses.suspect_us);

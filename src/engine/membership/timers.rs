@@ -1,4 +1,4 @@
-//! Timers in order of time, then of submission: a queue that is the same on every run.
+//! A deterministic timer queue. Timers fire in order of their due time, and in order of submission if that is equal.
 
 use std::collections::BTreeMap;
 
@@ -27,14 +27,14 @@ impl<T> Timers<T> {
         self.pending.first_key_value().map(|(&(due_us, _), _)| due_us)
     }
 
-    /// Takes the first timer that is due, with the time it was due at.
+    /// Removes the earliest timer if it is due, and returns it with its due time.
     pub(super) fn pop_due(&mut self, now_us: u64) -> Option<(u64, T)> {
         let first = self.pending.first_entry()?;
         let due_us = first.key().0;
         (due_us <= now_us).then(|| (due_us, first.remove()))
     }
 
-    /// Drops the timers that `keep` doesn't want.
+    /// Keeps only the timers for which `keep` returns true.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&T) -> bool) {
         self.pending.retain(|_, timer| keep(timer));
     }

@@ -1,4 +1,4 @@
-//! The bytes of a membership datagram.
+//! The wire format of membership datagrams.
 //!
 //! | bytes | field |
 //! |---|---|
@@ -12,19 +12,19 @@ use crate::engine::ids::Incarnation;
 use bytes::{BufMut, Bytes, BytesMut};
 use foca::{Header, Member, Message};
 
-/// The largest datagram accepted: the first released build sends such large ones.
+/// The size of the largest accepted datagram. The first released build sends datagrams of up to this size.
 pub const DATAGRAM_BYTES_MAX: usize = 1_200;
-/// The largest datagram sent. A new link carries 1,162 bytes until it has found out that the path allows more;
-/// longer datagrams are lost.
+/// The size of the largest datagram that this node sends. A new link drops datagrams above 1,162 bytes until it has
+/// discovered that the path allows larger ones.
 pub const SENT_BYTES_MAX: usize = 1_150;
 
-/// Format of the datagrams; the high half is a magic, the low half the version.
+/// The format byte: a magic number in the high four bits, and the version in the low four bits.
 const FORMAT: u8 = 0xA1;
 const HEADER_BYTES: usize = 10;
 /// Bytes left for foca's message.
 pub(super) const SWIM_BYTES_MAX: usize = SENT_BYTES_MAX - HEADER_BYTES;
 
-/// A datagram, decoded and checked for form.
+/// A decoded, well-formed datagram.
 #[derive(Debug)]
 pub(super) struct Datagram<'a> {
     pub(super) incarnation: Incarnation,
@@ -36,20 +36,20 @@ pub(super) struct Datagram<'a> {
 pub(super) enum Body<'a> {
     /// A message for foca, and its decoded content.
     Swim {
-        /// As foca wrote it.
+        /// The message as foca encoded it.
         bytes: &'a [u8],
-        /// How many of these bytes are the header.
+        /// The length of foca's header at the start of `bytes`.
         header_bytes: usize,
         /// Sender, receiver and kind of message.
         header: Header<GossipId>,
-        /// The updates about members that came with it.
+        /// The membership updates that are piggybacked on the message.
         updates: Vec<Member<GossipId>>,
     },
     /// A part of the sender's whole state.
     Exchange {
         /// The sender.
         from: GossipId,
-        /// Whether it wants our state in return.
+        /// True if the sender wants this node's state in return.
         answer_wanted: bool,
         /// The members.
         members: Vec<Member<GossipId>>,
@@ -95,7 +95,7 @@ fn decode_exchange(bytes: &[u8], answer_wanted: bool) -> Option<Body<'_>> {
     Some(Body::Exchange { from, answer_wanted, members: decode_members(rest)? })
 }
 
-/// Members to the end of the bytes. Their number is bounded by the datagram's length.
+/// Decodes members until the input ends. The length of the datagram bounds their number.
 fn decode_members(mut bytes: &[u8]) -> Option<Vec<Member<GossipId>>> {
     let mut members = Vec::new();
     while !bytes.is_empty() {
@@ -156,7 +156,7 @@ fn encoded<T: serde::Serialize>(value: &T) -> Vec<u8> {
     bytes.unwrap_or_default()
 }
 
-/// Decodes a datagram, and encodes it again: for samples of other builds' datagrams.
+/// Decodes a datagram and encodes it again, to test compatibility with sample datagrams from other builds.
 #[cfg(test)]
 pub(crate) fn recode(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
     let Datagram { incarnation, body } = Datagram::decode(bytes)?;

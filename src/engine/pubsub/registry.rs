@@ -6,13 +6,13 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The subscriptions of this node's connections, each identified by its driver's number for it
-/// ([`Ticket::sink`](crate::engine::op::Ticket::sink)).
+/// The subscriptions of this node's connections. A connection is identified by the number that its driver assigned to
+/// it ([`Ticket::sink`](crate::engine::op::Ticket::sink)).
 #[derive(Debug, Default)]
 pub struct Registry {
     /// The connections that subscribe to a name, for each kind.
     listeners: [BTreeMap<Bytes, BTreeSet<u64>>; 3],
-    /// The names that a connection subscribes to, for each kind. Only connections that subscribe are there.
+    /// The names that a connection subscribes to, for each kind. Connections without subscriptions have no entry.
     sinks: BTreeMap<u64, [BTreeSet<Bytes>; 3]>,
 }
 
@@ -28,12 +28,13 @@ pub struct Counts {
 }
 
 impl Counts {
-    /// Whether there are none.
+    /// True if the connection has no subscriptions.
     pub fn is_none(self) -> bool {
         self == Counts::default()
     }
 
-    /// The count that Redis reports when it confirms such a subscription: patterns count with channels.
+    /// The count that Redis reports when it confirms a subscription of this kind. Channels and patterns are counted
+    /// together, and sharded channels separately.
     pub fn beside(self, kind: Kind) -> usize {
         match kind {
             Kind::Channel | Kind::Pattern => self.channels + self.patterns,
@@ -46,7 +47,7 @@ impl Registry {
     /// Checks whether a connection may subscribe to these names as well. Call it before [`Registry::subscribe`].
     ///
     /// # Errors
-    /// If a name is too long, or there are too many.
+    /// If a name is too long, or the connection would have too many subscriptions.
     pub fn admit(&self, sink: u64, names: &[&[u8]]) -> Result<(), Refusal> {
         if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
             return Err(Refusal::err(format_args!(
@@ -62,7 +63,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Subscribes a connection, if it doesn't already.
+    /// Subscribes a connection to a name. Does nothing if the subscription already exists.
     pub fn subscribe(&mut self, sink: u64, kind: Kind, name: &[u8]) {
         let own = self.sinks.entry(sink).or_default();
         if own[kind as usize].contains(name) {
@@ -128,7 +129,7 @@ impl Registry {
         self.listeners[kind as usize].get(name).map_or(0, BTreeSet::len)
     }
 
-    /// Subscriptions of all connections.
+    /// The total number of subscriptions of all connections.
     pub fn len(&self) -> usize {
         self.sinks.values().flatten().map(BTreeSet::len).sum()
     }
@@ -138,16 +139,16 @@ impl Registry {
         self.sinks.is_empty()
     }
 
-    /// Delivers a message to every subscription that matches: `deliver` gets the number of the connection. Returns
-    /// how many there are. As in Redis, a connection gets it once for its channel and once for each pattern that
-    /// matches.
+    /// Calls `deliver` with the connection's number for every subscription that matches the message, and returns the
+    /// number of deliveries. As in Redis, a connection receives the message once for its channel subscription and once
+    /// for each matching pattern.
     pub fn publish(&self, publication: &Publication<'_>, mut deliver: impl FnMut(u64, Arc<Delivery>)) -> u64 {
         if self.is_empty() {
             return 0;
         }
         let &Publication { sharded, channel, payload } = publication;
         let mut receivers = 0;
-        // Copied once, and only if there is a subscriber.
+        // Copy the channel and the payload at most once, and only if there is a subscriber.
         let mut shared = None;
         let mut hand = |kind, pattern: Option<&Bytes>, sinks: &BTreeSet<u64>| {
             let (channel, payload) = shared

@@ -1,4 +1,4 @@
-//! Publications that other nodes have yet to answer.
+//! Tracks the messages that this node has published, until the other nodes have reported their numbers of receivers.
 
 use crate::engine::ids::NodeId;
 use crate::engine::op::Ticket;
@@ -8,13 +8,13 @@ use std::collections::BTreeMap;
 /// A publication in progress.
 #[derive(Clone, Debug)]
 pub struct Waiting {
-    /// The operation that gets the sum as its reply.
+    /// The publishing operation, whose reply is the total number of receivers.
     pub ticket: Ticket,
-    /// Receivers so far.
+    /// The number of receivers reported so far.
     pub receivers: u64,
     /// The nodes that have yet to answer.
     pub awaited: SmallVec<[NodeId; 8]>,
-    /// When the publication ends without further answers.
+    /// The time after which the publication completes without waiting for the remaining nodes.
     pub deadline_us: u64,
 }
 
@@ -23,12 +23,12 @@ pub struct Waiting {
 pub struct UnderWay(BTreeMap<u64, Waiting>);
 
 impl UnderWay {
-    /// How many there are.
+    /// The number of publications in progress.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether there is none.
+    /// True if no publication is in progress.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -38,11 +38,11 @@ impl UnderWay {
         self.0.insert(number, waiting);
     }
 
-    /// `from` has delivered publication `number` to `receivers` subscribers. Returns the publication if all nodes
-    /// have answered now.
+    /// Records that node `from` has delivered publication `number` to `receivers` subscribers. Removes and returns the
+    /// publication if this was the last outstanding answer.
     ///
     /// # Errors
-    /// If no answer of `from` is awaited.
+    /// If the publication is unknown or is not waiting for an answer from `from`.
     pub fn answered(
         &mut self,
         from: NodeId,
@@ -56,8 +56,8 @@ impl UnderWay {
         Ok(if waiting.awaited.is_empty() { self.0.remove(&number) } else { None })
     }
 
-    /// Stops waiting for nodes that are `gone`, and for all nodes after the deadline. Returns the publications that
-    /// end with this, in the order in which they were published.
+    /// Stops waiting for nodes that are `gone`, and for all nodes once a publication's deadline has passed. Removes and
+    /// returns the publications that are now complete, in the order in which they were published.
     pub fn give_up(&mut self, now_us: u64, gone: impl Fn(NodeId) -> bool) -> Vec<Waiting> {
         let given_up = self.0.extract_if(.., |_, waiting| {
             waiting.awaited.retain(|node| !gone(*node));
@@ -67,7 +67,7 @@ impl UnderWay {
     }
 }
 
-/// An answer that isn't awaited.
+/// The error for an answer that no publication is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unasked;
 
