@@ -1,4 +1,5 @@
-//! RD.BACKUP: the entries of all maps, page by page, as a backup has them; RD.PIECE: large collections, piece by piece.
+//! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all maps page by page, and RD.PIECE reads a
+//! large collection in pieces.
 
 use super::execution::Execution;
 use super::number::parse_integer;
@@ -12,9 +13,9 @@ use crate::engine::store::ScanLimit;
 use std::collections::BTreeMap;
 
 const FLAGS: Flags = Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN);
-/// A page ends after the entry that reaches this length.
+/// A page ends after the entry that brings it to this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
-/// Longer collections are read in pieces.
+/// Collections of more bytes than this are read in pieces, with RD.PIECE.
 const LARGE_BYTES: usize = 256 << 10;
 
 #[rustfmt::skip] // One row per line.
@@ -56,15 +57,18 @@ fn backup(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
             push(&record);
         }
     });
-    // A full page ends the whole reply.
+    // If the page is full, report at least COUNT entries as visited, so that no further partition is added to the
+    // reply.
     let is_full = found.len() >= PAGE_BYTES;
     reply_page(e, next, if is_full { count.max(seen) } else { seen }, records, &found);
     Ok(())
 }
 
-/// `RD.PIECE key position bytes [version now-ms]`: about so many bytes of an entry, as files of Redis have it, from an
-/// element on. Replies with the next position (0 at the end), the version and the time, which the next piece needs, and
-/// the bytes; or with null if the key is gone or has another version.
+/// `RD.PIECE key position bytes [version now-ms]` reads about `bytes` bytes of an entry in RDB format, starting with
+/// the element at `position`.
+///
+/// The reply contains the next position (0 at the end), the version and the time to pass when asking for the next
+/// piece, and the bytes. The reply is null if the key no longer exists or has another version.
 fn piece(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let number = |text: &&[u8]| {
         parse_integer(text).and_then(|number| u64::try_from(number).ok()).ok_or(Refusal::NotInteger)

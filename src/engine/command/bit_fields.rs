@@ -15,7 +15,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),
 ];
 
-/// What becomes of a number that its field can't hold.
+/// How to handle a number that doesn't fit its field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Overflow {
     Wrap,
@@ -83,7 +83,7 @@ impl Field {
         }
     }
 
-    /// The number as the field can hold it; `None` if the operation fails.
+    /// Fits `value` into the field according to `overflow`. Returns `None` if it doesn't fit and the mode is FAIL.
     fn fit(self, value: i128, overflow: Overflow) -> Option<i128> {
         let (least, most) = match self.is_signed {
             true => (-(1i128 << (self.bits - 1)), (1 << (self.bits - 1)) - 1),
@@ -169,7 +169,7 @@ fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let replies = operations.iter().map(|operation| match *operation {
         Operation::Get(field) => Some(field.read(&value)),
         Operation::Set(field, new, overflow) => {
-            // An unsigned field takes a negative number as its 64 bits.
+            // For an unsigned field, reinterpret a negative number as an unsigned 64-bit integer.
             let new = if field.is_signed { i128::from(new) } else { i128::from(new as u64) };
             let (old, new) = (field.read(&value), field.fit(new, overflow)?);
             field.write(&mut value, new);

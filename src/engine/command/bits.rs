@@ -23,13 +23,13 @@ pub(super) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::of_range(2, -1, 1)).with_changes(Changed::First).with_size(stored_and_arguments),
 ];
 
-/// SETBIT fills the gap up to its offset with zeros.
+/// The size bound of SETBIT, which pads the string with zeros up to its offset.
 fn up_to_offset(args: &[&[u8]], stored: usize) -> usize {
     let end = args.get(2).and_then(|text| offset(parse_integer(text), VALUE_BYTES_MAX as usize).ok());
     arguments(args, 0) + stored.max(end.map_or(0, |offset| offset / 8 + 1))
 }
 
-/// The number of a bit within `bytes_max` bytes.
+/// Checks that a bit offset lies within a string of `bytes_max` bytes.
 pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, Refusal> {
     number
         .and_then(|offset| usize::try_from(offset).ok())
@@ -37,7 +37,7 @@ pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, Ref
         .ok_or_else(|| Refusal::err("bit offset is not an integer or out of range"))
 }
 
-/// The bytes at a key; none if there is no such key.
+/// The string at a key, or an empty slice if the key doesn't exist.
 pub(super) fn bytes_at<'k>(keys: &'k mut Keyspace<'_>, key: KeyRef<'_>) -> Result<&'k [u8], Refusal> {
     Ok(string_at(keys, key)?.map_or(&[], |view| view.value))
 }
@@ -78,14 +78,14 @@ fn setbit(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Which argument of a range is checked before the other.
+/// Which argument of a range is validated first: the end (BITCOUNT) or the unit (BITPOS).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum First {
     End,
     Unit,
 }
 
-/// Bits from `start` to before `end`.
+/// The bits from `start` up to, but not including, `end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Range {
     start: usize,
@@ -105,7 +105,7 @@ impl Range {
             Some(unit) if unit.eq_ignore_ascii_case(b"BIT") => Ok(1),
             Some(_) => Err(Refusal::Syntax),
         };
-        // Of several faults, the reply names the one that Redis names.
+        // If several arguments are invalid, report the same error as Redis.
         let (end, unit) = match checked {
             First::End => {
                 let end = end()?;
@@ -146,7 +146,7 @@ impl Range {
 
 fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (key, args) = (e.key(1), e.args);
-    // As in Redis, the range is checked only if there is something to count in.
+    // As in Redis, the range is validated only if the key exists.
     let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
         e.reply.integer(0);
         return Ok(());
@@ -196,7 +196,7 @@ fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         let within = if wanted { byte.leading_zeros() } else { byte.leading_ones() };
         (range.start / 8 + at) * 8 + within as usize
     });
-    // Without an end, zeros follow the string.
+    // Without an end argument, the string counts as padded with zeros on the right.
     let after = (!wanted && args.len() < 5).then_some(range.end);
     e.reply.integer(position.or(after).map_or(-1, |position| position as i64));
     Ok(())

@@ -1,23 +1,25 @@
-//! Commands that wait for a key, and how long.
+//! Helpers for blocking commands such as BLPOP and RD.LOCKWAIT: which keys they wait for, and for how long. The waiting
+//! itself is implemented in `partition/primary/blocked.rs`.
 
 use super::number::parse_integer;
 use super::refusal::Refusal;
 use super::spec::{CommandSpec, Flags, Group};
 use crate::engine::store::{EntryKind, KeyRef};
 
-/// The longest wait that messages between nodes can express, less the time to answer.
+/// The longest wait that messages between nodes can express, minus one hour of margin for the reply.
 const WAIT_MS_MAX: u64 = (u32::MAX - 3_600_000) as u64;
 
-/// The keys that a blocking pop may take from, of those that it names. The others count as absent, whatever their type.
+/// The keys among its arguments from which a blocking pop may take elements. The pop treats its other keys as absent,
+/// whatever their type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sources {
-    /// All: it has just arrived.
+    /// All keys, because the command has just arrived.
     All,
-    /// All, and it doesn't wait: it is part of a transaction.
+    /// All keys, and the command must not block, because it is part of a transaction.
     AllAtOnce,
-    /// The key with this [hash](KeyRef::hash), which has woken it.
+    /// Only the key with this [hash](KeyRef::hash), which has woken the command.
     Only(u64),
-    /// None: other pops are before it, or its time is up.
+    /// No keys, because other blocked pops are ahead of this one, or because it has timed out.
     None,
 }
 
@@ -31,7 +33,8 @@ impl Sources {
     }
 }
 
-/// How long a command may wait for its keys, in milliseconds; 0 if it can't, or if the time is invalid.
+/// How long a command may wait for its keys, in milliseconds. Returns 0 if the command doesn't block or its timeout is
+/// invalid.
 #[cold]
 pub fn wait_ms(spec: &CommandSpec, args: &[&[u8]]) -> u64 {
     let wait_ms = match spec.name {
@@ -59,13 +62,14 @@ pub fn awaited_keys<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> impl Iterat
     spec.keys.of(args).take(count)
 }
 
-/// The wait of RD.LOCKWAIT.
+/// Parses the timeout of RD.LOCKWAIT, in milliseconds. Returns 0 for RD.LOCK, which has no such argument.
 pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, Refusal> {
     let Some(wait_ms) = args.get(4) else { return Ok(0) };
     parse_integer(wait_ms).and_then(|ms| u64::try_from(ms).ok()).ok_or(Refusal::NotInteger)
 }
 
-/// A timeout in seconds, with fractions; 0 is forever.
+/// Parses a timeout in seconds, which may have a fraction, and returns it in milliseconds. A timeout of 0 means
+/// forever, and is returned as `u64::MAX`.
 pub(super) fn timeout_ms(text: &[u8]) -> Result<u64, Refusal> {
     let seconds = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
     match seconds.filter(|seconds| seconds.is_finite()) {

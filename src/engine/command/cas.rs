@@ -1,7 +1,8 @@
-//! ringdove's own commands on versions: `RD.GETV`, `RD.VERSION`, `RD.SETV`, `RD.CAS`, `RD.GETSETNX`.
+//! Ringdove's own commands for versioned values and compare-and-swap: `RD.GETV`, `RD.VERSION`, `RD.SETV`, `RD.CAS` and
+//! `RD.GETSETNX`.
 //!
-//! A version belongs to a value. It is a reading of the partition's clock, grows with every write of the key and is
-//! never 0: 0 stands for "absent".
+//! Every value has a version, which is a reading of the partition's clock and grows with every write of the key. A
+//! version is never 0, because 0 means that the key is absent.
 
 use super::execution::{Execution, check_unguarded, string_at};
 use super::key_spec::KeySpec;
@@ -105,7 +106,8 @@ fn options<'a>(e: &Execution<'a, '_>, from: usize, value: &[u8]) -> Result<SetOp
     if options.get { Err(Refusal::Syntax) } else { Ok(options) }
 }
 
-/// The expiry that the options set. One in the past is refused: no entry would remain to have a version.
+/// The expiry that the options ask for. Refuses an expiry in the past, because the write would leave no entry whose
+/// version could be returned.
 fn expire_at(e: &mut Execution<'_, '_>, key: KeyRef<'_>, options: &SetOptions<'_>) -> Result<u64, Refusal> {
     let now_ms = e.keys.now_ms();
     if let Some(at_ms) = options.expire_at(now_ms, e.spec.name)? {

@@ -1,4 +1,4 @@
-//! What the commands of all collections have in common.
+//! Code shared by the commands on hashes, lists, sets and sorted sets.
 
 use super::execution::Execution;
 use super::glob::glob_matches;
@@ -17,9 +17,11 @@ use arrayvec::ArrayVec;
 use std::collections::HashSet;
 use std::ops::Range;
 
-/// Fewer neighbours of a sorted set are removed one by one: a cut may have to hash the members of two groups.
+/// The minimum number of sorted set members for a range delete (cut). Shorter ranges are removed member by member,
+/// because a cut may have to hash the members of two groups.
 const CUT_MEMBERS_MIN: usize = 512;
-/// Lists are cut at their ends, where only the items that go are hashed.
+/// The minimum number of list items for a range delete. It is low because lists are cut at their ends, where only the
+/// removed items are hashed.
 const CUT_ITEMS_MIN: usize = 2;
 /// The size of the first allocation, once the changes of a command no longer fit on the stack.
 const LONG_BYTES: usize = 1 << 10;
@@ -39,7 +41,8 @@ pub(super) fn collection_at<'k>(
 /// Changes to a collection that a command is about to make.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// All of them, while they fit: most commands change one short element, and allocate nothing then.
+    /// Holds the encoded changes until they outgrow it and move to `long`. Most commands change one short element, and
+    /// so allocate nothing.
     short: ArrayVec<u8, 64>,
     long: Vec<u8>,
 }
@@ -71,7 +74,7 @@ impl Changes {
         if self.long.is_empty() { &self.short } else { &self.long }
     }
 
-    /// Sets an element. Refuses one beyond the limits.
+    /// Adds or replaces an element. Refuses an element whose name or value is too long.
     #[inline(always)]
     pub fn put(&mut self, e: &Execution<'_, '_>, element: Element<'_>) -> Result<(), Refusal> {
         let bytes_max = e.keys.context().limits.key_bytes_max as usize;
@@ -89,12 +92,12 @@ impl Changes {
         self.push(&Change::Remove(name));
     }
 
-    /// As [`put`](Changes::put), for an element that is stored somewhere already.
+    /// Like [`put`](Changes::put), but without the length checks, for an element that is already stored somewhere.
     pub fn put_known(&mut self, element: Element<'_>) {
         self.push(&Change::Put(element));
     }
 
-    /// Refuses changes that not all nodes would understand.
+    /// Refuses the changes if the cluster's level is too low for collections.
     fn check(&self, e: &Execution<'_, '_>) -> Result<(), Refusal> {
         if self.bytes().is_empty() || e.keys.context().level >= Level(3) {
             return Ok(());
@@ -104,7 +107,8 @@ impl Changes {
         ))
     }
 
-    /// Makes the changes, unless the key has a value of another kind. Without changes, nothing is checked or replicated.
+    /// Applies the changes, or refuses if the key holds a value of another kind. If there are no changes, nothing is
+    /// checked or replicated.
     #[inline(always)]
     pub fn make(
         self,
@@ -121,7 +125,7 @@ impl Changes {
     }
 }
 
-/// Refuses a reply that has become too long, and takes it back.
+/// If the reply that begins at `start` has become too long, removes it from the output and refuses.
 pub(super) fn check_reply_len(reply: &mut ReplyWriter<'_>, start: usize) -> Result<(), Refusal> {
     if reply.out.len() - start <= REPLY_BYTES_MAX {
         return Ok(());
@@ -208,8 +212,9 @@ pub(super) fn store(
     Ok(())
 }
 
-/// As [`store`], with the elements at `positions` of the large collection at another key: both share them, as after COPY. Returns
-/// false, and changes nothing, unless they are at least half of such a collection.
+/// Like [`store`], but stores the elements at `positions` of the collection at `from`. The two keys then share the
+/// elements, as after COPY. Returns false and changes nothing unless the source is a large collection and the range
+/// covers at least half of it.
 pub(super) fn store_shared(
     e: &mut Execution<'_, '_>,
     (to, from): (KeyRef<'_>, KeyRef<'_>),
@@ -236,8 +241,8 @@ pub(super) fn pop_count(text: &[u8]) -> Result<usize, Refusal> {
     count.ok_or_else(|| Refusal::err("value is out of range, must be positive"))
 }
 
-/// `HSCAN key cursor [MATCH pattern] [COUNT count]` and similar commands. `write` appends the replies for an element, and
-/// returns their number.
+/// `HSCAN key cursor [MATCH pattern] [COUNT count]` and similar commands. `write` appends the array entries for one
+/// element, and returns how many it appended.
 pub(super) fn scan(
     e: &mut Execution<'_, '_>,
     kind: EntryKind,
@@ -271,7 +276,7 @@ fn below(entropy: &mut u64, bound: usize) -> usize {
     ((u128::from(next_random(entropy)) * bound as u128) >> 64) as usize
 }
 
-/// As many different positions among `len`, by Floyd's algorithm.
+/// Picks `wanted` distinct random positions below `len`, using Floyd's algorithm.
 pub(super) fn positions(entropy: &mut u64, wanted: usize, len: usize) -> Vec<usize> {
     let mut taken = HashSet::with_capacity(wanted);
     let positions = (len - wanted..len).map(|last| {
@@ -283,7 +288,8 @@ pub(super) fn positions(entropy: &mut u64, wanted: usize, len: usize) -> Vec<usi
     positions.collect()
 }
 
-/// Random draws for each element. Elements that have expired are drawn in vain until they are removed.
+/// The maximum number of random draws per wanted element. A draw fails if it hits an element that has expired but has
+/// not been removed yet.
 const DRAWS_MAX: usize = 32;
 
 /// A random element.
@@ -293,7 +299,7 @@ fn draw<'c>(collection: &Collection<'c>, entropy: &mut u64) -> Option<Element<'c
     drawn.find_map(|element| element).or_else(|| collection.iter().next())
 }
 
-/// As many different elements, of which there are more.
+/// Picks `wanted` distinct random elements. `len` is the number of live elements, and must exceed `wanted`.
 fn draw_different<'c>(
     collection: &Collection<'c>,
     entropy: &mut u64,
@@ -304,7 +310,7 @@ fn draw_different<'c>(
         let positions = positions(entropy, wanted, len);
         return positions.into_iter().filter_map(|position| collection.at(position)).collect();
     }
-    // Some positions have elements that have expired, usually few.
+    // Some positions hold expired elements, but usually only a few.
     if wanted <= len / 4 {
         let (mut found, mut taken) = (Vec::with_capacity(wanted), HashSet::new());
         for _ in 0..wanted * DRAWS_MAX {
@@ -327,7 +333,8 @@ fn draw_different<'c>(
     collection.iter().filter(|element| is_drawn(element)).collect()
 }
 
-/// `HRANDFIELD key [count [WITHVALUES]]` and `ZRANDMEMBER key [count [WITHSCORES]]`: `word` asks for the values.
+/// `HRANDFIELD key [count [WITHVALUES]]` and `ZRANDMEMBER key [count [WITHSCORES]]`. `word` is the name of the option
+/// that asks for the values.
 pub(super) fn random_with_values(
     e: &mut Execution<'_, '_>,
     kind: EntryKind,
@@ -345,8 +352,8 @@ pub(super) fn random_with_values(
     random(e, kind, count, with_values)
 }
 
-/// Replies with random elements: a positive count asks for as many different
-/// elements, a negative one for as many that may repeat.
+/// Replies with random elements. A positive `count` asks for that many distinct elements. A negative `count` asks for
+/// as many elements as its absolute value, and allows repeats.
 pub(super) fn random(
     e: &mut Execution<'_, '_>,
     kind: EntryKind,

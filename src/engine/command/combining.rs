@@ -1,11 +1,12 @@
-//! The members of unions, intersections and differences. None takes longer than reading all its sets once; an
-//! intersection reads only the smallest.
+//! Iterates over the members of unions, intersections and differences of sets. No operation costs more than reading all
+//! of its sets once, and an intersection iterates over only the smallest set.
 
 use crate::engine::store::elements::Element;
 use crate::engine::store::value::collection::Collection;
 use std::collections::HashSet;
 
-/// Up to this many sets, a member is looked up in each. With more, their members are gathered first.
+/// With up to this many sets, each member is looked up in the other sets. With more sets, unions and differences
+/// collect members in a temporary hash set instead.
 const FEW_SETS: usize = 4;
 
 /// How sets are combined.
@@ -27,7 +28,7 @@ pub(super) fn len_of(set: &Source<'_>) -> usize {
     set.as_ref().map_or(0, Collection::len)
 }
 
-/// The members; none of an absent set.
+/// Iterates over the members of a set. An absent set is empty.
 pub(super) fn members<'k>(set: &Source<'k>) -> impl Iterator<Item = Element<'k>> + use<'k> {
     (*set).into_iter().flat_map(|set| set.iter())
 }
@@ -37,7 +38,7 @@ fn has(set: &Source<'_>, member: &Element<'_>) -> bool {
 }
 
 impl Combination {
-    /// The members of the combined sets, each once. Those of a difference are elements of the first set.
+    /// Iterates over the distinct members of the combined sets. For a difference, the elements come from the first set.
     pub(super) fn of<'s, 'k>(self, sets: &'s [Source<'k>]) -> Box<dyn Iterator<Item = Element<'k>> + 's> {
         let Some((first, others)) = sets.split_first() else { return Box::new(std::iter::empty()) };
         let are_few = sets.len() <= FEW_SETS;

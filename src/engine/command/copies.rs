@@ -1,7 +1,8 @@
-//! Reads of keys in several slots: the values are copied from their primaries, and the command runs on the copies.
+//! Runs reads whose keys are in several slots, such as SUNION. The node that received the command copies the values
+//! from their primaries, and runs the command on these temporary copies.
 //!
-//! Each value is copied as a whole, but not all at the same moment: the reply may combine values that never existed
-//! together.
+//! Each value is copied atomically, but the values are copied at different times. The reply may therefore combine
+//! values that never existed at the same time.
 
 use super::blocking::Sources;
 use super::execution::{Execution, Request, execute};
@@ -23,14 +24,16 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::SHOWS), records, "0.1.1", "Get a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots"),
 ];
 
-/// The values that one command may copy, in bytes.
+/// The maximum total size of the values that one command may copy, in bytes.
 const BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
-/// Longer values are copied one after the other, so that only one of them is on its way.
+/// The maximum size of a short value, as decimal text. Longer values are copied one at a time, so that only one of them
+/// is in flight.
 const SHORT_BYTES_MAX: &str = if cfg!(test) { "4096" } else { "1048576" };
-/// The number of short values that are on their way at the same time.
+/// The maximum number of requests for short values that are in flight at the same time.
 const AT_ONCE: usize = 64;
 
-/// `RD.RECORDS key bytes-max`: the command that copies a value.
+/// `RD.RECORDS key bytes-max` replies with the value encoded as records, or only with its length if that exceeds
+/// `bytes-max`.
 fn records(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let bytes_max = parse_integer(e.args[2]).and_then(|bytes| usize::try_from(bytes).ok());
     let (key, bytes_max) = (e.key(1), bytes_max.ok_or(Refusal::NotInteger)?);
@@ -48,7 +51,7 @@ fn records(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The values that a command reads, as far as they have arrived.
+/// A temporary store for the values that a command reads, which fills as the values arrive.
 #[derive(Debug)]
 pub(super) struct Copies {
     map: MapId,
@@ -56,7 +59,7 @@ pub(super) struct Copies {
     first: usize,
     /// How many keys there are.
     count: u32,
-    /// The numbers of the keys with long values, which are asked for again.
+    /// The indices of the keys whose values were too long for the first request, and must be requested again.
     long: Vec<u32>,
     /// The bytes that may still be copied, also as text.
     bytes_left: usize,
@@ -68,7 +71,8 @@ pub(super) struct Copies {
 }
 
 impl Copies {
-    /// For a command of which `args` are the arguments. Its keys must be neighbours.
+    /// Creates an empty store for the command with the arguments `args`. The command's keys must be consecutive
+    /// arguments.
     pub fn new(spec: &CommandSpec, args: &[&[u8]], map: MapId) -> Copies {
         let first = match spec.keys.movable {
             Movable::Counted(at) => at + 1,
@@ -88,12 +92,12 @@ impl Copies {
         }
     }
 
-    /// The number of parts, as far as it is known.
+    /// The number of parts known so far: one per key, and another for each value that turned out to be long.
     pub fn parts(&self) -> u32 {
         self.count + self.long.len() as u32
     }
 
-    /// How many parts may be in progress when the one with this number begins.
+    /// The limit on the number of parts in progress, including this one, that applies when `part` is submitted.
     pub fn window(&self, part: u32) -> usize {
         if part < self.count { AT_ONCE } else { 1 }
     }

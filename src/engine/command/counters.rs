@@ -20,7 +20,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::SHOWS), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount").with_size(float),
 ];
 
-/// The maximum length of INCRBYFLOAT's result for short numbers.
+/// An upper bound on the length of INCRBYFLOAT's result, which can be much longer than its arguments (as for `1e4000`).
 const FLOAT_BYTES_MAX: usize = 5 << 10;
 
 pub(super) fn float(args: &[&[u8]], _: usize) -> usize {

@@ -174,7 +174,7 @@ fn write_row(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
     reply.integer(i64::from(spec.keys.step));
     reply.set(categories(spec).count());
     categories(spec).for_each(|category| reply.simple(category));
-    // No tips: any node answers for the whole cluster, so clients have nothing to split.
+    // There are no command tips, because any node answers for the whole cluster and clients need not split commands.
     reply.array(0);
     write_key_specs(reply, spec);
     reply.array(spec.subcommands.len());

@@ -1,4 +1,4 @@
-//! DUMP and RESTORE: values that move between clusters, and from and to Redis.
+//! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis.
 
 use super::collections::{Changes, replace};
 use super::execution::{Execution, check_unguarded};

@@ -1,7 +1,8 @@
-//! The keyspace notifications of each command: their names are those of Redis 7.0.
+//! The keyspace notifications that each command generates. Events have the same names as in Redis 7.0.
 //!
-//! They are derived from what a command did to its keys. Commands don't know of them, and take no longer while they are
-//! off. A command that isn't named here has its own name as event.
+//! Events are derived by comparing a command's keys before and after it runs. The commands themselves therefore contain
+//! no notification code, and pay nothing while notifications are off. For a command that this file doesn't mention, the
+//! event is the command's name.
 
 use super::execution::{Request, run};
 use super::key_spec::{Access, Movable};
@@ -14,13 +15,13 @@ use crate::engine::store::value::collection::Collection;
 use crate::engine::store::{EntryKind, KeyRef, Keyspace};
 use std::collections::HashSet;
 
-/// A key's entry, as far as events depend on it.
+/// The properties of a key's entry that events depend on.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Entry {
     kind: EntryKind,
     version: Version,
     expires: bool,
-    /// The number of elements; 0 for other values than collections.
+    /// The number of elements, or 0 if the value is not a collection.
     elements: usize,
 }
 
@@ -44,9 +45,9 @@ struct Done<'a> {
     args: &'a [&'a [u8]],
     reply: &'a [u8],
     places: &'a Places,
-    /// Its keys, with their entries before and after it.
+    /// The command's keys, each with its entry before and after the command.
     keys: &'a [(KeyRef<'a>, Option<Entry>, Option<Entry>)],
-    /// For each key, whether no key before it is the same.
+    /// For each key, true if this is its first occurrence among the command's keys.
     are_first: Vec<bool>,
 }
 
@@ -63,7 +64,7 @@ pub(super) fn run_observed(
     let mut keys = Vec::new();
     for arg in spec.keys.of(request.args) {
         let key = KeyRef::new(request.map, arg);
-        // This deletes an expired entry, as commands of Redis do first.
+        // This deletes the entry if it has expired, as Redis does before a command uses a key.
         keyspace.peek(key);
         keys.push((key, Entry::of(keyspace, &key), None));
     }
@@ -82,7 +83,7 @@ type Tell<'t> = dyn FnMut(Classes, &'static str, &KeyRef<'_>) + 't;
 
 impl Done<'_> {
     fn tell(&self, tell: &mut Tell<'_>) {
-        // The command ends at a key of another type than it works on.
+        // Find out how many keys the command read before it failed. It stops at the first key of the wrong type.
         let read = match self.reply {
             [b'-', b'W', b'R', b'O', b'N', b'G', ..] => {
                 let is_wrong = |entry: &Entry| !self.works_on(entry.kind);
@@ -108,7 +109,7 @@ impl Done<'_> {
             }
             // An expiry in the past deletes the key.
             "restore" if self.keys[0].2.is_none() => self.tell_deleted(0, tell),
-            // The value that it replaces is deleted first.
+            // RESTORE first deletes any value that it replaces, so the key always counts as new.
             "restore" => {
                 tell(Classes::NEW, "new", &self.keys[0].0);
                 tell(class, name, &self.keys[0].0);
@@ -160,10 +161,10 @@ impl Done<'_> {
             {
                 self.tell_fields(tell);
             }
-            // The string may have grown all the same.
+            // No event if all writes failed, even though the string may have grown.
             "bitfield" if self.has_no_success() => {}
             "lmove" | "blmove" | "rpoplpush" | "brpoplpush" => self.tell_list_move(tell),
-            // Only the destination of these changes. Nothing remains of it if there is no result.
+            // These commands change only their destination, and delete it if the result is empty.
             "sinterstore" | "sunionstore" | "sdiffstore" | "zinterstore" | "zunionstore" | "zdiffstore"
             | "zrangestore" | "geosearchstore" | "georadius" | "georadiusbymember" | "sort" | "bitop" => {
                 for at in self.written() {
@@ -249,7 +250,8 @@ impl Done<'_> {
         }
     }
 
-    /// Fields have another expiry. One in the past deletes them at once.
+    /// Emits the events of commands that change the expiry of hash fields. An expiry in the past deletes the fields at
+    /// once.
     fn tell_fields(&self, tell: &mut Tell<'_>) {
         let has = |word: &str| self.args[2..].iter().any(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
         let (key, before, after) = &self.keys[0];
@@ -283,7 +285,7 @@ impl Done<'_> {
         self.tell_deleted(0, tell);
     }
 
-    /// Whether a missing key with this index counts as a miss: the command reads it.
+    /// True if the command reads the key with this index, so that its absence counts as a miss.
     fn misses(&self, at: usize) -> bool {
         let (spec, count) = (self.spec, self.keys.len());
         let asks_for_old = || self.args.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"GET"));
@@ -371,7 +373,7 @@ impl Done<'_> {
         after.is_some_and(|after| after.eq_ignore_ascii_case(word))
     }
 
-    /// Whether ZADD has the option INCR. A member may have that name, too.
+    /// True if ZADD has the option INCR. Only the leading options are checked, because a member may also be named INCR.
     fn increments(&self) -> bool {
         let is_option = |arg: &&&[u8]| {
             [&b"NX"[..], b"XX", b"GT", b"LT", b"CH", b"INCR"]

@@ -132,7 +132,7 @@ impl<'a> Execution<'a, '_> {
         }
     }
 
-    /// Writes a string. If its expiry is in the past, the key is deleted instead.
+    /// Stores a string. If its expiry is in the past, deletes the key instead.
     #[inline]
     pub(super) fn put_string(&mut self, key: KeyRef<'_>, value: Value<'_>, expire_at_ms: u64) {
         if expire_at_ms != 0 && expire_at_ms <= self.keys.now_ms() {
@@ -162,7 +162,7 @@ impl<'a> StringEntry<'a> {
     }
 }
 
-/// Replies with a string. A large one is shared if possible, any other is copied.
+/// Replies with a string. A large value is shared with the reply if possible; otherwise the value is copied.
 #[inline]
 pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, long: Option<&Long>, entry: &StringEntry<'_>) {
     match entry.long {
@@ -189,8 +189,8 @@ pub(super) fn string_at<'k>(
     keys.get(key).map(|view| StringEntry::of(&view)).transpose()
 }
 
-/// Refuses if only commands of its own kind may change the value at `key`. Returns whether the key
-/// exists.
+/// Refuses if the value at `key` is guarded, which means that only the commands for its kind may change it, as with a
+/// lock. Otherwise returns whether the key exists.
 #[inline]
 pub(super) fn check_unguarded(keys: &mut Keyspace<'_>, key: KeyRef<'_>) -> Result<bool, Refusal> {
     match keys.peek(key) {

@@ -26,7 +26,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "persist", 2, WRITE, persist, "2.2.0", "Remove the expiration from a key"),
 ];
 
-/// As much of an unknown option as its error quotes.
+/// Truncates an unknown option to the prefix that the error message quotes.
 pub(super) fn shown(option: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&option[..option.len().min(OPTION_BYTES_SHOWN)])
 }
@@ -47,7 +47,7 @@ fn pexpireat(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     set(e, ExpiryUnit::UnixMillis)
 }
 
-/// Conditions of EXPIRE and HEXPIRE on the present expiry.
+/// The options NX, XX, GT and LT of EXPIRE and HEXPIRE, which are conditions on the current expiry.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Conditions {
     nx: bool,
@@ -73,7 +73,7 @@ impl Conditions {
         Ok(parsed)
     }
 
-    /// Adds the condition of this name. False if there is none.
+    /// Adds the condition that `option` names. Returns false if `option` is not a condition.
     pub fn add(&mut self, option: &[u8]) -> bool {
         match option.to_ascii_uppercase().as_slice() {
             b"NX" => self.nx = true,
@@ -85,7 +85,7 @@ impl Conditions {
         true
     }
 
-    /// How many different ones there are.
+    /// The number of distinct conditions that are set.
     pub fn count(self) -> usize {
         [self.nx, self.xx, self.gt, self.lt].into_iter().filter(|&is_set| is_set).count()
     }
@@ -131,8 +131,7 @@ fn persist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Replies with -2 if there is no key, -1 if it has no expiry, else with `describe` of the expiry
-/// and the time.
+/// Replies with -2 if the key doesn't exist, -1 if it has no expiry, and otherwise `describe(expire_at_ms, now_ms)`.
 fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), Refusal> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     match e.keys.peek(key).map(|view| view.expire_at_ms) {

@@ -67,7 +67,8 @@ impl Extended {
         } else {
             (other, self)
         };
-        // 62 bits below the larger mantissa. The lowest of them is set if any bit was shifted out.
+        // Keep 62 extra bits below the larger mantissa. The lowest is a sticky bit, set if any nonzero bit was shifted
+        // out.
         let gap = (big.exponent - small.exponent) as u32;
         let a = u128::from(big.mantissa) << 62;
         let exact = u128::from(small.mantissa) << 62;

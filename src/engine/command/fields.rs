@@ -1,4 +1,4 @@
-//! Commands on fields of hashes that expire, and on several fields at once.
+//! Commands for the expiry of hash fields (HEXPIRE, HTTL and their variants), and HGETDEL, HGETEX and HSETEX.
 
 use super::collections::{Changes, check_reply_len, collection_at};
 use super::execution::Execution;
@@ -33,12 +33,12 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hsetex", -6, WRITE.and(Flags::DENYOOM), hsetex, "8.0.0", "Set the values of hash fields, and optionally their expiration").with_size(fields_with_expiry),
 ];
 
-/// Each field may have an expiry beside its name and value.
+/// The size bound of HSETEX, which may store an expiry with each field in addition to its name and value.
 fn fields_with_expiry(args: &[&[u8]], _: usize) -> usize {
     arguments(args, 0) + args.len() * packed::AROUND_BYTES_MAX
 }
 
-/// The fields of a hash, while a command changes them one after the other: it may name one twice.
+/// A view of a hash that includes the command's pending changes. It is needed because a command may name a field twice.
 struct Fields<'k> {
     hash: Option<Collection<'k>>,
     changed: BTreeMap<&'k [u8], Option<Element<'k>>>,
@@ -60,7 +60,7 @@ impl<'k> Fields<'k> {
         self.changed.insert(field.name, None);
     }
 
-    /// Sets the expiry of a field, 0 for never. One that has passed removes the field.
+    /// Sets the expiry of a field; 0 means never. An expiry in the past removes the field.
     fn expire(&mut self, field: Element<'k>, expire_at_ms: u64, now_ms: u64) {
         let field = Element { expire_at_ms, ..field };
         self.changed.insert(field.name, (!field.has_expired(now_ms)).then_some(field));
@@ -91,7 +91,7 @@ fn last_fields<'a>(args: &'a [&'a [u8]]) -> Result<&'a [&'a [u8]], Refusal> {
     }
 }
 
-/// An absolute expiry in wall milliseconds, from a text that is not negative.
+/// Converts an expiry argument, which must not be negative, to an absolute wall-clock time in milliseconds.
 fn field_expiry(e: &Execution<'_, '_>, amount: &[u8], unit: ExpiryUnit) -> Result<u64, Refusal> {
     let amount = parse_integer(amount).ok_or(Refusal::NotInteger)?;
     if amount < 0 {
@@ -101,8 +101,9 @@ fn field_expiry(e: &Execution<'_, '_>, amount: &[u8], unit: ExpiryUnit) -> Resul
     if at_ms > packed::EXPIRY_MS_MAX { Err(Refusal::InvalidExpire(e.spec.name)) } else { Ok(at_ms) }
 }
 
-/// The arguments after `FIELDS`: their count, then `each` for every field. Returns the fields, and where they end.
-/// Refuses with `bad_count` if the count is no positive 32-bit number.
+/// Parses the arguments after `FIELDS`: a count at index `at`, followed by `each` arguments per field. Returns the
+/// arguments of the fields and the index after them. Refuses with the message `bad_count` if the count is not a
+/// positive 32-bit number.
 fn counted_fields<'a>(
     args: &'a [&'a [u8]],
     at: usize,
@@ -179,7 +180,7 @@ fn expire(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Replies for each field: 1 if it no longer expires, -1 if it did not, -2 if there is no such field.
+/// HPERSIST. Replies for each field: 1 if its expiry was removed, -1 if it had no expiry, -2 if there is no such field.
 fn persist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let mut fields = Fields::new(collection_at(e.keys, key, Hash)?);
@@ -199,7 +200,8 @@ fn persist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Replies for each field: -2 if there is none, -1 if it has no expiry, else `describe` of the expiry and the time.
+/// Replies for each field: -2 if there is no such field, -1 if it has no expiry, and otherwise `describe(expire_at_ms,
+/// now_ms)`.
 fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), Refusal> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let hash = collection_at(e.keys, key, Hash)?;
@@ -242,18 +244,18 @@ fn hgetdel(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 /// The options of HGETEX and HSETEX, and their fields.
 #[derive(Default)]
 struct Options<'a> {
-    /// Names, or names and values by turns.
+    /// The field names for HGETEX, or alternating names and values for HSETEX.
     fields: &'a [&'a [u8]],
-    /// PERSIST or KEEPTTL.
+    /// True if PERSIST (for HGETEX) or KEEPTTL (for HSETEX) was given.
     keeps: bool,
-    /// A given expiry.
+    /// The absolute expiry, if one was given.
     expire_at_ms: Option<u64>,
-    /// FXX or FNX: whether all fields, or none, must exist.
+    /// `Some(true)` for FXX (all fields must exist), `Some(false)` for FNX (no field may exist).
     exist: Option<bool>,
 }
 
 impl<'a> Options<'a> {
-    /// Parses them, in any order. `each` is the number of arguments for every field: with values, it is HSETEX.
+    /// Parses the options, in any order. `each` is the number of arguments per field: 1 for HGETEX, 2 for HSETEX.
     fn parse(e: &Execution<'a, '_>, each: usize) -> Result<Options<'a>, Refusal> {
         let keeping = if each == 1 { "PERSIST" } else { "KEEPTTL" };
         let (args, mut at, mut parsed) = (e.args, 2, Options::default());
@@ -283,7 +285,7 @@ impl<'a> Options<'a> {
                 parsed.keeps = unit.is_none();
                 if let Some(unit) = unit {
                     let amount = args.get(at).ok_or_else(|| Refusal::err("missing expire time"))?;
-                    // The start of the epoch is past as well.
+                    // A stored 0 means "never", so turn the Unix time 0 into 1, which is also in the past.
                     parsed.expire_at_ms = Some(field_expiry(e, amount, unit)?.max(1));
                     at += 1;
                 }

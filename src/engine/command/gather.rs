@@ -1,4 +1,5 @@
-//! Commands in parts: which sub-commands to run, and how to combine their replies.
+//! Scatter-gather for commands that span several partitions. The node that received such a command splits it into
+//! sub-commands, called *parts*, each for one partition. It then combines their replies into one.
 
 mod waves;
 
@@ -20,11 +21,11 @@ const WINDOW: usize = 1_024;
 /// One part of a command, to be run at the primary of its partition.
 #[derive(Debug)]
 pub struct Sub<'g> {
-    /// The number of the part, which [`Gather::on_reply`] needs with the reply.
+    /// The index of the part, to be passed to [`Gather::on_reply`] with the reply.
     pub index: u32,
-    /// What to run.
+    /// The command to run.
     pub spec: &'static CommandSpec,
-    /// Where.
+    /// The partition at which the command runs.
     pub partition: PartitionId,
     /// Name and arguments.
     pub args: SmallVec<[&'g [u8]; 8]>,
@@ -41,7 +42,7 @@ pub enum Step {
     Done,
 }
 
-/// A command in parts, from its first sub-command to its reply.
+/// The state of a command that is split into parts, from its first part to its combined reply.
 ///
 /// Call [`Gather::next_sub`] until it returns none, pass each reply to [`Gather::on_reply`] exactly once, and follow
 /// the returned [`Step`]. If a part replies with an error, the first such error becomes the reply, once all parts in
@@ -51,12 +52,12 @@ pub struct Gather {
     spec: &'static CommandSpec,
     proto: Proto,
     partition_count: u16,
-    /// The partitions that a command without keys is about.
+    /// The partitions to query, for a command without keys.
     partitions: Range<u16>,
-    /// Name and arguments, end to end.
+    /// The command's name and arguments, concatenated. `args` holds their ranges.
     text: Vec<u8>,
     args: Vec<Range<usize>>,
-    /// Parts submitted, and the number of those that have replied.
+    /// The number of parts submitted and, in `replied`, the number of those that have replied.
     submitted: u32,
     replied: u32,
     error: Option<Vec<u8>>,
@@ -71,7 +72,7 @@ enum Parts {
     FirstValue { wave: Wave, value: Option<Vec<u8>> },
     /// Partitions asked in waves until enough entries have been visited.
     Scan { wave: Wave, scan: Box<Scan> },
-    /// The values of all keys, on which the command then runs.
+    /// Parts that copy the values of all keys to this node, where the command then runs.
     Copies(Box<Copies>),
 }
 
@@ -79,7 +80,8 @@ enum Parts {
 enum Gathered {
     Sum(i64),
     AllOk,
-    /// The number of entries so far, their bytes, the next part to append, and replies of later parts.
+    /// Concatenated arrays. `entries` and `body` are the number and the encoding of the entries so far. `turn` is the
+    /// next part to append, and `early` holds replies that arrived out of order.
     Concat {
         entries: usize,
         body: Vec<u8>,
@@ -131,7 +133,7 @@ impl Gather {
         Gather::new(spec, args, proto, partition_count, parts)
     }
 
-    /// One part per key to copy its value, and another one if the value is long.
+    /// One part per key that copies its value, and a second part for each value that is too long for the first attempt.
     pub(super) fn of_copies(
         spec: &'static CommandSpec,
         args: &[&[u8]],
@@ -141,8 +143,8 @@ impl Gather {
         Gather::new(spec, args, proto, partitions, Parts::Copies(Box::new(Copies::new(spec, args, map))))
     }
 
-    /// Continues a command after the parts that replied at once, while the part after them is in progress. `body` is
-    /// the entries that they have appended to the reply.
+    /// Takes over from `at_once` when a part doesn't reply immediately. That part counts as submitted, and all earlier
+    /// parts count as answered. `body` holds the entries that the earlier parts have appended to the reply.
     pub fn after(
         at_once: AtOnce,
         spec: &'static CommandSpec,
@@ -167,8 +169,8 @@ impl Gather {
         gather
     }
 
-    /// One part per partition, or partitions in waves until the reply is complete. A map that is kept together has one
-    /// partition.
+    /// One part per partition, or waves of partitions until the reply is complete. If the map is stored in a single
+    /// partition, only that partition is queried.
     pub(super) fn per_partition(
         spec: &'static CommandSpec,
         gathering: Gathering,
@@ -269,7 +271,7 @@ impl Gather {
         Some(Sub { index, spec, partition, args })
     }
 
-    /// The end of the parts that may be submitted now.
+    /// The index after the last part that may be submitted now.
     fn submit_end(&self) -> u32 {
         match &self.parts {
             Parts::Fixed { total, .. } => *total,
@@ -283,12 +285,12 @@ impl Gather {
         self.replied == self.submitted && (self.error.is_some() || self.submitted >= self.submit_end())
     }
 
-    /// Whether the whole reply will be an error: the first one of any part.
+    /// True if a part has failed. The reply to the command is then the first error.
     pub fn has_error(&self) -> bool {
         self.error.is_some()
     }
 
-    /// Whether parts remain that can run only after others have replied.
+    /// True if further parts may be submitted after those in progress have replied.
     pub fn has_more(&self) -> bool {
         self.error.is_none() && self.submitted < self.submit_end()
             || !matches!(self.parts, Parts::Fixed { .. })
@@ -378,15 +380,15 @@ impl Gather {
     }
 }
 
-/// A command of many keys as long as each part replies immediately, which is the usual case: the replies are combined
-/// directly in the output. [`Gather::after`] continues from there when a part doesn't reply at once.
+/// The fast path for a multi-key command whose parts all reply immediately, which is the usual case. It combines the
+/// replies directly in the output buffer. [`Gather::after`] takes over if a part doesn't reply immediately.
 #[derive(Debug)]
 pub struct AtOnce {
     gathering: Gathering,
     /// The number of parts that have replied.
     parts: u32,
     sum: i64,
-    /// The offset in the output at which their entries begin.
+    /// The offset in the output at which the entries of the parts begin.
     body_at: usize,
 }
 
@@ -491,7 +493,8 @@ fn append(entries: &mut usize, body: &mut Vec<u8>, reply: &[u8]) -> Result<(), R
     Ok(())
 }
 
-/// The number after a type byte, and the bytes after its line.
+/// Parses a RESP line that consists of the type byte `kind` and a number. Returns the number and the bytes after the
+/// line.
 pub(super) fn number_of(reply: &[u8], kind: u8) -> Option<(i64, &[u8])> {
     let rest = reply.strip_prefix(&[kind])?;
     let end = rest.iter().position(|&byte| byte == b'\r')?;

@@ -1,4 +1,5 @@
-//! Places in sorted sets, whose scores are their coordinates. GEOSEARCH and its relatives are in `geo_search.rs`.
+//! Geospatial commands. Locations are members of sorted sets, whose scores encode the coordinates. GEOSEARCH and the
+//! related commands are in `geo_search.rs`.
 
 use super::collections::collection_at;
 use super::execution::Execution;
@@ -22,7 +23,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "geohash", -2, READ, geohash, "3.2.0", "Returns members of a geospatial index as standard geohash strings"),
 ];
 
-/// The place that two arguments mean.
+/// Parses a longitude and a latitude.
 pub(super) fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Place, Refusal> {
     let [longitude, latitude] = [longitude, latitude].map(|text| parse_score(text).ok_or(Refusal::NotFloat));
     let (longitude, latitude) = (longitude?, latitude?);
@@ -31,7 +32,7 @@ pub(super) fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Place, Re
     })
 }
 
-/// The length of a unit in metres.
+/// Parses a unit of distance, and returns its length in metres.
 pub(super) fn parse_unit(word: &[u8]) -> Result<f64, Refusal> {
     match word.to_ascii_lowercase().as_slice() {
         b"m" => Ok(1.0),
@@ -42,7 +43,7 @@ pub(super) fn parse_unit(word: &[u8]) -> Result<f64, Refusal> {
     }
 }
 
-/// The place of a member.
+/// The coordinates of a member, if it exists.
 pub(super) fn place_of(set: &Collection<'_>, name: &[u8]) -> Option<Place> {
     set.get(name).map(|member| Place::of_score(Score::of_member(&member).number()))
 }
@@ -55,7 +56,7 @@ pub(super) fn write_place(reply: &mut ReplyWriter<'_>, place: Place) {
     }
 }
 
-/// A distance is a text in both protocols.
+/// Writes a distance, which is a bulk string in both RESP2 and RESP3.
 pub(super) fn write_distance(reply: &mut ReplyWriter<'_>, distance: f64) {
     reply.bulk(format!("{distance:.4}").as_bytes());
 }
@@ -82,7 +83,8 @@ fn geoadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     add_members(e, &options, members.collect::<Result<_, Refusal>>()?)
 }
 
-/// Replies with an array: what `write` makes of each member's place.
+/// Replies with an array that has one entry for each member in the arguments. `write` writes the entry from the
+/// member's coordinates.
 fn each_member(
     e: &mut Execution<'_, '_>,
     write: impl Fn(&mut ReplyWriter<'_>, Option<Place>),

@@ -1,4 +1,4 @@
-//! GEOSEARCH, GEORADIUS and their relatives: the places around another one.
+//! GEOSEARCH, GEORADIUS and related commands, which find the members within a circle or a box.
 
 use super::collections::{Changes, check_reply_len, collection_at, store};
 use super::execution::{Execution, check_unguarded};
@@ -48,7 +48,7 @@ const fn radius(
 enum Form {
     Search,
     SearchStore,
-    /// `stores`: whether there are options to store the result.
+    /// GEORADIUS. `stores` is true if the command accepts the options STORE and STOREDIST.
     Radius {
         stores: bool,
     },
@@ -57,30 +57,31 @@ enum Form {
     },
 }
 
-/// What is asked for.
+/// The parsed arguments of a search.
 #[derive(Default)]
 struct Query<'a> {
     center: Option<Place>,
     shape: Option<Shape>,
-    /// Of the distances in the reply.
+    /// The unit of the distances in the reply, in metres.
     unit_m: f64,
-    /// Whether the nearest or the farthest come first.
+    /// True if the farthest results come first, false if the nearest do, and `None` if no order was requested.
     is_descending: Option<bool>,
     /// The maximum number of results; 0 means all.
     count: usize,
-    /// Whether any results will do, and not only the nearest.
+    /// The option ANY: the search may stop after `count` results, even if they are not the nearest.
     any: bool,
     with_distance: bool,
     with_score: bool,
     with_place: bool,
-    /// The argument with the key where the result goes.
+    /// The destination key, if the result is to be stored.
     to: Option<&'a [u8]>,
-    /// Whether the scores there are distances.
+    /// True if the stored scores are distances instead of geohashes.
     stores_distance: bool,
 }
 
 impl<'a> Query<'a> {
-    /// Parses the arguments. Without a `set`, a member has no place, which doesn't matter: nothing is found.
+    /// Parses the arguments. If there is no `set`, a member can't be resolved to a center. That is not an error,
+    /// because the search finds nothing anyway.
     fn parse(form: Form, args: &'a [&'a [u8]], set: Option<&Collection<'_>>) -> Result<Query<'a>, Refusal> {
         let mut query = Query { unit_m: 1.0, ..Query::default() };
         let mut rest = match form {
@@ -195,7 +196,7 @@ impl<'a> Query<'a> {
     }
 }
 
-/// The place of a member to search around; any place if there is no set.
+/// The location of the member that is the center of the search. Returns a placeholder if there is no set.
 fn center_at(set: Option<&Collection<'_>>, name: &[u8]) -> Result<Place, Refusal> {
     let place = set.map_or(Some(Place::default()), |set| place_of(set, name));
     place.ok_or_else(|| Refusal::err("could not decode requested zset member"))

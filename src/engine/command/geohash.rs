@@ -1,22 +1,22 @@
-//! Places on the earth as numbers of 52 bits, and the cells that such numbers divide the earth into.
+//! Geohashes, which encode coordinates as 52-bit numbers, and the grid cells into which they divide the earth.
 //!
-//! The bits of latitude and longitude alternate: places near each other usually have near numbers, and a cell is a
-//! range of them. Numbers are those of Redis, which has them as scores of sorted sets. So is the order of operations,
-//! on which the last bits depend.
+//! A geohash interleaves the bits of the latitude and the longitude. Nearby locations therefore usually have similar
+//! numbers, and each cell is a contiguous range of numbers. The numbers are the same that Redis stores as scores in
+//! sorted sets. The order of the floating-point operations also follows Redis, because the last bits depend on it.
 
 use std::ops::Range;
 
-/// The bits of either coordinate in the number of a place.
+/// The number of bits per coordinate in a geohash.
 const STEPS_MAX: u32 = 26;
 const LONGITUDE_MAX: f64 = 180.0;
-/// Beyond it, the Mercator projection has no square cells.
+/// The latitude at which the square Mercator projection ends.
 const LATITUDE_MAX: f64 = 85.051_128_78;
 const EARTH_RADIUS_M: f64 = 6_372_797.560_856;
 /// Half the circumference of the earth in the projection.
 const HALF_WAY_M: f64 = 20_037_726.37;
 const DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
-/// A place, in degrees.
+/// A location on the earth, in degrees.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Place {
     pub longitude: f64,
@@ -24,16 +24,16 @@ pub(super) struct Place {
 }
 
 impl Place {
-    /// The place with these coordinates; `None` if numbers can't express it.
+    /// Creates a location. Returns `None` if the coordinates are outside the range that geohashes can encode.
     pub fn new(longitude: f64, latitude: f64) -> Option<Place> {
         let is_valid = longitude.abs() <= LONGITUDE_MAX && latitude.abs() <= LATITUDE_MAX;
         is_valid.then_some(Place { longitude, latitude })
     }
 
-    /// The place that a score stands for: the middle of the smallest cell.
+    /// Decodes a score to the center of its cell in the finest grid.
     pub fn of_score(score: f64) -> Place {
         let number = match score {
-            // As processors convert it: scores of other commands may be anything.
+            // Mimic the processor's conversion of out-of-range values, because other commands can store any score.
             _ if score >= 2f64.powi(64) => 0,
             _ if score >= 2f64.powi(63) => score as u64,
             _ => score as i64 as u64,
@@ -46,12 +46,13 @@ impl Place {
         }
     }
 
-    /// The number that is its score.
+    /// Encodes the location as a geohash, for use as a score.
     pub fn score(self) -> f64 {
         Cell::at(self, STEPS_MAX, LATITUDE_MAX).number() as f64
     }
 
-    /// The name in the usual format, in which latitudes go up to 90 degrees. No bits are left for the last digit.
+    /// The standard geohash string, whose latitudes range up to 90 degrees. The last digit is always 0, because no bits
+    /// are left for it.
     pub fn name(self) -> [u8; 11] {
         let number = Cell::at(self, STEPS_MAX, 90.0).number();
         let digit = |at| if at == 10 { 0 } else { (number >> (47 - 5 * at) & 31) as usize };
@@ -70,18 +71,18 @@ impl Place {
         2.0 * EARTH_RADIUS_M * (u * u + from.cos() * to.cos() * v * v).sqrt().asin()
     }
 
-    /// The distance if both had the same longitude.
+    /// The north-south distance, which ignores the longitudes.
     fn distance_north_m(self, other: Place) -> f64 {
         EARTH_RADIUS_M * (other.latitude.to_radians() - self.latitude.to_radians()).abs()
     }
 }
 
-/// The lower half of the bits that are left of every pair.
+/// Extracts the bits at even positions, and packs them into 32 bits.
 fn every_other_bit(number: u64) -> u32 {
     (0..32).fold(0, |bits, at| bits | ((number >> (2 * at)) as u32 & 1) << at)
 }
 
-/// A cell: the earth is divided into 2^steps columns and as many rows.
+/// A cell in a grid that divides the earth into 2^steps columns and 2^steps rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Cell {
     longitude: u32,
@@ -102,7 +103,7 @@ impl Cell {
         spread(self.latitude) | spread(self.longitude) << 1
     }
 
-    /// The cell this many columns to the east and rows to the north. After the last one comes the first.
+    /// The cell that lies `east` columns to the east and `north` rows to the north. The grid wraps around at its edges.
     fn beside(self, (east, north): (i32, i32)) -> Cell {
         let moved = |index: u32, by: i32| match by {
             0 => index,
@@ -112,7 +113,7 @@ impl Cell {
         Cell { longitude, latitude, ..self }
     }
 
-    /// West, south, east and north, in degrees.
+    /// The cell's west, south, east and north edges, in degrees.
     fn sides(self) -> (f64, f64, f64, f64) {
         let side = |index: u32, more: f64, max: f64| {
             -max + (f64::from(index) + more) / f64::from(1 << self.steps) * (max + max)
@@ -123,7 +124,7 @@ impl Cell {
         (west, south, east, north)
     }
 
-    /// The scores of all places in it.
+    /// The range of the scores of all locations in this cell.
     fn scores(self) -> Range<f64> {
         let shift = 2 * (STEPS_MAX - self.steps);
         let number = self.number();
@@ -131,7 +132,7 @@ impl Cell {
     }
 }
 
-/// The area that is searched, around a place.
+/// The shape of a search area around a center.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum Shape {
     Circle { radius_m: f64 },
@@ -153,7 +154,7 @@ impl Shape {
         }
     }
 
-    /// West, south, east and north of the shape, in degrees.
+    /// The west, south, east and north edges of the shape's bounding box, in degrees.
     fn sides(self, center: Place) -> (f64, f64, f64, f64) {
         let (width_m, height_m) = match self {
             Shape::Circle { radius_m } => (radius_m, radius_m),
@@ -161,13 +162,13 @@ impl Shape {
         };
         let Place { longitude, latitude } = center;
         let north = (height_m / EARTH_RADIUS_M).to_degrees();
-        // Meridians are closest to each other at the side towards the pole.
+        // The shape spans the most longitude on the side nearest the pole, where the meridians are closest.
         let outer = if latitude < 0.0 { latitude - north } else { latitude + north };
         let east = (width_m / EARTH_RADIUS_M / outer.to_radians().cos()).to_degrees();
         (longitude - east, latitude - north, longitude + east, latitude + north)
     }
 
-    /// The largest number of steps whose cells are as wide as the shape.
+    /// The precision (`steps`) of the finest grid whose cells are as wide as the shape.
     fn steps(self, center: Place) -> u32 {
         let mut reach_m = match self {
             Shape::Circle { radius_m } => radius_m,
@@ -190,7 +191,8 @@ impl Shape {
         steps.clamp(1, STEPS_MAX as i32) as u32
     }
 
-    /// The ranges of scores that the places in the shape have. Others have such scores, too.
+    /// Ranges of scores that cover the shape. They also contain locations outside the shape, which the caller must
+    /// filter out.
     pub fn scores(self, center: Place) -> Vec<Range<f64>> {
         /// The cell in the middle and those around it, in the order in which Redis searches them.
         const CELLS: [(i32, i32); 9] =
@@ -208,7 +210,7 @@ impl Shape {
         }
         let cell = cell_at(steps);
         let sides = cell.sides();
-        // With fewer steps a cell may border on itself.
+        // With fewer than two steps, a cell may be its own neighbour, so keep all cells.
         let is_needed = |&(x, y): &(i32, i32)| {
             steps < 2
                 || !((y < 0 && sides.1 < south)
@@ -245,7 +247,7 @@ mod tests {
             prop_assert!(Place::of_score(place.score()).distance_m(place) < 0.6);
         }
 
-        /// Where the projection ends and at its left and right side, Redis misses some.
+        /// The test avoids the edges of the projection, where Redis's algorithm misses some locations.
         #[test]
         fn what_is_inside_is_found(
             center in place(),

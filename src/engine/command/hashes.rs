@@ -43,7 +43,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hrandfield", -2, READ, |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash"),
 ];
 
-/// The longest integer has 20 digits.
+/// The size bound of HINCRBY, whose result has at most 20 characters.
 fn integer(args: &[&[u8]], _: usize) -> usize {
     arguments(args, 0) + 20
 }
@@ -58,7 +58,8 @@ fn hset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let checked = pairs.try_for_each(|pair| changes.put(e, Element::new(pair[0], pair[1])));
     let added = match checked.and_then(|()| changes.make(e, key, Hash)) {
         Ok(changed) => changed.added,
-        // A value of another kind is the first reason, and counts as used. Other writes need no such lookup.
+        // WRONGTYPE takes precedence over other errors, and the lookup counts as an access to the key. Successful
+        // writes don't need this extra lookup.
         Err(refusal) => return collection_at(e.keys, key, Hash).and(Err(refusal)),
     };
     match e.spec.name {
@@ -102,7 +103,7 @@ fn hmget(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Replies with all fields: `begin` with their number, then `write` for each.
+/// Replies with all fields. Calls `begin` with the number of fields, and then `write` for each field.
 fn all(
     e: &mut Execution<'_, '_>,
     begin: impl Fn(&mut ReplyWriter<'_>, usize),

@@ -1,6 +1,7 @@
-//! PFADD, PFCOUNT and PFMERGE: how many different elements there were, by a sketch of 16,384 registers.
+//! PFADD, PFCOUNT and PFMERGE, which estimate the number of distinct elements with a HyperLogLog sketch of 16,384
+//! registers.
 //!
-//! Sketches are strings in Redis's format, so that they can be moved between the two.
+//! Sketches are strings in Redis's format, so they can be moved between ringdove and Redis.
 
 use super::execution::{Execution, string_at};
 use super::key_spec::{Changes as Changed, KeySpec};
@@ -24,18 +25,18 @@ fn sketch(_: &[&[u8]], stored: usize) -> usize {
 }
 
 const REGISTERS: usize = 1 << INDEX_BITS;
-/// Bits of a hash that choose the register. The others decide its value.
+/// The number of hash bits that select the register. The remaining bits determine the register's value.
 const INDEX_BITS: u32 = 14;
 const VALUE_BITS: u32 = 64 - INDEX_BITS;
-/// `HYLL`, the encoding, three zeros, and the cached count.
+/// The length of the header, which consists of `HYLL`, the encoding, three zero bytes and the cached count.
 const HEADER: usize = 16;
 /// The highest bit of the last byte of the header says that the cached count is out of date.
 const OUTDATED: u8 = 0x80;
-/// Bytes of registers of 6 bits each.
+/// The length of the dense encoding, which has 6 bits per register.
 const DENSE: usize = REGISTERS * 6 / 8;
-/// More bytes than these are stored densely.
+/// The maximum length of the sparse encoding, in bytes. Longer sketches use the dense encoding.
 const SPARSE_MAX: usize = 3_000;
-/// Larger values are stored densely.
+/// The largest register value that the sparse encoding can hold.
 const SPARSE_VALUE_MAX: u8 = 32;
 
 /// The values of all registers.
@@ -62,7 +63,8 @@ impl Registers {
         Registers(body.as_chunks().0.iter().flat_map(unpacked).collect())
     }
 
-    /// Runs of equal values: `00nnnnnn` and `01nnnnnn nnnnnnnn` of zeros, `1vvvvvnn` of others.
+    /// Decodes the sparse encoding, which consists of runs of equal values: `00nnnnnn` and `01nnnnnn nnnnnnnn` for
+    /// zeros, and `1vvvvvnn` for other values.
     fn sparse(body: &[u8]) -> Option<Registers> {
         let mut values = Vec::with_capacity(REGISTERS);
         let mut rest = body.iter();
@@ -109,7 +111,7 @@ impl Registers {
         bytes
     }
 
-    /// Notes an element. Returns whether that changes a register.
+    /// Adds an element. Returns true if a register changed.
     fn add(&mut self, element: &[u8]) -> bool {
         let (index, value) = register_of(element);
         let register = &mut self.0[index];
@@ -140,13 +142,14 @@ impl Registers {
     }
 }
 
-/// The index of an element's register, and the least value that the register has once the element is noted.
+/// The index of an element's register, and the minimum value of that register once the element is added.
 fn register_of(element: &[u8]) -> (usize, u8) {
     let hash = murmur_hash_64a(element, 0xadc8_3b19);
     (hash as usize % REGISTERS, ((hash >> INDEX_BITS) | 1 << VALUE_BITS).trailing_zeros() as u8 + 1)
 }
 
-/// Whether a stored sketch is dense, and would not change by this element. Most elements change no large sketch.
+/// True if a stored sketch is dense and adding this element would not change it. This is a fast path, because most
+/// elements don't change a large sketch.
 fn has_densely(sketch: &[u8], element: &[u8]) -> bool {
     let (index, value) = register_of(element);
     sketch.starts_with(b"HYLL\0")
@@ -224,7 +227,7 @@ fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         Some(view) => Registers::parse(view.value)?,
         None => Registers::new(),
     };
-    // All elements count, whether or not one before has changed a register.
+    // Add every element, even after an earlier one has changed a register.
     let changed = e.args[2..].iter().filter(|element| registers.add(element)).count();
     let is_changed = changed > 0 || view.is_none();
     if is_changed {
@@ -235,7 +238,7 @@ fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The sketches at the keys from this argument on, merged.
+/// Merges the sketches at all keys from argument `first` on.
 fn merged(e: &mut Execution<'_, '_>, first: usize) -> Result<Registers, Refusal> {
     let mut all = Registers::new();
     for at in first..e.args.len() {

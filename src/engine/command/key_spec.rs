@@ -2,8 +2,9 @@
 
 use super::number::parse_integer;
 
-/// The keys of a command: every `step`th argument from `first` to `last`, then the keys whose positions depend on
-/// other arguments. With `first` 0 there are none at fixed positions. A negative `last` counts from the end.
+/// The positions of a command's keys. The fixed keys are every `step`th argument from `first` to `last`, and `movable`
+/// adds keys whose positions depend on other arguments. If `first` is 0, there are no fixed keys. A negative `last`
+/// counts from the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeySpec {
     /// Index of the first key; the command's name is 0.
@@ -21,11 +22,14 @@ pub struct KeySpec {
 pub enum Movable {
     /// None.
     No,
-    /// The argument with this index is their number (`numkeys`), and they follow it: EVAL, ZUNIONSTORE, BLMPOP.
+    /// The argument at this index is the number of keys (`numkeys`), and the keys follow it, as in EVAL, ZUNIONSTORE
+    /// and BLMPOP.
     Counted(u8),
-    /// The first half of the arguments after the word STREAMS, which is searched from this index on: XREAD.
+    /// The keys are the first half of the arguments after the word STREAMS, as in XREAD. The search for that word
+    /// starts at this index.
     Streams(u8),
-    /// The argument after the last option STORE or STOREDIST, which are searched from this index on: SORT, GEORADIUS.
+    /// The key is the argument after the last STORE or STOREDIST option, as in SORT and GEORADIUS. The search for these
+    /// options starts at this index.
     Stored(u8),
 }
 
@@ -103,7 +107,8 @@ impl KeySpec {
 }
 
 impl Movable {
-    /// The keys among `args`. If the count exceeds the remaining arguments, all of those.
+    /// The movable keys among `args`. If `numkeys` exceeds the number of remaining arguments, returns all remaining
+    /// arguments.
     #[inline]
     fn of<'a>(self, args: &'a [&'a [u8]]) -> &'a [&'a [u8]] {
         let behind = |at: usize| args.get(at + 1..).unwrap_or_default();
@@ -128,7 +133,7 @@ impl Movable {
                     if is(b"STORE") || is(b"STOREDIST") {
                         key = args.get(at + 1..at + 2).unwrap_or(key);
                     }
-                    // What follows other options may look like one.
+                    // Skip the values of options, because a value may itself look like an option.
                     at += match () {
                         () if is(b"LIMIT") => 3,
                         () if is(b"STORE") || is(b"STOREDIST") || is(b"BY") || is(b"GET") => 2,

@@ -160,7 +160,7 @@ fn move_key(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// A key in the database of this number. Refuses one that may be in another partition.
+/// Refers to `key` in the database with this number. Refuses if the key may be in another partition there.
 fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<KeyRef<'a>, Refusal> {
     let (number, context) = (database(number)?, e.keys.context());
     let map = context.places.map_of(number);
@@ -176,8 +176,8 @@ fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<Key
     )))
 }
 
-/// The value at a key, of any type, and its expiry. Refuses a guarded value, which has to stay at
-/// its key.
+/// A copy of the value at a key, of any type, and its expiry. Refuses a guarded value such as a lock, which must stay
+/// at its key.
 fn movable(e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<Option<(ValueBuf, u64)>, Refusal> {
     check_unguarded(e.keys, key)?;
     Ok(e.keys.peek(key).map(|view| (view.value.to_buf(), view.expire_at_ms)))

@@ -20,7 +20,7 @@ struct Lengths<'a> {
     table: Vec<u32>,
 }
 
-/// A part of the subsequence that is in one piece in both strings.
+/// A part of the subsequence that is contiguous in both strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Match {
     /// Where it begins in the first string.
@@ -102,7 +102,7 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         entry.and_then(|entry| entry.value.as_string()).map_or(&b""[..], |string| string.bytes)
     };
     let (a, b) = (string(1), string(2));
-    // This also bounds the time.
+    // Limiting the size of the table also limits the running time.
     let table_bytes = (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(size_of::<u32>());
     if table_bytes > e.keys.context().limits.value_bytes_max as usize {
         return Err(Refusal::err("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"));

@@ -91,7 +91,7 @@ fn a_trimmed_list_may_keep_few_items() {
     ));
 }
 
-/// Between two neighbours there is room for 16 items by halving; then others have to move.
+/// Halving the gap between two ordinals leaves room for 16 inserts. After that, other items must be renumbered.
 #[test]
 fn there_is_always_room_between_two_items() {
     let mut text = "RPUSH l first pivot last => :3\n".to_owned();

@@ -1,4 +1,7 @@
-//! Lists. Each item has an ordinal; between two neighbours there is room for others.
+//! List commands.
+//!
+//! A list is stored as a collection in which each item's name is its *ordinal*, a big-endian `u64` that determines the
+//! order. Ordinals are assigned with gaps, so that an item can usually be inserted without renumbering its neighbours.
 
 use super::blocking::{Sources, timeout_ms};
 use super::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
@@ -53,11 +56,11 @@ pub(super) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::NONE.and(Movable::Counted(2))),
 ];
 
-/// The room between two items that are added at an end.
+/// The difference between the ordinals of consecutive items that are pushed at an end of the list.
 const GAP: u64 = 1 << 16;
 /// The ordinal of the first item of a new list.
 const MIDDLE: u64 = 1 << 63;
-/// The room between items that had to move.
+/// The minimum difference between the ordinals of items that LINSERT has to renumber.
 const STEP_MIN: u64 = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,9 +83,9 @@ impl End {
         if self == End::Left { 0 } else { list.len().saturating_sub(1) }
     }
 
-    /// The items with their positions, from this end on.
+    /// Iterates over the items and their positions, starting at this end.
     fn items(self, list: Collection<'_>) -> impl Iterator<Item = (usize, Element<'_>)> {
-        /// Items can only be read forwards. From the right, this many are read at a time.
+        /// Items can only be read forwards, so iterating from the right reads chunks of this size and reverses each.
         const STEP: usize = 256;
         let (forwards, len) = if self == End::Left { (Some(list), 0) } else { (None, list.len()) };
         let backwards = (0..len).step_by(STEP).rev().flat_map(move |first| {
@@ -91,7 +94,8 @@ impl End {
         forwards.into_iter().flat_map(|list| list.iter().enumerate()).chain(backwards)
     }
 
-    /// Writes `count` items from this end on, or stops where the reply is too long. Returns their positions.
+    /// Writes `count` items to the reply, starting at this end, and stops early if the reply becomes too long. Returns
+    /// the positions of the `count` items.
     fn write_items(self, list: &Collection<'_>, count: usize, reply: &mut ReplyWriter<'_>) -> Range<usize> {
         let first = if self == End::Left { 0 } else { list.len() - count };
         let items = list.iter_from(first).take(count).map(|item| item.value);
@@ -168,7 +172,8 @@ fn add<'i>(
     Ok(changes.make(e, key, List)?.count)
 }
 
-/// Takes items from an end, writes them, and returns whether there were any. Without a `count` the reply is one item.
+/// Pops items from one end and writes them to the reply. Returns false if the list doesn't exist. Without a `count`,
+/// the reply is a single item instead of an array.
 fn take(e: &mut Execution<'_, '_>, key: KeyRef<'_>, end: End, count: Option<usize>) -> Result<bool, Refusal> {
     let start = e.reply.out.len();
     let Some(list) = collection_at(e.keys, key, List)? else { return Ok(false) };
@@ -189,7 +194,8 @@ fn take(e: &mut Execution<'_, '_>, key: KeyRef<'_>, end: End, count: Option<usiz
     remove_range(e, key, List, taken).map(|()| true)
 }
 
-/// Takes items from the first of these keys that has any. Writes the key and the items, or nothing.
+/// Pops items from the first list that exists among the arguments at the indices `keys`, and replies with its key and
+/// the items. Returns false and writes nothing if there is no such list.
 fn take_first(
     e: &mut Execution<'_, '_>,
     keys: Range<usize>,
@@ -238,7 +244,7 @@ fn bpop(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The position that an index means; `None` if there is none.
+/// Converts an index, which counts from the end if it is negative, to a position. Returns `None` if it is out of range.
 fn position(index: i64, len: usize) -> Option<usize> {
     let position = if index < 0 { index.checked_add(len as i64)? } else { index };
     usize::try_from(position).ok().filter(|&position| position < len)
@@ -367,11 +373,12 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let at = at + usize::from(is_after);
     let before = at.checked_sub(1).and_then(|at| list.at(at)).map(|item| ordinal(&item));
     let low = before.unwrap_or_else(|| list.at(at).map_or(MIDDLE, |first| End::Left.after(ordinal(&first))));
-    // If there is no room before the next item, items move on: as many as it takes to leave some room between all.
+    // If there is no free ordinal before the next item, renumber following items until there are gaps between all of
+    // them.
     let (mut moved, mut room) = (Vec::new(), None);
     for item in list.iter_from(at) {
         let gap = ordinal(&item).wrapping_sub(low);
-        // The more items move, the more room they get: further inserts at this place then move few.
+        // The more items are renumbered, the wider their gaps, so that further inserts here renumber few items.
         let step_min = if moved.is_empty() { 1 } else { (moved.len() as u64).clamp(STEP_MIN, GAP / 4) };
         if gap / (moved.len() as u64 + 2) >= step_min {
             room = Some(gap);
@@ -402,7 +409,7 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         let wanted = if count == 0 { usize::MAX } else { count.unsigned_abs() as usize };
         let found = end.items(list).filter(|(_, item)| item.value == e.args[3]).take(wanted);
         let mut names: Vec<&[u8]> = found.map(|(_, item)| item.name).collect();
-        // Neighbours are removed together.
+        // Sort the names, so that adjacent items are removed together.
         names.sort_unstable();
         names.into_iter().for_each(|name| changes.remove(name));
     }
@@ -455,7 +462,8 @@ fn lmove(e: &mut Execution<'_, '_>, from: &[u8], to: &[u8], timeout: Option<&[u8
     Ok(())
 }
 
-/// The arguments of LMPOP and ZMPOP from `numkeys` on: the number of keys, the word after them as `parse` reads it, and COUNT.
+/// Parses the arguments of LMPOP and ZMPOP from `numkeys` on, which is at index `at`. Returns the number of keys, the
+/// result of `parse` for the word after the keys (such as LEFT or MIN), and the COUNT.
 pub(super) fn pop_arguments<T>(
     args: &[&[u8]],
     at: usize,

@@ -1,8 +1,7 @@
 //! Locks with leases and fencing tokens: `RD.LOCK`, `RD.LOCKWAIT`, `RD.UNLOCK`, `RD.EXTEND`, `RD.LOCKINFO`.
 //!
-//! A lock is an entry of its own kind ([`Lock`]) that expires with its lease. The tokens of a key
-//! only ever grow. So the resource that a lock protects can refuse a holder that didn't notice the
-//! end of its lease.
+//! A lock is a separate kind of entry ([`Lock`]) that expires when its lease ends. The fencing tokens of a key always
+//! increase, so the protected resource can reject a former holder that didn't notice the end of its lease.
 
 use super::blocking::lock_wait_ms;
 use super::execution::Execution;
@@ -39,7 +38,7 @@ fn write_token(reply: &mut ReplyWriter<'_>, token: FencingToken) {
     reply.count(token.sequence.0);
 }
 
-/// The end of a lease of as many milliseconds as argument `index` says.
+/// The wall-clock time at which a lease ends. The argument at `index` is its duration in milliseconds.
 fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, Refusal> {
     let lease_ms = parse_integer(e.args[index]).ok_or(Refusal::NotInteger)?;
     let lease_ms = u64::try_from(lease_ms).ok().filter(|&ms| ms > 0).ok_or(Refusal::Lease(e.spec.name))?;

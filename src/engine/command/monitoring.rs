@@ -1,5 +1,5 @@
-//! The rows of the command table that monitoring tools send when they connect and at each scrape. Connections answer
-//! them themselves.
+//! The rows of the command table for the commands that monitoring tools send when they connect and at each scrape.
+//! Connections answer these commands without a partition.
 
 use super::sessions::help;
 use super::spec::{CommandSpec, Flags, Group, SessionOp as Op};

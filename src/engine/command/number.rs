@@ -3,7 +3,7 @@
 use super::refusal::Refusal;
 use crate::engine::database::DATABASES;
 
-/// A 64-bit signed integer in its only canonical form: no blank, no plus, no leading zero.
+/// Parses a 64-bit signed integer. Only the canonical form is accepted: no whitespace, plus sign or leading zero.
 ///
 /// ```
 /// use ringdove::engine::command::parse_integer;
@@ -29,10 +29,10 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
     if negative { 0i64.checked_sub_unsigned(value) } else { i64::try_from(value).ok() }
 }
 
-/// The number of a database.
+/// Parses the number of a database.
 ///
 /// # Errors
-/// With the error text of Redis if it is another number, or none.
+/// With Redis's error text if `text` is not an integer or is out of range.
 pub(crate) fn database(text: &[u8]) -> Result<u16, Refusal> {
     let index = parse_integer(text).ok_or(Refusal::NotInteger)?;
     let index = i32::try_from(index).map_err(|_| Refusal::NotInt)?;

@@ -1,5 +1,5 @@
-//! The rows of the command table for clients of Olric. Connections translate the commands on maps into commands that
-//! every build knows (`session/olric.rs`), so no partition ever receives one.
+//! The rows of the command table for Olric clients. Connections translate Olric's map commands into commands that every
+//! build supports (`session/olric.rs`), so a partition never receives an Olric command.
 
 use super::key_spec::{Changes, KeySpec};
 use super::spec::{CommandSpec, Flags, Group, SessionOp as Op};

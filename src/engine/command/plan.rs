@@ -1,4 +1,4 @@
-//! Where a command runs.
+//! Decides where a command runs: at the connection, at one partition, or in parts at several partitions.
 
 use super::gather::Gather;
 use super::refusal::Refusal;
@@ -43,7 +43,7 @@ pub fn plan(
         Route::Session(op) => Ok(Plan::Session(op)),
         Route::Key | Route::Copies => {
             check_pairs(spec, args)?;
-            // Without keys, though their number is an argument, the command refuses itself wherever it runs.
+            // A command whose `numkeys` argument yields no keys fails wherever it runs, so send it to slot 0.
             let has_none = || spec.keys.of(args).next().is_none().then_some(Slot(0));
             match common_slot(spec, args, spread).or_else(has_none) {
                 Some(slot) => Ok(one(slot, partitions)),

@@ -1,4 +1,4 @@
-//! The rows of the command table for publish/subscribe. Connections answer them themselves.
+//! The rows of the command table for publish/subscribe. Connections handle these commands without a partition.
 
 use super::key_spec::KeySpec;
 use super::sessions::help;

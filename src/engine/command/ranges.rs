@@ -20,11 +20,11 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "setrange", 4, WRITE, setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset").with_size(patched),
 ];
 
-/// SETRANGE fills the gap up to its offset with zeros.
+/// The size bound of SETRANGE, which pads the string with zeros up to its offset.
 fn patched(args: &[&[u8]], stored: usize) -> usize {
     let offset = args.get(2).and_then(|offset| parse_integer(offset));
     let offset = offset.and_then(|offset| usize::try_from(offset).ok());
-    // A larger offset is refused.
+    // Ignore a larger offset, because the command refuses it.
     let offset = offset.filter(|&offset| offset <= VALUE_BYTES_MAX as usize).unwrap_or_default();
     stored_and_arguments(args, stored.max(offset))
 }

@@ -1,4 +1,4 @@
-//! The reasons to refuse a command, and their error texts.
+//! The errors with which commands are refused, and their RESP error texts.
 
 use thiserror::Error;
 
@@ -31,12 +31,12 @@ pub enum Refusal {
     /// Arguments that don't follow the command's grammar.
     #[error("ERR syntax error")]
     Syntax,
-    /// Keys of several slots in a command that needs one.
+    /// The keys are in several slots, but the command requires them to share one.
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot: give them a common {{tag}}, or use a database from 1 to 15"
     )]
     CrossSlot,
-    /// Values in several slots that are too long to be copied.
+    /// The keys of a read are in several slots, and their values are too large to be copied to one node.
     #[error(
         "CROSSSLOT Keys in request don't hash to the same slot, and their values exceed {bytes_max} bytes: give them a \
          common {{tag}}, or use a database from 1 to 15"
@@ -60,7 +60,7 @@ pub enum Refusal {
     /// The decrement's negation does not fit 64 bits.
     #[error("ERR decrement would overflow")]
     DecrementOverflow,
-    /// The sum is no number.
+    /// The result of a floating-point increment is NaN or infinite.
     #[error("ERR increment would produce NaN or Infinity")]
     NotFinite,
     /// An expiry that is not positive, or overflows.
@@ -87,13 +87,13 @@ pub enum Refusal {
     /// A reply beyond the limit.
     #[error("ERR reply exceeds maximum allowed size ({} bytes)", REPLY_BYTES_MAX)]
     ReplyTooLong,
-    /// The reply of a part has a type that the command doesn't expect.
+    /// One part of a command that spans several partitions returned a reply of an unexpected type.
     #[error("ERR unexpected reply from a part of the command")]
     UnexpectedReply,
     /// The key must exist and does not.
     #[error("ERR no such key")]
     NoSuchKey,
-    /// COPY onto itself.
+    /// The source and the destination of COPY or MOVE are the same.
     #[error("ERR source and destination objects are the same")]
     SameObject,
     /// A database beyond the last one.
@@ -120,13 +120,13 @@ pub enum Refusal {
     /// The command is answered by connections and has no meaning at a partition.
     #[error("ERR command '{0}' does not run at a partition")]
     NotForPartitions(&'static str),
-    /// Any other text, its code first.
+    /// Any other error. The text begins with the error code, such as `ERR`.
     #[error("{0}")]
     Text(String),
 }
 
 impl Refusal {
-    /// `ERR` and the text.
+    /// Creates an error with the code `ERR` and this text.
     pub fn err(text: impl std::fmt::Display) -> Refusal {
         Refusal::Text(format!("ERR {text}"))
     }

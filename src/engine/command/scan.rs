@@ -78,8 +78,8 @@ impl<'a> ScanArgs<'a> {
     }
 }
 
-/// SCAN of one partition: `[next cursor, entries visited, keys]`. The cursor is the partition's
-/// own, without the bits for the partition.
+/// Runs SCAN on one partition, and replies with `[next cursor, entries visited, keys]`. The cursor is local to the
+/// partition: it lacks the high bits that identify the partition in a client's cursor.
 fn scan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let ScanArgs { cursor, pattern, count, kind } = ScanArgs::parse(e.args)?;
     let (map, mut found, mut seen, mut matching) = (e.map, Vec::new(), 0, 0);

@@ -1,4 +1,5 @@
-//! The rows of the command table that connections answer themselves.
+//! The rows of the command table for connection, server and cluster commands. Connections answer nearly all of these
+//! commands themselves, without a partition.
 
 use super::key_spec::KeySpec;
 use super::number::database;

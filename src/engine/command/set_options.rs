@@ -16,7 +16,7 @@ pub(super) enum ExpiryUnit {
     UnixMillis,
 }
 
-/// The options that a command knows.
+/// Selects the set of options that a command accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Grammar {
     /// SET: NX, XX, GET, KEEPTTL and expiries.
@@ -37,7 +37,7 @@ pub(super) struct SetOptions<'a> {
 }
 
 impl<'a> SetOptions<'a> {
-    /// Parses the options after the key and the value, if there is one.
+    /// Parses the options, which follow the key and, for SET, the value.
     pub fn parse(options: &[&'a [u8]], grammar: Grammar) -> Result<SetOptions<'a>, Refusal> {
         let set = grammar == Grammar::Set;
         let mut parsed = SetOptions::default();
@@ -88,7 +88,7 @@ pub(super) fn unit_of(option: &[u8]) -> Option<ExpiryUnit> {
     }
 }
 
-/// The absolute expiry in wall milliseconds of an argument that must be positive.
+/// Converts an expiry argument, which must be positive, to an absolute wall-clock time in milliseconds.
 pub(super) fn positive_expiry(
     amount: &[u8],
     unit: ExpiryUnit,
@@ -103,8 +103,8 @@ pub(super) fn positive_expiry(
     Ok(at_ms.unsigned_abs())
 }
 
-/// The absolute expiry in wall milliseconds of any argument; it may lie in the past, even before
-/// the Unix epoch.
+/// Converts an expiry argument to an absolute wall-clock time in milliseconds. The result may lie in the past, even
+/// before the Unix epoch.
 pub(super) fn expiry(
     amount: i64,
     unit: ExpiryUnit,

@@ -63,7 +63,7 @@ const fn store(name: &'static str, exec: super::Exec, summary: &'static str) -> 
 fn sadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let key = e.key(1);
     let set = collection_at(e.keys, key, Set)?;
-    // Those that are there already are not written again: that would be replicated.
+    // Skip existing members, because writing them again would replicate them needlessly.
     let mut new = SmallVec::<[&[u8]; 4]>::new();
     for &member in &e.args[2..] {
         if set.as_ref().is_none_or(|set| set.get(member).is_none()) {
@@ -123,7 +123,7 @@ fn spop(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let mut members: SmallVec<[(usize, &[u8]); 1]> =
         taken.into_iter().filter_map(|position| Some((position, set.at(position)?.name))).collect();
     members.iter().for_each(|(_, name)| e.reply.bulk(name));
-    // Neighbours are removed together.
+    // Sort by position, so that adjacent members are removed together.
     members.sort_unstable();
     members.into_iter().for_each(|(_, name)| changes.remove(name));
     changes.make(e, key, Set)?;
@@ -175,7 +175,7 @@ fn each_combined(
     combination: Combination,
     mut visit: impl FnMut(&[u8]) -> bool,
 ) -> Result<(), Refusal> {
-    // Expired sets are deleted first: then all can be read together.
+    // First check the types and delete expired sets, so that all sets can then be borrowed at the same time.
     for &key in keys {
         collection_at(e.keys, key, Set)?;
     }
@@ -212,7 +212,7 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
     if let [from] = keys[..]
         && store_shared(e, (to, from), Set, 0..usize::MAX)?
     {
-        // It counts as read.
+        // Record the access to the source key.
         e.keys.get(from);
         return Ok(());
     }

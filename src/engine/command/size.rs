@@ -1,4 +1,5 @@
-//! The maximum bytes that a command may write: the `size` column of the command table.
+//! Upper bounds on the number of bytes that a command writes, for the `size` column of the command table. Transactions
+//! use these bounds to check their size before they run.
 
 use crate::engine::store::elements::packed::AROUND_BYTES_MAX;
 
@@ -6,22 +7,22 @@ use crate::engine::store::elements::packed::AROUND_BYTES_MAX;
 /// `stored` bytes now.
 pub type Size = fn(args: &[&[u8]], stored: usize) -> usize;
 
-/// No value: deletes and expiries.
+/// The bound for commands that write no value, such as deletes and changes of an expiry.
 pub(super) fn nothing(_: &[&[u8]], _: usize) -> usize {
     0
 }
 
-/// At most its arguments, each of which may become an element.
+/// The bound for commands that write at most their arguments, each of which may become an element.
 pub(super) fn arguments(args: &[&[u8]], _: usize) -> usize {
     args.iter().map(|arg| arg.len() + AROUND_BYTES_MAX).sum()
 }
 
-/// At most its arguments, appended to the stored value.
+/// The bound for commands that write at most the stored value plus their arguments.
 pub(super) fn stored_and_arguments(args: &[&[u8]], stored: usize) -> usize {
     arguments(args, 0) + stored
 }
 
-/// At most the elements of all keys.
+/// The bound for commands that write at most the elements of all their keys.
 pub(super) fn all_stored(args: &[&[u8]], stored: usize) -> usize {
     args.len().saturating_mul(stored)
 }

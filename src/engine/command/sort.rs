@@ -26,20 +26,20 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT."),
 ];
 
-/// As items of a list, elements take up to five times their bytes, and each GET adds as many. Values of other keys
-/// aren't foreseen.
+/// The size bound of SORT. Stored as list items, the elements take up to five times their current size, once for each
+/// GET option. The bound doesn't include values that are read from other keys.
 fn sorted(args: &[&[u8]], stored: usize) -> usize {
     let gets = args.iter().filter(|arg| arg.eq_ignore_ascii_case(b"GET")).count();
     arguments(args, 0) + stored.saturating_mul(5 * gets.max(1))
 }
 
-/// Names the value that belongs to an element.
+/// A BY or GET pattern, which maps each element to a value.
 enum Pattern<'a> {
     /// `#`: the element itself.
     Element,
-    /// Without a `*`, which stands for the element: no value.
+    /// A pattern without the placeholder `*`. It yields no value.
     Nothing,
-    /// The string at a key, or this field of the hash there.
+    /// The string at the key `before` + element + `after` or, with `field`, that field of the hash at that key.
     Key { before: &'a [u8], after: &'a [u8], field: Option<&'a [u8]> },
 }
 
@@ -57,10 +57,10 @@ impl<'a> Pattern<'a> {
         }
     }
 
-    /// Whether all keys that it may name are kept in the slot of `key`.
+    /// True if every key that this pattern can produce is stored in the same slot as `key`.
     fn stays_with(&self, key: &[u8], spread: Spread) -> bool {
         let Pattern::Key { before, .. } = self else { return true };
-        // An element might contain the tag if there was none before it.
+        // The hash tag must be complete before the `*`. Otherwise, the element could supply the tag.
         let tag = before.splitn(2, |&byte| byte == b'{').nth(1);
         let has_tag =
             tag.and_then(|tag| tag.iter().position(|&byte| byte == b'}')).is_some_and(|len| len > 0);
@@ -80,16 +80,16 @@ impl<'a> Pattern<'a> {
     }
 }
 
-/// The options.
+/// The options of SORT.
 struct Options<'a> {
-    /// `None`: by themselves.
+    /// The BY pattern. Without one, the elements are sorted by their own values.
     by: Option<Pattern<'a>>,
-    /// Whether there is an order besides that of the collection.
+    /// False if the elements keep the order of the collection, because a BY pattern has no `*`.
     is_ordered: bool,
     is_alphabetic: bool,
     is_descending: bool,
     offset: i64,
-    /// Negative: all.
+    /// The count of LIMIT. A negative count means all elements.
     count: i64,
     get: Vec<Pattern<'a>>,
     /// The key for the result.
@@ -143,14 +143,15 @@ impl<'a> Options<'a> {
         Ok(options)
     }
 
-    /// Puts the elements into their order.
+    /// Sorts the elements.
     fn order<'k>(
         &self,
         elements: Vec<&'k [u8]>,
         keys: &'k Keyspace<'_>,
         map: MapId,
     ) -> Result<Vec<&'k [u8]>, Refusal> {
-        // By number, and by name among equal ones; or only by the text.
+        // The sort key is the numeric weight, with the element as a tiebreaker. With ALPHA, it is only the weight's
+        // text.
         let rank = |element: &'k [u8]| {
             let weight = match &self.by {
                 Some(by) => by.value(element, keys, map),
@@ -178,12 +179,13 @@ impl<'a> Options<'a> {
     }
 }
 
-/// The bytes up to the first zero, where texts end for C. Redis compares these, but whole texts if it stores the result.
+/// The bytes before the first zero byte, where a C string ends. Redis compares only these bytes, unless it stores the
+/// result.
 fn c_text(text: &[u8]) -> &[u8] {
     text.split(|&byte| byte == 0).next().unwrap_or_default()
 }
 
-/// A number as C reads it: blanks may precede it, and nothing is 0.
+/// Parses a number as C does: leading whitespace is allowed, and an empty string is 0.
 fn parse_weight(text: &[u8]) -> Option<f64> {
     let text = c_text(text);
     if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()) }
@@ -193,7 +195,7 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), Refusal> {
     let spread = Spread { map: e.map, partitions: e.keys.context().partition_count };
     let mut options = Options::parse(e.args, stores, spread)?;
     let (key, start) = (e.key(1), e.reply.out.len());
-    // Deletes an expired entry: from here on, keys are only read.
+    // Delete the entry if it has expired, because the code below borrows the keyspace immutably.
     e.keys.get(key);
     let keys = &*e.keys;
     let value = keys.look(key).map(|entry| entry.value);
@@ -211,7 +213,7 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), Refusal> {
         }
     };
     if !options.is_ordered && kind == Set && options.to.is_some() {
-        // A list needs some order.
+        // A set has no order of its own, so sort it alphabetically before storing it as a list.
         (options.is_ordered, options.is_alphabetic, options.by) = (true, true, None);
     }
     let len = collection.map_or(0, |all| all.len());

@@ -1,4 +1,5 @@
-//! Combinations of sorted sets. Sets may take part, too: each of their members has the score 1.
+//! Unions, intersections and differences of sorted sets. Plain sets are accepted as inputs too, with a score of 1 for
+//! each member.
 
 use super::collections::{Changes, check_reply_len, store, store_shared};
 use super::combining::{Combination, Source, len_of, members};
@@ -68,7 +69,7 @@ impl Aggregate {
     }
 }
 
-/// The keys behind their number at `at`, and the arguments after them.
+/// Parses the number of keys at index `at`. Returns the keys that follow it, and the arguments after the keys.
 fn keys_at<'a>(e: &mut Execution<'a, '_>, at: usize) -> Result<(Vec<KeyRef<'a>>, &'a [&'a [u8]]), Refusal> {
     let count = parse_integer(e.args[at]).ok_or(Refusal::NotInteger)?;
     let count = usize::try_from(count).ok().filter(|&count| count > 0).ok_or_else(|| {
@@ -84,10 +85,10 @@ fn keys_at<'a>(e: &mut Execution<'a, '_>, at: usize) -> Result<(Vec<KeyRef<'a>>,
     }
 }
 
-/// Members by score, and by name among equal ones.
+/// Members ordered by score, and by name if their scores are equal.
 type Ranked<'k> = Vec<(Score, &'k [u8])>;
 
-/// A set that takes part.
+/// An input set with its weight.
 struct Weighted<'k> {
     set: Source<'k>,
     is_sorted: bool,
@@ -119,7 +120,7 @@ struct Options<'a> {
     with_scores: bool,
 }
 
-/// Parses the arguments from the number of keys on, which is at `at`, and counts the keys as read.
+/// Parses the keys and the options, starting with the number of keys at index `at`. Records an access to each key.
 fn options<'a>(
     e: &mut Execution<'a, '_>,
     at: usize,
@@ -160,7 +161,7 @@ fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combi
     let mut parts: Vec<Weighted<'k>> =
         weighted.map(|(&key, &weight)| Weighted::at(keys, key, weight)).collect();
     if combination != Combination::Diff {
-        // Redis adds scores in this order, on which the rounding depends.
+        // Redis adds the scores starting with the smallest set. Use the same order, because it affects the rounding.
         parts.sort_by_cached_key(|part| len_of(&part.set));
     }
     let sets: Vec<Source<'k>> = parts.iter().map(|part| part.set).collect();

@@ -58,7 +58,8 @@ impl Options {
         Options { by, is_reverse, ..Options::default() }
     }
 
-    /// Adds the options of the arguments. Only ZRANGE and ZRANGESTORE have those for the order.
+    /// Parses `args` and adds their options. `is_general` is true for ZRANGE and ZRANGESTORE, the only commands that
+    /// accept BYSCORE, BYLEX and REV.
     fn parse(mut self, args: &[&[u8]], is_general: bool) -> Result<Options, Refusal> {
         let mut rest = args;
         while let [word, tail @ ..] = rest {
@@ -78,7 +79,7 @@ impl Options {
                 _ => return Err(Refusal::Syntax),
             }
         }
-        // Redis takes a count of -1 for no LIMIT, whatever the offset.
+        // Redis treats a count of -1 as if there were no LIMIT, whatever the offset.
         if self.by == By::Rank && self.limit.take().is_some_and(|(_, count)| count != -1) {
             return Err(Refusal::err(
                 "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
@@ -95,9 +96,9 @@ impl Options {
 #[derive(Clone, Copy)]
 enum Bound<'a> {
     Rank(i64),
-    /// With whether the score itself is excluded.
+    /// A score, and whether the bound is exclusive.
     Score(Score, bool),
-    /// With whether the name itself is excluded.
+    /// A member name, and whether the bound is exclusive.
     Name(&'a [u8], bool),
     First,
     Last,
@@ -124,7 +125,7 @@ impl<'a> Bound<'a> {
         }
     }
 
-    /// How many members come before this end, whose own member counts if it is the `upper` one.
+    /// Converts this bound to a rank: the first rank in the range or, if `is_upper`, the first rank after the range.
     fn rank(self, set: &Collection<'_>, is_upper: bool) -> usize {
         match self {
             Bound::Rank(_) | Bound::First => 0,
@@ -132,7 +133,7 @@ impl<'a> Bound<'a> {
             Bound::Score(score, is_excluded) if is_upper == is_excluded => set.rank_of(score, b""),
             Bound::Score(score, _) => set.rank_of(score.next(), b""),
             Bound::Name(name, is_excluded) => {
-                // All members have the same score, or the range is undefined.
+                // Assume that all members have the same score. Otherwise, the result of a range by name is undefined.
                 let score = set.at(0).map_or(Score::of(0.0), |member| Score::of_member(&member));
                 let next = [name, &[0]].concat();
                 set.rank_of(score, if is_upper == is_excluded { name } else { &next })
@@ -141,8 +142,8 @@ impl<'a> Bound<'a> {
     }
 }
 
-/// A score that ends a range. Redis reads it less strictly than one that is stored: nothing is 0, blanks may precede it,
-/// and it may be too large or too small for a double.
+/// Parses the score in a range bound. Redis is less strict here than for stored scores: an empty string is 0, leading
+/// whitespace is allowed, and the number may overflow or underflow a double.
 fn parse_bound(text: &[u8]) -> Option<f64> {
     if text.is_empty() {
         return Some(0.0);
@@ -160,7 +161,7 @@ fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
     start..end.max(start)
 }
 
-/// The ranks that are asked for.
+/// The ranks that a command selects, after applying REV and LIMIT to the bounds.
 #[inline(always)]
 fn selected(set: &Collection<'_>, options: &Options, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
     let mut range = span(set, min, max);

@@ -47,17 +47,17 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zrandmember", -2, READ, |e| random_with_values(e, SortedSet, "WITHSCORES"), "6.2.0", "Get one or multiple random elements from a sorted set"),
 ];
 
-/// A score as clients type it. Hexadecimal digits aren't read.
+/// Parses a score from a client. Hexadecimal numbers are not supported.
 pub(super) fn parse_score(text: &[u8]) -> Option<f64> {
     let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
-    // Too large, or too close to 0: the digits say something else.
+    // Refuse a number that overflowed to infinity or underflowed to 0, which its nonzero digits reveal.
     let digits = text.split(|byte| byte.eq_ignore_ascii_case(&b'e')).next().unwrap_or_default();
     let is_lost =
         (number.is_infinite() || number == 0.0) && digits.iter().any(|byte| (b'1'..=b'9').contains(byte));
     (!number.is_nan() && !is_lost).then_some(number)
 }
 
-/// Writes a member, with its score if `with_score`: RESP3 has pairs.
+/// Writes a member, and its score if `with_score` is true. RESP3 wraps the two in an array.
 #[inline(always)]
 pub(super) fn write_member(reply: &mut ReplyWriter<'_>, member: &Element<'_>, with_score: bool) {
     if with_score && reply.proto == Proto::Resp3 {
@@ -86,7 +86,7 @@ pub(super) struct AddOptions {
 }
 
 impl AddOptions {
-    /// Parses the options, and returns the number of them.
+    /// Parses the leading options, and returns them with the number of arguments consumed.
     fn parse(args: &[&[u8]]) -> (AddOptions, usize) {
         let mut options = AddOptions::default();
         for (count, word) in args.iter().enumerate() {
@@ -103,7 +103,7 @@ impl AddOptions {
         (options, args.len())
     }
 
-    /// The new score of a member; `None` if it isn't written.
+    /// The new score of a member, or `None` if an option prevents the write.
     fn score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>, Refusal> {
         let new = match old {
             Some(_) if self.nx => return Ok(None),
@@ -235,7 +235,8 @@ fn rank(e: &mut Execution<'_, '_>, is_reverse: bool) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Takes the members with the lowest or highest scores out.
+/// Pops up to `count` members with the lowest scores, or the highest if `from_end`, and passes them to `write`. Returns
+/// false if the key doesn't exist or is not among `e.sources`.
 fn take(
     e: &mut Execution<'_, '_>,
     key: KeyRef<'_>,
@@ -266,7 +267,7 @@ fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), Refusal> {
     };
     let key = e.key(1);
     let is_there = take(e, key, from_end, count.unwrap_or(1), |reply, members| {
-        // Only with a count does RESP3 have pairs.
+        // RESP3 groups members and scores in pairs only if a count was given.
         let in_pairs = count.is_some() && reply.proto == Proto::Resp3;
         reply.array(if in_pairs { members.len() } else { members.len() * 2 });
         for member in members {
@@ -340,7 +341,7 @@ fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result
 fn zscan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     scan(e, SortedSet, &e.args[3..], |reply, member| {
         reply.bulk(member.name);
-        // A text in both protocols.
+        // The score is a bulk string in both RESP2 and RESP3.
         let mut score = Vec::new();
         ReplyWriter::new(&mut score, Proto::Resp2).double(Score::of_member(&member).number());
         reply.out.extend_from_slice(&score);

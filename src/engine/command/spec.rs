@@ -1,4 +1,4 @@
-//! A row of the command table.
+//! `CommandSpec`, which describes one command in the command table, and the types of its fields.
 
 use super::execution::Execution;
 use super::key_spec::{Access, Changes, KeySpec};
@@ -15,14 +15,14 @@ use std::ops::BitOr;
 
 /// Runs a command at its partition's primary, atomically, and writes its reply.
 ///
-/// An `Err` is written as the reply by [`execute`](super::execute); a function that returns one has
-/// changed and written nothing.
+/// [`execute`](super::execute) writes an `Err` as the error reply. A function that returns `Err` must not have changed
+/// any key or written any reply.
 pub type Exec = fn(&mut Execution<'_, '_>) -> Result<(), Refusal>;
 
 /// A command, or one of its subcommands.
 #[derive(Debug)]
 pub struct CommandSpec {
-    /// In lower case; a subcommand is named `container|subcommand`.
+    /// The name in lower case. A subcommand is named `container|subcommand`.
     pub name: &'static str,
     /// Number of arguments, names included: exactly `arity`, or at least `-arity` if it is negative.
     pub arity: i16,
@@ -36,40 +36,41 @@ pub struct CommandSpec {
     pub size: Size,
     /// Where it runs.
     pub route: Route,
-    /// The function that runs at the partition. That of a [`Route::Session`] command returns an error.
+    /// The function that runs at the partition. For a [`Route::Session`] command, this function only returns an error.
     pub exec: Exec,
-    /// One line for humans.
+    /// A one-line description, for COMMAND DOCS and HELP.
     pub summary: &'static str,
     /// The family it is documented with.
     pub group: Group,
-    /// The version of Redis that introduced it, or of ringdove for its own.
+    /// The version of Redis that introduced the command, or the version of ringdove for ringdove's own commands.
     pub since: &'static str,
     /// Its subcommands, if it is a container.
     pub subcommands: &'static [CommandSpec],
-    /// The short way to its reply, if it only reads one collection.
+    /// An optional fast path for a command that only reads one collection.
     pub collection_read: Option<&'static CollectionRead>,
 }
 
-/// How a command replies if its key has a live collection: without the cost of setting up a
+/// A fast path that replies directly from a live collection, without the cost of setting up a
 /// [`Keyspace`](crate::engine::store::Keyspace).
 #[derive(Debug)]
 pub struct CollectionRead {
     /// The kind of the collection.
     pub kind: EntryKind,
-    /// Writes the reply for these arguments. After a refusal nothing is written, and the command runs as usual.
+    /// Writes the reply for these arguments. If this function refuses, it writes nothing, and the command runs on the
+    /// normal path.
     pub reply: Reader,
 }
 
 type Reader = fn(&Collection<'_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Refusal>;
 
-/// Properties of a command, under the names that COMMAND INFO gives them.
+/// Properties of a command. The flags that Redis also has are named as in COMMAND INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Flags(u32);
 
 impl Flags {
     /// None.
     pub const NONE: Flags = Flags(0);
-    /// Changes keys: needs enough copies.
+    /// The command changes keys, and therefore needs enough replicas to be available.
     pub const WRITE: Flags = Flags(1);
     /// Reads keys and changes none.
     pub const READONLY: Flags = Flags(1 << 1);
@@ -85,11 +86,11 @@ impl Flags {
     pub const NOSCRIPT: Flags = Flags(1 << 6);
     /// Also answered while the cluster has no majority.
     pub const STALE: Flags = Flags(1 << 7);
-    /// A read that trusts no clock: all copies confirm the primary before it is answered.
+    /// A read that doesn't rely on clocks: all replicas confirm the primary before the read is answered.
     pub const FENCED: Flags = Flags(1 << 8);
 
-    /// With one key as its only argument, the command only reads: it replies with the string at that key, in an array
-    /// of one if it takes many keys.
+    /// If its only argument is one key, the command just replies with the string at that key. A multi-key command wraps
+    /// the string in an array of one element. Such reads can take a fast path.
     pub const PLAIN_READ: Flags = Flags(1 << 9);
     /// Runs other commands.
     pub const TRANSACTION: Flags = Flags(1 << 10);
@@ -103,11 +104,12 @@ impl Flags {
     /// May wait for a key.
     pub const BLOCKING: Flags = Flags(1 << 14);
 
-    /// Running it again changes nothing more, and has the same reply.
+    /// The command is idempotent: running it again changes nothing further, and returns the same reply.
     pub const REPEATABLE: Flags = Flags(1 << 15);
-    /// Its reply, or what it writes, may be longer than its arguments and the values at its keys let expect.
+    /// The size of the command's reply or of its writes can't be predicted from its arguments and the values at its
+    /// keys.
     pub const UNFORESEEN: Flags = Flags(1 << 16);
-    /// Takes no longer than a [`FAST`](Flags::FAST) command, although Redis doesn't call it one.
+    /// The command is as quick as a [`FAST`](Flags::FAST) command, although Redis doesn't give it that flag.
     pub const BRIEF: Flags = Flags(1 << 17);
 
     const NAMES: [(Flags, &'static str); 10] = [
@@ -135,7 +137,7 @@ impl Flags {
         self.0 & other.0 != 0
     }
 
-    /// Both together, where `|` can't be used.
+    /// The union of both sets of flags. Unlike `|`, this works in constants.
     pub const fn and(self, other: Flags) -> Flags {
         Flags(self.0 | other.0)
     }
@@ -175,15 +177,15 @@ pub enum Route {
 /// How the replies of the parts are combined.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Gathering {
-    /// Integers: their sum.
+    /// The parts reply with integers, which are added up.
     Sum,
-    /// `OK` from all.
+    /// Every part must reply with `OK`.
     AllOk,
-    /// Arrays: one after the other, in the order of the parts.
+    /// The parts reply with arrays, which are concatenated in the order of the parts.
     Concat,
-    /// One partition after the other from a random one, until one has a value.
+    /// The partitions are queried in order, starting at a random one, until one returns a value.
     FirstValue,
-    /// One partition after the other, starting at the cursor, until COUNT entries have been visited.
+    /// The partitions are queried in order, starting at the cursor, until COUNT entries have been visited.
     Scan,
 }
 
@@ -281,25 +283,25 @@ pub enum SessionOp {
     Watch,
 }
 
-/// The family that a command is documented with. Commands for one kind of value define their group in their own file.
+/// The family under which a command is documented. Some families define their group in their own file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// As COMMAND DOCS names it.
+    /// The name that COMMAND DOCS shows.
     pub name: &'static str,
-    /// The category that ACL CAT has for it, if there is one.
+    /// The group's category in ACL CAT, if it has one.
     pub category: Option<&'static str>,
-    /// Where its commands usually name an element, if they work on collections.
+    /// For commands on collections, the argument that usually names an element. `None` for other groups.
     pub element: Option<ElementArg>,
 }
 
 /// The argument that names an element of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ElementArg {
-    /// None does: elements are found by position.
+    /// No argument names an element, because elements are addressed by position.
     Absent,
-    /// The one after the key.
+    /// The argument after the key.
     AfterKey,
-    /// The last one.
+    /// The last argument.
     Last,
 }
 
@@ -347,7 +349,7 @@ impl CommandSpec {
     ) -> CommandSpec {
         let (keys, route, subcommands): (_, _, &[_]) = (KeySpec::FIRST, Route::Key, &[]);
         let changes = if flags.has(Flags::WRITE) { Changes::All } else { Changes::None };
-        // Commands without DENYOOM write no values. The exceptions set their size themselves.
+        // By default, a command without DENYOOM writes no values. The exceptions call `with_size`.
         let size: Size = if flags.has(Flags::DENYOOM) { size::arguments } else { size::nothing };
         CommandSpec {
             name,
@@ -424,7 +426,7 @@ impl CommandSpec {
         self
     }
 
-    /// Whether this is its whole name, in any case.
+    /// True if `name` is the command's full name, ignoring case.
     #[inline(always)]
     pub(crate) fn is_named(&self, name: &[u8]) -> bool {
         self.name.as_bytes().eq_ignore_ascii_case(name)
@@ -446,7 +448,7 @@ impl CommandSpec {
         self.keys.of(args).enumerate().map(move |(index, key)| (key, changes.access(index, count)))
     }
 
-    /// Whether it is about all databases, whichever the client has selected.
+    /// True if the command applies to all databases, regardless of which one the client has selected.
     pub(crate) fn is_about_all_databases(&self) -> bool {
         self.name == "flushall"
     }
@@ -468,7 +470,7 @@ impl CommandSpec {
         self.arity.unsigned_abs().into()
     }
 
-    /// Whether these arguments name a few neighbouring elements by their positions.
+    /// True if the command is a collection read whose arguments select a range of at most 32 positions.
     pub fn is_short_range(&self, args: &[&[u8]]) -> bool {
         const LEN_MAX: u64 = 32;
         let (Some(_), [_, _, first, last]) = (self.collection_read, args) else { return false };

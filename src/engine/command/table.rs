@@ -3,7 +3,7 @@
 use super::refusal::Refusal;
 use super::spec::CommandSpec;
 
-/// All families.
+/// The rows of all families of commands.
 const FAMILIES: &[&[CommandSpec]] = &[
     super::strings::SPECS,
     super::ranges::SPECS,
@@ -76,7 +76,7 @@ const fn bucket_of(name: &[u8]) -> usize {
     ((hash ^ (hash >> 15)) as usize) % BUCKETS
 }
 
-/// The command of this name, in any case. No allocation.
+/// Finds a command by its name, ignoring case. Does not allocate.
 #[inline]
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     if name.len() > NAME_BYTES_MAX {
@@ -97,7 +97,7 @@ pub fn all() -> impl Iterator<Item = &'static CommandSpec> {
     FAMILIES.iter().copied().flatten()
 }
 
-/// The command or subcommand that `args` ask for, its arity checked.
+/// Finds the command or subcommand that `args` name, and checks its arity.
 ///
 /// # Errors
 /// With the error text of Redis if there is no such command, or it has too few or too many
@@ -113,7 +113,7 @@ pub fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, Refusal> {
     if spec.accepts(args.len()) { Ok(spec) } else { Err(Refusal::Arity(spec.name)) }
 }
 
-/// The subcommand of this name, in any case.
+/// Finds a subcommand of `container` by its name, ignoring case.
 pub(super) fn subcommand(
     container: &'static CommandSpec,
     name: &[u8],

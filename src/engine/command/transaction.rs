@@ -1,8 +1,11 @@
-//! Transactions at their partition: `RD.EXEC`, which runs several commands as one operation.
+//! Runs transactions at their partition. `RD.EXEC` executes several commands as one operation.
 //!
-//! `RD.EXEC mode slot count (key version)… (count argument…)…`: the number of watched keys, each watched key with its
-//! expected version, then each command after the number of its arguments. Connections build it from the commands
-//! between MULTI and EXEC, but any client may send it. So it is checked as a whole before any part of it runs.
+//! The syntax is `RD.EXEC mode slot count (key version)… (count argument…)…`. The slot is followed by the number of
+//! watched keys, each watched key with its expected version, and then the commands, each preceded by its number of
+//! arguments.
+//!
+//! Connections build `RD.EXEC` from the commands between MULTI and EXEC, but any client may also send it directly. The
+//! whole transaction is therefore validated before any command runs.
 
 mod list;
 pub(super) mod size;
@@ -49,21 +52,21 @@ const fn mode(name: &'static str, flags: Flags, summary: &'static str) -> Comman
         .with_route(Route::Slot)
 }
 
-/// The partition that a command needs, for the transaction that contains it.
+/// Where a command in a transaction has to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Place {
-    /// It touches no keys, and has the same reply on every node.
+    /// The command touches no keys, and has the same reply on every node.
     Anywhere,
-    /// Its keys are in this slot.
+    /// All of the command's keys are in this slot.
     Slot(Slot),
-    /// It runs at several partitions, or may do so.
+    /// The command may span several partitions.
     Apart,
 }
 
 /// Where a command of a transaction runs.
 ///
 /// # Errors
-/// If a transaction can't contain it, or if it is invalid anywhere.
+/// If the command is not allowed in a transaction, or if its keys must share a slot and don't.
 pub fn place_of(
     spec: &CommandSpec,
     args: &[&[u8]],
@@ -78,11 +81,11 @@ pub fn place_of(
             Err(Refusal::err("SELECT of another database is not allowed inside a transaction"))
         }
         Route::Session(op) if is_answered_anywhere(op) => Ok(Place::Anywhere),
-        // The last key has no value: an error wherever the command runs.
+        // The last key has no value, so the command fails wherever it runs.
         Route::Key | Route::PerKey(_) if spec.keys.step == 2 && args.len().is_multiple_of(2) => {
             Ok(Place::Anywhere)
         }
-        // The number of keys is an invalid argument.
+        // The argument with the number of keys is invalid, so the command fails wherever it runs.
         Route::Key | Route::Copies if spec.keys.of(args).next().is_none() => Ok(Place::Anywhere),
         Route::Key if !is_fenced => {
             common_slot(spec, args, spread).map(Place::Slot).ok_or(Refusal::CrossSlot)
@@ -97,8 +100,8 @@ pub fn place_of(
     }
 }
 
-/// The slot in which a command on all keys runs as a whole, if there is one. SCAN has none: a partition's reply to it isn't
-/// that of the command.
+/// The single slot in which a command on the whole keyspace can run, if there is one. SCAN is excluded, because a
+/// partition's reply to SCAN has a different format from the reply to the client.
 fn only_slot(spec: &CommandSpec, spread: Spread) -> Option<Slot> {
     match spec.name {
         "dbsize" | "keys" | "randomkey" | "flushdb" => spread.together(),
@@ -113,7 +116,7 @@ struct Part<'a> {
     args: Words<'a>,
 }
 
-/// A part of a transaction's arguments.
+/// A slice of a transaction's arguments.
 type Words<'a> = &'a [&'a [u8]];
 
 /// Splits a transaction into the pairs of watched keys and versions, and the commands after them.
@@ -131,7 +134,7 @@ pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
     watched.iter().step_by(2).copied().chain(keys)
 }
 
-/// Runs a transaction. All of it is checked before any of it runs.
+/// Runs a transaction. Validates all of its commands before running the first.
 fn run(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (slot, context) = (slot_argument(e.args)?, e.keys.context());
     let spread = Spread { map: e.map, partitions: context.partition_count };
@@ -153,7 +156,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
             Place::Slot(_) | Place::Apart => return Err(Refusal::CrossSlot),
         }
         let missing = [Flags::WRITE, Flags::DENYOOM].into_iter().any(|flag| {
-            // The primary has checked the conditions of these flags for the mode only.
+            // The primary has only checked the preconditions for the flags of the transaction's mode.
             spec.flags.has(flag) && !e.spec.flags.has(flag)
         });
         if missing {
@@ -179,7 +182,8 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (mut unforeseen, mut is_full) = (Size::default(), false);
     for part in parts {
         let before = (e.reply.out.len(), e.keys.logged_bytes());
-        // Once one reply was too long, further long reads would be made in vain.
+        // Once a reply has been too long, skip the remaining measured reads, as their replies would probably be
+        // discarded too.
         let is_skipped = is_full && part.is_measured() && !part.spec.is_write();
         if !is_skipped {
             run_part(e, part.spec, part.args);

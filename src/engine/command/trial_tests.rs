@@ -1,4 +1,5 @@
-//! Every command that writes, in a trial: undone it leaves no trace, and kept it has the same result as without one.
+//! Runs every write command in a `Trial` (undo log). An undone trial must leave no trace, and a kept trial must have
+//! the same result as running the command without a trial.
 
 use super::transaction::size::written;
 use super::{Access, CommandSpec, KeySpec, Request, Route, all, execute, resolve};
@@ -45,7 +46,7 @@ const KEYS: [&str; 20] = [
     "{t}missing",
 ];
 
-/// Every command that writes, in all forms with different effects, and the reads that leave traces.
+/// Every write command, in each form that has different effects, and the reads that have side effects.
 ///
 /// KEY and OTHER stand for each of the keys, VERSION for the version of KEY, LONG for a large value, SLOT for the
 /// slot of the keys.
@@ -225,7 +226,7 @@ const FORMS: &str = "
     RD.VERSION KEY
 ";
 
-/// Stand for what DUMP made of a string and of a list.
+/// Placeholders for the DUMP payloads of a string and of a list.
 const DUMPS: [(&str, &[u8]); 2] = [
     ("STRING", b"\x00\x02hi\x0a\x00\xafk\x9f\xe8\x8e1\x1b\x14"),
     ("LIST", b"\x01\x02\x01a\x01b\x0a\x002\xa8\x90~\xd5\x03\x1aE"),
@@ -247,7 +248,7 @@ struct Primary {
 struct State {
     digest: u64,
     entries: [usize; 4],
-    /// Of the partition, of the node, and of the named map.
+    /// The memory used by the partition, by the node, and by the named map.
     bytes: [u64; 3],
     contents: Vec<Seen>,
     clock: Version,
@@ -352,7 +353,7 @@ impl Primary {
         run(&mut self.keyspace(), &long, map, words)
     }
 
-    /// The words of a form, with these keys in it.
+    /// Splits a form of a command into words, and substitutes its placeholders.
     fn words(&self, form: &str, map: MapId, key: &str, other: &str) -> Vec<String> {
         let entry = self.shard.get(&self.arena, KeyRef::new(map, key.as_bytes()));
         let is_live = |entry: &EntryView<'_>| !entry.has_expired(self.now.wall_ms);
@@ -425,7 +426,8 @@ fn forms() -> impl Iterator<Item = &'static str> {
     FORMS.lines().map(str::trim).filter(|form| !form.is_empty())
 }
 
-/// Visits every form with every key, in both maps; forms of two keys with each of `others`.
+/// Visits every form with every key, in both maps. A form with two keys is also visited with each of `others` as its
+/// second key.
 fn each_case(others: &[&str], mut visit: impl FnMut(&str, MapId, &str, &str)) {
     for form in forms() {
         let has = |word| form.split(' ').any(|it| it == word);

@@ -1,4 +1,5 @@
-//! Partitions that are asked in waves, and the waves of SCAN.
+//! SCAN and RANDOMKEY query the partitions in *waves*: batches of consecutive partitions that are queried concurrently.
+//! This module holds the state of a wave, and combines the replies for SCAN.
 
 use super::number_of;
 use crate::engine::command::refusal::REPLY_BYTES_MAX;
@@ -7,15 +8,15 @@ use crate::engine::resp::{Reply, ReplyLimits};
 
 /// The maximum number of partitions that SCAN and RANDOMKEY ask at once.
 pub(super) const WAVE_MAX: usize = 64;
-/// Bits of a SCAN cursor below those of the partition. Some clients keep cursors as doubles, which are exact below
-/// 2⁵³ only.
+/// The number of low bits of a SCAN cursor that hold the position within a partition. The bits above hold the
+/// partition. Cursors must stay below 2⁵³, because some clients store them as doubles.
 pub(super) const CURSOR_BITS: u32 = 32;
 const _: () = assert!((PARTITION_COUNT_MAX as u64) << CURSOR_BITS <= 1 << 53);
 
 /// Consecutive partitions that are asked at the same time.
 #[derive(Debug)]
 pub(super) struct Wave {
-    /// The first part of this wave.
+    /// The index of the first part of this wave.
     pub first: u32,
     /// The partition of that part. Later parts belong to the partitions after it, wrapping around.
     pub partition: u16,
@@ -33,8 +34,8 @@ impl Wave {
         self.replies.len()
     }
 
-    /// Advances by `passed` partitions to a wave of `len`, or of the remaining ones if they are fewer. Returns false
-    /// at the end.
+    /// Starts the next wave `passed` partitions further on. The new wave has `len` partitions, or fewer if fewer
+    /// remain. Returns false if no partition remains.
     pub fn advance(&mut self, passed: usize, len: usize, partition_count: u16) -> bool {
         self.first += self.len() as u32;
         self.partition = ((usize::from(self.partition) + passed) % usize::from(partition_count)) as u16;
@@ -59,11 +60,12 @@ pub(super) struct Scan {
 }
 
 impl Scan {
-    /// Adds the wave's replies in order, up to the first partition that is not at its end, and prepares the next
-    /// wave. `partitions_end` is the partition after the last one. Returns `None` if a reply is malformed.
+    /// Appends the wave's replies in order, up to and including the first partition that has more entries to scan, and
+    /// prepares the next wave. `partitions_end` is the number after the last partition. Returns `None` if a reply is
+    /// malformed.
     ///
-    /// Replies of partitions after that one are dropped, and those partitions are asked again. Waves grow while
-    /// partitions are empty, so that a sparse key space takes few round trips.
+    /// The replies of later partitions are dropped, and those partitions are queried again. Waves grow while the
+    /// partitions are empty, so that scanning a sparse keyspace takes few round trips.
     pub fn end_wave(&mut self, wave: &mut Wave, submitted: u32, partitions_end: u16) -> Option<()> {
         let (mut passed, mut seen_in_wave) = (0, 0);
         for reply in std::mem::take(&mut wave.replies) {

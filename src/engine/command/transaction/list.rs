@@ -1,13 +1,13 @@
-//! Lists of commands: queued until EXEC, and in transit.
+//! The flat encoding of a transaction's commands, used both to queue them until EXEC and as the arguments of `RD.EXEC`.
 
 use crate::engine::command::number::parse_integer;
 use crate::engine::command::refusal::Refusal;
 use smallvec::SmallVec;
 
-/// Commands one after the other, each after the number of its arguments.
+/// A sequence of commands, stored as words. Each command is preceded by a word with its number of arguments.
 #[derive(Debug, Default)]
 pub struct CommandList {
-    /// All words, end to end.
+    /// All words, concatenated. `ends` holds the offset at which each word ends.
     text: Vec<u8>,
     ends: Vec<usize>,
     commands: usize,
@@ -29,12 +29,12 @@ impl CommandList {
         self.commands
     }
 
-    /// Whether there is none.
+    /// True if the list has no commands.
     pub fn is_empty(&self) -> bool {
         self.commands == 0
     }
 
-    /// Its memory, in bytes.
+    /// The memory that the list uses, in bytes.
     pub fn bytes(&self) -> usize {
         self.text.len() + self.ends.len() * size_of::<usize>()
     }
@@ -58,7 +58,7 @@ impl CommandList {
     }
 }
 
-/// Takes the next command from `words`, which may be the input of any client. `None` at the end.
+/// Takes the next command from `words`, which is untrusted input from a client. Returns `None` at the end.
 pub(super) fn next_command<'a>(words: &mut &'a [&'a [u8]]) -> Result<Option<&'a [&'a [u8]]>, Refusal> {
     let Some((count, rest)) = words.split_first() else { return Ok(None) };
     let count = parse_integer(count).ok_or(Refusal::NotInteger)?;

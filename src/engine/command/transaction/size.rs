@@ -1,8 +1,8 @@
-//! The maximum bytes that a transaction may write and reply with, computed before any of it runs. The reply travels
-//! in one message, and so do the records between nodes at `Level::FIRST`.
+//! Computes upper bounds on the bytes that a transaction writes and on the size of its reply, before any command runs.
+//! The reply must fit in one message. At `Level::FIRST`, so must the records that are sent to the replicas.
 //!
-//! Reads of collections are left out: most take a small part of what they might. Their replies are
-//! [measured](Part::is_measured) when they have run.
+//! The bounds exclude reads of collections, because most such reads return only a small part of the collection.
+//! Instead, their replies are [measured](Part::is_measured) after they have run.
 
 use super::Part;
 use crate::engine::command::key_spec::{Access, Changes};
@@ -15,30 +15,32 @@ use crate::engine::peers::OPERATION_BYTES_MAX;
 use crate::engine::record::TOGETHER_BYTES_MAX;
 use crate::engine::store::{KeyRef, Keyspace, ShownLen};
 
-/// The maximum overhead of a record, a lock or a reply beside keys and values, and the maximum length of an error.
+/// An upper bound on the overhead of a record, a lock or a reply, excluding keys and values. It also bounds the length
+/// of an error.
 const AROUND_BYTES: usize = 128;
-/// A command that puts a value may write its key twice: to delete an expired entry, and in the new entry.
-/// [`AROUND_BYTES`] covers this much of the second one.
+/// A command that stores a value may write its key twice: once to delete an expired entry, and once in the new entry.
+/// [`AROUND_BYTES`] already covers this many bytes of the second occurrence.
 const KEY_AROUND_BYTES: usize = 64;
-/// Leaves room for the record of an exactly-once write.
+/// The maximum bytes of records that a transaction may write. It leaves room for the deduplication record of an
+/// exactly-once write.
 const WRITTEN_BYTES_MAX: usize = TOGETHER_BYTES_MAX - (128 << 10);
-/// Estimates of lengths end here, far beyond the limits, so that no sum of them overflows.
+/// Estimated lengths are capped at this value, which is far above the limits, so that their sums can't overflow.
 const LEN_MAX: usize = 1 << 30;
 
-/// Maximum bytes.
+/// The size of a transaction, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Size {
-    /// Of records.
+    /// The size of the records that the transaction writes.
     pub written: usize,
-    /// Of the reply.
+    /// The size of the reply.
     pub replied: usize,
 }
 
-/// The maximum bytes that these commands, run one after the other, may write and reply with. Looking up the `watched`
-/// keys may write, too: it deletes expired entries.
+/// Returns upper bounds on the records and the reply of these commands, if they run in order. The bound on the records
+/// includes the `watched` keys, because looking up a key deletes its entry if that has expired.
 ///
 /// # Errors
-/// If they exceed the size of a message.
+/// If either bound exceeds the size of a message.
 pub(super) fn check<'a>(
     watched: impl Iterator<Item = &'a [u8]>,
     parts: &[Part<'_>],
@@ -68,7 +70,7 @@ pub(super) fn check<'a>(
         let elements_max = part.elements_max();
         for (key, access) in spec.accesses(args).map(|(key, access)| (KeyRef::new(map, key), access)) {
             let length = *lengths.entry(key.hash).or_insert_with(|| keys.shown_len(&key));
-            // A destination is replaced.
+            // The old value of a destination key doesn't count, because the command replaces it.
             if access == Access::Write && spec.changes != Changes::All {
                 continue;
             }
@@ -87,7 +89,7 @@ pub(super) fn check<'a>(
             for (key, _) in spec.accesses(args).filter(|&(_, access)| access == Access::Write) {
                 let length = lengths.entry(KeyRef::new(map, key).hash).or_default();
                 let new = bytes.max((spec.size)(args, 0)) + AROUND_BYTES;
-                // A command on few elements writes new ones, or moves one from another key.
+                // A command on a bounded number of elements writes new elements, or moves one from another key.
                 let (element, added) = match elements_max {
                     usize::MAX => (longest, new),
                     _ => (longest_element.max(new), longest),
@@ -106,7 +108,8 @@ pub(super) fn check<'a>(
     Ok(size)
 }
 
-/// The first of these keys may become a combination of the sets at the others.
+/// Updates `lengths` for a command that may store a combination of sets. The first key in `named` is the destination,
+/// and the others are the sources.
 fn note_stored<'k>(
     lengths: &mut HashedMap<ShownLen>,
     mut named: impl Iterator<Item = KeyRef<'k>>,
@@ -116,12 +119,12 @@ fn note_stored<'k>(
     let mut length_of = |key: &KeyRef<'_>| *lengths.entry(key.hash).or_insert_with(|| keys.shown_len(key));
     let (old, mut new) = (length_of(&to), ShownLen::default());
     for key in named {
-        // Members of other keys may gain scores.
+        // Count other keys twice, because their members may gain scores in the destination.
         let (source, times) = (length_of(&key), if key.key == to.key { 1 } else { 2 });
         new.whole = (new.whole + times * source.whole).min(LEN_MAX);
         new.element = new.element.max(source.element + AROUND_BYTES).min(LEN_MAX);
     }
-    // It keeps its value if the command fails.
+    // The destination keeps its old value if the command fails.
     let combined = ShownLen { whole: new.whole.max(old.whole), element: new.element.max(old.element) };
     lengths.insert(to.hash, combined);
 }
@@ -136,10 +139,10 @@ pub(in crate::engine::command) fn written(spec: &CommandSpec, args: &[&[u8]], st
 }
 
 impl Part<'_> {
-    /// Whether the reply may contain stored values that have to be foreseen.
+    /// True if the reply may contain stored values whose size must be estimated in advance.
     fn shows_values(&self) -> bool {
         let is_left_out = self.is_measured() && !self.spec.is_write();
-        // Few SETs ask for the old value.
+        // Exclude a SET without options, because only SET with GET returns the old value.
         self.spec.flags.has(Flags::SHOWS) && !is_left_out && (self.args.len() > 3 || self.spec.name != "set")
     }
 
@@ -151,20 +154,22 @@ impl Part<'_> {
         flags.has(Flags::UNFORESEEN) || reads_elements
     }
 
-    /// Whether its records may be longer than foreseen: those that remove, move or combine elements name each, and usually
-    /// far fewer than they might. Nodes that have collections take records of any length.
+    /// True if the command's records may exceed the estimate. A command that removes, moves or combines elements names
+    /// each of them in its records, but usually affects far fewer elements than it could. Exceeding the estimate is
+    /// safe, because nodes that support collections accept records of any length.
     pub(super) fn writes_unforeseen(&self) -> bool {
         let flags = self.spec.flags;
         let removes = self.spec.group.element.is_some() && !flags.has(Flags::DENYOOM);
         flags.has(Flags::UNFORESEEN) || removes || self.stores_sets() || self.spec.name == "linsert"
     }
 
-    /// Whether it is SUNIONSTORE, ZRANGESTORE or their like.
+    /// True for SUNIONSTORE, ZRANGESTORE and similar commands.
     fn stores_sets(&self) -> bool {
         self.spec.group.element.is_some() && self.spec.changes == Changes::First
     }
 
-    /// The most stored elements of a key that it replies with, or writes again: those that it names, or the count of a pop.
+    /// An upper bound on the number of stored elements per key that the command returns or rewrites: the number of
+    /// elements that it names, or the count of a pop. `usize::MAX` if there is no bound.
     fn elements_max(&self) -> usize {
         let Part { spec, args } = self;
         if spec.group == Group::HASH {
