@@ -24,9 +24,9 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does"),
 ];
 
-/// The reply is that of [`scan`](super::scan), but has records instead of keys: the number of a database (2 bytes), and
-/// an entry of that database as files of Redis have them. Maps with names have numbers behind those of the databases;
-/// the record with a map's definition comes before its entries.
+/// Replies like [`scan`](super::scan), but with records instead of keys. A record is a database number (2 bytes),
+/// followed by an entry of that database in Redis's RDB format. Named maps get numbers above those of the databases,
+/// and a record with the map's definition precedes the map's entries.
 fn backup(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let ScanArgs { cursor, count, .. } = ScanArgs::parse(e.args)?;
     let (context, now_ms) = (e.keys.context(), e.keys.now_ms());
