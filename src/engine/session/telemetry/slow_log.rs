@@ -59,19 +59,19 @@ impl SlowLog {
 pub fn shown(args: &[&[u8]]) -> Vec<Vec<u8>> {
     let is_cut = args.len() > ARGS_MAX;
     let shown = if is_cut { ARGS_MAX - 1 } else { args.len() };
-    let mut words: Vec<Vec<u8>> = args[..shown]
-        .iter()
-        .enumerate()
-        .map(|(at, arg)| if is_secret(args, at) { b"(redacted)".to_vec() } else { shorten(arg, arg.len()) })
-        .collect();
+    let mut words: Vec<Vec<u8>> = (0..shown).map(|at| word_of(args, at, args[at].len())).collect();
     if is_cut {
         words.push(format!("... ({} more arguments)", args.len() - shown).into_bytes());
     }
     words
 }
 
-/// Shortens an argument whose full length is `len`. `arg` may hold only its first bytes.
-fn shorten(arg: &[u8], len: usize) -> Vec<u8> {
+/// Redacts or shortens the argument at index `at`, whose full length is `len`. `args` may hold only its first bytes.
+fn word_of(args: &[&[u8]], at: usize, len: usize) -> Vec<u8> {
+    if is_secret(args, at) {
+        return b"(redacted)".to_vec();
+    }
+    let arg = args[at];
     let mut shown = arg[..arg.len().min(ARG_BYTES_MAX)].to_vec();
     if len > shown.len() {
         shown.extend_from_slice(format!("... ({} more bytes)", len - shown.len()).as_bytes());
@@ -99,16 +99,16 @@ fn is_secret(args: &[&[u8]], at: usize) -> bool {
     false
 }
 
-/// Like [`shown`], for a command of which only the first RESP bytes were kept. This hides no passwords: commands that
-/// contain one reply at once, so their bytes are not kept.
+/// Like [`shown`], for a command of which only the first RESP bytes were kept.
 pub fn shown_of_resp(text: &[u8]) -> Vec<Vec<u8>> {
-    let (mut rest, mut words) = (text, Vec::new());
+    let (mut rest, mut args, mut words) = (text, Vec::new(), Vec::new());
     let Some(count) = take_number(&mut rest, b'*') else { return words };
     let shown = if count > ARGS_MAX { ARGS_MAX - 1 } else { count };
     while words.len() < shown
         && let Some(len) = take_number(&mut rest, b'$')
     {
-        words.push(shorten(&rest[..len.min(rest.len())], len));
+        args.push(&rest[..len.min(rest.len())]);
+        words.push(word_of(&args, args.len() - 1, len));
         rest = rest.get(len + 2..).unwrap_or_default();
     }
     if count > words.len() {
@@ -136,12 +136,10 @@ mod tests {
         let text =
             |words: Vec<Vec<u8>>| words.into_iter().map(|word| String::from_utf8(word).unwrap()).collect();
         let shown: Vec<String> = text(shown(&args));
-        if !shown.iter().any(|word| word == "(redacted)") {
-            assert_eq!(
-                shown,
-                text(shown_of_resp(format!("*{}\r\n{resp}", args.len()).as_bytes())) as Vec<String>
-            );
-        }
+        assert_eq!(
+            shown,
+            text(shown_of_resp(format!("*{}\r\n{resp}", args.len()).as_bytes())) as Vec<String>
+        );
         shown
     }
 
