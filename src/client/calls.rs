@@ -6,6 +6,7 @@ use super::link::{Answer, Link, Pending};
 use super::nodes::Nodes;
 use super::numbering::{Number, Numbering};
 use super::routing::Routing;
+use crate::drivers::clock::deadline_after;
 use crate::drivers::pki::{Secret, Trust};
 use crate::drivers::quic::ClientDialer;
 use crate::engine::client_wire::frame::{
@@ -288,7 +289,7 @@ impl Client {
             }
             Call::OpenMap { .. } => (Routing::ANYWHERE, UNIT_BYTES),
         };
-        let deadline = Instant::now() + inner.deadline + routing.wait;
+        let deadline = deadline_after(inner.deadline.saturating_add(routing.wait));
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).unwrap_or(u32::MAX).min(inner.units_max);
         let partition = match routing.slot {
             Some(slot) => Some(self.view().await?.partition_of(slot)),

@@ -2,6 +2,7 @@
 
 use super::options::millis;
 use super::{Caller, reply};
+use crate::drivers::clock::deadline_after;
 use crate::engine::ids::{Epoch, Incarnation, MapId, Sequence};
 use crate::engine::resp::Reply;
 use crate::engine::store::FencingToken;
@@ -56,7 +57,7 @@ impl<C: Caller> Lock<C> {
         lease: Duration,
         wait: Duration,
     ) -> Result<Option<Lock<C>>, Error> {
-        let until = Instant::now() + wait;
+        let until = deadline_after(wait);
         let mut pause = PAUSE_MIN;
         loop {
             if let Some(lock) = Lock::acquire(caller.clone(), map, key.clone(), lease).await? {

@@ -252,8 +252,15 @@ async fn a_lock_has_one_holder_and_tokens_that_grow() {
     assert_eq!(first.extend(SECOND).await, Ok(false));
     assert_eq!(first.unlock().await, Ok(false), "it isn't ours any more");
     assert_eq!(second.unlock().await, Ok(true));
-    assert!(map.try_lock("job", SECOND).await.unwrap().is_some());
+    assert!(map.lock("job", SECOND, Duration::MAX).await.unwrap().is_some());
     assert_eq!(map.get("job").await, Err(Error::WrongType));
+}
+
+#[tokio::test]
+async fn a_client_may_have_an_endless_deadline() {
+    let cluster = FakeCluster::new(1);
+    let client = cluster.client_with(cluster.config().deadline(Duration::MAX)).await;
+    assert_eq!(client.bytes().get(&b"a"[..]).await, Ok(None));
 }
 
 #[tokio::test]

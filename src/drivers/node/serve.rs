@@ -8,6 +8,7 @@ use super::{NodeCore, admin, advertise, agreed, clients, farewell, seeds};
 use crate::config::{CredentialsError, NodeConfig};
 use crate::drivers::admin_http;
 use crate::drivers::clock::Clock;
+use crate::drivers::clock::deadline_after;
 use crate::drivers::journal::{Folder, FolderError};
 use crate::drivers::pki::Role;
 use crate::drivers::quic::{
@@ -270,7 +271,7 @@ impl RunningNode {
             return true;
         }
         let mut left = self.core.left();
-        let deadline = Instant::now() + self.drain_timeout;
+        let deadline = deadline_after(self.drain_timeout);
         self.core.with(|engine, now| engine.leave(now));
         loop {
             if *left.borrow_and_update() {
@@ -302,7 +303,7 @@ impl RunningNode {
         const PATIENCE: Duration = Duration::from_millis(1_500);
         // Resign as Raft leader first, because the next leader would not know about orders that this node gave.
         self.log.resign().await;
-        let deadline = Instant::now() + self.drain_timeout;
+        let deadline = deadline_after(self.drain_timeout);
         let (mut left_before, mut progress) = (usize::MAX, Instant::now());
         loop {
             let left = self.core.with(|engine, now| engine.prepare_stop(now));
