@@ -116,6 +116,12 @@ impl Appender {
         self.syncer.sync(&self.file, self.end);
     }
 
+    /// Syncs everything written, and blocks until that is done. Returns false if the sync fails or takes too long.
+    pub fn sync_and_wait(&self) -> bool {
+        self.sync();
+        self.syncer.wait_until_synced(self.end)
+    }
+
     /// Whether someone has deleted the present segment.
     pub fn is_removed(&self) -> bool {
         self.file.is_removed()

@@ -11,11 +11,14 @@ impl Journal {
     /// Sets aside the journal as it is written so far.
     ///
     /// This blocks the node's thread on the disk, because the set must exist before the items that drop the data are
-    /// written. That is acceptable: it writes one small file, at a time when the node has no partitions to serve.
+    /// written. That is acceptable: it syncs the journal and one small file, at a time when the node has no partitions to serve.
     #[cold]
     pub(super) fn set_aside(&mut self, why: &GivingWay) {
         let (keys, reason) = (why.keys, why.reason);
-        self.appender.sync();
+        // The set records where the journal ends. If a power cut took the bytes before that, the set would be damaged.
+        if !self.appender.sync_and_wait() {
+            tracing::warn!("the disk is slow: a power cut now could damage the data that is being set aside");
+        }
         let journal = (self.folder.store(), self.appender.segments(), self.appender.end());
         let mut add = || self.aside.add(why, journal, |from, to| fs::hard_link(from, to));
         let added = match add() {

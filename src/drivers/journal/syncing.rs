@@ -14,8 +14,8 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long dropping the `Syncer` waits for its thread.
-const END_TIMEOUT: Duration = Duration::from_secs(2);
+/// The longest time for which a caller blocks on the syncer, because the disk may hang.
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// A task for the thread.
 enum Task {
@@ -103,6 +103,14 @@ impl Syncer {
         self.ask(Task::Sync { file: file.clone(), end, asked: Instant::now() });
     }
 
+    /// Blocks until the journal is on the disk up to `end`, which must be covered by a queued sync. Returns false if that
+    /// sync fails or takes too long.
+    pub fn wait_until_synced(&self, end: Position) -> bool {
+        let is_synced = || self.progress.borrow().synced >= end;
+        wait_until(|| is_synced() || self.progress.borrow().failure.is_some());
+        is_synced()
+    }
+
     /// Queues a chore, which runs after all earlier tasks.
     pub fn ask_for(&self, chore: Chore) {
         self.ask(Task::Chore(chore));
@@ -119,11 +127,15 @@ impl Drop for Syncer {
     /// timeout, because the disk may hang.
     fn drop(&mut self) {
         self.tasks = None;
-        let since = Instant::now();
-        let has_ended = || self.thread.as_ref().is_none_or(JoinHandle::is_finished);
-        while !has_ended() && since.elapsed() < END_TIMEOUT {
-            thread::sleep(Duration::from_millis(1));
-        }
+        wait_until(|| self.thread.as_ref().is_none_or(JoinHandle::is_finished));
+    }
+}
+
+/// Blocks until `is_done` returns true, but no longer than [`WAIT_MAX`].
+fn wait_until(is_done: impl Fn() -> bool) {
+    let since = Instant::now();
+    while !is_done() && since.elapsed() < WAIT_MAX {
+        thread::sleep(Duration::from_millis(1));
     }
 }
 

@@ -16,6 +16,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
+const WHY: GivingWay =
+    GivingWay { former: Incarnation(1), next: Incarnation(2), keys: 7, reason: "a test says so" };
+
 /// A data directory whose segments the test writes directly. Each frame carries a number in an `Item::Time`.
 struct Written {
     _root: tempfile::TempDir,
@@ -105,15 +108,13 @@ impl Written {
     }
 
     fn set_aside(&self, aside: &mut Aside, has_links: bool) -> Set {
-        let why =
-            GivingWay { former: Incarnation(1), next: Incarnation(2), keys: 7, reason: "a test says so" };
         let segments = self.read().expect("a sound journal").1.segments.into();
         let link = |from: &Path, to: &Path| match has_links {
             true => fs::hard_link(from, to),
             false => Err(io::ErrorKind::Unsupported.into()),
         };
         let store = self.folder.as_ref().expect("open").store();
-        aside.add(&why, (store, &segments, self.end), link).expect("it is set aside")
+        aside.add(&WHY, (store, &segments, self.end), link).expect("it is set aside")
     }
 
     fn is_damaged(&self) -> bool {
@@ -307,6 +308,22 @@ fn long_torn_writes_are_passed_quickly() {
     written.edit(1, |bytes| bytes.extend_from_slice(&torn));
     let (numbers, found) = written.read().expect("a sound journal");
     assert_eq!((numbers, found.torn_bytes), (vec![1, 2], torn.len() as u64 - 63));
+}
+
+#[tokio::test]
+async fn data_that_is_set_aside_is_on_the_disk_even_without_periodic_syncs() {
+    let mut written = Written::new();
+    written.frame(1, Position(0));
+    let (_, found) = written.read().expect("a sound journal");
+    let folder = written.folder.take().expect("open");
+    let mut journal = Journal::start(folder, found, SyncPolicy::Never, Level::FIRST).expect("a journal");
+    let end = journal.end();
+    assert!(journal.progress().borrow().synced < end);
+    let since = Instant::now();
+    journal.set_aside(&WHY);
+    assert_eq!(journal.aside.end(), end);
+    let has_timed_out = since.elapsed() >= Duration::from_secs(2);
+    assert!(journal.progress().borrow().synced >= end || has_timed_out);
 }
 
 #[tokio::test]
