@@ -127,3 +127,18 @@ fn a_node_without_keys_tells_the_others_before_it_leaves() {
         assert!(cluster.run_until(15 * SECOND_US, gone), "seed {seed}: a node never left");
     }
 }
+
+/// Regression: the node without keys ended while it still held empty partitions, so the table listed it as down. The other
+/// node then waited for its return.
+#[test]
+fn a_leaving_node_does_not_wait_for_one_that_has_left_at_the_same_time() {
+    let settings = ClusterSettings { partitions: 8, replicas: 1, min_copies: 1, survival: Survival::Auto };
+    for seed in 0..12 {
+        let (mut cluster, nodes) = formed(400 + seed, settings, 2);
+        cluster.run(2 * SECOND_US);
+        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"k", b"v"]), b"+OK\r\n");
+        nodes.iter().for_each(|&node| cluster.leave(node));
+        let gone = |cluster: &Cluster| cluster.live().is_empty();
+        assert!(cluster.run_until(15 * SECOND_US, gone), "seed {seed}: a node never left");
+    }
+}

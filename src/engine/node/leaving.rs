@@ -7,6 +7,7 @@ use crate::engine::lane::{Facts, Lanes};
 use crate::engine::mutants::Mutant;
 use crate::engine::table::MemberStatus;
 use crate::engine::time::Now;
+use std::collections::BTreeSet;
 
 /// The data for which this node has the only in-sync replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -37,6 +38,8 @@ const KEYS_SAID_US: u64 = 1_000_000;
 pub(in crate::engine) struct Departure {
     /// When this node was asked to leave.
     began_us: u64,
+    /// The members that were leaving at the same time. They never return, even if the table lists them as down later.
+    fellows: BTreeSet<NodeId>,
     /// When the warning about data that would be lost was last logged.
     warned_us: u64,
     /// When the cluster last had more than one member.
@@ -83,6 +86,8 @@ impl Node {
         if !self.leaving || self.left {
             return;
         }
+        let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
+        self.departure.fellows.extend(leavers.map(|member| member.node));
         let reached = || {
             let is_reached = |node: NodeId| self.membership.is_alive(node) || self.peers.linked(node);
             table.members.values().filter(move |member| member.node != me && is_reached(member.node))
@@ -129,7 +134,11 @@ impl Node {
     /// return or be replaced. `--drain-timeout` limits the wait.
     fn waits_for_successors(&mut self, now: Now, only: OnlyHere) -> bool {
         let me = self.facts.me;
-        let successors = self.facts.table.successors().any(|member| member.node != me);
+        let successors = self
+            .facts
+            .table
+            .successors()
+            .any(|member| member.node != me && !self.departure.fellows.contains(&member.node));
         let successors = successors || self.hopes_for_successors(now, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
         // all the data without knowing that yet.
