@@ -16,7 +16,8 @@ const TIME_MS_MIN: u64 = 100;
 impl Engine {
     // ---- At the start ----
 
-    /// Prepares to replay the journal of a data directory. Until [`Engine::resume`], clients are told to wait.
+    /// Prepares to replay the journal of a data directory. Clients are told to wait at least until
+    /// [`Engine::resume`], and until the replicas are restored if the journal belongs to a cluster.
     pub fn begin_replay(&mut self) {
         self.replay = Some(Box::default());
     }

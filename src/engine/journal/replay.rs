@@ -117,7 +117,9 @@ pub enum ReplayError {
         found: Sequence,
     },
     /// The replayed entry count or digest differs from the recorded one.
-    #[error("{partition} has {found} entries after replay, and had {written}")]
+    #[error(
+        "the {found} entries of {partition} after replay differ from the {written} entries that were written"
+    )]
     Differs {
         /// The partition.
         partition: PartitionId,
@@ -369,7 +371,8 @@ impl Replay {
         let count = table.partitions.len();
         if self.partitions.len() != count {
             // The node was in another cluster before.
-            for (id, former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
+            for (id, mut former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
+                former.learning.end(&mut lanes.lane_of(id).state);
                 let copies = [Some(former.copy), former.replaced].into_iter().flatten();
                 copies.for_each(|copy| lanes.lane_of(id).state.memory.condemn(copy.shard));
             }
