@@ -6,6 +6,8 @@ use crate::engine::table::{Assignment, MemberStatus};
 use crate::sim::cluster::Cluster;
 use std::sync::Arc;
 
+const UNFORMED: &str = "no cluster has formed";
+
 /// The partitions that are legitimately offline, because no live node has a complete replica.
 pub fn lost(cluster: &Cluster) -> Vec<PartitionId> {
     let Some(table) = cluster.agreed() else { return Vec::new() };
@@ -18,7 +20,8 @@ pub fn lost(cluster: &Cluster) -> Vec<PartitionId> {
 
 /// Why the cluster is not fully replicated, judging by the partition tables of its nodes, or `None` if it is.
 pub fn uncopied(cluster: &Cluster) -> Option<&'static str> {
-    let (live, table) = (cluster.live(), cluster.agreed()?);
+    let live = cluster.live();
+    let Some(table) = cluster.agreed() else { return Some(UNFORMED) };
     let is_current = |&node: &NodeId| {
         table.is_live(node) && cluster.engine(node).has_table(table.incarnation, table.version)
     };
@@ -39,7 +42,7 @@ pub fn uncopied(cluster: &Cluster) -> Option<&'static str> {
 /// replica. Partitions in `excused` may be offline.
 pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
     let live = cluster.live();
-    let table = cluster.agreed()?;
+    let Some(table) = cluster.agreed() else { return Some(UNFORMED.to_owned()) };
     for &node in &live {
         let mine = cluster.engine(node).table();
         if (mine.incarnation, mine.version) != (table.incarnation, table.version) {
