@@ -1,4 +1,4 @@
-//! One of three nodes with data folders is killed under load, and returns: how long until it has all its copies again.
+//! One of three nodes with data directories is killed under load, and returns: how long until it has all its copies again.
 //!
 //! `cargo bench --bench returning`; takes 5 GB of memory, and 10 GB on disk.
 

@@ -14,7 +14,7 @@
 //! same build are not repeated, so an invocation continues where the last one ended.
 //!
 //! A summary goes to `target/chaos/summary.md`, and for each run its history, what every node wrote
-//! and a drawing (`timeline.svg`) to a folder beside it. As root it makes a network namespace for
+//! and a drawing (`timeline.svg`) to a directory beside it. As root it makes a network namespace for
 //! every node; otherwise the nodes are on loopback, with relays of UDP packets between them. The
 //! clocks need libfaketime (Debian: `faketime`).
 

@@ -83,7 +83,7 @@ spec:
             - { name: RINGDOVE_EXPECT_NODES, value: "3" }
             - { name: RINGDOVE_SECRET_FILE, value: /etc/ringdove/secret }
             - { name: RINGDOVE_MAX_MEMORY, value: 1gb }
-            # Not the volume itself, which may hold a folder "lost+found".
+            # Not the volume itself, which may hold a directory "lost+found".
             - { name: RINGDOVE_DATA, value: /var/lib/ringdove/node }
           ports:
             - { name: redis, containerPort: 6379 }

@@ -66,7 +66,7 @@ groups:
         expr: ringdove_journal_faulty > 0
         labels: { severity: page }
         annotations:
-          summary: The data folder of {{ $labels.instance }} is full or deleted, or can't be written
+          summary: The data directory of {{ $labels.instance }} is full or deleted, or can't be written
           action: "`ringdove status` says which. Free room on its disk, or check the disk and start the node again."
       - alert: RingdoveDiskFillsUp
         expr: >-
@@ -75,7 +75,7 @@ groups:
         for: 5m
         labels: { severity: ticket }
         annotations:
-          summary: The disk with the data folder of {{ $labels.instance }} is almost full, or will be within 6 hours
+          summary: The disk with the data directory of {{ $labels.instance }} is almost full, or will be within 6 hours
           action: Free some room, or give the node a larger disk. When it is full, writes that need room are refused.
       - alert: RingdoveDiskSlow
         expr: ringdove_journal_unsynced_seconds > 2 unless on (instance) ringdove_journal_info{sync="no"}
@@ -88,7 +88,7 @@ groups:
         expr: ringdove_journal_replay_seconds > 300 and ringdove_journal_replay_left_bytes > 0
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $labels.instance }} has been reading its data folder for {{ $value | humanizeDuration }}, and serves nothing yet"
+          summary: "{{ $labels.instance }} has been reading its data directory for {{ $value | humanizeDuration }}, and serves nothing yet"
           action: "`ringdove status` shows the progress; a restart begins again. Give the node a faster disk, or add nodes."
       # A journal has about twice the live data; while copies are being built, up to three times and 1 GiB.
       - alert: RingdoveCompactionBehind

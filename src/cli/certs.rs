@@ -14,12 +14,12 @@ pub enum CertsCommand {
         #[arg(long, value_name = "DIR", default_value = "certs")]
         dir: PathBuf,
     },
-    /// Issue a folder with certificates for one node, or for a client with --client
+    /// Issue a directory with certificates for one node, or for a client with --client
     Issue {
         /// Where the authority is
         #[arg(long, value_name = "DIR", default_value = "certs")]
         dir: PathBuf,
-        /// The folder's name within DIR
+        /// The directory's name within DIR
         name: String,
         /// May send commands, but not join as a node
         #[arg(long)]

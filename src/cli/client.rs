@@ -131,10 +131,10 @@ pub enum DataCommand {
     /// empty if there is none; and, where most members are gone for good, those members. Prints how many there are
     AcceptLoss(At<accept_loss::AcceptLossArgs>),
     /// Let the node at --quic hand its partitions over, leave the cluster for good and stop. A node that is only stopped
-    /// hands them over, too, unless it has a data folder: then it stays a member, and returns with its data
+    /// hands them over, too, unless it has a data directory: then it stays a member, and returns with its data
     ///
     /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
-    /// folder.
+    /// directory.
     Leave(At<leave::LeaveArgs>),
     /// Copy all keys of a running cluster, or of a data directory, to a file, in the format of Redis's dump.rdb
     ///

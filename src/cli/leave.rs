@@ -25,7 +25,7 @@ pub fn run(connection: &Connection, _: &LeaveArgs) -> Outcome {
         node.close().await;
         left
     })?;
-    writeln!(io::stderr(), "the node has left the cluster and stops; its data folder can be deleted")?;
+    writeln!(io::stderr(), "the node has left the cluster and stops; its data directory can be deleted")?;
     Ok(ExitCode::SUCCESS)
 }
 
@@ -66,7 +66,7 @@ fn verdict(reply: Reply) -> Result<(), Failure> {
 
 fn unconfirmed(reason: Failure) -> Failure {
     Failure(format!(
-        "the node has not confirmed that all its data is on other nodes: {reason}. Keep its data folder, which may \
+        "the node has not confirmed that all its data is on other nodes: {reason}. Keep its data directory, which may \
          hold the only copy of some keys. See `ringdove status`; once the node runs again, repeat this command"
     ))
 }

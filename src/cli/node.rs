@@ -164,9 +164,9 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
             () = signals.next() => false,
         };
         if !is_saved {
-            return Err(Failure("stopped; the last writes may be missing in the data folder".to_owned()));
+            return Err(Failure("stopped; the last writes may be missing in the data directory".to_owned()));
         }
-        output::stderr().line("ringdove: stopped; the data folder has everything");
+        output::stderr().line("ringdove: stopped; the data directory has everything");
         return Ok(ExitCode::SUCCESS);
     }
     output::stderr().line("ringdove: handing partitions over before leaving; once more to exit at once");

@@ -249,7 +249,7 @@ fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let Some(folder) = &status.data_folder else { return Ok(()) };
     let replay = &folder.replay;
     let seconds = |ms: u64| ms as f64 / 1_000.0;
-    write!(text, "data folder: {}, {}", visible(&folder.path), ByteSize(folder.bytes))?;
+    write!(text, "data directory: {}, {}", visible(&folder.path), ByteSize(folder.bytes))?;
     if !replay.is_done {
         return writeln!(text, ", {} % read after {:.1} s", replay.percent(), seconds(replay.ms));
     }
@@ -427,14 +427,14 @@ mod tests {
         };
         let mut status = ClusterStatus { data_folder: Some(folder), ..ClusterStatus::default() };
         let text = render(&status);
-        assert!(text.ends_with("\ndata folder: /data, 8 MiB, 37 % read after 1.5 s\n"), "{text}");
+        assert!(text.ends_with("\ndata directory: /data, 8 MiB, 37 % read after 1.5 s\n"), "{text}");
 
         if let Some(folder) = &mut status.data_folder {
             folder.replay.is_done = true;
             folder.synced_ms = Some(400);
         }
         let text = render(&status);
-        let expected = "\ndata folder: /data, 8 MiB, all on the disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\
+        let expected = "\ndata directory: /data, 8 MiB, all on the disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\
             journal: 8 MiB read in 1.5 s at the start; compaction: under way, 5 MiB rewritten since the start\n";
         assert!(text.ends_with(expected), "{text}");
     }

@@ -416,7 +416,7 @@ impl NodeConfig {
         ];
         if let Some((setting, _)) = needs_data.into_iter().find(|&(_, is_set)| is_set && self.data.is_none())
         {
-            return conflict(setting, "nothing is kept on disk without a data folder: add --data DIR");
+            return conflict(setting, "nothing is kept on disk without a data directory: add --data DIR");
         }
         if let Some(Err(reason)) = self.cluster_name.as_ref().map(|name| name.parse::<Label>()) {
             return conflict("cluster", reason);
@@ -582,7 +582,7 @@ fn check_data(folder: &Path) -> Result<(), Conflict> {
     match folder.as_os_str().as_encoded_bytes() {
         [] => conflict(
             "data",
-            "`data` is empty: name a folder, or leave it out to keep the data in memory only",
+            "`data` is empty: name a directory, or leave it out to keep the data in memory only",
         ),
         [b'~', ..] => {
             conflict("data", "`data` begins with `~`, which no shell has expanded: write the whole path")

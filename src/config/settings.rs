@@ -224,17 +224,17 @@ settings! {
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_value_size: ByteSize,
 
-        /// Folder in which the node keeps its data, to return with it after a restart; made if it doesn't exist
+        /// Directory in which the node keeps its data, to return with it after a restart; made if it doesn't exist
         /// [default: in memory only]
         #[arg(long, value_name = "DIR", value_parser = path(), help_heading = "Disk")]
         data: PathBuf,
-        /// The data folder was moved or restored to where it is, on purpose, and the original is gone. Without this a copied
-        /// folder never counts as the latest data of a cluster, as the others may have written since
+        /// The data directory was moved or restored to where it is, on purpose, and the original is gone. Without this a copied
+        /// directory never counts as the latest data of a cluster, as the others may have written since
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Disk")]
         data_moved: Switch,
-        /// Start although parts of the data folder are damaged: the data in them is lost, the rest is kept. For a node whose
-        /// data no other one has; make a copy of the folder before
+        /// Start although parts of the data directory are damaged: the data in them is lost, the rest is kept. For a node whose
+        /// data no other one has; make a copy of the directory before
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Disk")]
         data_damaged: Switch,
@@ -242,7 +242,7 @@ settings! {
         /// system likes). The death of the process alone loses nothing with any of them [default: everysec]
         #[arg(long, value_name = "WHEN", help_heading = "Disk")]
         sync: SyncPolicy,
-        /// How long the others wait for a member with a data folder that is down, before they copy its data to another
+        /// How long the others wait for a member with a data directory that is down, before they copy its data to another
         /// one. New writes have all their copies meanwhile. Use the same value everywhere [default: 60s]
         #[arg(long, value_name = "TIME", help_heading = "Disk")]
         rebuild_after: Millis,

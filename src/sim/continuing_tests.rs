@@ -9,7 +9,7 @@ use crate::engine::mutants::Mutation;
 use crate::engine::node::Loss;
 use std::ops::Range;
 
-/// A cluster of three nodes with data folders and some keys, all of which were killed.
+/// A cluster of three nodes with data directories and some keys, all of which were killed.
 fn after_outage(seed: u64) -> Cluster {
     let (mut cluster, nodes) = cluster(seed, 3);
     nodes.iter().for_each(|&node| cluster.crash(node));
@@ -212,7 +212,7 @@ fn a_node_that_returns_continues_with_one_of_two_sides() {
     }
 }
 
-/// A node returned with an empty folder. Later all nodes are killed, and one stays away, or two while the third runs.
+/// A node returned with an empty directory. Later all nodes are killed, and one stays away, or two while the third runs.
 #[test]
 fn a_replaced_folder_is_no_missing_member() {
     for seed in 0..9 {
@@ -234,7 +234,7 @@ fn a_replaced_folder_is_no_missing_member() {
     }
 }
 
-/// A node was replaced by one with an empty folder and another address, long before all nodes are killed and one stays away.
+/// A node was replaced by one with an empty directory and another address, long before all nodes are killed and one stays away.
 #[test]
 fn a_node_that_was_replaced_is_no_missing_member() {
     for seed in 0..18 {

@@ -1,4 +1,4 @@
-//! Clusters whose nodes have data folders: all of them are killed, and return in any order.
+//! Clusters whose nodes have data directories: all of them are killed, and return in any order.
 
 use super::clock::Clock;
 use super::cluster::{Cluster, Seat};
@@ -18,7 +18,7 @@ pub(super) fn seat(machine: u16) -> Seat {
     Seat { machine, weight: 100, clock: Clock::TRUE }
 }
 
-/// A cluster with data folders and some keys.
+/// A cluster with data directories and some keys.
 pub(super) fn cluster(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
     cluster_with(seed, count, 2, Mutation::default())
 }
@@ -465,7 +465,7 @@ fn a_new_node_at_the_address_of_another_proves_no_loss() {
     }
 }
 
-/// All nodes are killed, and one returns with an old copy of its folder; one of the others stays away. Returns how many of the
+/// All nodes are killed, and one returns with an old copy of its directory; one of the others stays away. Returns how many of the
 /// later writes are missing.
 fn an_old_copy_returns(seed: u64, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 3, 2, mutation);
@@ -503,7 +503,7 @@ fn a_broken_disk_costs_nothing_that_others_have() {
         if !lies {
             let mut disk = cluster.disks.remove(&0).expect("a disk");
             assert!(disk.flip(&mut cluster.random), "seed {seed}: nobody notices it");
-            // An operator gives the node an empty folder.
+            // An operator gives the node an empty directory.
         }
         let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(seat(machine))).collect();
         assert!(cluster.run_until(90 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
@@ -511,7 +511,7 @@ fn a_broken_disk_costs_nothing_that_others_have() {
     }
 }
 
-/// A second node starts with a copy of the folder of one that runs.
+/// A second node starts with a copy of the directory of one that runs.
 #[test]
 fn a_clone_ends_and_changes_nothing() {
     for seed in 0..10 {
@@ -605,7 +605,7 @@ fn a_cluster_serves_within_15_s_after_a_restart_of_all_nodes() {
     }
 }
 
-/// The missing folder may have later writes, so it is waited for first.
+/// The missing directory may have later writes, so it is waited for first.
 #[test]
 fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_folder_missing() {
     for seed in 0..3 {

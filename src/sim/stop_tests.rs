@@ -1,4 +1,4 @@
-//! Nodes with data folders that stop on purpose, and return.
+//! Nodes with data directories that stop on purpose, and return.
 
 use super::cluster::Cluster;
 use super::disk_tests::{cluster, seat};

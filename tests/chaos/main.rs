@@ -41,7 +41,7 @@ fn smoke(name: &str) {
     println!("{}", report.line());
     if let Some(folder) = &settings.folder {
         let summary = rig::report::table(std::slice::from_ref(&report));
-        std::fs::write(folder.join(format!("{name}.md")), summary).expect("a folder that exists");
+        std::fs::write(folder.join(format!("{name}.md")), summary).expect("a directory that exists");
     }
     assert!(report.breaches.is_empty(), "{:#?}", report.breaches);
 }

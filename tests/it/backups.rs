@@ -91,7 +91,7 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
     let hour = SetOptions::new().ttl(Duration::from_secs(3_600));
     visits.set_with("soon", &18, hour).await.expect("it is set");
 
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let file = folder.path().join("all.rdb");
     // A large collection is read in pieces, also while it changes.
     let is_over = AtomicBool::new(false);
@@ -107,7 +107,7 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
         result
     });
     assert!(saved && said.contains("11 keys"), "{said}");
-    assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 1, "nothing else is left");
+    assert_eq!(fs::read_dir(folder.path()).expect("a directory").count(), 1, "nothing else is left");
 
     let target = start(&["--partitions", "1"]);
     target.serve();
@@ -136,7 +136,7 @@ fn files_are_moved_to_and_from_a_redis_server() {
     let node = &cluster.nodes[0];
     fill(node.resp);
     let expected = replies(node.resp);
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let file = folder.path().join("dump.rdb");
     let (saved, said) = run("backup", &file, node, &[]);
     assert!(saved, "{said}");
@@ -166,7 +166,7 @@ fn files_are_moved_to_and_from_a_redis_server() {
 fn a_file_that_is_damaged_or_something_else_changes_nothing() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let file = folder.path().join("all.rdb");
     cluster.connect(0).words("SET text dove").expect("a reply");
     assert!(run("backup", &file, node, &[]).0);
@@ -198,7 +198,7 @@ fn a_file_that_is_damaged_or_something_else_changes_nothing() {
 fn a_backup_is_written_through_a_link_and_loaded_from_a_pipe() {
     let cluster = Cluster::start(1);
     let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let (link, file) = (folder.path().join("link.rdb"), folder.path().join("all.rdb"));
     std::os::unix::fs::symlink("all.rdb", &link).expect("a link");
     client.words("SET text dove").expect("a reply");
@@ -219,15 +219,15 @@ fn a_backup_is_written_through_a_link_and_loaded_from_a_pipe() {
         assert!(said.contains("restored 1 keys") && said.contains("1 more had expired"), "{said}");
         assert_eq!(client.words("GET text").expect("a reply"), Reply::Bulk(b"dove".to_vec()));
     }
-    assert_eq!(fs::read_dir(folder.path()).expect("a folder").count(), 2, "nothing else is left");
+    assert_eq!(fs::read_dir(folder.path()).expect("a directory").count(), 2, "nothing else is left");
 }
 
 #[test]
 fn an_interrupted_backup_leaves_no_file() {
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let quic = silent.local_addr().expect("an address").to_string();
-    let folder = tempfile::tempdir().expect("a folder");
-    let files = || fs::read_dir(folder.path()).expect("a folder").count();
+    let folder = tempfile::tempdir().expect("a directory");
+    let files = || fs::read_dir(folder.path()).expect("a directory").count();
     let mut command = ringdove();
     command.arg("backup").arg(folder.path().join("all.rdb")).args(["--quic", &quic, "--timeout", "60s"]);
     let backup = command.stderr(Stdio::piped()).spawn().expect("it starts");

@@ -122,5 +122,5 @@ fn what_is_missing_is_said_before_anything_starts() {
     assert!(said.contains("has no lines <!-- compare:begin -->"), "{said}");
     assert_eq!(fs::read_to_string(&other).unwrap(), "# Something else\n");
     let said = refused(compare().arg("--json").arg(nowhere.path().join("no/folder.json")));
-    assert!(said.contains("not a file in a folder that exists"), "{said}");
+    assert!(said.contains("not a file in a directory that exists"), "{said}");
 }

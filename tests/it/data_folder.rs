@@ -1,4 +1,4 @@
-//! A node with a data folder: killed, stopped, started again, and given folders that it can't use.
+//! A node with a data directory: killed, stopped, started again, and given directories that it can't use.
 
 use crate::harness::cluster::turn;
 use crate::harness::process::{Process, ringdove, start, start_from};
@@ -32,7 +32,7 @@ pub fn serve(folder: &Path, flags: &[&str]) -> Process {
 #[test]
 fn a_node_returns_with_all_kinds_of_data() {
     let _turn = turn();
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let mut node = serve(folder.path(), &[]);
     let mut client = Resp::connect(node.resp).expect("it accepts");
     let commands = [
@@ -84,7 +84,7 @@ fn a_node_returns_with_all_kinds_of_data() {
     let mut client = Resp::connect(node.resp).expect("it accepts");
     let ttl = number(client.words("TTL later").unwrap());
     assert!((900..=1_000).contains(&ttl), "{ttl}");
-    let status = node.status().expect("a status").data_folder.expect("a data folder");
+    let status = node.status().expect("a status").data_folder.expect("a data directory");
     assert!(status.bytes > 0 && status.fault.is_none(), "{status:?}");
 }
 
@@ -111,7 +111,7 @@ pub fn mounted(at: &Path, options: &str, program: &OsStr) -> Option<Command> {
 
 #[test]
 fn a_disk_that_is_mounted_for_reading_only_is_named_with_the_remedy() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let Some(mut command) = with_disk(root.path(), "ro") else { return };
     let output = command.args(["node", "--data"]).arg(root.path().join("data")).output().expect("it starts");
     let said = String::from_utf8_lossy(&output.stderr);
@@ -121,7 +121,7 @@ fn a_disk_that_is_mounted_for_reading_only_is_named_with_the_remedy() {
 #[test]
 fn a_full_disk_refuses_what_needs_room_until_there_is_some() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let Some(command) = with_disk(root.path(), "size=100m") else { return };
     let disk = root.path().to_str().expect("UTF-8");
     let data = format!("{disk}/data");
@@ -148,11 +148,11 @@ fn a_full_disk_refuses_what_needs_room_until_there_is_some() {
     });
 }
 
-/// A folder from the first commit that had the format, and from each that added to it, all with the same data.
+/// A directory from the first commit that had the format, and from each that added to it, all with the same data.
 #[test]
 fn folders_of_earlier_builds_are_opened() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let expected = [
         ("GET dove", "white"),
         ("GET gone", ""),
@@ -168,7 +168,7 @@ fn folders_of_earlier_builds_are_opened() {
         ("GET other", "database"),
     ];
     let folders = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/folders");
-    let folders = fs::read_dir(folders).expect("folders").map(|entry| entry.expect("a folder").path());
+    let folders = fs::read_dir(folders).expect("folders").map(|entry| entry.expect("a directory").path());
     let folders: Vec<PathBuf> = folders.collect();
     assert!(folders.len() >= 8, "{folders:?}");
     for folder in folders {
@@ -196,7 +196,7 @@ fn text(reply: Reply) -> String {
 #[test]
 fn missing_files_of_the_journal_are_noticed() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
     let mut client = Resp::connect(node.resp).expect("it accepts");
@@ -233,7 +233,7 @@ fn overwritten_data_does_not_fill_the_disk() {
     // Compaction begins at a surplus of 128 MiB, and segments are made whole and removed whole.
     const BYTES_MAX: u64 = 2 * LIVE_BYTES + (224 << 20);
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let mut node = serve(root.path(), &[]);
     let (mut client, value) = (Resp::connect(node.resp).expect("it accepts"), "x".repeat(50_000));
     let keys = LIVE_BYTES / value.len() as u64;
@@ -253,14 +253,14 @@ fn overwritten_data_does_not_fill_the_disk() {
 #[test]
 fn a_node_whose_folder_is_deleted_goes_on_and_says_so() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
     let mut client = Resp::connect(node.resp).expect("it accepts");
     assert!(client.words("SET dove grey").unwrap().error().is_none());
-    fs::remove_dir_all(&data).expect("the folder");
+    fs::remove_dir_all(&data).expect("the directory");
     eventually("it says so", Duration::from_secs(20), || {
-        let said = node.lines.find(|line| line.contains("the data folder was deleted").then_some(()));
+        let said = node.lines.find(|line| line.contains("the data directory was deleted").then_some(()));
         said.ok_or_else(|| node.lines.all().join("\n"))
     });
     assert_eq!(client.words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
@@ -285,7 +285,7 @@ fn segment(folder: &Path) -> PathBuf {
 #[test]
 fn a_folder_that_cannot_be_used_is_named_with_the_remedy() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
     assert!(refusal(&data, &[]).contains(&format!("(process {})", node.pid())));
@@ -338,7 +338,7 @@ fn a_folder_that_cannot_be_used_is_named_with_the_remedy() {
 #[test]
 fn a_journal_of_a_later_version_is_refused_with_the_remedy() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
     serve(&data, &[]).stop(STOP_DEADLINE);
     let sound = fs::read(segment(&data)).expect("a segment");

@@ -47,8 +47,8 @@ fn alerts_and_panels_are_about_figures_that_there_are() {
     for command in ["GET a", "GET a b"] {
         client.words(command).expect("a reply, and an error");
     }
-    // Some figures are only about data folders.
-    let data = tempfile::tempdir().expect("a folder");
+    // Some figures are only about data directories.
+    let data = tempfile::tempdir().expect("a directory");
     let storing = process::start(&["--data", data.path().to_str().expect("UTF-8")]);
     storing.serve();
     let metrics = |node: &Process| http::get(node.admin, "/metrics").expect("metrics").body;

@@ -26,7 +26,7 @@ impl RedisServer {
         RedisServer::in_folder(program, &std::env::temp_dir(), "1")
     }
 
-    /// A server with so many databases, which loads the `dump.rdb` in this folder if there is one.
+    /// A server with so many databases, which loads the `dump.rdb` in this directory if there is one.
     pub fn in_folder(program: &std::path::Path, folder: &std::path::Path, databases: &str) -> RedisServer {
         // A free port: bound, read, and released.
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();

@@ -76,15 +76,15 @@ fn mutate(seeds: &[Vec<u8>], random: &mut StdRng) -> Vec<u8> {
 
 /// Runs `decode`, the fuzz target of this name, on mutations of `seeds`; a panic names the bytes.
 ///
-/// `RINGDOVE_FUZZ_CORPUS` names a folder of inputs, one folder per target, as fuzzers keep it: these
+/// `RINGDOVE_FUZZ_CORPUS` names a directory of inputs, one directory per target, as fuzzers keep it: these
 /// inputs are mutated too, and the seeds are added to them. `RINGDOVE_FUZZ_ROUNDS` replaces
 /// `rounds`, the number of mutations.
 fn smoke(target: &str, seed: u64, rounds: usize, seeds: &[Vec<u8>], decode: fn(&[u8])) {
     let mut seeds = seeds.to_vec();
     if let Some(corpus) = std::env::var_os("RINGDOVE_FUZZ_CORPUS") {
         let folder = std::path::Path::new(&corpus).join(target);
-        std::fs::create_dir_all(&folder).expect("a folder for the corpus");
-        let kept = std::fs::read_dir(&folder).expect("the folder can be read");
+        std::fs::create_dir_all(&folder).expect("a directory for the corpus");
+        let kept = std::fs::read_dir(&folder).expect("the directory can be read");
         let kept = kept.map(|entry| std::fs::read(entry.expect("an input").path()).expect("an input"));
         let mut kept: Vec<Vec<u8>> = kept.collect();
         for (number, seed) in seeds.iter().enumerate() {

@@ -30,7 +30,7 @@ fn a_node_that_only_stops_answering_has_not_left() {
         };
         says("partitions to hand over");
         group.nodes[0].signal(signal);
-        says("Keep its data folder");
+        says("Keep its data directory");
         assert_eq!(leave.wait().expect("our own child").code(), Some(1), "{signal:?}");
     }
 }

@@ -28,7 +28,7 @@ fn read(page: &Path) -> String {
 /// All pages for readers.
 fn pages() -> Vec<PathBuf> {
     let folders = ["", "docs", "certs", "examples/deploy", ".fuzz"].map(|folder| root().join(folder));
-    let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("a folder"));
+    let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("a directory"));
     let mut pages: Vec<PathBuf> = files.map(|file| file.expect("a file").path()).collect();
     pages.retain(|page| page.extension().is_some_and(|extension| extension == "md"));
     pages.sort();
@@ -83,10 +83,10 @@ fn run(page: &str, cluster: bool) {
         }
     }
 
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let at = |name: &str| folder.path().join(name);
     for name in ["bin", "nodes", "work/target/debug", "work/target/release"] {
-        fs::create_dir_all(at(name)).expect("a folder");
+        fs::create_dir_all(at(name)).expect("a directory");
     }
     let programs = root().join("tests/it/manual/programs.sh");
     PROGRAMS.iter().for_each(|name| symlink(&programs, at("bin").join(name)).expect("a link"));

@@ -1,4 +1,4 @@
-//! Nodes that return with their data folders: killed under load, stopped, without one of them, and with a copied folder.
+//! Nodes that return with their data directories: killed under load, stopped, without one of them, and with a copied directory.
 
 use crate::data_folder::refusal;
 use crate::harness::cluster::turn;
@@ -31,7 +31,7 @@ pub enum Fault {
     PowerCut,
 }
 
-/// Nodes with data folders, each of which keeps its addresses.
+/// Nodes with data directories, each of which keeps its addresses.
 pub struct Group {
     root: tempfile::TempDir,
     flags: Vec<String>,
@@ -44,7 +44,7 @@ pub struct Group {
 impl Group {
     pub fn start(count: usize, flags: &[&str], fault: Fault) -> Group {
         let turn = turn();
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
         let mut group = Group { root, flags, fault, nodes: Vec::new(), _turn: turn };
         for index in 0..count {
@@ -241,7 +241,7 @@ fn a_node_with_a_damaged_folder_gets_everything_from_the_others() {
     file.write_all_at(b"!", 20_000).expect("it is written");
     let said = refusal(&folder, &["--seed", &group.nodes[0].quic.to_string()]);
     assert!(
-        said.contains("damaged at byte") && said.contains("start this one with an empty folder"),
+        said.contains("damaged at byte") && said.contains("start this one with an empty directory"),
         "{said}"
     );
 
@@ -273,7 +273,7 @@ fn a_node_leaves_for_good_and_a_copied_folder_is_noticed() {
     let mut twin = start_with(&["--data", folder, "--data-moved", "--seed", &seed], |_| ());
     let status = twin.wait(RETURN_DEADLINE);
     let said = twin.lines.all().join("\n");
-    assert!(!status.success() && said.contains("copy of this data folder"), "{said}");
+    assert!(!status.success() && said.contains("copy of this data directory"), "{said}");
 
     let quic = format!("localhost:{}", group.nodes[2].quic.port());
     let said = run("leave", &["--quic", &quic]);
@@ -284,7 +284,7 @@ fn a_node_leaves_for_good_and_a_copied_folder_is_noticed() {
     for key in 0..50 {
         assert_eq!(number(group.client(key % 2).words(&format!("GET key{key}")).unwrap()), key as u64);
     }
-    // With its folder, it is a new node.
+    // With its directory, it is a new node.
     group.restart(2);
     group.serves();
 }
@@ -312,7 +312,7 @@ fn moved_folders_count_with_data_moved() {
     assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
     group.kill_all();
     // As to another disk: the files are new ones, and the originals are gone.
-    let elsewhere = tempfile::tempdir().expect("a folder");
+    let elsewhere = tempfile::tempdir().expect("a directory");
     copy(&group.root.path().join("new"), &elsewhere.path().join("new"));
     std::mem::replace(&mut group.root, elsewhere).close().expect("it is removed");
     let remedy =
@@ -353,7 +353,7 @@ fn a_restored_folder_stays_a_copy_until_the_node_is_back() {
         eventually("it knows that its data may be old", RETURN_DEADLINE, || {
             let node = &group.nodes[0];
             node.lines
-                .find(|line| line.contains("the data folder is a copy").then_some(()))
+                .find(|line| line.contains("the data directory is a copy").then_some(()))
                 .ok_or(format!("start {start}"))
         });
         group.nodes[0].kill();

@@ -138,7 +138,7 @@ fn wait_for_line(node: &Process, part: &str) {
 
 #[test]
 fn certificates_and_their_authority_are_replaced_while_nodes_run() {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a directory");
     let [old, new] = ["old", "new"].map(|name| folder.path().join(name));
     files::init(&old).expect("an authority");
     files::init(&new).expect("an authority");
@@ -194,7 +194,7 @@ fn certificates_and_their_authority_are_replaced_while_nodes_run() {
 #[test]
 fn issued_certificates_pass_strict_verification() {
     let Some(openssl) = find(&["openssl"]) else { return };
-    let dir = tempfile::tempdir().expect("a folder");
+    let dir = tempfile::tempdir().expect("a directory");
     let run = |args: &[&str]| {
         let output =
             Command::new(&openssl).args(args).current_dir(dir.path()).output().expect("openssl runs");

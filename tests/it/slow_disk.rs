@@ -40,7 +40,7 @@ fn slow_disk(root: &Path) -> Option<(PathBuf, PathBuf)> {
 #[test]
 fn a_failed_sync_of_the_directory_is_not_taken_for_a_full_disk() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let Some((library, disk)) = slow_disk(root.path()) else { return };
     let data = root.path().join("data");
     let node = start_with(&["--data", data.to_str().expect("UTF-8")], |command| {
@@ -62,7 +62,7 @@ fn a_failed_sync_of_the_directory_is_not_taken_for_a_full_disk() {
 #[test]
 fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     let _turn = turn();
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let Some((library, disk)) = slow_disk(root.path()) else { return };
     let mut nodes: Vec<Process> = Vec::new();
     let start = |nodes: &[Process], index: usize| {
@@ -82,7 +82,7 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
         nodes.push(node);
     }
     let unsynced_ms =
-        |node: &Process| node.status().expect("a status").data_folder.expect("a folder").unsynced_ms;
+        |node: &Process| node.status().expect("a status").data_folder.expect("a directory").unsynced_ms;
 
     // Replies don't wait for the sync: it is still going on when they are all there.
     let mut client = Resp::connect(nodes[0].resp).expect("it accepts");
@@ -109,7 +109,7 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     let said = nodes[2].lines.all().join("\n");
     assert!(!nodes[2].wait(DEADLINE).success() && said.contains("check the disk"), "{said}");
     // Its copies may lack their last writes, although the machine has been running.
-    let past = Folder::open(&root.path().join("2")).expect("a data folder").past().clone();
+    let past = Folder::open(&root.path().join("2")).expect("a data directory").past().clone();
     assert!(!past.is_same_boot && !past.is_copy, "{past:?}");
     eventually("the others have taken over", DEADLINE, || write(&mut client, key));
     fs::write(&disk, "0").expect("it is written");

@@ -1,4 +1,4 @@
-//! Rules for the source code, such as words that must not appear in some folders.
+//! Rules for the source code, such as words that must not appear in some directories.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -47,7 +47,7 @@ fn rust_files(folder: &str) -> Vec<PathBuf> {
     while let Some(folder) = folders.pop() {
         let Ok(entries) = fs::read_dir(&folder) else { continue };
         for entry in entries {
-            let path = entry.expect("a folder").path();
+            let path = entry.expect("a directory").path();
             if path.file_name().is_some_and(|name| name == "target" || name == "node_modules") {
                 continue;
             } else if path.is_dir() {

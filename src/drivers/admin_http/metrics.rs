@@ -231,7 +231,7 @@ fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
     let mut single = |name, help, value: f64| {
         metrics.gauge(name, help).sample(&[], value);
     };
-    single("ringdove_journal_bytes", "Bytes of the journal in the data folder.", folder.bytes as f64);
+    single("ringdove_journal_bytes", "Bytes of the journal in the data directory.", folder.bytes as f64);
     single(
         "ringdove_journal_unsynced_seconds",
         "How long the oldest write may have waited to be on the disk itself.",
@@ -247,7 +247,7 @@ fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
     single("ringdove_journal_sync_seconds", "Duration of the last sync.", folder.sync_us as f64 / 1e6);
     single(
         "ringdove_journal_faulty",
-        "Whether the data folder is full or deleted, or can't be written.",
+        "Whether the data directory is full or deleted, or can't be written.",
         f64::from(u8::from(folder.fault.is_some())),
     );
     single(
@@ -272,7 +272,7 @@ fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
     );
     single("ringdove_set_aside_bytes", "Bytes of the data that is set aside.", folder.set_aside_bytes as f64);
     if let (Some(bytes), Some(free_bytes)) = (folder.disk_bytes, folder.disk_free_bytes) {
-        single("ringdove_disk_bytes", "Bytes of the disk with the data folder.", bytes as f64);
+        single("ringdove_disk_bytes", "Bytes of the disk with the data directory.", bytes as f64);
         single("ringdove_disk_free_bytes", "Bytes of that disk that are free.", free_bytes as f64);
     }
     metrics

@@ -345,7 +345,7 @@ impl Journal {
         self.appender.remove_before(base, |number| self.aside.lacking(number));
         self.pacing.survey_at = Position(0);
         if self.damaged_before.take_if(|end| base >= *end).is_some() {
-            tracing::info!("everything in the data folder is written again: its damaged parts are gone");
+            tracing::info!("everything in the data directory is written again: its damaged parts are gone");
         }
     }
 }

@@ -33,7 +33,10 @@ pub enum FolderError {
         error: io::Error,
     },
     /// Another process has locked the directory.
-    #[error("{} is in use by another node{owner}: stop that one, or use another folder", visible_path(path))]
+    #[error(
+        "{} is in use by another node{owner}: stop that one, or use another directory",
+        visible_path(path)
+    )]
     InUse {
         /// The directory.
         path: PathBuf,
@@ -41,7 +44,7 @@ pub enum FolderError {
         owner: String,
     },
     /// The directory is not empty, and is not a data directory.
-    #[error("{} is no data folder of ringdove, and isn't empty: use an empty or a new folder", visible_path(.0))]
+    #[error("{} is no data directory of ringdove, and isn't empty: use an empty or a new directory", visible_path(.0))]
     Foreign(PathBuf),
     /// A newer build wrote the directory, in a newer format.
     #[error(
@@ -55,7 +58,7 @@ pub enum FolderError {
         format: u32,
     },
     /// The file that describes the directory is damaged.
-    #[error("{}: {reason}: restore the file, or the whole folder, from a backup", visible_path(path))]
+    #[error("{}: {reason}: restore the file, or the whole directory, from a backup", visible_path(path))]
     Damaged {
         /// The file.
         path: PathBuf,
@@ -95,8 +98,8 @@ pub enum FolderError {
 }
 
 /// The remedy for a damaged directory.
-pub(in crate::drivers) const RESTORE: &str = "If other nodes have the data, start this one with an empty folder: it copies everything from them. If not, \
-                       restore the folder from a backup";
+pub(in crate::drivers) const RESTORE: &str = "If other nodes have the data, start this one with an empty directory: it copies everything from them. If not, \
+                       restore the directory from a backup";
 
 /// An alternative remedy, which continues the last sentence of `RESTORE`.
 const SKIP: &str =
@@ -106,10 +109,10 @@ const SKIP: &str =
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            ". The user of this process needs the right to write there: change the owner, or use another folder"
+            ". The user of this process needs the right to write there: change the owner, or use another directory"
         }
         io::ErrorKind::ReadOnlyFilesystem => {
-            ". Mount that file system for writing, or use another folder. If it was writable before, check the disk: the \
+            ". Mount that file system for writing, or use another directory. If it was writable before, check the disk: the \
              system stops writing after errors"
         }
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ". Free some room there",
@@ -143,7 +146,7 @@ impl Folder {
         make_folder(path)?;
         let store_path = path.join(STORE);
         let is_new = !store_path.try_exists().map_err(failed(&store_path, "read"))?;
-        if is_new && !is_empty(path).map_err(failed(path, "read this folder"))? {
+        if is_new && !is_empty(path).map_err(failed(path, "read this directory"))? {
             return Err(FolderError::Foreign(path.to_owned()));
         }
         let lock = lock(path)?;
@@ -179,7 +182,7 @@ impl Folder {
 
 /// Creates a directory that only this user can read, unless it exists.
 fn make_folder(path: &Path) -> Result<(), FolderError> {
-    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed(path, "make this folder"))
+    DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed(path, "make this directory"))
 }
 
 fn is_empty(path: &Path) -> io::Result<bool> {
@@ -225,7 +228,7 @@ pub(super) fn in_use(path: &Path, lock: &mut File) -> FolderError {
 fn create(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
     let store = StoreId(rand::random());
     let text = format!(
-        "# A data folder of ringdove. Its files belong together.\nformat = {FORMAT}\nstore = \"{store}\"\n"
+        "# A data directory of ringdove. Its files belong together.\nformat = {FORMAT}\nstore = \"{store}\"\n"
     );
     // A crash leaves either no file or all of it.
     let new_path = path.join(NEW_STORE);

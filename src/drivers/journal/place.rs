@@ -22,7 +22,8 @@ impl Folder {
         let record = || -> io::Result<()> {
             let new_path = self.path().join(NEW_PLACE);
             let mut file = File::options().write(true).create_new(true).mode(0o600).open(&new_path)?;
-            let mut text = "# Where this folder was last used. If that changes, it is a copy.\n".to_owned();
+            let mut text =
+                "# Where this directory was last used. If that changes, it is a copy.\n".to_owned();
             for (key, value) in [(OWN_TIME, made(&new_path)), ("boot", boot_id())] {
                 text.extend(value.map(|value| format!("{key} = \"{value}\"\n")));
             }
@@ -32,7 +33,7 @@ impl Folder {
         // A former process may have been killed before it could rename the file.
         let _left_over = fs::remove_file(self.path().join(NEW_PLACE));
         if let Err(error) = record() {
-            tracing::debug!(%error, "cannot record the place of the data folder");
+            tracing::debug!(%error, "cannot record the place of the data directory");
         }
     }
 
@@ -46,7 +47,7 @@ impl Folder {
             None => Ok(()),
         });
         if let Err(error) = recorded {
-            tracing::debug!(%error, "cannot record the failure in the data folder");
+            tracing::debug!(%error, "cannot record the failure in the data directory");
         }
     }
 }

@@ -219,7 +219,7 @@ impl Source {
             Err(fault) => return Err(FolderError::NewerJournal { path: file.path.clone(), fault }),
         };
         if head.store != self.store || head.number != number {
-            let reason = "it is of another data folder, or was renamed".to_owned();
+            let reason = "it is of another data directory, or was renamed".to_owned();
             return Err(FolderError::Journal { path: file.path.clone(), at: 0, reason });
         }
         Ok(Some(head))

@@ -49,7 +49,7 @@ pub fn numbers(journal: &Path) -> Result<Vec<u64>, FolderError> {
         numbers.sort_unstable();
         Ok(numbers)
     };
-    read().map_err(failed(journal, "read this folder"))
+    read().map_err(failed(journal, "read this directory"))
 }
 
 /// Creates an empty segment file that only this user can read. The header is written when the segment is first used.

@@ -31,9 +31,9 @@ struct Written {
 
 impl Written {
     fn new() -> Written {
-        let root = tempfile::tempdir().expect("a folder");
+        let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("data");
-        let folder = Some(Folder::open(&path).expect("a folder"));
+        let folder = Some(Folder::open(&path).expect("a directory"));
         let mut written =
             Written { _root: root, path, folder, number: 0, end: Position(0), segment: Vec::new() };
         written.begin_segment();
@@ -95,7 +95,7 @@ impl Written {
     /// The node ends, and another one starts without a boot in between.
     fn restart(&mut self) {
         self.folder.take().expect("open").record_use();
-        self.folder = Some(Folder::open(&self.path).expect("a folder"));
+        self.folder = Some(Folder::open(&self.path).expect("a directory"));
     }
 
     fn numbers(&self) -> Vec<i64> {
@@ -165,7 +165,7 @@ fn segments_that_lost_their_beginning_end_the_journal() {
         assert!(!written.file(3).exists(), "what follows would be taken for a part of the next segments");
         assert_eq!(written.numbers(), [1]);
     }
-    // The same in a new folder.
+    // The same in a new directory.
     let mut written = Written::new();
     written.frame(1, Position(0));
     written.begin_segment();
@@ -263,36 +263,36 @@ fn a_damaged_head_does_not_hide_what_was_on_the_disk() {
 
 #[test]
 fn a_copied_folder_is_noticed_wherever_it_is() {
-    let root = tempfile::tempdir().expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
     let (path, backup) = (root.path().join("data"), root.path().join("backup"));
     let copy = |from: &Path, to: &Path| {
         assert!(Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().expect("cp").success());
     };
-    let is_copy = || Folder::open(&path).expect("a folder").past().is_copy;
-    fs::create_dir(&backup).expect("a folder");
-    Folder::open(&path).expect("a folder").record_use();
+    let is_copy = || Folder::open(&path).expect("a directory").past().is_copy;
+    fs::create_dir(&backup).expect("a directory");
+    Folder::open(&path).expect("a directory").record_use();
     assert!(!is_copy(), "it is where it was");
     copy(&path, &backup);
-    Folder::open(&path).expect("a folder").record_use();
+    Folder::open(&path).expect("a directory").record_use();
     assert!(!is_copy(), "it was used twice");
     copy(&backup, &path);
     assert!(is_copy(), "it was restored over the newer one");
-    Folder::open(&path).expect("a folder").record_use();
+    Folder::open(&path).expect("a directory").record_use();
     assert!(!is_copy(), "it has been used here since");
     fs::remove_dir_all(&path).expect("it was there");
-    fs::create_dir(&path).expect("a folder");
+    fs::create_dir(&path).expect("a directory");
     copy(&backup, &path);
     assert!(is_copy(), "it was restored in place of it");
 }
 
 #[test]
 fn a_start_that_was_interrupted_is_repeated() {
-    let root = tempfile::tempdir().expect("a folder");
-    fs::create_dir(root.path().join("journal")).expect("a folder");
+    let root = tempfile::tempdir().expect("a directory");
+    fs::create_dir(root.path().join("journal")).expect("a directory");
     fs::write(root.path().join("store.new"), "").expect("a file");
     fs::write(root.path().join("lock"), "process 1").expect("a file");
-    let store = Folder::open(root.path()).expect("a folder").store();
-    assert_eq!(Folder::open(root.path()).expect("the same folder").store(), store);
+    let store = Folder::open(root.path()).expect("a directory").store();
+    assert_eq!(Folder::open(root.path()).expect("the same directory").store(), store);
     fs::write(root.path().join("notes.txt"), "").expect("a file");
     assert!(Folder::open(root.path()).is_ok(), "files beside the data do no harm later");
 }

@@ -193,10 +193,10 @@ impl Journal {
         if std::mem::replace(&mut self.is_late, is_late) != is_late && self.syncs() {
             match is_late {
                 true => tracing::warn!(
-                    "the disk with the data folder falls behind: with --sync everysec, writes don't wait for it while other \
+                    "the disk with the data directory falls behind: with --sync everysec, writes don't wait for it while other \
                      nodes' disks have them"
                 ),
-                false => tracing::info!("the disk with the data folder has caught up"),
+                false => tracing::info!("the disk with the data directory has caught up"),
             }
         }
         self.others_keep_up = engine.set_disk_late(is_late || !self.syncs());

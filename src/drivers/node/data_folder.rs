@@ -52,7 +52,7 @@ pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
 /// Describes the progress of the journal replay; `None` unless a replay is running.
 pub(super) fn reading(core: &NodeCore) -> Option<String> {
     let replay = replay(&core.replaying().filter(|replaying| !replaying.has_ended())?);
-    Some(format!("reading its data folder, {} % of {}", replay.percent(), ByteSize(replay.bytes)))
+    Some(format!("reading its data directory, {} % of {}", replay.percent(), ByteSize(replay.bytes)))
 }
 
 fn replay(replaying: &Replaying) -> ReplayView {

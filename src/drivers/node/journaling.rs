@@ -90,7 +90,7 @@ impl NodeCore {
         std::thread::Builder::new()
             .name("journal reader".to_owned())
             .spawn(read_all)
-            .map_err(|error| format!("cannot start a thread to read the data folder: {error}"))?;
+            .map_err(|error| format!("cannot start a thread to read the data directory: {error}"))?;
         let mut reported = Instant::now();
         let mut blocks = None;
         while let Some(batch) = read_ahead.recv().await {
@@ -113,13 +113,13 @@ impl NodeCore {
             if reported.elapsed() >= REPORT_PERIOD {
                 reported = Instant::now();
                 let (mib, of_mib) = (replaying.read_bytes() >> 20, replaying.bytes() >> 20);
-                tracing::info!(path = %path.display(), mib, of_mib, "reading the data folder");
+                tracing::info!(path = %path.display(), mib, of_mib, "reading the data directory");
             }
             tokio::task::yield_now().await;
         }
         drop(blocks);
         let Ok(read) = read.await else {
-            return Err("the thread that read the data folder has ended".to_owned());
+            return Err("the thread that read the data directory has ended".to_owned());
         };
         let (folder, found) = read.map_err(|error| error.to_string())?;
         if let Some(first) = found.segments.first()
@@ -156,12 +156,12 @@ impl NodeCore {
         }
         if has_data {
             let (mib, ms) = (replaying.bytes() >> 20, replaying.duration().as_millis() as u64);
-            tracing::info!(path = %path.display(), keys, mib, ms, "read the data folder");
+            tracing::info!(path = %path.display(), keys, mib, ms, "read the data directory");
         }
         if damaged_bytes > 0 {
             tracing::warn!(
                 path = %path.display(), damaged_bytes,
-                "damaged parts of the data folder were passed over: keys may be missing, have older values, or be back. \
+                "damaged parts of the data directory were passed over: keys may be missing, have older values, or be back. \
                  Everything is written again now, and until the log says that this is done, further starts need --data-damaged"
             );
         }
@@ -201,8 +201,8 @@ impl NodeCore {
             if is_removed && !std::mem::replace(&mut was_removed, true) {
                 tracing::error!(
                     path = %journal.borrow().status().path.display(),
-                    "the data folder was deleted while this node uses it: its data is in memory only. Add a node with a new \
-                     folder, or make a backup, before you stop this one"
+                    "the data directory was deleted while this node uses it: its data is in memory only. Add a node with a new \
+                     directory, or make a backup, before you stop this one"
                 );
             }
             self.with_both(Journal::tick);
@@ -213,7 +213,7 @@ impl NodeCore {
                 match is_full {
                     true => tracing::error!(
                         path = %path.display(), reason = no_room,
-                        "the disk with the data folder is full: writes that need room are refused until some is freed"
+                        "the disk with the data directory is full: writes that need room are refused until some is freed"
                     ),
                     false => {
                         tracing::info!(path = %path.display(), "the disk has room again: all writes are executed")

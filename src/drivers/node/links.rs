@@ -88,7 +88,7 @@ impl Links for NodeLinks {
     }
 
     fn is_busy(&self) -> Option<&'static str> {
-        self.core.look(|engine, _| engine.is_reading()).then_some("this node is reading its data folder")
+        self.core.look(|engine, _| engine.is_reading()).then_some("this node is reading its data directory")
     }
 
     fn replaced(&self, peer: NodeId, addr: SocketAddr) {

@@ -430,7 +430,7 @@ impl NodeCore {
                 let addr = self.look(|engine, _| engine.peers().get(other).and_then(|peer| peer.quic));
                 let addr = addr.map_or(String::new(), |addr| format!(" (at {addr})"));
                 self.end(format!(
-                    "another node{addr} runs with a copy of this data folder: give this one an empty folder"
+                    "another node{addr} runs with a copy of this data directory: give this one an empty directory"
                 ));
             }
             Output::Left => {

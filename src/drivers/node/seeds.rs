@@ -118,7 +118,7 @@ fn report(reason: Reason, round: &Round, missing: &[String]) {
         Reason::Members { .. } => tracing::warn!(
             missing = missing.join(", "),
             details,
-            "waiting for the other nodes of the data folder's cluster: {reason}. If they never return, see `ringdove \
+            "waiting for the other nodes of the data directory's cluster: {reason}. If they never return, see `ringdove \
              accept-loss --help`"
         ),
         Reason::Refused if round.has_busy => {

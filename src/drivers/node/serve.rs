@@ -54,7 +54,7 @@ pub enum StartError {
     #[error(transparent)]
     Credentials(#[from] CredentialsError),
     /// The TLS certificate or key of the RESP listener can't be used.
-    #[error("TLS of the RESP door: {0}")]
+    #[error("TLS for Redis clients: {0}")]
     RespTls(String),
     /// The advertised host has no address, or none at which the node listens.
     #[error("--advertise {0}")]
@@ -63,7 +63,7 @@ pub enum StartError {
     #[error(transparent)]
     Data(#[from] FolderError),
     /// The Raft log refused its settings.
-    #[error("the agreed log: {0}")]
+    #[error("the Raft log: {0}")]
     Log(String),
 }
 

@@ -58,7 +58,7 @@ fn shown(path: &Path) -> String {
     let shown = shown_path(path);
     // For a file in the certificate directory, only the directory part comes from the setting.
     match path.ends_with(CA_CERTIFICATE) && !shown.ends_with(CA_CERTIFICATE) {
-        true => format!("{CA_CERTIFICATE} in the folder of certificates {}", shown.display()),
+        true => format!("{CA_CERTIFICATE} in the directory of certificates {}", shown.display()),
         false => shown.display().to_string(),
     }
 }

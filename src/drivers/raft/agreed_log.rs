@@ -99,10 +99,10 @@ pub struct Proposed {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
     /// Not added: this node is not the leader. Contains the leader if it is known.
-    #[error("not the leader of the agreed log")]
+    #[error("not the leader of the Raft log")]
     NotLeader(Option<VoterId>),
     /// Not added: no majority of voters is reachable, or there is no group.
-    #[error("the agreed log has no majority")]
+    #[error("the Raft log has no majority")]
     Unavailable,
     /// Not added: the entry is larger than [`ENTRY_BYTES_MAX`].
     #[error("entry larger than {ENTRY_BYTES_MAX} bytes")]
@@ -111,7 +111,7 @@ pub enum ProposeError {
     #[error("unknown whether the entry is agreed")]
     InDoubt,
     /// Not added: the log is stopped.
-    #[error("the agreed log is stopped")]
+    #[error("the Raft log is stopped")]
     Stopped,
 }
 
@@ -119,13 +119,13 @@ pub enum ProposeError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
     /// This node is not the leader. Contains the leader if it is known.
-    #[error("not the leader of the agreed log")]
+    #[error("not the leader of the Raft log")]
     NotLeader(Option<VoterId>),
     /// No majority of voters is reachable, or there is no group yet.
-    #[error("the agreed log has no majority")]
+    #[error("the Raft log has no majority")]
     Unavailable,
     /// The log is stopped.
-    #[error("the agreed log is stopped")]
+    #[error("the Raft log is stopped")]
     Stopped,
 }
 
@@ -133,7 +133,7 @@ pub enum ReadError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FormError {
     /// This node is in a group of this or a later incarnation. Nothing has changed.
-    #[error("already in the agreed log of {0}")]
+    #[error("already in the Raft log of {0}")]
     NotNewer(Incarnation),
     /// The table or the first entry exceeds its bound. Nothing has changed.
     #[error("table or entry too large to start from")]
@@ -150,10 +150,10 @@ pub enum FormError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StartError {
     /// The settings contradict each other.
-    #[error("settings of the agreed log: {0}")]
+    #[error("settings of the Raft log: {0}")]
     Config(String),
     /// openraft refused to start, or shutdown was called.
-    #[error("the agreed log is stopped: {0}")]
+    #[error("the Raft log is stopped: {0}")]
     Stopped(String),
 }
 

@@ -95,10 +95,10 @@ impl Route {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// Longer than [`RPC_BODY_BYTES_MAX`], or not a message of this protocol.
-    #[error("malformed message of the agreed log: {0}")]
+    #[error("malformed message of the Raft log: {0}")]
     Malformed(&'static str),
     /// It belongs to another group than this node's, or to one this node has left for good.
-    #[error("message of a foreign agreed log ({theirs:?})")]
+    #[error("message of a foreign Raft log ({theirs:?})")]
     Foreign {
         /// The group named in the message.
         theirs: GroupId,
@@ -107,7 +107,7 @@ pub enum Refusal {
     #[error("message for another voter")]
     OtherVoter,
     /// The log is shutting down, or has failed.
-    #[error("the agreed log is stopped")]
+    #[error("the Raft log is stopped")]
     Stopped,
 }
 

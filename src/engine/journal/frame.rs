@@ -8,7 +8,7 @@
 //! | `magic [u8; 8]` | `ringdove` |
 //! | `format u16` | 1 |
 //! | `level u16` | the level of the cluster when the segment began |
-//! | `store u64` | the id of the data folder |
+//! | `store u64` | the id of the data directory |
 //! | `number u64` | segments are numbered from 1 |
 //! | `base u64` | the position of the segment's first byte |
 //! | `crc u32` | CRC-32 of everything before |

@@ -201,12 +201,12 @@ impl Facts {
     ) -> Option<&'static str> {
         if self.is_disk_full || self.disk_room_bytes.is_some_and(|room| bytes as u64 > room) {
             return Some(
-                "MISCONF The disk with the data folder is full: only commands that need no room are executed. Free some \
+                "MISCONF The disk with the data directory is full: only commands that need no room are executed. Free some \
                  room there; writes then continue by themselves",
             );
         }
         followers.any(|follower| self.full_disks.iter().any(|(node, _)| *node == follower)).then_some(
-            "MISCONF The disk with the data folder is full on a node with a replica of this key: only commands that need \
+            "MISCONF The disk with the data directory is full on a node with a replica of this key: only commands that need \
              no room are executed. Free some room there; writes then continue by themselves",
         )
     }

@@ -105,15 +105,15 @@ impl fmt::Display for Reason {
             Reason::Turn(addr) => write!(f, "{addr} forms the cluster"),
             Reason::Election => f.write_str("the nodes that have returned are electing a leader"),
             Reason::OtherCluster => f.write_str(
-                "the data folder is of another cluster than the seeds are in. If those nodes have lost their folders, this one may \
+                "the data directory is of another cluster than the seeds are in. If those nodes have lost their directories, this one may \
                  have the only copy of the data: stop them, and continue with it by `ringdove accept-loss --of-members`. To give \
-                 up its data and join them, start with an empty folder",
+                 up its data and join them, start with an empty directory",
             ),
             Reason::Members { missing, is_copy } => {
                 write!(f, "{missing} of the cluster's members have not returned, and may have later data")?;
                 match is_copy {
                     true => f.write_str(
-                        ". The data folder is a copy: if it was moved, and the original is gone, start with --data-moved",
+                        ". The data directory is a copy: if it was moved, and the original is gone, start with --data-moved",
                     ),
                     false => Ok(()),
                 }

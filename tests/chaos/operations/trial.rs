@@ -22,7 +22,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 pub struct Options {
     /// The program under test, if it isn't the one that was built with this.
     pub program: Option<PathBuf>,
-    /// The folder for steps and logs, if any.
+    /// The directory for steps and logs, if any.
     pub folder: Option<PathBuf>,
     /// Short variants, as in CI.
     pub short: bool,
@@ -336,7 +336,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Looks for panics, and writes steps and logs into the folder.
+    /// Looks for panics, and writes steps and logs into the directory.
     fn finish(mut self, scenario: &Scenario) -> (Vec<String>, BTreeMap<&'static str, f64>) {
         let mut panics = Vec::new();
         for (host, _, lines) in self.hosts.output() {

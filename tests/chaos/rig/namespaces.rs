@@ -165,7 +165,7 @@ impl Drop for Namespaces {
     }
 }
 
-/// The folder with the files of a namespace that `ip netns exec` puts in place of those in /etc.
+/// The directory with the files of a namespace that `ip netns exec` puts in place of those in /etc.
 fn names_folder(namespace: &str) -> PathBuf {
     Path::new("/etc/netns").join(namespace)
 }

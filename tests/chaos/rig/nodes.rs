@@ -263,7 +263,7 @@ impl Nodes {
         all
     }
 
-    /// Writes the output of every node into a folder.
+    /// Writes the output of every node into a directory.
     ///
     /// # Errors
     /// Errors of the file system.

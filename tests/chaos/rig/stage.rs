@@ -34,7 +34,7 @@ pub enum Effort {
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub effort: Effort,
-    /// The folder for histories, drawings and the nodes' output, if any.
+    /// The directory for histories, drawings and the nodes' output, if any.
     pub folder: Option<PathBuf>,
     /// Duration of the random faults.
     pub random_for: Duration,

@@ -18,7 +18,7 @@ pub const START_DEADLINE: Duration = Duration::from_secs(40);
 const TAIL_LINES: usize = 25;
 
 /// The path of the program under test: `RINGDOVE_PROGRAM` if it is set, for instance to test another build.
-/// Otherwise cargo provides the path to tests, and an example finds the program in the folder above its own.
+/// Otherwise cargo provides the path to tests, and an example finds the program in the directory above its own.
 fn program() -> PathBuf {
     if let Some(program) = std::env::var_os("RINGDOVE_PROGRAM") {
         return program.into();

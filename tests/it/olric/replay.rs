@@ -46,7 +46,7 @@ struct Nodes {
 
 impl Nodes {
     fn start(section: &str) -> Nodes {
-        let folder = tempfile::tempdir().expect("a folder");
+        let folder = tempfile::tempdir().expect("a directory");
         let file = folder.path().join("password");
         std::fs::write(&file, PASSWORD).expect("a file");
         let flags = ["--require-pass-file", file.to_str().expect("a text")];

@@ -83,7 +83,7 @@ Examples:
 enum Part {
     /// CPU of GET, SET, MGET and MSET, throughput, p99 at equal load
     OneNode,
-    /// CPU of SET with a data folder, and with Redis's append-only file
+    /// CPU of SET with a data directory, and with Redis's append-only file
     Disk,
     /// CPU and memory of hashes, lists, sets and sorted sets
     Collections,
@@ -153,7 +153,7 @@ fn check_files(args: &CompareArgs) -> Result<(), Failure> {
     for path in [&args.json, &args.chart, &args.markdown].into_iter().flatten() {
         let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
         if path.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
-            return Err(Failure(format!("{}: not a file in a folder that exists", path.display())));
+            return Err(Failure(format!("{}: not a file in a directory that exists", path.display())));
         }
     }
     args.markdown.as_ref().map_or(Ok(()), |path| placed(path, "").map(drop))

@@ -26,7 +26,7 @@ const EQUAL_LOAD_TURNS: usize = 5;
 const EQUAL_LOAD_BAR: f64 = 1.0;
 /// Commands in flight per client, number of commands, and the target for processor time with the data on disk, too.
 const STORED: [(u32, u64, f64); 2] = [(1, 100_000, 1.0), (16, 800_000, 0.6)];
-/// The target beside a node without a data folder: 0.4 µs more, where that takes 0.7.
+/// The target beside a node without a data directory: 0.4 µs more, where that takes 0.7.
 const JOURNAL_BAR: f64 = 1.57;
 /// Number of commands to measure how many Redis can answer per second.
 const CAPACITY_REQUESTS: u64 = 150_000;

@@ -42,16 +42,16 @@ pub async fn version() -> io::Result<String> {
     Ok(version.unwrap_or("of unknown version").to_owned())
 }
 
-/// A folder for Redis's files. It is removed when the handle is dropped.
+/// A directory for Redis's files. It is removed when the handle is dropped.
 pub struct Folder(PathBuf);
 
 impl Folder {
-    /// A folder in it.
+    /// A directory in it.
     pub fn join(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
-    /// Creates a folder that no other process uses.
+    /// Creates a directory that no other process uses.
     pub fn create() -> io::Result<Folder> {
         let path = std::env::temp_dir().join(format!("ringdove-compare-{}", std::process::id()));
         std::fs::create_dir(&path)?;
@@ -61,7 +61,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // Files that can't be removed are small, and in the folder for temporary files.
+        // Files that can't be removed are small, and in the directory for temporary files.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }

@@ -68,7 +68,7 @@ impl Drop for Server {
     fn drop(&mut self) {
         // It may have ended by itself.
         let _ = self.child.start_kill();
-        // The next server may need its port, its folder and the processor.
+        // The next server may need its port, its directory and the processor.
         let start = Instant::now();
         while matches!(self.child.try_wait(), Ok(None)) && start.elapsed() < KILL_TIMEOUT {
             std::thread::sleep(Duration::from_millis(1));

@@ -134,7 +134,7 @@ impl Node {
             true => former.resumed_by(incarnation, self.member.clone(), self.voter()),
             false => former.reunited_by(incarnation, self.member.clone(), self.voter()),
         };
-        tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data folder");
+        tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data directory");
         self.outputs.push_back(Output::Form(Box::new(table)));
         Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
     }

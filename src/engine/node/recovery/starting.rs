@@ -96,7 +96,7 @@ impl Node {
         let (table, quic) = (home.table.clone(), self.member.quic);
         if home.is_copy {
             tracing::warn!(
-                "the data folder is a copy: the cluster may have later data, so this one counts only as far as it equals \
+                "the data directory is a copy: the cluster may have later data, so this one counts only as far as it equals \
                  that of other nodes. If it was moved on purpose, and the original is gone, start with --data-moved"
             );
             processes.clear();
