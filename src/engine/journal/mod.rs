@@ -18,7 +18,7 @@
 //! - [`item`]: the contents of frames.
 //! - [`buffer`]: items that are waiting to be written.
 //! - [`marks`]: how far a directory's journal reaches, which lets other nodes detect a stale directory.
-//! - [`rewriting`]: compaction.
+//! - [`rewriting`]: compaction of the journal.
 //! - [`replay`]: rebuilds the partitions at startup. `learning` rebuilds the records that the node received as a
 //!   learner.
 //! - [`export`]: turns a journal into a backup file.

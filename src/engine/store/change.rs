@@ -66,8 +66,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
     }
     let mut elements = Elements::of(kind.order(), &small);
     let Changed { added, removed, .. } = elements.change(rest);
-    let done =
-        Changed { added: done.added + added, removed: done.removed + removed, count: elements.len(), ..done };
+    let done = Changed { added: done.added + added, removed: done.removed + removed, count: elements.len() };
     let due_s = elements.due_s();
     (ValueBuf::of_elements(kind, elements), done, due_s)
 }
