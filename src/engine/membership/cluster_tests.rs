@@ -291,6 +291,25 @@ fn a_paused_node_takes_nobody_down_with_it_and_comes_back() {
 }
 
 /// Packet loss creates suspicions that are open when the pause begins and overdue when it ends.
+/// Regression: a node that renewed its identity stopped probing until the next datagram arrived.
+#[test]
+fn a_node_that_was_declared_down_still_detects_the_death_of_its_peer() {
+    for seed in 0..10 {
+        let mut network = Network::formed(2, seed, 0.0);
+        network.pause(1);
+        while network.downs(|node| node == 1).is_empty() {
+            assert!(network.at_us < 30 * S, "seed {seed}: the pause was not noticed");
+            network.run(1_000);
+        }
+        network.lives[0] = Life::Dead;
+        network.run(S);
+        network.resume(1);
+        network.run(10 * S);
+        assert_eq!(network.nodes[1].counters().renewals, 1, "seed {seed}");
+        assert!(!network.nodes[1].is_alive(node_id(0)), "seed {seed}");
+    }
+}
+
 #[test]
 fn suspicions_from_before_a_pause_are_not_carried_out_after_it() {
     let mut postponed = 0;

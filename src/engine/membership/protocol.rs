@@ -502,6 +502,9 @@ impl Membership {
             for target in chosen {
                 self.foca_call(now, |foca, effects| foca.announce(target, effects));
             }
+            // After a change of identity, foca only resumes probing when it applies updates. If the other members have
+            // died, no updates arrive, and their deaths would never be detected.
+            self.foca_call(now, |foca, effects| foca.apply_many(std::iter::empty(), false, effects));
         }
         let after_us = after_ms.max(1).saturating_mul(1_000);
         self.timers.submit(now.mono_us.saturating_add(after_us), Due::Knock);
