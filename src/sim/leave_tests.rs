@@ -136,7 +136,9 @@ fn a_leaving_node_does_not_wait_for_one_that_has_left_at_the_same_time() {
     for seed in 0..12 {
         let (mut cluster, nodes) = formed(400 + seed, settings, 2);
         cluster.run(2 * SECOND_US);
-        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"k", b"v"]), b"+OK\r\n");
+        // Some of these keys are on the leader, and some on the other node.
+        let key = format!("k{seed}");
+        assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
         nodes.iter().for_each(|&node| cluster.leave(node));
         let gone = |cluster: &Cluster| cluster.live().is_empty();
         assert!(cluster.run_until(15 * SECOND_US, gone), "seed {seed}: a node never left");

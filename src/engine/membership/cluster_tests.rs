@@ -290,7 +290,6 @@ fn a_paused_node_takes_nobody_down_with_it_and_comes_back() {
     }
 }
 
-/// Packet loss creates suspicions that are open when the pause begins and overdue when it ends.
 /// Regression: a node that renewed its identity stopped probing until the next datagram arrived.
 #[test]
 fn a_node_that_was_declared_down_still_detects_the_death_of_its_peer() {
@@ -310,6 +309,7 @@ fn a_node_that_was_declared_down_still_detects_the_death_of_its_peer() {
     }
 }
 
+/// Packet loss creates suspicions that are open when the pause begins and overdue when it ends.
 #[test]
 fn suspicions_from_before_a_pause_are_not_carried_out_after_it() {
     let mut postponed = 0;
