@@ -195,11 +195,19 @@ fn who_accepts_the_loss_of_members_keeps_what_running_and_returned_nodes_have() 
         if moves == 0 { Ok(()) } else { Err(format!("{moves} moves")) }
     });
     let partitions = http::partitions(group.nodes[0].admin).expect("partitions").partitions;
-    let remaining = [0, 3].map(|index: usize| group.nodes[index].node.clone());
-    (0..3).for_each(|index| group.nodes[index].stop(STOP_DEADLINE));
-    group.restart(0);
+    // The node that keeps running must not vote. Otherwise it would form a majority with the node that returns.
+    let (stopped, _) = eventually("three nodes vote", RETURN_DEADLINE, || {
+        let members = group.nodes[0].status()?.members;
+        let votes = |index: &usize| members.iter().any(|it| it.voter && it.node == group.nodes[*index].node);
+        let voters: Vec<usize> = (0..4).filter(votes).collect();
+        <[usize; 3]>::try_from(voters).map_err(|voters| format!("the voters are {voters:?}"))
+    });
+    let running = (0..4).find(|index| !stopped.contains(index)).expect("a node that doesn't vote");
+    let remaining = [stopped[0], running].map(|index| group.nodes[index].node.clone());
+    stopped.iter().for_each(|&index| group.nodes[index].stop(STOP_DEADLINE));
+    group.restart(stopped[0]);
     // The other two may have continued together.
-    let quic = group.nodes[0].quic.to_string();
+    let quic = group.nodes[stopped[0]].quic.to_string();
     eventually("an operator decides", RETURN_DEADLINE, || {
         let args = ["accept-loss", "--of-members", "--yes", "--quic", &quic];
         let output = ringdove().args(args).output().map_err(|error| error.to_string())?;
@@ -209,7 +217,7 @@ fn who_accepts_the_loss_of_members_keeps_what_running_and_returned_nodes_have() 
             Err(String::from_utf8_lossy(&output.stderr).into_owned())
         }
     });
-    (1..3).for_each(|index| group.restart(index));
+    stopped[1..].iter().for_each(|&index| group.restart(index));
     group.serves();
     let mut kept = 0;
     for key in 0..300 {
