@@ -130,8 +130,9 @@ pub enum DataCommand {
     /// Give up what is lost, so that the rest goes on: partitions without a complete copy, from the best former one, or
     /// empty if there is none; and, where most members are gone for good, those members. Prints how many there are
     AcceptLoss(At<accept_loss::AcceptLossArgs>),
-    /// Let the node at --quic hand its partitions over, leave the cluster for good and stop. A node that is only stopped
-    /// hands them over, too, unless it has a data directory: then it stays a member, and returns with its data
+    /// Let the node at --quic hand its partitions over, leave the cluster for good and stop. A node without a data
+    /// directory also hands its partitions over when it is only stopped. A stopped node with a data directory stays a
+    /// member, and returns with its data
     ///
     /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
     /// directory.

@@ -620,7 +620,7 @@ pub enum SnapshotVerdict {
     NotYet,
 }
 
-/// Serializes a byte slice in one call. By default, serde treats a slice as a sequence and passes its bytes one by one,
+/// Serializes a byte slice in one call. By default, serde treats a slice as a sequence and passes the bytes one by one,
 /// which gives the same output more slowly.
 fn at_once<S: Serializer>(bytes: &[u8], serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)

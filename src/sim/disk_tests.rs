@@ -465,8 +465,8 @@ fn a_new_node_at_the_address_of_another_proves_no_loss() {
     }
 }
 
-/// All nodes are killed, and one returns with an old copy of its directory; one of the others stays away. Returns how many of the
-/// later writes are missing.
+/// All nodes are killed. One node returns with an old copy of its directory, and another node stays away. Returns how
+/// many of the later writes are missing.
 fn an_old_copy_returns(seed: u64, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 3, 2, mutation);
     let mut old = cluster.disks[&0].clone();

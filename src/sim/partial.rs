@@ -98,7 +98,8 @@ pub fn links_are_cut(
     if is_whole { Ok(()) } else { Err("not whole after the cuts were healed".into()) }
 }
 
-/// Fills the memory of `count` nodes and kills one. The others must rebuild its replicas within their memory limits.
+/// Fills the memory of `count` nodes and kills one. The surviving nodes must rebuild the dead node's replicas without
+/// exceeding their memory limits.
 /// Returns the peak memory use of any node, as a fraction of its limit.
 ///
 /// # Errors

@@ -297,7 +297,7 @@ pub struct DataFolderView {
     pub set_aside_bytes: u64,
 }
 
-/// Data that a node set aside on its disk when it abandoned its own state to join another incarnation of its cluster.
+/// Data that a node set aside on disk before joining another incarnation of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AsideView {

@@ -1,5 +1,6 @@
-//! Scatter-gather for commands that span several partitions. The node that received such a command splits it into
-//! sub-commands, called *parts*, each for one partition. It then combines their replies into one.
+//! Scatter-gather for commands that span several partitions. The receiving node splits such a command into
+//! sub-commands, called *parts*, each for one partition. That node then combines the replies of the parts into one
+//! reply.
 
 mod waves;
 

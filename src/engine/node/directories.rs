@@ -193,7 +193,8 @@ impl Node {
         self.linked().into_iter().for_each(|node| self.announce(node));
     }
 
-    /// Applies `change` to the announcement of this node's directory, if it has one, and sends it again if it differs.
+    /// Applies `change` to the announcement of this node's directory, and sends the announcement again if the change
+    /// had an effect. Does nothing on a node without a directory.
     pub(super) fn change_directory(&mut self, change: impl FnOnce(&mut Returned, &mut Store)) {
         let Some((mut returned, mut store)) = self.directories.own.clone() else { return };
         change(&mut returned, &mut store);

@@ -13,7 +13,7 @@ pub(super) const BLOCK_BYTES: usize = 2 << 20;
 pub(super) enum Pages {
     /// The system's smallest pages: memory that was never used is not resident.
     Small,
-    /// One huge page, if the system supports them. The whole block is resident, but it needs only one page fault
+    /// One huge page, if the system supports huge pages. The whole block is resident, but needs only one page fault
     /// instead of hundreds, and only one TLB entry.
     Huge,
 }

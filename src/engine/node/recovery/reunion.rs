@@ -6,9 +6,9 @@
 //! newer table. Nothing is inferred about absent members; only an operator can give them up.
 //!
 //! The node that starts the incarnation is its *founder*. A member that kept running is preferred, since it has its
-//! replicas in memory. Otherwise the node with the newest table is the founder. It first asks the returned nodes for
-//! their consent ([`Message::Unite`]), as version 0.1.1 does. They write their consent to their journals, and only
-//! start or accept higher incarnations afterwards.
+//! replicas in memory. Otherwise the node with the newest table is the founder. The founder first asks the returned
+//! nodes for consent ([`Message::Unite`]), as version 0.1.1 does. Each returned node writes that consent to its
+//! journal, and only starts or accepts higher incarnations afterwards.
 
 use super::roll_call::RollCall;
 use super::{ASKING_US, PATIENCE_US, Phase, Recovery};
@@ -143,7 +143,7 @@ impl Node {
     /// returning.
     pub(in crate::engine) fn continue_without_missing(&mut self) -> Option<Result<usize, LossRefusal>> {
         let (now, recovery) = (self.facts.now, self.recovery.as_ref()?);
-        // A member that kept running has its replicas in memory. It must be the one to decide, so that it keeps them.
+        // A member that kept running has replicas in memory. That member must decide, so that those replicas are kept.
         let running = self.linked_members().find(|&(_, stated)| recovery.home.is_in(stated));
         let running = running.and_then(|(node, _)| self.peers.get(node)?.quic);
         let elects = self.is_durable(&recovery.latest)
