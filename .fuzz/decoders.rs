@@ -6,27 +6,28 @@
 
 use bytes::Bytes;
 use ringdove::config::{NodeConfig, Settings};
-use ringdove::drivers::quic::Hello;
-use ringdove::drivers::raft;
-use ringdove::engine::client_wire::{ClusterView, frame};
-use ringdove::engine::command;
-use ringdove::engine::config::EngineConfig;
-use ringdove::engine::database::Places;
-use ringdove::engine::dedup::{DedupLimits, DedupTable, DedupUpdate};
-use ringdove::engine::frame::{Class, FrameDecoder};
-use ringdove::engine::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
-use ringdove::engine::membership::{GossipId, Membership, MembershipConfig, MembershipOutput};
-use ringdove::engine::message::{self, TableStep};
-use ringdove::engine::node::{Engine, Output};
-use ringdove::engine::op::{EncodedOp, Op, OwnedOp, Ticket};
-use ringdove::engine::pubsub::{Kind, Publication};
-use ringdove::engine::rdb;
-use ringdove::engine::record::{self, Limits};
-use ringdove::engine::resp::{
+use ringdove_client::quic::Hello;
+use ringdove_commands::command;
+use ringdove_commands::op::{EncodedOp, Op, OwnedOp};
+use ringdove_core::client_wire::{ClusterView, frame};
+use ringdove_core::database::Places;
+use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate};
+use ringdove_core::frame::{Class, FrameDecoder};
+use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
+use ringdove_core::outcome::Ticket;
+use ringdove_core::pubsub::{Kind, Publication};
+use ringdove_core::resp::{
     CommonArgs, Decoded, Decoder, DecoderLimits, Front, Proto, Reply, ReplyLimits, Trust,
 };
-use ringdove::engine::table::{ClusterSettings, Member, Survival, Table, TableChange};
-use ringdove::engine::time::Now;
+use ringdove_core::table::{ClusterSettings, Member, Survival, Table, TableChange};
+use ringdove_core::time::Now;
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::membership::{GossipId, Membership, MembershipConfig, MembershipOutput};
+use ringdove_engine::message::{self, TableStep};
+use ringdove_engine::node::{Engine, Output};
+use ringdove_server::raft;
+use ringdove_store::rdb;
+use ringdove_store::record::{self, Limits};
 use std::collections::VecDeque;
 use std::io::Write;
 use std::net::SocketAddr;
@@ -167,7 +168,7 @@ pub fn record(input: &[u8]) {
         let Ok(effect) = record::decode(&mut rest) else { break };
         assert!(rest.len() < before, "a record of no bytes");
         if let Some(key) = effect.key() {
-            assert!(key.len() <= record::KEY_BYTES_MAX as usize);
+            assert!(key.len() <= ringdove_core::limits::KEY_BYTES_MAX as usize);
         }
         let mut encoded = Vec::new();
         record::encode(&effect, &mut encoded);

@@ -1,8 +1,8 @@
 //! Placement: a fresh cluster, a join and a death, at several sizes.
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use ringdove::engine::controller::placement::{Candidate, desired};
-use ringdove::engine::ids::NodeId;
+use ringdove_core::ids::NodeId;
+use ringdove_engine::controller::placement::{Candidate, desired};
 use std::hint::black_box;
 use std::time::Duration;
 

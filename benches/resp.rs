@@ -10,8 +10,8 @@ mod rig;
 
 use lone_node::{Node, append, connect};
 use rig::{Failure, median, results};
-use ringdove::engine::resp::{CommonArgs, Decoder, DecoderLimits, Front};
-use ringdove::engine::session::{Connection, Host};
+use ringdove_commands::session::{Connection, Host};
+use ringdove_core::resp::{CommonArgs, Decoder, DecoderLimits, Front};
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 

@@ -9,7 +9,8 @@ use rig::load::Load;
 use rig::servers::Node;
 use rig::{Failure, block_on, median, results};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
 /// Each node has two thirds of them: 1 GB.

@@ -4,20 +4,22 @@
 //! `cargo bench --bench storage`
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ringdove::engine::database::Places;
-use ringdove::engine::hlc::Hlc;
-use ringdove::engine::ids::{Level, MapId, PartitionId, Slot};
-use ringdove::engine::record::{Limits, RecordLog};
-use ringdove::engine::store::{Arena, FencingToken, KeyRef, Keyspace, KeyspaceContext, Shard, Value};
-use ringdove::engine::table::MapDefinition;
-use ringdove::engine::time::Now;
+use ringdove_core::database::Places;
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
+use ringdove_core::key::KeyRef;
+use ringdove_core::table::MapDefinition;
+use ringdove_core::time::Now;
+use ringdove_core::token::FencingToken;
+use ringdove_store::record::{Limits, RecordLog};
+use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard, Value};
 use std::hint::black_box;
 use std::time::Duration;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-const PARTITIONS: u16 = ringdove::engine::ids::PARTITION_COUNT_DEFAULT;
+const PARTITIONS: u16 = ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 const ENTRIES: u64 = 1_000_000;
 /// Commands that a server takes from its connections at a time.
 const BATCH: usize = 64;

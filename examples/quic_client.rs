@@ -9,8 +9,8 @@
 
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
-use ringdove::drivers::pki::Secret;
 use ringdove::map::{Map, SetOptions, Text};
+use ringdove_client::pki::Secret;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::time::Duration;

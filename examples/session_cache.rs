@@ -10,8 +10,8 @@
 
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
-use ringdove::drivers::pki::Secret;
 use ringdove::map::{Caller, Map, MapOptions};
+use ringdove_client::pki::Secret;
 use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::time::{Duration, Instant};

@@ -12,10 +12,9 @@
 //! `--threads N` (all cores); `--trace` prints what happens (with `--seed`). Exits with 1 if
 //! a promise was broken, after printing the line that replays the run and writing its trace to a file.
 
-use ringdove::sim::campaign::{self, Campaign};
-use ringdove::sim::fleet;
-use ringdove::sim::operations;
-use ringdove::sim::scenario::Scenario;
+use ringdove_sim::campaign::{self, Campaign};
+use ringdove_sim::scenario::Scenario;
+use ringdove_sim::{fleet, operations};
 use std::process::ExitCode;
 
 /// A tenth of the time would go into the system's allocator.
@@ -45,7 +44,7 @@ fn main() -> ExitCode {
             }
             #[cfg(feature = "mutants")]
             "--mutant" => {
-                use ringdove::engine::mutants::{Mutant, Mutation};
+                use ringdove_core::mutants::{Mutant, Mutation};
                 let name = args.next().unwrap_or_default();
                 let mut known = Mutant::ALL.into_iter().chain(Mutant::OF_OUTAGES);
                 known.find(|mutant| format!("{mutant:?}") == name).map(|mutant| {

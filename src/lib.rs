@@ -9,34 +9,67 @@
 //!   publish/subscribe.
 //! - [`types`] re-exports the types that appear in their arguments and results.
 //!
-//! The hidden modules are internal: `engine` contains the logic, `drivers` performs the I/O, and `sim` simulates whole
-//! clusters of the same engine in virtual time. They are public only for the project's tests and benchmarks. Apart from
-//! the items re-exported in [`types`], they may change at any time.
+//! ```no_run
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let node = ringdove::Node::builder().ephemeral_ports().start().await?;
+//! let visits = node.map::<str, u64>("visits").await?;
+//! visits.set("home", &1).await?;
+//! assert_eq!(visits.get("home").await?, Some(1));
+//! node.shutdown().await;
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! This crate only re-exports items from the other crates of the workspace. A program that needs no embedded node can
+//! depend on `ringdove-client` instead, which compiles much less code.
+//!
+//! # Features
+//!
+//! - `cli` (default) builds the `ringdove` program, and with it clap and the mimalloc allocator. A program that embeds a
+//!   node should set `default-features = false`.
+//! - `clap` implements `clap::Args` for [`config::Settings`]. The feature `cli` includes it.
 #![forbid(unsafe_code)]
 #![deny(missing_docs)]
 
-pub mod client;
-pub mod config;
-#[doc(hidden)]
-pub mod drivers;
-pub mod embed;
-#[doc(hidden)]
-pub mod engine;
-pub mod error;
-#[cfg(test)]
-mod golden;
-pub mod map;
-#[cfg(feature = "sim")]
-#[doc(hidden)]
-pub mod sim;
-mod subscription;
 pub mod types;
 
-pub use client::{Client, ClientConfig};
-pub use embed::{Node, NodeBuilder};
-pub use error::Error;
-pub use map::{Caller, Map};
-pub use subscription::{Event, Message, Subscription};
+#[doc(inline)]
+pub use ringdove_client::{
+    Caller, Client, ClientConfig, Error, Event, Map, Message, Subscription, client, error, map,
+};
+#[doc(inline)]
+pub use ringdove_server::{
+    config,
+    embed::{self, Node, NodeBuilder},
+};
+#[cfg(feature = "sim")]
+#[doc(hidden)]
+pub use ringdove_sim as sim;
+
+/// The paths under which released programs reach the types that are now in [`types`]. All other items in these modules
+/// may change at any time.
+#[doc(hidden)]
+pub mod engine {
+    pub use ringdove_commands::{command, op, session};
+    pub use ringdove_core::{
+        client_wire, database, dedup, frame, hlc, ids, level, mutants, notifications, pubsub, quorum, resp,
+        table, time,
+    };
+    pub use ringdove_engine::*;
+    pub use ringdove_store::{self as store, rdb, record};
+}
+
+/// Like [`engine`], for the types of the client and the server.
+#[doc(hidden)]
+pub mod drivers {
+    pub use ringdove_client::pki;
+    pub use ringdove_server::*;
+
+    pub mod quic {
+        pub use ringdove_client::quic::{dialer as client, *};
+        pub use ringdove_server::quic::*;
+    }
+}
 
 /// Runs the examples in `docs/rust.md` as doctests.
 #[cfg(doctest)]

@@ -1,8 +1,6 @@
-//! The `ringdove` command: parses its arguments and calls the library.
-#![deny(unsafe_code)]
-
-mod cli;
+//! The `ringdove` program.
+#![forbid(unsafe_code)]
 
 fn main() -> std::process::ExitCode {
-    cli::run()
+    ringdove_cli::run()
 }

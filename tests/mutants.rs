@@ -3,8 +3,8 @@
 //! `cargo test --features mutants --test mutants -- --nocapture --include-ignored` prints which seed and which check
 //! caught each.
 
-use ringdove::engine::mutants::{Mutant, Mutation};
-use ringdove::sim::campaign::Campaign;
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_sim::campaign::Campaign;
 
 #[test]
 fn every_mutant_is_caught() {

@@ -2,10 +2,10 @@
 //!
 //! A failure prints the seed and the command that replays it.
 
-use ringdove::engine::mutants::Mutation;
-use ringdove::sim::campaign::Campaign;
-use ringdove::sim::operations;
-use ringdove::sim::scenario::Scenario;
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::campaign::Campaign;
+use ringdove_sim::operations;
+use ringdove_sim::scenario::Scenario;
 
 /// The number of seeds; `RINGDOVE_SIM_SEEDS` overrides it. The long run of CI uses
 /// `examples/simulate.rs`.

@@ -9,24 +9,24 @@
 //! `ringdove bench compare` uses the same code, except for the results.
 #![allow(dead_code, unused_imports, reason = "each benchmark uses its part, and none the tests of it")]
 
-#[path = "../../src/cli/bench/compare/chart.rs"]
+#[path = "../../src/cli/src/bench/compare/chart.rs"]
 pub mod chart;
-#[path = "../../src/cli/bench/compare/client.rs"]
+#[path = "../../src/cli/src/bench/compare/client.rs"]
 pub mod client;
-#[path = "../../src/cli/http.rs"]
+#[path = "../../src/cli/src/http.rs"]
 mod http;
-#[path = "../../src/cli/bench/compare/kinds.rs"]
+#[path = "../../src/cli/src/bench/compare/kinds.rs"]
 pub mod kinds;
-#[path = "../../src/cli/bench/compare/load.rs"]
+#[path = "../../src/cli/src/bench/compare/load.rs"]
 pub mod load;
-#[path = "../../src/cli/ready.rs"]
+#[path = "../../src/cli/src/ready.rs"]
 mod ready;
-#[path = "../../src/cli/bench/compare/redis.rs"]
+#[path = "../../src/cli/src/bench/compare/redis.rs"]
 pub mod redis;
-#[path = "../../src/cli/bench/compare/redis_benchmark.rs"]
+#[path = "../../src/cli/src/bench/compare/redis_benchmark.rs"]
 pub mod redis_benchmark;
 pub mod results;
-#[path = "../../src/cli/bench/compare/servers.rs"]
+#[path = "../../src/cli/src/bench/compare/servers.rs"]
 pub mod servers;
 
 use std::path::PathBuf;

@@ -24,7 +24,7 @@ fn checked_out() -> Option<String> {
         return Some("unknown (a development build)".to_owned());
     }
     // Another repository may be around an unpacked archive.
-    if !Path::new(".git").exists() {
+    if !Path::new("../../.git").exists() {
         return None;
     }
     let git = |words: &[&str]| {

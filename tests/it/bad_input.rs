@@ -7,7 +7,7 @@ use crate::harness::resp::{Resp, encode};
 use crate::harness::wait::eventually;
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::time::Duration;

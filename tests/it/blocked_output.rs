@@ -4,7 +4,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::process::{START_DEADLINE, ringdove};
 use crate::harness::resp::Resp;
 use crate::harness::wait::eventually;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs::File;
 use std::io::{PipeReader, Write};

@@ -3,8 +3,8 @@
 use crate::harness::cluster::Cluster;
 use crate::harness::tools;
 use futures_util::future::{join, join_all};
-use ringdove::engine::resp::Reply;
 use ringdove::{Client, ClientConfig, Error, Node};
+use ringdove_core::resp::Reply;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 use std::time::Duration;

@@ -4,7 +4,7 @@ use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::process::start_with;
 use crate::harness::tools;
 use crate::harness::wait::eventually;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::path::Path;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 

@@ -3,7 +3,7 @@
 use crate::harness::cluster::{Cluster, turn};
 use crate::harness::process::{Lines, ringdove};
 use crate::harness::wait::eventually;
-use ringdove::drivers::admin_http::ClusterStatus;
+use ringdove_server::admin_http::ClusterStatus;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::Write;
 use std::process::{Output, Stdio};

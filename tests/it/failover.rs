@@ -6,9 +6,9 @@ use crate::harness::load::{Load, touch_everything};
 use crate::harness::process::ringdove;
 use crate::harness::resp::encode;
 use crate::harness::wait::eventually;
-use ringdove::drivers::admin_http::{ClusterStatus, MemberView};
-use ringdove::engine::ids::Slot;
-use ringdove::engine::resp::Reply;
+use ringdove_core::ids::Slot;
+use ringdove_core::resp::Reply;
+use ringdove_server::admin_http::{ClusterStatus, MemberView};
 use std::time::Duration;
 
 /// Partitions are served again within 6 s; a busy machine that runs unoptimised nodes gets more.

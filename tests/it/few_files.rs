@@ -5,7 +5,7 @@ use crate::harness::process::{start, start_with};
 use crate::harness::resp::Resp;
 use crate::harness::wait::eventually;
 use crate::harness::{http, tools};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::net::TcpStream;
 use std::process::Command;
 

@@ -4,9 +4,9 @@ use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::http;
 use crate::harness::load::touch_everything;
 use crate::harness::wait::eventually;
-use ringdove::drivers::admin_http::{Health, Standing};
-use ringdove::engine::ids::PARTITION_COUNT_DEFAULT;
-use ringdove::engine::resp::Reply;
+use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
+use ringdove_core::resp::Reply;
+use ringdove_server::admin_http::{Health, Standing};
 use std::time::Duration;
 
 const PARTITIONS: u32 = PARTITION_COUNT_DEFAULT as u32;

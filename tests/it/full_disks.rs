@@ -6,7 +6,7 @@ use crate::harness::process::{Process, start};
 use crate::harness::resp::Resp;
 use crate::harness::wait::eventually;
 use crate::outages::number;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Write};

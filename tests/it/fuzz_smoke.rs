@@ -6,27 +6,27 @@ mod decoders;
 
 use rand::rngs::StdRng;
 use rand::{Rng, RngExt, SeedableRng};
-use ringdove::drivers::pki::Role;
-use ringdove::drivers::quic::Hello;
-use ringdove::engine::client_wire::frame::encode_request;
-use ringdove::engine::client_wire::{ClusterView, FromNode, Outcome, RequestHead, ToNode};
-use ringdove::engine::command;
-use ringdove::engine::controller::{Held, Order, Report, Sealed, SealedPartition, Taken};
-use ringdove::engine::database::Places;
-use ringdove::engine::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag};
-use ringdove::engine::ids::{
+use ringdove_client::pki::Role;
+use ringdove_client::quic::Hello;
+use ringdove_commands::command;
+use ringdove_commands::op::{Op, OwnedOp};
+use ringdove_core::client_wire::frame::encode_request;
+use ringdove_core::client_wire::{ClusterView, FromNode, Outcome, RequestHead, ToNode};
+use ringdove_core::database::Places;
+use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag};
+use ringdove_core::ids::{
     ClientId, Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
 };
-use ringdove::engine::message::{
-    self, Ack, Batch, ForwardOutcome, Message, OverlayEnd, Records, Refusal, SnapshotVerdict, TableStep,
-};
-use ringdove::engine::op::{Op, OwnedOp};
-use ringdove::engine::record::{self, Effect};
-use ringdove::engine::resp::Proto;
-use ringdove::engine::store::EntryKind;
-use ringdove::engine::table::{
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{
     ClusterSettings, MapDefaults, MapDefinition, MemberStatus, Survival, Table, TableChange,
 };
+use ringdove_engine::controller::{Held, Order, Report, Sealed, SealedPartition, Taken};
+use ringdove_engine::message::{
+    self, Ack, Batch, ForwardOutcome, Message, OverlayEnd, Records, Refusal, SnapshotVerdict, TableStep,
+};
+use ringdove_store::EntryKind;
+use ringdove_store::record::{self, Effect};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const ROUNDS: usize = 20_000;

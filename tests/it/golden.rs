@@ -6,16 +6,16 @@
 //! `cargo test --lib golden::record -- --ignored` rewrites `level-4.txt`. Samples are random bytes that the build decodes
 //! as a message, a record or another kind, and encodes to the same bytes.
 
-use crate::drivers::quic::Hello;
-use crate::drivers::raft;
-use crate::engine::client_wire::{ClusterView, frame};
-use crate::engine::ids::{Level, MapId, NodeId, Version};
-use crate::engine::record::Effect;
-use crate::engine::store::EntryKind;
-use crate::engine::store::elements::{Change, Element, packed};
-use crate::engine::store::value::sorted_set::Score;
-use crate::engine::table::{Table, TableChange};
-use crate::engine::{membership, message, record};
+use ringdove_client::quic::Hello;
+use ringdove_core::client_wire::{ClusterView, frame};
+use ringdove_core::ids::{Level, MapId, NodeId, Version};
+use ringdove_core::table::{Table, TableChange};
+use ringdove_engine::{membership, message};
+use ringdove_server::raft;
+use ringdove_store::elements::{Change, Element, packed};
+use ringdove_store::record::Effect;
+use ringdove_store::value::sorted_set::Score;
+use ringdove_store::{EntryKind, record};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::collections::BTreeSet;
@@ -276,4 +276,39 @@ fn each_message_report_and_change_has_a_sample() {
             assert!(!exists || all.lines().any(|sample| sample.starts_with(&line)), "no sample of {line}");
         }
     }
+}
+
+/// Two builds that misread each other's messages lose data. This test notices changes of the wire format: it
+/// decodes pseudo-random bytes as messages, entries of the Raft log, records and hellos, and compares a checksum
+/// of how many bytes each decoder leaves.
+#[test]
+fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
+    const NOTED: (u16, u32) = (4, 2_492_100_580);
+    let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
+    let mut random = |below: u64| {
+        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (seed >> 33) % below
+    };
+    for round in 0..64 * 400u32 {
+        // Mostly small numbers: kinds, lengths and flags that exist.
+        let mut bytes: Vec<u8> =
+            (0..200).map(|_| if random(8) > 0 { random(4) } else { random(256) } as u8).collect();
+        bytes[0] = (round % 64) as u8;
+        let mut message = &bytes[..];
+        let message = ringdove_engine::message::next(&mut message).ok().map(|_| message.len());
+        let entry = postcard::take_from_bytes::<ringdove_core::table::TableEntry>(&bytes);
+        let entry = entry.ok().map(|(_, rest)| rest.len());
+        let mut record = &bytes[..];
+        let record = ringdove_store::record::decode(&mut record).ok().map(|_| record.len());
+        let hello = postcard::take_from_bytes::<Hello>(&bytes).ok().map(|(_, rest)| rest.len());
+        for rest in [message, entry, record, hello] {
+            taken.update(&rest.map_or(u32::MAX, |rest| rest as u32).to_le_bytes());
+        }
+    }
+    let found = (Level::NEWEST.0, taken.finalize());
+    assert_eq!(
+        found, NOTED,
+        "what nodes say to each other has changed: raise Level::NEWEST, and Level::FIRST unless both ways are still \
+             understood, then note the new numbers here"
+    );
 }

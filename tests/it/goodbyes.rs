@@ -3,7 +3,7 @@
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::resp::encode;
 use crate::harness::wait::eventually;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpStream};
 use std::sync::Arc;

@@ -3,14 +3,13 @@
 use crate::harness::cluster::Cluster;
 use crate::harness::process::ringdove;
 use bytes::Bytes;
-use ringdove::drivers::clock::Clock;
-use ringdove::drivers::pki::{Secret, Trust};
-use ringdove::drivers::quic::{
-    ClientConnection, DownReason, Hello, Links, LocalFuture, Mesh, MeshConfig, Refusal,
-};
-use ringdove::engine::frame::Class;
-use ringdove::engine::ids::{Level, NodeId};
-use ringdove::engine::resp::Reply;
+use ringdove_client::pki::{Secret, Trust};
+use ringdove_client::quic::{ClientConnection, DownReason, Hello};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::resp::Reply;
+use ringdove_server::clock::Clock;
+use ringdove_server::quic::{Links, LocalFuture, Mesh, MeshConfig, Refusal};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
 use std::rc::Rc;
@@ -77,7 +76,7 @@ fn a_program_that_the_cluster_has_outgrown_says_so_and_ends() {
     let (told, address) = mpsc::channel();
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     let later = std::thread::spawn(move || {
-        ringdove::drivers::runtime().unwrap().block_on(async {
+        ringdove_server::runtime().unwrap().block_on(async {
             let trust = Trust::from_secret(&Secret::new(SECRET).unwrap()).unwrap();
             let listen = (Ipv4Addr::LOCALHOST, 0).into();
             let config = MeshConfig::new(listen, trust, NodeId(7), Clock::default());

@@ -29,6 +29,7 @@ mod few_files;
 mod forming;
 mod full_disks;
 mod fuzz_smoke;
+mod golden;
 mod goodbyes;
 mod instructions;
 mod joining;

@@ -1,8 +1,7 @@
 //! The manual: its commands run, its links lead somewhere, and its tables are complete.
 
 use crate::harness::cluster::turn;
-use crate::harness::process;
-use crate::harness::tools;
+use crate::harness::{process, tools};
 use clap::Args;
 use ringdove::config::{Change, Settings, change_of};
 use std::collections::BTreeSet;

@@ -2,12 +2,11 @@
 
 use crate::differential::RedisServer;
 use crate::harness::cluster::Cluster;
-use crate::harness::http;
 use crate::harness::process::Process;
 use crate::harness::resp::Resp;
-use crate::harness::tools;
 use crate::harness::wait::eventually;
-use ringdove::engine::resp::Reply;
+use crate::harness::{http, tools};
+use ringdove_core::resp::Reply;
 use rustix::process::Signal;
 use std::time::Duration;
 

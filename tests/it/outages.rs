@@ -1,7 +1,7 @@
 //! All nodes are killed, or lose power, while clients write: acknowledged writes return as `--sync` promises.
 
 use crate::returning::{Fault, Group};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::fmt;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};

@@ -1,11 +1,10 @@
 //! TLS of Redis clients: the versions that Redis accepts, and handshakes that fail.
 
 use crate::harness::cluster::turn;
-use crate::harness::http;
 use crate::harness::process::start_with;
-use crate::harness::tls;
 use crate::harness::wait::eventually;
-use ringdove::drivers::pki::{Role, files};
+use crate::harness::{http, tls};
+use ringdove_client::pki::{Role, files};
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;

@@ -1,12 +1,11 @@
 //! Secrets: nodes with another secret can't join, and secrets are never shown.
 
 use crate::harness::cluster::{Cluster, turn};
-use crate::harness::http;
 use crate::harness::process::{Lines, Process, START_DEADLINE, ringdove, start_with};
-use crate::harness::tls;
 use crate::harness::tools::find;
 use crate::harness::wait::eventually;
-use ringdove::drivers::pki::{Role, files};
+use crate::harness::{http, tls};
+use ringdove_client::pki::{Role, files};
 use rustix::process::{Pid, Signal, kill_process};
 use std::fs;
 use std::io::Write;

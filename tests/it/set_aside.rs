@@ -7,8 +7,8 @@ use crate::harness::cluster::turn;
 use crate::harness::http;
 use crate::harness::process::{Process, ringdove};
 use crate::harness::wait::eventually;
-use ringdove::drivers::admin_http::{AsideView, Health};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
+use ringdove_server::admin_http::{AsideView, Health};
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -20,7 +20,7 @@ pub fn settled(nodes: &[&Process]) {
     eventually("the cluster is healthy", DEADLINE, || {
         for node in nodes {
             let status = node.status()?;
-            let is_newest = status.level == ringdove::engine::ids::Level::NEWEST.0;
+            let is_newest = status.level == ringdove_core::ids::Level::NEWEST.0;
             if status.health != Health::Healthy || status.members.len() != nodes.len() || !is_newest {
                 return Err(crate::harness::cluster::describe(&status));
             }

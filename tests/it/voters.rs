@@ -3,8 +3,8 @@
 use crate::harness::http;
 use crate::harness::wait::eventually;
 use crate::returning::{Fault, Group};
-use ringdove::drivers::raft::FILE_NAME;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
+use ringdove_server::raft::FILE_NAME;
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;

@@ -3,25 +3,25 @@
 //! For measuring the path of a command from its bytes to the bytes of its reply.
 
 use bytes::Bytes;
-use ringdove::engine::config::EngineConfig;
-use ringdove::engine::frame::Class;
-use ringdove::engine::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
-use ringdove::engine::membership::MembershipConfig;
-use ringdove::engine::node::{Engine, Loss, LossRefusal, Output};
-use ringdove::engine::op;
-use ringdove::engine::partition::primary::ReplyBytes;
-use ringdove::engine::pubsub::{Publication, Registry};
-use ringdove::engine::session::{
+use ringdove_commands::session::{
     Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, ConnectionLimits, Facts, Host, Op, Stats,
     Submitted, Ticket,
 };
-use ringdove::engine::table::{Assignment, ClusterSettings, Member, Survival, Table};
-use ringdove::engine::time::Now;
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::pubsub::{Publication, Registry};
+use ringdove_core::table::{Assignment, ClusterSettings, Member, Survival, Table};
+use ringdove_core::time::Now;
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::membership::MembershipConfig;
+use ringdove_engine::node::{Engine, Output};
+use ringdove_engine::partition::primary::ReplyBytes;
 use std::hint::black_box;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-const PARTITIONS: u16 = ringdove::engine::ids::PARTITION_COUNT_DEFAULT;
+const PARTITIONS: u16 = ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 
 /// The time, which is constant.
 pub fn now() -> Now {
@@ -190,7 +190,12 @@ impl Backend for Node {
     }
     fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
         if let Some(engine) = &mut self.engine {
-            return engine.submit(now(), op::Ticket { sink: 1, number: ticket.0 }, &op, out);
+            return engine.submit(
+                now(),
+                ringdove_core::outcome::Ticket { sink: 1, number: ticket.0 },
+                &op,
+                out,
+            );
         }
         black_box(op.partition);
         out.extend_from_slice(b"+OK\r\n");

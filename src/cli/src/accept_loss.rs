@@ -1,12 +1,12 @@
 //! `ringdove accept-loss`: lets an operator give up lost members and partitions. The command can be sent to any node.
 //! It follows redirects to the node that makes the decision, retries until that node can decide, and prints the result.
 
-use super::client::{Connection, reply_of};
-use super::{Failure, Outcome};
+use crate::client::{Connection, reply_of};
+use crate::{Failure, Outcome};
 use clap::Args;
-use ringdove::Error;
-use ringdove::config::HostPort;
-use ringdove::engine::resp::Reply;
+use ringdove_client::Error;
+use ringdove_core::resp::Reply;
+use ringdove_server::config::HostPort;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -107,7 +107,7 @@ fn referral(refusal: &str) -> Option<HostPort> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove::engine::node::LossRefusal;
+    use ringdove_core::loss::LossRefusal;
 
     #[test]
     fn the_node_that_decides_is_found_in_the_refusal() {

@@ -1,8 +1,8 @@
 //! `ringdove certs`: creates a certificate authority, and issues certificates for nodes and clients.
 
-use super::Outcome;
+use crate::Outcome;
 use clap::Subcommand;
-use ringdove::drivers::pki::{Role, files};
+use ringdove_client::pki::{Role, files};
 use std::path::PathBuf;
 use std::process::ExitCode;
 

@@ -4,12 +4,12 @@
 //! every value if the output is a terminal. The exit code is 0 if there was a result. It is 1 if there was none (no
 //! such key, condition not met) or if the command failed, and the reason then goes to standard error.
 
-use super::{Failure, Outcome, accept_loss, backup, block_on, leave};
+use crate::{Failure, Outcome, accept_loss, backup, block_on, leave};
 use clap::{Args, Subcommand};
-use ringdove::config::{self, Credentials, HostPort, Millis};
-use ringdove::drivers::pki::{Role, Trust};
-use ringdove::engine::resp::Reply;
-use ringdove::{Client, ClientConfig, Event};
+use ringdove_client::pki::{Role, Trust};
+use ringdove_client::{Client, ClientConfig, Event};
+use ringdove_core::resp::Reply;
+use ringdove_server::config::{self, Credentials, HostPort, Millis};
 use std::ffi::{OsStr, OsString};
 use std::io::{IsTerminal, Read, Write};
 use std::os::unix::ffi::OsStrExt;

@@ -1,8 +1,8 @@
 //! Output handling for subcommands that run nodes. A node's thread must never block on a slow reader of its output, so
 //! all output goes through the queues of [`output`], including panic reports and the final error message.
 
-use super::Outcome;
-use ringdove::drivers::output;
+use crate::Outcome;
+use ringdove_server::output;
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::panic::PanicHookInfo;
 use std::process::ExitCode;

@@ -1,10 +1,9 @@
 //! `ringdove dev`: a local cluster of child processes.
 
-use super::printing;
-use super::ready::{Listening, Ready};
-use super::signals::Signals;
-use super::{Failure, Outcome, block_on};
-use ringdove::drivers::output;
+use crate::ready::{Listening, Ready};
+use crate::signals::Signals;
+use crate::{Failure, Outcome, block_on, console};
+use ringdove_server::output;
 use rustix::process::{Pid, Signal, kill_process};
 use std::ffi::OsString;
 use std::process::{ExitCode, ExitStatus, Stdio};
@@ -26,8 +25,8 @@ pub struct DevArgs {
 }
 
 pub fn run(args: DevArgs) -> Outcome {
-    super::allocator::start_returning_memory();
-    printing::beside_nodes(|| block_on(cluster(args)))
+    crate::allocator::start_returning_memory();
+    console::beside_nodes(|| block_on(cluster(args)))
 }
 
 async fn cluster(args: DevArgs) -> Outcome {

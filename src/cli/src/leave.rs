@@ -1,11 +1,11 @@
 //! `ringdove leave`: makes a node hand over its partitions and leave the cluster permanently.
 
-use super::client::Connection;
-use super::one_node::OneNode;
-use super::{Failure, Outcome, block_on};
+use crate::client::Connection;
+use crate::one_node::OneNode;
+use crate::{Failure, Outcome, block_on};
 use clap::Args;
-use ringdove::drivers::node::farewell::LEFT;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
+use ringdove_server::node::farewell::LEFT;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;

@@ -1,4 +1,10 @@
-//! The command line: one file per subcommand.
+//! The `ringdove` command line. Each subcommand has its own module.
+//!
+//! Start with [`run`], which parses the arguments and calls a subcommand. `node` runs a node, and `client` connects the
+//! subcommands that talk to a running cluster.
+//!
+//! This crate sets the global allocator, so only the `ringdove` program may link it.
+#![deny(unsafe_code)]
 
 mod accept_loss;
 mod allocator;
@@ -6,12 +12,12 @@ mod backup;
 mod bench;
 mod certs;
 mod client;
+mod console;
 mod dev;
 mod http;
 mod leave;
 mod node;
 mod one_node;
-mod printing;
 mod progress;
 mod ready;
 mod service_manager;
@@ -113,7 +119,7 @@ fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Fa
 mod tests {
     use super::*;
     use clap::CommandFactory;
-    use ringdove::engine::ids::Level;
+    use ringdove_core::ids::Level;
 
     #[test]
     fn the_command_line_is_consistent() {
@@ -132,7 +138,7 @@ mod tests {
         {
             assert!(node.contains(heading), "{heading} is missing in\n{node}");
         }
-        for key in ringdove::config::Settings::KEYS {
+        for key in ringdove_server::config::Settings::KEYS {
             assert!(node.contains(&format!("--{}", key.replace('_', "-"))), "{key}");
         }
         assert!(node.contains("RINGDOVE_MAX_MEMORY"));

@@ -1,15 +1,14 @@
 //! `ringdove node`: loads the configuration, runs one node, and handles signals and shutdown.
 
-use super::printing;
-use super::ready::Listening;
-use super::service_manager::ServiceManager;
-use super::signals::{self, Signals};
-use super::{Failure, Outcome};
-use ringdove::config::{self, Credentials, NodeConfig, RespTls, Settings};
-use ringdove::drivers::node::serve::{self, RunningNode};
-use ringdove::drivers::{logging, output, process};
-use ringdove::engine::ids::NodeId;
-use ringdove::engine::table::Table;
+use crate::ready::Listening;
+use crate::service_manager::ServiceManager;
+use crate::signals::{self, Signals};
+use crate::{Failure, Outcome, console};
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::Table;
+use ringdove_server::config::{self, Credentials, NodeConfig, RespTls, Settings};
+use ringdove_server::node::serve::{self, RunningNode};
+use ringdove_server::{logging, output, process};
 use std::cell::Cell;
 use std::io;
 use std::path::PathBuf;
@@ -60,8 +59,8 @@ Examples:
       join the cluster of 10.0.0.1 from another machine, as a cache of 4 GiB";
 
 pub fn run(args: NodeArgs) -> Outcome {
-    super::allocator::start_returning_memory();
-    printing::beside_nodes(|| start(args))
+    crate::allocator::start_returning_memory();
+    console::beside_nodes(|| start(args))
 }
 
 fn start(args: NodeArgs) -> Outcome {
@@ -72,7 +71,7 @@ fn start(args: NodeArgs) -> Outcome {
     }
     process::raise_files_max();
     // The node's tasks share their state without locks, so all of them live on this thread.
-    let runtime = ringdove::drivers::runtime()?;
+    let runtime = ringdove_server::runtime()?;
     let outcome = runtime.block_on(serve(config, args.exit_with_stdin));
     // Do not wait for a DNS lookup of a seed that is still in progress.
     runtime.shutdown_background();

@@ -1,14 +1,14 @@
 //! A connection to one specific node, for commands such as `leave` that must not reach any other node. The library's
 //! client is unsuitable for these commands, because it uses any node that answers.
 
-use super::Failure;
-use super::client::Connection;
+use crate::Failure;
+use crate::client::Connection;
 use bytes::{Buf, BytesMut};
 use futures_util::future::join_all;
-use ringdove::drivers::quic::{ClientConnection, ClientDialer};
-use ringdove::engine::client_wire::{FromNode, Outcome, RequestHead, frame};
-use ringdove::engine::ids::{MapId, NodeId};
-use ringdove::engine::resp::{Reply, ReplyLimits};
+use ringdove_client::quic::{ClientConnection, ClientDialer};
+use ringdove_core::client_wire::{FromNode, Outcome, RequestHead, frame};
+use ringdove_core::ids::{MapId, NodeId};
+use ringdove_core::resp::{Reply, ReplyLimits};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Progress reports on standard error. On a terminal, a single line is overwritten. Otherwise a new line is printed for
 //! each step, and periodically during long work.
 
-use ringdove::drivers::terminal;
+use ringdove_server::terminal;
 use std::io::Write;
 use std::time::{Duration, Instant};
 

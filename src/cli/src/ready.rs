@@ -1,6 +1,6 @@
 //! The lines that a node prints when it listens and when it serves, for programs that start nodes.
 
-use ringdove::drivers::node::serve::Addresses;
+use ringdove_server::node::serve::Addresses;
 use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;

@@ -3,7 +3,7 @@
 //! The protocol is one datagram per message (sd_notify(3)). It is sent without waiting: the `sd-notify` crate would
 //! block the node while the socket is full.
 
-use ringdove::drivers::process;
+use ringdove_server::process;
 use std::ffi::OsStr;
 use std::io;
 #[cfg(target_os = "linux")]

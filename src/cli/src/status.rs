@@ -1,9 +1,10 @@
 //! `ringdove status`: fetches the cluster's status from a node's admin server, and prints it as text or JSON.
 
-use super::{Failure, Outcome, block_on, http};
-use ringdove::config::{ByteSize, HostPort, visible};
-use ringdove::drivers::admin_http::{ClusterStatus, DatabaseView, Health, MemberView};
-use ringdove::drivers::terminal;
+use crate::{Failure, Outcome, block_on, http};
+use ringdove_core::text::visible;
+use ringdove_server::admin_http::{ClusterStatus, DatabaseView, Health, MemberView};
+use ringdove_server::config::{ByteSize, HostPort};
+use ringdove_server::terminal;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::io::Write as _;
@@ -336,7 +337,7 @@ fn copies(count: u32) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove::drivers::admin_http::{
+    use ringdove_server::admin_http::{
         CopyingStatus, DataFolderView, MigrationStatus, ReplayView, SettingsStatus, Standing,
     };
 

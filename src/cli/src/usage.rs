@@ -1,7 +1,8 @@
 //! Error messages for invalid command lines.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use ringdove::config::{place_of_secret, visible};
+use ringdove_core::text::visible;
+use ringdove_server::config::place_of_secret;
 
 /// Prints why the command line is refused, or the requested help, and ends the process.
 pub fn refuse(error: clap::Error) -> ! {
@@ -35,8 +36,8 @@ fn explained(mut error: clap::Error) -> clap::Error {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Cli;
     use super::*;
+    use crate::Cli;
     use clap::Parser;
 
     fn refusal(words: &[&str]) -> String {

@@ -1,7 +1,6 @@
 //! The errors that commands return, both to QUIC clients and to programs that embed a node.
 
-use crate::engine::message::Unavailable;
-use crate::engine::op::Fate;
+use ringdove_core::outcome::{Fate, Unavailable};
 
 /// The reason why a command failed.
 ///
@@ -109,7 +108,8 @@ impl Error {
     }
 
     /// Converts a command's `Fate` to an error. Returns `None` if the partition answered the command.
-    pub(crate) fn of_fate(fate: Fate) -> Option<Error> {
+    #[doc(hidden)]
+    pub fn of_fate(fate: Fate) -> Option<Error> {
         match fate {
             Fate::Answered => None,
             Fate::NotRun(Unavailable::ChangingHands) => Some(Error::TryAgain),
@@ -147,7 +147,7 @@ fn is_too_large(error: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::command::Refusal;
+    use ringdove_commands::command::Refusal;
 
     #[test]
     fn replies_become_errors_by_their_code() {

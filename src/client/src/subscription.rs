@@ -1,10 +1,10 @@
 //! Pub/sub subscriptions for Rust programs. The QUIC client and the embedded node both put messages into a `Feed`, and
 //! the program reads them from the matching `Subscription`.
 
-use crate::engine::pubsub::Delivery;
-use crate::engine::resp::Reply;
 use crate::error::Error;
 use bytes::Bytes;
+use ringdove_core::pubsub::Delivery;
+use ringdove_core::resp::Reply;
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{Notify, oneshot};
@@ -32,7 +32,7 @@ impl From<&Delivery> for Message {
 }
 
 /// The number of receivers in the reply of PUBLISH.
-pub(crate) fn receivers(reply: Reply) -> Result<u64, Error> {
+pub fn receivers(reply: Reply) -> Result<u64, Error> {
     match reply {
         Reply::Integer(count) => Ok(count.unsigned_abs()),
         other => Err(Error::UnexpectedReply(format!("{other:?}"))),
@@ -52,7 +52,7 @@ pub enum Event {
 }
 
 /// A subscription to channels or patterns, which ends when it is dropped. Made by
-/// [`Client::subscribe`](crate::Client::subscribe) and [`Node::subscribe`](crate::Node::subscribe).
+/// [`Client::subscribe`](crate::Client::subscribe) and [`Node::subscribe`](ringdove_server::embed::Node::subscribe).
 ///
 /// Messages from one publisher arrive in the order in which they were sent. If unread messages exceed 32 MiB, new
 /// messages are dropped.
@@ -114,10 +114,10 @@ fn bytes_of(event: &Event) -> usize {
 
 /// The sending end of a subscription. Dropping it ends the subscription.
 #[derive(Debug)]
-pub(crate) struct Feed(Arc<Inbox>);
+pub struct Feed(Arc<Inbox>);
 
 /// A subscription, its feed, and a receiver that is closed when the subscription is dropped.
-pub(crate) fn subscription() -> (Subscription, Feed, oneshot::Receiver<()>) {
+pub fn subscription() -> (Subscription, Feed, oneshot::Receiver<()>) {
     let inbox = Arc::new(Inbox::default());
     let (end, ended) = oneshot::channel();
     (Subscription { inbox: inbox.clone(), _end: end }, Feed(inbox), ended)
@@ -125,7 +125,7 @@ pub(crate) fn subscription() -> (Subscription, Feed, oneshot::Receiver<()>) {
 
 impl Feed {
     /// Adds a message, or records that there was no room for it.
-    pub(crate) fn put(&self, message: Message) {
+    pub fn put(&self, message: Message) {
         let event = Event::Message(message);
         let mut state = self.0.state();
         let bytes = state.bytes + bytes_of(&event);
@@ -140,7 +140,7 @@ impl Feed {
     }
 
     /// Queues `Event::MayHaveMissed`, unless that is already the last event in the queue.
-    pub(crate) fn miss(&self) {
+    pub fn miss(&self) {
         let mut state = self.0.state();
         if state.events.back() != Some(&Event::MayHaveMissed) {
             state.events.push_back(Event::MayHaveMissed);

@@ -3,27 +3,19 @@
 //! An `Op` borrows its arguments and is what the engine executes. An `OwnedOp` is the encoded form, which is used to
 //! queue an operation or to forward it to another node. This module also defines the types for replies and outcomes.
 
-use super::command::{self, CommandSpec, Flags};
-use super::database::{Places, Spread};
-use super::dedup::RequestTag;
-use super::ids::{ClientId, MapId, PartitionId};
-use super::message::Unavailable;
-use super::resp::{LONG_BYTES_MIN, Proto};
-use super::store::elements::Hint;
-use super::store::{KeyRef, LongValue};
-use super::table::Table;
+use crate::command::{self, CommandSpec, Flags};
 use bytes::Bytes;
+use ringdove_core::database::{Places, Spread};
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::ids::{ClientId, MapId, PartitionId};
+use ringdove_core::key::KeyRef;
+use ringdove_core::large::LongValue;
+use ringdove_core::outcome::Fate;
+use ringdove_core::resp::{LONG_BYTES_MIN, Proto};
+use ringdove_core::table::Table;
+use ringdove_store::elements::Hint;
 use smallvec::SmallVec;
 use std::cell::Cell;
-
-/// A driver's id for an operation in progress; the engine returns it with the reply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket {
-    /// The driver's number for the connection.
-    pub sink: u64,
-    /// The number of the operation on that connection.
-    pub number: u64,
-}
 
 /// One command for one partition, borrowing its arguments.
 #[derive(Clone, Copy)]
@@ -137,20 +129,6 @@ impl<'a> Op<'a> {
         }
         bytes
     }
-}
-
-/// The outcome of an operation that has been answered.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fate {
-    /// The partition has answered the operation. The reply is the result, which may be an error of the command itself.
-    #[default]
-    Answered,
-    /// The operation did not run, and never will.
-    NotRun(Unavailable),
-    /// It is unknown whether the operation ran.
-    InDoubt,
-    /// The operation is a retry, and the partition no longer remembers whether an earlier attempt ran.
-    Forgotten,
 }
 
 /// An error of the engine itself, in place of a partition's answer.

@@ -1,7 +1,7 @@
 //! Redis's numbered databases, the maps that store them, and the mapping of a map's keys to partitions. Database 0 is
 //! spread over all partitions; each of the databases 1 to 15 is kept in a single partition.
 
-use super::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
+use crate::ids::{MapId, PartitionId, SLOT_COUNT, Slot};
 use serde::{Deserialize, Serialize};
 
 /// How many databases there are. Number 0 is the unnamed map.
@@ -14,7 +14,7 @@ impl MapId {
     /// The map of a database.
     ///
     /// ```
-    /// use ringdove::engine::ids::MapId;
+    /// use ringdove_core::ids::MapId;
     ///
     /// assert_eq!(MapId::of_database(0), MapId(0));
     /// assert_eq!(MapId::of_database(15).database(), Some(15));

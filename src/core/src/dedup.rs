@@ -26,7 +26,7 @@
 //!
 //! A forgotten request is answered as in doubt, and is never executed again.
 
-use super::ids::ClientId;
+use crate::ids::ClientId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -103,7 +103,7 @@ pub enum FrameError {
 ///
 /// ```
 /// use bytes::Bytes;
-/// use ringdove::engine::frame::{Class, FrameDecoder};
+/// use ringdove_core::frame::{Class, FrameDecoder};
 /// let mut frames = Vec::new();
 /// let mut decoder = FrameDecoder::new(Class::Hot.frame_bytes_max());
 /// decoder.push(Bytes::from_static(b"\x02\0\0\0hi\x03\0"), &mut frames).unwrap();

@@ -4,7 +4,7 @@
 /// literally. Compares bytes, not characters. The time is bounded by the product of the lengths.
 ///
 /// ```
-/// use ringdove::engine::command::glob_matches;
+/// use ringdove_core::glob::glob_matches;
 /// assert!(glob_matches(b"user:[0-9]*", b"user:42"));
 /// ```
 pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
@@ -12,7 +12,7 @@ pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
 }
 
 /// As [`glob_matches`], but case-insensitive.
-pub(crate) fn glob_matches_any_case(pattern: &[u8], text: &[u8]) -> bool {
+pub fn glob_matches_any_case(pattern: &[u8], text: &[u8]) -> bool {
     glob(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
 }
 

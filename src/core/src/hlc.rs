@@ -5,7 +5,7 @@
 //!
 //! See Kulkarni et al., "Logical Physical Clocks and Consistent Snapshots in Globally Distributed Databases" (2014).
 
-use super::ids::Version;
+use crate::ids::Version;
 
 /// A partition's clock: the highest version assigned or seen.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

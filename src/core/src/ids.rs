@@ -65,7 +65,7 @@ id! {
 }
 id! {
     /// A feature level. Its number is the version of the node-to-node protocol that introduced the features. A cluster
-    /// uses only the features of its level: see [`level`](super::level).
+    /// uses only the features of its level: see [`level`](crate::level).
     Level(u16), "{}"
 }
 id! {
@@ -78,7 +78,7 @@ id! {
 }
 id! {
     /// The version of a value: a reading of the partition's hybrid logical clock
-    /// ([`Hlc`](super::hlc::Hlc)), unique and growing within a partition.
+    /// ([`Hlc`](crate::hlc::Hlc)), unique and growing within a partition.
     Version(u64), "v{}"
 }
 
@@ -119,7 +119,7 @@ impl Slot {
     /// specification, "Hash tags").
     ///
     /// ```
-    /// use ringdove::engine::ids::Slot;
+    /// use ringdove_core::ids::Slot;
     /// assert_eq!(Slot::of(b"foo"), Slot(12182));
     /// assert_eq!(Slot::of(b"{user1}.a"), Slot::of(b"{user1}.b"));
     /// ```

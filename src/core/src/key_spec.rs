@@ -1,6 +1,6 @@
 //! Which arguments of a command are keys, and which of those it may change.
 
-use super::number::parse_integer;
+use crate::number::parse_integer;
 
 /// The positions of a command's keys. The fixed keys are every `step`th argument from `first` to `last`, and `movable`
 /// adds keys whose positions depend on other arguments. If `first` is 0, there are no fixed keys. A negative `last`

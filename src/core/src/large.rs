@@ -13,7 +13,7 @@ pub struct LongValue {
 
 impl LongValue {
     /// A copy of `value`, whose XXH3-64 is known.
-    pub(super) fn copied(value: &[u8], hash: u64) -> LongValue {
+    pub fn copied(value: &[u8], hash: u64) -> LongValue {
         LongValue { bytes: Bytes::from(Box::<[u8]>::from(value)), hash }
     }
 
@@ -23,7 +23,8 @@ impl LongValue {
     }
 
     /// XXH3-64 of the bytes.
-    pub(super) fn hash(&self) -> u64 {
+    #[inline]
+    pub fn hash(&self) -> u64 {
         self.hash
     }
 

@@ -4,7 +4,7 @@
 //! The partition table, the Raft log and the partitions follow the level of the cluster, which the partition table
 //! holds. The Raft leader raises it once every member supports the next one (`node/raising.rs`). It never falls.
 
-use super::ids::Level;
+use crate::ids::Level;
 
 impl Level {
     /// The level of the first released build, and the oldest that this one supports.

@@ -3,11 +3,6 @@
 //! A mutant is part of the engine's configuration, like everything else that determines the engine's behaviour. Without
 //! the feature, no mutant can be set, and every check for one is resolved at compile time.
 
-use super::lane::LaneState;
-use super::partition::Partition;
-use super::record::RecordLog;
-use super::store::{FencingToken, Keyspace, KeyspaceContext};
-
 /// A bug that can be injected. Each variant describes the wrong behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
@@ -164,33 +159,5 @@ impl Mutation {
             false
         };
         has
-    }
-}
-
-impl Partition {
-    /// Implements [`Mutant::BackupsExpire`]: deletes the expired entries of this replica without replicating the
-    /// deletions.
-    pub(super) fn expire_by_own_clock(&mut self, lane: &mut LaneState, budget: usize) {
-        let Some(copy) = &mut self.copy else { return };
-        let context = KeyspaceContext {
-            now: lane.facts.now,
-            partition: self.id,
-            partition_count: lane.facts.table.settings.partitions,
-            entropy: 0,
-            token: FencingToken {
-                incarnation: lane.facts.table.incarnation,
-                epoch: self.epoch,
-                sequence: copy.last,
-            },
-            maps: &lane.facts.table.maps,
-            places: &lane.facts.table.places,
-            limits: lane.facts.config.limits,
-            level: crate::engine::ids::Level::NEWEST,
-        };
-        let mut unheard = RecordLog::default();
-        let mut keys =
-            Keyspace::new(&mut copy.shard, &mut lane.memory.arena, &mut copy.hlc, &mut unheard, context);
-        keys.sweep_expired(budget);
-        keys.sweep_elements(budget);
     }
 }

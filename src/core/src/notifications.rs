@@ -5,9 +5,9 @@
 //! writes are committed. The primary's node then sends the events to all other nodes, and each node publishes them to
 //! its own subscribers (`node/notifying.rs`). `command/events.rs` defines the events of each command.
 
-use super::database::Places;
-use super::ids::{MapId, PartitionId, Sequence};
-use super::store::KeyRef;
+use crate::database::Places;
+use crate::ids::{MapId, PartitionId, Sequence};
+use crate::key::KeyRef;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fmt;

@@ -4,11 +4,11 @@
 //! to every member to which it has a link. Each member delivers the message to its own subscribers and reports their
 //! number, and the publisher receives the sum. `node/publishing.rs` implements this exchange.
 
+mod in_flight;
 mod registry;
-mod under_way;
 
-pub use registry::{Counts, Registry};
-pub use under_way::{UnderWay, Waiting};
+pub use in_flight::{UnderWay, Waiting};
+pub use registry::{Counts, Registry, SubscribeError};
 
 use bytes::Bytes;
 

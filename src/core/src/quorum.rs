@@ -1,6 +1,6 @@
 //! The Raft voters, and which of them make a majority.
 
-use super::ids::{Incarnation, NodeId, VoterId};
+use crate::ids::{Incarnation, NodeId, VoterId};
 
 /// The Raft voters. While they change, there are two sets, and a decision needs a majority of each.
 ///

@@ -15,14 +15,16 @@ mod tests;
 pub use apply::Applied;
 pub use stores::Stores;
 
-use super::database::Places;
-use super::ids::{
+use crate::database::Places;
+use crate::ids::{
     Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId,
 };
-use super::notifications::Classes;
+use crate::notifications::Classes;
+use crate::text::{Quoted, cleaned};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::str::FromStr;
 use std::sync::Arc;
 
 /// The maximum number of members in a table, the `Down` ones included.
@@ -117,6 +119,21 @@ pub enum Survival {
     Majority,
     /// Any survivor may always continue. This favors availability: a network split may produce two clusters.
     Takeover,
+}
+
+impl FromStr for Survival {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Survival, String> {
+        let text = cleaned(text);
+        let shown = Quoted(text);
+        match text.to_ascii_lowercase().as_str() {
+            "auto" => Ok(Survival::Auto),
+            "majority" => Ok(Survival::Majority),
+            "takeover" => Ok(Survival::Takeover),
+            _ => Err(format!("{shown} is not one of auto, majority, takeover")),
+        }
+    }
 }
 
 /// A member of the cluster.

@@ -1,6 +1,6 @@
 //! Fencing tokens, which distinguish a lock's holder from all earlier ones.
 
-use crate::engine::ids::{Epoch, Incarnation, Sequence};
+use crate::ids::{Epoch, Incarnation, Sequence};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 
@@ -10,8 +10,8 @@ use std::fmt;
 /// Shown as `incarnation-epoch-sequence`, each as a decimal number.
 ///
 /// ```
-/// use ringdove::engine::ids::{Epoch, Incarnation, Sequence};
-/// use ringdove::engine::store::FencingToken;
+/// use ringdove_core::ids::{Epoch, Incarnation, Sequence};
+/// use ringdove_core::token::FencingToken;
 /// let early = FencingToken { incarnation: Incarnation(1), epoch: Epoch(2), sequence: Sequence(9) };
 /// let later = FencingToken { epoch: Epoch(3), sequence: Sequence(1), ..early };
 /// assert!(later > early);

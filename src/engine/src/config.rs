@@ -1,9 +1,9 @@
 //! Limits and timeouts of one engine.
 
-use super::mutants::Mutation;
-use super::peers::PeerConfig;
-use super::record::{self, Limits};
-use super::store::Eviction;
+use crate::peers::PeerConfig;
+use ringdove_core::mutants::Mutation;
+use ringdove_store::Eviction;
+use ringdove_store::record::{self, Limits};
 
 /// Limits and timeouts of one engine.
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +50,7 @@ pub struct EngineConfig {
     pub waiting_max: usize,
     /// Maximum number of expired entries that one sweep deletes, summed over all partitions that it visits.
     pub sweep_budget: usize,
-    /// Whether the node's data is kept in a [journal](super::journal).
+    /// Whether the node's data is kept in a [journal](crate::journal).
     pub keeps_journal: bool,
     /// If a member with a data directory has been down for this long, its replicas are rebuilt on other nodes.
     pub rebuild_after_us: u64,

@@ -1,6 +1,6 @@
 //! The engine of one node: it takes all events as inputs, and returns all actions for the driver as [`Output`].
 //!
-//! The engine passes each input to the [`Node`] or to the [lane](super::lane) that holds the affected partition, and
+//! The engine passes each input to the [`Node`] or to the [lane](crate::lane) that holds the affected partition, and
 //! carries values between the node and the lanes. Most of its methods are in `interface/`, with one topic per file.
 //!
 //! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
@@ -9,43 +9,43 @@
 //! check for reads relies on it.
 
 mod availability;
-mod compacting;
+mod compaction;
 mod databases;
+mod discarded_data;
+mod follow_up;
 mod frames;
-mod giving_way;
-mod installing;
-mod journaling;
-mod looks;
 mod messages;
-mod prefetching;
+mod persistence;
+mod prefetch;
+mod queries;
 mod requests;
-mod resuming;
+mod restart;
 mod routing;
 mod seals;
-mod settling;
+mod tables;
 mod timers;
 
-use super::config::EngineConfig;
-use super::frame::Class;
-use super::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
-use super::journal::{Position, Replay, Rewriting};
-use super::lane::{Lane, LaneState, Lanes, Parked};
-use super::membership::{GossipId, MembershipConfig};
-use super::message::Unavailable;
-use super::node::Node;
-use super::op::{Fate, Op, OwnedOp, ReplyBytes, Submitted, Ticket};
-use super::partition::Partition;
-use super::partition::primary::ReplyTo;
-use super::pubsub::Delivery;
-use super::quorum::Leadership;
-use super::table::{Member, Table, TableEntry};
-use super::time::Now;
+use crate::config::EngineConfig;
+use crate::journal::{Position, Replay, Rewriting};
+use crate::lane::{Lane, LaneState, Lanes, Parked};
+use crate::membership::{GossipId, MembershipConfig};
+use crate::node::Node;
+use crate::partition::Partition;
+use crate::partition::primary::ReplyTo;
 use bytes::Bytes;
-pub use giving_way::GivingWay;
-use installing::Installation;
-pub use resuming::Arrival;
+pub use discarded_data::GivingWay;
+pub use restart::Arrival;
+use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, Submitted};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
+use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::pubsub::Delivery;
+use ringdove_core::quorum::Leadership;
+use ringdove_core::table::{Member, Table, TableEntry};
+use ringdove_core::time::Now;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tables::Installation;
 
 /// An action for the driver.
 #[derive(Debug)]
@@ -444,7 +444,7 @@ impl Engine {
 }
 
 /// The result of an attempt to run an operation.
-pub(super) enum Attempt {
+pub(crate) enum Attempt {
     Answered,
     /// The engine answered with an error of its own, instead of a reply from the partition.
     Failed(Fate),
@@ -452,7 +452,7 @@ pub(super) enum Attempt {
     NotNow(Unavailable),
 }
 
-pub(super) fn append_error(out: &mut Vec<u8>, error: &str) {
+pub(crate) fn append_error(out: &mut Vec<u8>, error: &str) {
     out.push(b'-');
     out.extend_from_slice(error.as_bytes());
     out.extend_from_slice(b"\r\n");

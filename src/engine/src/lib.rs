@@ -1,38 +1,28 @@
-//! The core of ringdove: a state machine without I/O. Start reading at `interface.rs`.
+//! The logic of a ringdove node: replication, failover, membership and recovery, as a state machine without I/O.
 //!
-//! **Architecture Invariant:** no code in this directory uses Tokio, sockets, clocks, threads, locks or global random
-//! number generators. It receives time and entropy as arguments, and returns its results as values.
+//! Start with [`interface`]. Its [`Engine`](interface::Engine) receives every event through a method call, and returns
+//! the resulting work as [`Output`](interface::Output) values. The server and the simulator both drive this one type.
+//!
+//! Behind the `Engine`, each [`lane`] holds a group of [partitions](partition), which execute and replicate writes. The
+//! [`node`] does everything that concerns the whole process. It routes operations ([`router`]), talks to other nodes
+//! ([`peers`], [`message`]), takes part in gossip ([`membership`]), and runs the [`controller`] while it is the Raft
+//! leader. [`journal`] defines what the node writes to its data directory.
+//!
+//! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
+//! generators. It receives time and entropy as arguments, and returns its results as values.
+#![forbid(unsafe_code)]
+#![deny(missing_docs)]
 
-pub mod client_wire;
-pub mod command;
 pub mod config;
 pub mod controller;
-pub mod database;
-pub mod dedup;
-pub mod frame;
-mod hashed_map;
-pub mod hlc;
-pub mod ids;
 pub mod interface;
 pub mod journal;
 pub mod lane;
-pub mod level;
 pub mod membership;
 pub mod message;
-pub mod mutants;
 pub mod node;
-pub mod notifications;
-pub mod op;
 pub mod partition;
 pub mod peers;
-pub mod pubsub;
-pub mod quorum;
-pub mod rdb;
-pub mod record;
-pub mod resp;
 pub mod router;
-pub mod session;
+pub mod sink;
 pub mod stats;
-pub mod store;
-pub mod table;
-pub mod time;

@@ -7,15 +7,14 @@
 //! If a message cannot be decoded, the rest of its frame is dropped and counted, and its batch is not acknowledged. The
 //! transport limits the length of a frame before reading it.
 
-mod possible;
+mod bounds;
 
-pub use possible::NUMBER_MAX;
-
-use super::controller::{Order, Report, Sealed};
-use super::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
-use super::node::directories::{Returned, StoreNews};
-use super::record::{RecordError, take, take_slice};
-use super::table::{Assignment, Member, Table};
+use crate::controller::{Order, Report, Sealed};
+use crate::node::directories::{Returned, StoreNews};
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::outcome::Unavailable;
+use ringdove_core::table::{Assignment, Member, Table};
+use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
 
@@ -34,7 +33,7 @@ pub enum Message<'a> {
         id: u64,
         /// How much longer the forwarding node will wait, in milliseconds.
         patience_ms: u32,
-        /// The encoded operation ([`OwnedOp`](super::op::OwnedOp)).
+        /// The encoded operation ([`OwnedOp`](ringdove_commands::op::OwnedOp)).
         #[serde(serialize_with = "at_once")]
         op: &'a [u8],
     },
@@ -78,7 +77,7 @@ pub enum Message<'a> {
         as_of: Sequence,
         /// CRC-32 of `entries`.
         crc: u32,
-        /// Records ([`crate::engine::record`]).
+        /// Records ([`ringdove_store::record`]).
         #[serde(serialize_with = "at_once")]
         entries: &'a [u8],
         /// Exactly-once state to merge; usually empty.
@@ -251,7 +250,7 @@ pub enum Message<'a> {
         number: u64,
         /// True if earlier notifications for the receiving node were dropped.
         missed: bool,
-        /// The events, encoded ([`Event`](super::notifications::Event)).
+        /// The events, encoded ([`Event`](ringdove_core::notifications::Event)).
         #[serde(serialize_with = "at_once")]
         events: &'a [u8],
     },
@@ -585,28 +584,6 @@ pub enum ForwardOutcome {
     Expired(Unavailable),
     /// Unknown: the primary was deposed while the operation waited for its commit.
     InDoubt,
-}
-
-/// Why an operation could not run before its timeout.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Unavailable {
-    /// The partition is moving to another primary.
-    ChangingHands,
-    /// Fewer than `min_copies` replicas are available.
-    CopiesShort,
-    /// No majority or no primary.
-    NoPrimary,
-}
-
-impl Unavailable {
-    /// The RESP error, without the leading `-`.
-    pub fn resp_error(self) -> &'static str {
-        match self {
-            Unavailable::ChangingHands => "TRYAGAIN The partition is changing hands; retry in 100 ms",
-            Unavailable::CopiesShort => "NOREPLICAS Not enough live copies to take the write",
-            Unavailable::NoPrimary => "CLUSTERDOWN No primary for this key answers",
-        }
-    }
 }
 
 /// The learner's verdict on a finished snapshot.

@@ -1,7 +1,7 @@
 //! The node: membership, the partition table, the controller, links, leases, routes and publish/subscribe.
 //!
-//! Its code is in `node/`, one job per file. Partitions are in [lanes](super::lane); the node exchanges values with
-//! them through the [`Engine`](super::interface::Engine).
+//! Its code is in `node/`, one job per file. Partitions are in [lanes](crate::lane); the node exchanges values with
+//! them through the [`Engine`](crate::interface::Engine).
 //!
 //! Work that results from an input is queued in these lists:
 //!
@@ -14,69 +14,69 @@
 //! | `pending_seals` | the controller's orders | `interface/seals.rs`, once the leases have run out |
 
 mod availability;
+pub mod bootstrap;
 mod clocks;
 mod databases;
-mod deciding;
+mod departure;
 pub mod directories;
 mod events;
-pub mod forming;
-mod installing;
-mod joining;
-mod leaving;
+mod join;
 mod loss;
 mod messages;
-mod notifying;
+mod notifications;
 mod orders;
 mod outages;
 mod progress;
-mod publishing;
-mod raising;
+mod pubsub;
+mod quorum;
 pub mod recovery;
 mod routing;
 mod settings;
-mod stopping;
-mod surviving;
+mod shutdown;
+mod tables;
+mod takeover;
 mod timers;
-mod voting;
+mod upgrade;
+mod voter;
 
-pub use super::interface::{Arrival, Engine, GivingWay, Output};
-pub(in crate::engine) use databases::Led;
-pub use joining::{Dialled, Seeds};
-pub use leaving::OnlyHere;
-pub(super) use leaving::only_here;
-pub use loss::{Loss, LossRefusal};
-pub(super) use progress::Marks;
-pub use raising::LevelObstacle;
-pub(super) use routing::{MISDIRECTED, NO_LINK};
+pub use crate::interface::{Arrival, Engine, GivingWay, Output};
+pub(crate) use databases::Led;
+pub use departure::OnlyHere;
+pub(crate) use departure::only_here;
+pub use join::{Dialled, Seeds};
+pub(crate) use progress::Marks;
+pub(crate) use routing::{MISDIRECTED, NO_LINK};
 pub use settings::SwapRefusal;
+pub use upgrade::LevelObstacle;
 
-use super::config::EngineConfig;
-use super::controller::{Controller, ControllerConfig, Report};
-use super::ids::{Epoch, Incarnation, NodeId, PartitionId};
-use super::lane::{Facts, ForNode, Outbox, Parked};
-use super::membership::{Membership, MembershipConfig, MembershipOutput};
-use super::message::Message;
-use super::notifications::Classes;
-use super::op::{Failure, ReplyBytes, Ticket};
-use super::peers::Peers;
-use super::pubsub::{Registry, UnderWay};
-use super::router::Router;
-use super::stats::Stats;
-use super::table::{CopyCounts, MapDefinition, Member, MemberStatus, Swap};
-use super::time::Now;
-use super::time::cluster::ClusterTime;
+use crate::config::EngineConfig;
+use crate::controller::{Controller, ControllerConfig, Report};
+use crate::lane::{Facts, ForNode, Outbox, Parked};
+use crate::membership::{Membership, MembershipConfig, MembershipOutput};
+use crate::message::Message;
+use crate::peers::Peers;
+use crate::router::Router;
+use crate::stats::Stats;
 use databases::Databases;
+use departure::Departure;
 use directories::Directories;
-use joining::Joining;
-use leaving::Departure;
+use join::Joining;
 use outages::Outages;
 use recovery::{Recovery, Reunion};
+use ringdove_commands::op::{Failure, ReplyBytes};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
+use ringdove_core::notifications::Classes;
+use ringdove_core::outcome::Ticket;
+use ringdove_core::pubsub::{Registry, UnderWay};
+use ringdove_core::table::{CopyCounts, MapDefinition, Member, MemberStatus, Swap};
+use ringdove_core::time::Now;
+use ringdove_core::time::cluster::ClusterTime;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
-use voting::Voting;
+use voter::Voting;
 
-pub(super) const JOIN_REPEAT_US: u64 = 500_000;
+pub(crate) const JOIN_REPEAT_US: u64 = 500_000;
 const PULL_REPEAT_US: u64 = 100_000;
 /// How long after forming a single-node cluster the node still abandons it for any other cluster that it meets.
 const PROVISIONAL_US: u64 = 60_000_000;
@@ -84,43 +84,43 @@ const PROVISIONAL_US: u64 = 60_000_000;
 /// The state of a node, except for its partitions.
 pub struct Node {
     /// Node state that the lanes need. Each lane has its own copy.
-    pub(super) facts: Facts,
+    pub(crate) facts: Facts,
     /// True if `facts` has changed since it was last copied to the lanes.
-    pub(super) has_news: bool,
-    pub(super) peers: Peers,
+    pub(crate) has_news: bool,
+    pub(crate) peers: Peers,
     /// Counters that belong to no lane.
-    pub(super) stats: Stats,
-    pub(super) router: Router,
+    pub(crate) stats: Stats,
+    pub(crate) router: Router,
     registry: Registry,
     publications: UnderWay,
-    pub(super) membership: Membership,
-    pub(super) controller: Controller,
-    pub(super) member: Member,
-    pub(super) leading: bool,
+    pub(crate) membership: Membership,
+    pub(crate) controller: Controller,
+    pub(crate) member: Member,
+    pub(crate) leading: bool,
     leader_lost_us: Option<u64>,
     /// Until this time, the node is waiting for a new incarnation that it has initiated. The current table is the basis
     /// of that incarnation, and must not change meanwhile.
-    pub(in crate::engine) begins_until_us: u64,
-    pub(super) leaving: bool,
+    pub(crate) begins_until_us: u64,
+    pub(crate) leaving: bool,
     /// `Some` while this node is stopping and expects to return with its data.
-    stop: Option<stopping::Stop>,
+    stop: Option<shutdown::Stop>,
     left: bool,
     departure: Departure,
-    pub(super) pending_seals: Vec<PendingSeal>,
-    pub(super) outputs: VecDeque<Output>,
+    pub(crate) pending_seals: Vec<PendingSeal>,
+    pub(crate) outputs: VecDeque<Output>,
     /// Replies for local clients.
-    pub(super) completions: VecDeque<(Ticket, ReplyBytes)>,
+    pub(crate) completions: VecDeque<(Ticket, ReplyBytes)>,
     /// Partitions whose parked operations may run now.
-    pub(super) runnable: BTreeSet<PartitionId>,
+    pub(crate) runnable: BTreeSet<PartitionId>,
     /// Operations to run again: the node that they were sent to has not answered, or is no longer primary.
-    pub(super) to_retry: VecDeque<Parked>,
+    pub(crate) to_retry: VecDeque<Parked>,
     /// Reports for the controller.
-    pub(super) reports: Vec<Report>,
+    pub(crate) reports: Vec<Report>,
     /// Nodes to ask for their partition table.
-    pub(super) pulls: BTreeSet<NodeId>,
+    pub(crate) pulls: BTreeSet<NodeId>,
     /// The partitions that are not served at this node.
-    pub(super) outages: Outages,
-    pub(super) maintained: BTreeMap<NodeId, SocketAddr>,
+    pub(crate) outages: Outages,
+    pub(crate) maintained: BTreeMap<NodeId, SocketAddr>,
     map_wanted: Vec<MapDefinition>,
     /// Replica counts that an operator has requested. Kept until the partition table shows them.
     copies_wanted: Option<CopyCounts>,
@@ -131,14 +131,14 @@ pub struct Node {
     swaps: u64,
     /// The requested classes of keyspace notifications. Kept until the partition table shows them.
     notifications_wanted: Option<Classes>,
-    pub(super) last_join_us: u64,
+    pub(crate) last_join_us: u64,
     last_pull_us: u64,
-    pub(super) last_report_us: u64,
+    pub(crate) last_report_us: u64,
     joining: Joining,
     /// The data directories of this node and others, if they have any.
-    pub(super) directories: Directories,
+    pub(crate) directories: Directories,
     /// The journal progress of these directories, which is used to detect stale ones.
-    pub(super) marks: Marks,
+    pub(crate) marks: Marks,
     /// `Some` from a start with a data directory until the node has rejoined that directory's cluster.
     recovery: Option<Recovery>,
     /// How many nodes have to answer before the cluster that this node forms begins to serve.
@@ -147,23 +147,23 @@ pub struct Node {
     /// second node has joined.
     alone_until_us: u64,
     /// Whether the current partition table has assigned any partition.
-    pub(super) has_begun: bool,
+    pub(crate) has_begun: bool,
     /// When this node entered the current incarnation.
-    pub(super) entered_us: u64,
+    pub(crate) entered_us: u64,
     /// Whether most members answered at the last check; `None` while this node is not a member.
     has_majority: Option<bool>,
     /// When the last log message about another cluster was written.
     stranger_told_us: Option<u64>,
     /// Members whose process has ended, as shown by a different process answering at their address.
-    pub(super) replaced: BTreeSet<NodeId>,
+    pub(crate) replaced: BTreeSet<NodeId>,
     voting: Voting,
     /// Since when there has been no Raft leader that can commit entries.
     undecided_us: Option<u64>,
     reunion: Reunion,
     /// Since when all members support the next level, if this node is the Raft leader.
     level_ready_us: Option<u64>,
-    pub(super) started_us: u64,
-    pub(super) time: ClusterTime,
+    pub(crate) started_us: u64,
+    pub(crate) time: ClusterTime,
     /// The node that was last asked for its time, and when.
     time_asked: NodeId,
     time_asked_us: u64,
@@ -171,18 +171,18 @@ pub struct Node {
 }
 
 /// A seal that is reported to the controller once a lease has run out.
-pub(super) struct PendingSeal {
-    pub(super) controller: NodeId,
-    pub(super) deposed: NodeId,
+pub(crate) struct PendingSeal {
+    pub(crate) controller: NodeId,
+    pub(crate) deposed: NodeId,
     /// Whether the controller wants reports about eligible replicas.
-    pub(super) salvage: bool,
-    pub(super) partitions: Vec<(PartitionId, Epoch)>,
-    pub(super) ready_us: u64,
+    pub(crate) salvage: bool,
+    pub(crate) partitions: Vec<(PartitionId, Epoch)>,
+    pub(crate) ready_us: u64,
 }
 
 impl Node {
     /// A node that knows no other node. `member` is its own description; `entropy` determines its random choices.
-    pub(super) fn new(
+    pub(crate) fn new(
         member: Member,
         config: EngineConfig,
         membership: MembershipConfig,
@@ -253,37 +253,37 @@ impl Node {
     }
 
     /// The incarnation that is reported to other nodes: 0 while this node would abandon its cluster for theirs.
-    pub(super) fn settled_incarnation(&self) -> Incarnation {
+    pub(crate) fn settled_incarnation(&self) -> Incarnation {
         if self.is_provisional() { Incarnation(0) } else { self.facts.table.incarnation }
     }
 
     /// The next of this node's pseudo-random numbers.
-    pub(super) fn random(&mut self) -> u64 {
-        super::lane::next_random(&mut self.entropy)
+    pub(crate) fn random(&mut self) -> u64 {
+        ringdove_core::random::next_random(&mut self.entropy)
     }
 
     /// Queues a report for the controller.
-    pub(super) fn report(&mut self, report: Report) {
+    pub(crate) fn report(&mut self, report: Report) {
         self.reports.push(report);
     }
 
     /// Queues a request for the partition table of `node`. `send_pulls` sends it.
-    pub(super) fn pull_table(&mut self, node: NodeId) {
+    pub(crate) fn pull_table(&mut self, node: NodeId) {
         self.pulls.insert(node);
     }
 
     /// Hands a reply to a local client.
-    pub(super) fn complete(&mut self, ticket: Ticket, reply: ReplyBytes) {
+    pub(crate) fn complete(&mut self, ticket: Ticket, reply: ReplyBytes) {
         self.completions.push_back((ticket, reply));
     }
 
     /// Hands an error to a local client.
-    pub(super) fn complete_error(&mut self, ticket: Ticket, failure: Failure) {
+    pub(crate) fn complete_error(&mut self, ticket: Ticket, failure: Failure) {
         self.complete(ticket, failure.into());
     }
 
     /// Collects the output of a lane, except for replies to local clients.
-    pub(super) fn collect(&mut self, outbox: &mut Outbox) {
+    pub(crate) fn collect(&mut self, outbox: &mut Outbox) {
         let peers = &mut self.peers;
         let ForNode { mut to_retry, mut runnable, mut reports, mut pulls, events } =
             outbox.collect(|node, to| peers.take_mail(node, to));
@@ -297,14 +297,14 @@ impl Node {
     }
 
     /// Call this when the set of live members has changed.
-    pub(super) fn live_members_changed(&mut self) {
+    pub(crate) fn live_members_changed(&mut self) {
         self.facts.live_since_us = self.facts.now.mono_us;
         self.look_for_majority();
     }
 
     /// Recomputes `majority_until_us`, the time until which this node counts as being in contact with a majority of the
     /// live members. There is no limit if the node needs no majority to keep serving.
-    pub(super) fn look_for_majority(&mut self) {
+    pub(crate) fn look_for_majority(&mut self) {
         self.has_news = true;
         let Facts { me, ref table, ref config, .. } = self.facts;
         if !table.goes_by_majority() || !table.members.contains_key(&me) {
@@ -328,7 +328,7 @@ impl Node {
     }
 
     /// Acts on changes that gossip has reported.
-    pub(super) fn drain_membership(&mut self) {
+    pub(crate) fn drain_membership(&mut self) {
         let now = self.facts.now;
         while let Some(output) = self.membership.poll() {
             match output {
@@ -358,7 +358,7 @@ impl Node {
     }
 
     /// Sends the queued requests for partition tables, at most once per `PULL_REPEAT_US`.
-    pub(super) fn send_pulls(&mut self) {
+    pub(crate) fn send_pulls(&mut self) {
         if self.pulls.is_empty() || self.facts.now.mono_us < self.last_pull_us + PULL_REPEAT_US {
             return;
         }
@@ -376,7 +376,7 @@ impl Node {
     }
 
     /// Whether this is a single-node cluster in which only the partitions need timers.
-    pub(super) fn is_alone_and_idle(&self) -> bool {
+    pub(crate) fn is_alone_and_idle(&self) -> bool {
         self.facts.table.members.len() == 1
             && self.facts.table.maps.is_empty()
             && self.maintained.is_empty()
@@ -385,14 +385,14 @@ impl Node {
     }
 
     /// The link to a peer was lost.
-    pub(super) fn link_down(&mut self, now: Now, peer: NodeId) {
+    pub(crate) fn link_down(&mut self, now: Now, peer: NodeId) {
         self.peers.link_down(peer);
         self.time.forget(peer);
         self.controller.link(now, peer, false);
     }
 
     /// Whether there is output for the driver, or queued work.
-    pub(super) fn wants_flush(&self) -> bool {
+    pub(crate) fn wants_flush(&self) -> bool {
         !self.completions.is_empty()
             || !self.outputs.is_empty()
             || !self.runnable.is_empty()
@@ -403,7 +403,7 @@ impl Node {
     }
 
     /// Returns the next output for the driver to carry out.
-    pub(super) fn poll(&mut self) -> Option<Output> {
+    pub(crate) fn poll(&mut self) -> Option<Output> {
         if let Some((ticket, reply)) = self.completions.pop_front() {
             return Some(Output::Complete(ticket, reply));
         }

@@ -11,15 +11,15 @@ mod backlog;
 pub mod builds;
 mod leases;
 
-use super::database::DATABASES;
-use super::frame::{Class, empty};
-use super::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion};
-use super::lane::{PeerFact, Returns, ToPeer, forward_reply};
-use super::message::{self, Ack, Batch, DatabaseLoad, ForwardOutcome, Load, Message};
-use super::record::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::engine::peers::backlog::Backlog;
-use crate::engine::peers::builds::Builds;
+use crate::lane::{PeerFact, Returns, ToPeer, forward_reply};
+use crate::message::{self, Ack, Batch, DatabaseLoad, ForwardOutcome, Load, Message};
+use crate::peers::backlog::Backlog;
+use crate::peers::builds::Builds;
 use bytes::Bytes;
+use ringdove_core::database::DATABASES;
+use ringdove_core::frame::{Class, empty};
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion};
+use ringdove_core::limits::BATCH_BYTES_MAX;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -189,12 +189,6 @@ impl Arrivals {
 /// The minimum time between two whole partition tables sent to one peer on request. This is half the interval at which
 /// the peer repeats its request.
 const TABLE_TOLD_EVERY_US: u64 = 50_000;
-/// No more messages are added to a frame once it has this many bytes, because links limit the size of frames.
-pub(super) const BATCH_BYTES_MAX: usize = 8 << 20;
-/// The longest operation or reply that fits into a frame together with the messages that may precede it.
-pub const OPERATION_BYTES_MAX: usize = Class::Hot.frame_bytes_max() - BATCH_BYTES_MAX - (64 << 10);
-/// The largest entry, plus the records before it in its group, must fit into a frame too.
-const _: () = assert!((KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (2 << 20) <= OPERATION_BYTES_MAX);
 /// The maximum bytes of operations and replies in flight to a peer; further ones wait. A link can buffer more than
 /// this, which leaves room for the message that crosses the limit, and for records.
 const URGENT_BYTES_MAX: usize = 64 << 20;
@@ -780,7 +774,7 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::lane::Outbox;
+    use crate::lane::Outbox;
 
     #[test]
     fn batches_fit_into_frames() {

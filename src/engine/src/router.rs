@@ -9,12 +9,12 @@
 
 mod relays;
 
-use super::hashed_map::HashedMap;
-use super::ids::{NodeId, PartitionId};
-use super::lane::Parked;
-use super::op::OwnedOp;
-use super::partition::primary::ReplyTo;
-use crate::engine::router::relays::Relays;
+use crate::lane::Parked;
+use crate::partition::primary::ReplyTo;
+use crate::router::relays::Relays;
+use ringdove_commands::op::OwnedOp;
+use ringdove_core::hashed_map::HashedMap;
+use ringdove_core::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// How long the forwarding node waits beyond the primary's timeout. A definite refusal that the primary sends at its

@@ -1,17 +1,11 @@
 //! Reads the machine's clocks. The engine derives the cluster's time from them
-//! ([`Engine::clocks`](crate::engine::node::Engine::clocks)).
+//! ([`Engine::clocks`](ringdove_engine::node::Engine::clocks)).
 
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
-use tokio::time::Instant;
-
-/// The time at which `timeout` ends if it starts now. A timeout of more than 30 years, such as [`Duration::MAX`], is
-/// shortened to that, because an `Instant` could overflow.
-pub(crate) fn deadline_after(timeout: Duration) -> Instant {
-    Instant::now() + timeout.min(Duration::from_secs(30 * 365 * 86_400))
-}
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicI64, AtomicU64};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// The boot-time clock continues while the machine sleeps, so that a lease can't outlive a
 /// suspension. Systems without one use the monotonic clock.

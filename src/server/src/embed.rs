@@ -1,35 +1,23 @@
 //! Runs a cluster node inside a Rust program.
 //!
-//! ```no_run
-//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! use ringdove::Node;
-//!
-//! let node = Node::builder().ephemeral_ports().start().await?;
-//! let visits = node.map::<str, u64>("visits").await?;
-//! visits.set("home", &1).await?;
-//! assert_eq!(visits.get("home").await?, Some(1));
-//! node.shutdown().await;
-//! # Ok(())
-//! # }
-//! ```
-//!
 //! The node runs on its own thread. Its handles send calls to that thread over a channel, so they can be used from any
 //! async runtime.
 
 use crate::config::NodeConfig;
-use crate::drivers::node::reply_queue::ReplyQueue;
-use crate::drivers::node::serve::{self, Addresses, RunningNode, StartError};
-use crate::drivers::node::{NodeCore, ReplySink, maps};
-use crate::engine::command::Refusal;
-use crate::engine::ids::MapId;
-use crate::engine::partition::primary::ReplyBytes;
-use crate::engine::pubsub::{Delivery, Kind};
-use crate::engine::resp::{Reply, ReplyLimits};
-use crate::engine::session::{self, Calls, EngineSink};
-use crate::engine::table::{MapDefaults, MemberStatus};
-use crate::error::Error;
-use crate::map::{Caller, Key, Map, MapOptions, Raw, Value};
-use crate::subscription::{self, Feed, Message, Subscription, subscription};
+use crate::node::reply_queue::ReplyQueue;
+use crate::node::serve::{self, Addresses, RunningNode, StartError};
+use crate::node::{NodeCore, ReplySink, maps};
+use ringdove_client::error::Error;
+use ringdove_client::map::{Caller, Key, Map, MapOptions, Raw, Value};
+use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
+use ringdove_commands::command::Refusal;
+use ringdove_commands::session::{self, Calls};
+use ringdove_core::ids::MapId;
+use ringdove_core::pubsub::{Delivery, Kind};
+use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::table::{MapDefaults, MemberStatus};
+use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_engine::sink::EngineSink;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -97,8 +85,8 @@ impl NodeBuilder {
     pub fn secret_file(
         mut self,
         path: impl Into<PathBuf>,
-    ) -> Result<NodeBuilder, crate::drivers::pki::SecretError> {
-        let secret = crate::drivers::pki::Secret::from_file(&path.into())?;
+    ) -> Result<NodeBuilder, ringdove_client::pki::SecretError> {
+        let secret = ringdove_client::pki::Secret::from_file(&path.into())?;
         self.config.credentials = crate::config::Credentials::Secret(secret);
         Ok(self)
     }
@@ -368,7 +356,7 @@ fn run(
     requests: mpsc::Receiver<Call>,
     stopping: oneshot::Receiver<oneshot::Sender<bool>>,
 ) {
-    let runtime = match crate::drivers::runtime() {
+    let runtime = match crate::runtime() {
         Ok(runtime) => runtime,
         Err(error) => {
             let _ = started.send(Err(NodeError::Thread(error.to_string())));

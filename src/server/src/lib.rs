@@ -1,7 +1,16 @@
-//! The I/O around the [`engine`](crate::engine): clocks, sockets, the Raft log, HTTP.
+//! A ringdove node: the drivers that connect the engine to sockets, clocks and disks, and the node's configuration.
+//!
+//! Start with [`node`], which owns the engine and runs its tasks on one thread. [`node::serve`] starts and stops a node.
+//! The node uses [`quic`] to reach other nodes, [`raft`] to agree on the partition table, [`journal`] to write its data
+//! directory, and [`admin_http`] to serve its status and metrics.
+//!
+//! Programs do not use this crate directly. The `ringdove` crate re-exports its two stable modules, [`config`] and
+//! [`embed`]. All other modules may change at any time.
 //!
 //! **Architecture Invariant:** a driver makes no protocol decision. Decisions that need no socket
 //! are made in the engine, where the simulator can test them.
+#![forbid(unsafe_code)]
+#![deny(missing_docs)]
 
 use std::io;
 use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
@@ -9,12 +18,13 @@ use tokio::runtime::{Builder, LocalOptions, LocalRuntime};
 pub mod admin_http;
 pub mod buffers;
 pub mod clock;
+pub mod config;
+pub mod embed;
 pub mod journal;
 pub mod json_lines;
 pub mod logging;
 pub mod node;
 pub mod output;
-pub mod pki;
 pub mod process;
 pub mod quic;
 pub mod raft;

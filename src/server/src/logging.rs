@@ -1,7 +1,7 @@
 //! Log lines on standard error.
 
-use super::{json_lines, output, terminal};
 use crate::config::{LogFormat, NodeConfig, log_filter};
+use crate::{json_lines, output, terminal};
 use tracing_subscriber::EnvFilter;
 
 /// Sends the process's log to standard error, as the configuration says. The first call in a

@@ -6,7 +6,7 @@
 //!
 //! `tracing-appender` has such a queue too, but reports dropped lines only to programs that query their number.
 
-use super::json_lines;
+use crate::json_lines;
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::io::{self, Write};

@@ -1,6 +1,6 @@
 //! Time slices for long-running tasks, so that they share the node's thread with requests.
 
-use crate::engine::time::TURN_US;
+use ringdove_core::time::TURN_US;
 use std::time::{Duration, Instant};
 
 /// The longest turn, however long other tasks have taken.

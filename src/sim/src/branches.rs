@@ -5,10 +5,10 @@
 //! have every operation that the previous incarnation acknowledged up to the moment when the survivor was last in sync.
 //! Later operations were acknowledged without the survivor, and may be missing.
 
-use super::cluster::Cluster;
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId};
-use crate::engine::partition::Role;
-use crate::engine::table::Table;
+use crate::cluster::Cluster;
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
+use ringdove_core::table::Table;
+use ringdove_engine::partition::Role;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Where and when an operation was acknowledged.
@@ -147,8 +147,8 @@ impl Branches {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::table::{ClusterSettings, Survival};
-    use crate::sim::testing::{SECOND_US, formed};
+    use crate::testing::{SECOND_US, formed};
+    use ringdove_core::table::{ClusterSettings, Survival};
 
     /// Regression test. One node acknowledged an operation alone while the other was deposed and paused. After the
     /// first node had moved to a later incarnation, the deposed node seemed to be primary again, and was wrongly

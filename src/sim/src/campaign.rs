@@ -1,11 +1,10 @@
 //! Runs many seeds in parallel, reports progress and totals, and prints how to replay each failure.
 
-use super::checks::Violation;
-use super::operations::{self, OperationCounts};
-use super::scenario::{Scenario, Summary};
-use super::terms::Course;
-use crate::engine::mutants::Mutation;
-use std::fmt;
+use crate::checks::Violation;
+use crate::operations::{self, OperationCounts};
+use crate::scenario::{Scenario, Summary};
+use crate::terms::Course;
+use ringdove_core::mutants::Mutation;
 use std::fs::{self, File};
 use std::io::BufWriter;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,8 +12,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{fmt, thread};
 use tracing_subscriber::EnvFilter;
 
 /// The log filter of written traces.

@@ -1,9 +1,9 @@
 //! The clocks of one simulated machine. They differ between machines, as on real ones.
 
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
 
 /// Wall time at the start of every run, in milliseconds since the Unix epoch.
-pub(super) const EPOCH_MS: u64 = 1_700_000_000_000;
+pub(crate) const EPOCH_MS: u64 = 1_700_000_000_000;
 
 /// How the clocks of a machine deviate from true time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,28 +1,28 @@
 //! A cluster of production engines under virtual time.
 //!
 //! The caller steps through the events with [`Cluster::step`], and may inspect any state between two events. Each
-//! process runs on a machine with [its own clocks](super::clock), and can crash permanently, pause, be cut off or
+//! process runs on a machine with [its own clocks](crate::clock), and can crash permanently, pause, be cut off or
 //! leave. This module takes the place of the drivers and carries out the engines' outputs: frames travel over
-//! [`Network`], and table entries go through the [Raft log](super::agreed_log).
+//! [`Network`], and table entries go through the [Raft log](crate::raft_log).
 
-use super::agreed_log::{AgreedLog, Committed, LogConfig};
-use super::clock::Clock;
-use super::disk::Disk;
-use super::network::{Network, NetworkConfig};
-use super::random::Random;
-use super::seat::VoterSeat;
-use crate::engine::config::EngineConfig;
-use crate::engine::frame::Class;
-use crate::engine::ids::{Incarnation, Level, NodeId, VoterId};
-use crate::engine::membership::MembershipConfig;
-use crate::engine::mutants::Mutant;
-use crate::engine::node::{Dialled, Engine, Output, Seeds};
-use crate::engine::op::Ticket;
-use crate::engine::partition::primary::ReplyBytes;
-use crate::engine::pubsub::Delivery;
-use crate::engine::table::{ClusterSettings, Member, MemberStatus, Table, TableEntry};
-use crate::engine::time::Now;
+use crate::clock::Clock;
+use crate::disk::Disk;
+use crate::network::{Network, NetworkConfig};
+use crate::raft_log::{AgreedLog, Committed, LogConfig};
+use crate::raft_voter::VoterSeat;
+use crate::random::Random;
 use bytes::Bytes;
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::Ticket;
+use ringdove_core::pubsub::Delivery;
+use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Table, TableEntry};
+use ringdove_core::time::Now;
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::membership::MembershipConfig;
+use ringdove_engine::node::{Dialled, Engine, Output, Seeds};
+use ringdove_engine::partition::primary::ReplyBytes;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
 use std::net::SocketAddr;
@@ -30,7 +30,7 @@ use std::sync::Arc;
 
 /// An event of the simulation.
 #[derive(Debug)]
-pub(super) enum Event {
+pub(crate) enum Event {
     Frame(NodeId, NodeId, Bytes),
     Datagram(NodeId, NodeId, Bytes),
     LinkUp(NodeId, NodeId),
@@ -106,7 +106,7 @@ pub struct SimNode {
     /// The machine whose disk the node uses, if the node has a data directory.
     pub disk: Option<u16>,
     /// The node's Raft state. A node with a data directory has none until its engine outputs `JoinLog`.
-    pub(super) seat: Option<VoterSeat>,
+    pub(crate) seat: Option<VoterSeat>,
     /// The incarnation that the node left most recently, and the [count of events](Cluster::events_count) at that
     /// moment.
     pub former: (Incarnation, u64),
@@ -184,7 +184,7 @@ pub struct Cluster {
     /// Empty between inputs; kept to reuse its memory.
     outputs: Vec<Output>,
     next_event: u64,
-    pub(super) logs: BTreeMap<Incarnation, AgreedLog>,
+    pub(crate) logs: BTreeMap<Incarnation, AgreedLog>,
     config: EngineConfig,
     settings: ClusterSettings,
 }
@@ -211,8 +211,7 @@ impl Cluster {
         config: EngineConfig,
         settings: ClusterSettings,
     ) -> Cluster {
-        #[cfg(test)]
-        super::testing::log_if_asked();
+        crate::testing::log_if_asked();
         let mut cluster = Cluster {
             random: Random::new(seed),
             network: Network::new(network),
@@ -291,7 +290,7 @@ impl Cluster {
     }
 
     /// Starts a node that knows no other. If `forms`, it forms a cluster of its own.
-    pub(super) fn start_unlinked(&mut self, seat: Seat, forms: bool) -> NodeId {
+    pub fn start_unlinked(&mut self, seat: Seat, forms: bool) -> NodeId {
         let node = NodeId(self.random.next() | 1);
         let quic = address_of(seat.machine);
         let member = Member {
@@ -588,7 +587,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn after(&mut self, delay_us: u64, event: Event) {
+    pub(crate) fn after(&mut self, delay_us: u64, event: Event) {
         let number = self.next_event;
         self.next_event += 1;
         self.events.push(Scheduled { at_us: self.now_us + delay_us, number, event });
@@ -599,7 +598,7 @@ impl Cluster {
     }
 
     /// Whether two processes can reach each other now.
-    pub(super) fn converse(&self, a: NodeId, b: NodeId) -> bool {
+    pub(crate) fn converse(&self, a: NodeId, b: NodeId) -> bool {
         self.runs(a) && self.runs(b) && self.network.reaches(a, b) && self.network.reaches(b, a)
     }
 
@@ -612,7 +611,8 @@ impl Cluster {
         takes(a, b) && takes(b, a)
     }
 
-    pub(super) fn connect(&mut self, a: NodeId, b: NodeId) {
+    /// Opens a link between two nodes, if they can reach each other and support a common level.
+    pub fn connect(&mut self, a: NodeId, b: NodeId) {
         if a != b
             && self.converse(a, b)
             && self.are_of_one_level(a, b)
@@ -672,14 +672,15 @@ impl Cluster {
     }
 
     /// Breaks the link between two nodes. They reconnect later if they can.
-    pub(super) fn break_link(&mut self, a: NodeId, b: NodeId) {
+    pub fn break_link(&mut self, a: NodeId, b: NodeId) {
         if self.network.unlink(a, b) {
             self.after(0, Event::LinkDown(a, b));
             self.after(0, Event::LinkDown(b, a));
         }
     }
 
-    pub(super) fn close_links(&mut self, node: NodeId) {
+    /// Closes all links of `node` in an orderly way, so that its peers notice without a timeout.
+    pub fn close_links(&mut self, node: NodeId) {
         for peer in self.network.neighbours(node) {
             self.after(LINK_FLUSH_US, Event::LinkDown(peer, node));
         }

@@ -1,11 +1,11 @@
 //! Simulated disks. A machine's data directory outlives its processes, and a power cut loses unsynced bytes.
 
-use super::random::Random;
-use super::seat::VoterSeat;
-use crate::engine::journal::{Condition, Frame, Position, StoreId};
-use crate::engine::mutants::{Mutant, Mutation};
-use crate::engine::node::{Arrival, Engine};
-use crate::engine::time::Now;
+use crate::raft_voter::VoterSeat;
+use crate::random::Random;
+use ringdove_core::mutants::{Mutant, Mutation};
+use ringdove_core::time::Now;
+use ringdove_engine::journal::{Condition, Frame, Position, StoreId};
+use ringdove_engine::node::{Arrival, Engine};
 use serde::{Deserialize, Serialize};
 
 /// All disks use the same store id, because frames of different disks are never mixed.

@@ -4,15 +4,15 @@
 //! The members gossip as in production. One member is the leader, and its controller receives that member's gossip and
 //! link states. Orders are carried out at once, and a new replica is complete after a fixed time.
 
-use super::random::Random;
-use crate::engine::controller::{
+use crate::random::Random;
+use bytes::Bytes;
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, Sequence};
+use ringdove_core::table::{ClusterSettings, Member, Survival, Table, TableEntry};
+use ringdove_core::time::Now;
+use ringdove_engine::controller::{
     Controller, ControllerConfig, ControllerOutput, Order, Report, Sealed, SealedPartition,
 };
-use crate::engine::ids::{Epoch, Incarnation, NodeId, Sequence};
-use crate::engine::membership::{GossipId, Membership, MembershipConfig, MembershipOutput};
-use crate::engine::table::{ClusterSettings, Member, Survival, Table, TableEntry};
-use crate::engine::time::Now;
-use bytes::Bytes;
+use ringdove_engine::membership::{GossipId, Membership, MembershipConfig, MembershipOutput};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::SocketAddr;

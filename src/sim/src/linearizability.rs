@@ -179,7 +179,7 @@ impl fmt::Display for Failure {
 /// See [`Failure`].
 ///
 /// ```
-/// use ringdove::sim::linearizability::{check, Op, Operation, Outcome};
+/// use ringdove_sim::linearizability::{check, Op, Operation, Outcome};
 /// let at = |invoke_us, op, return_us, outcome| Operation {
 ///     client: 1, invoke_us, op, answer: Some((return_us, outcome)),
 /// };
@@ -487,5 +487,4 @@ impl<'h> Search<'h> {
 }
 
 #[cfg(test)]
-#[path = "linearizability_tests.rs"]
 mod tests;

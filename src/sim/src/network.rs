@@ -1,8 +1,8 @@
 //! The network between simulated nodes: which nodes reach each other, delays, and losses.
 
-use super::random::Random;
-use crate::engine::frame::Class;
-use crate::engine::ids::NodeId;
+use crate::random::Random;
+use ringdove_core::frame::Class;
+use ringdove_core::ids::NodeId;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,19 +5,20 @@
 //! Each run checks that the nodes always form one cluster again, and that no key is lost as long as any process has a
 //! complete replica of its partition. An operator may have to confirm, at most once, that dead members are lost.
 
-use super::checks::{Violation, unsettled};
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat, SimSeeds};
-use super::counts::counts;
-use super::network::NetworkConfig;
-use crate::engine::command;
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{MapId, NodeId, PartitionId, Slot};
-use crate::engine::mutants::Mutation;
-use crate::engine::node::{Loss, LossRefusal};
-use crate::engine::op::{Op, Submitted, Ticket};
-use crate::engine::resp::Proto;
-use crate::engine::table::{ClusterSettings, Survival};
+use crate::checks::{Violation, unsettled};
+use crate::clock::Clock;
+use crate::cluster::{Cluster, Seat, SimSeeds};
+use crate::counts::counts;
+use crate::network::NetworkConfig;
+use ringdove_commands::command;
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::outcome::Ticket;
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
 use std::collections::BTreeSet;
 
 const SECOND_US: u64 = 1_000_000;
@@ -27,7 +28,7 @@ const KEYS: u64 = 40;
 /// The time allowed for the cluster to form, or to form again, after the last action.
 const RECOVERED_US: u64 = 15 * SECOND_US;
 /// How long an operator's command keeps retrying.
-pub(super) const OPERATOR_US: u64 = 20 * SECOND_US;
+pub(crate) const OPERATOR_US: u64 = 20 * SECOND_US;
 /// A machine without a node.
 const NO_MACHINE: u16 = 99;
 

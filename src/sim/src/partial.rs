@@ -3,13 +3,13 @@
 //! Random runs do not cover these cases, because they heal all cuts soon, and have too few partitions to spread memory
 //! evenly.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, call, formed_with, reply, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{NodeId, Slot};
-use crate::engine::mutants::Mutation;
-use crate::engine::store::Eviction;
-use crate::engine::table::{ClusterSettings, MemberStatus, Survival};
+use crate::cluster::Cluster;
+use crate::testing::{SECOND_US, call, formed_with, reply, submit, whole};
+use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_store::Eviction;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -200,7 +200,7 @@ mod tests {
     #[cfg(feature = "mutants")]
     #[test]
     fn the_rules_of_before_are_noticed() {
-        use crate::engine::mutants::Mutant;
+        use ringdove_core::mutants::Mutant;
         let relays = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::NoRelays));
         assert!(relays.is_err(), "every key was served without a relay");
         let timers = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::IdleCopiesStay));

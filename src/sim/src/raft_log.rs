@@ -5,17 +5,17 @@
 //! paused or cut off is replaced after an election timeout, and learns of the election when it is reachable again.
 //! Voters apply entries late, or several at once. Commits may be slow, happen twice, or stop for a while.
 //!
-//! Each voter has its own Raft state, called a [seat](super::seat), with the entries that the voter has received. A
+//! Each voter has its own Raft state, called a [seat](crate::raft_voter), with the entries that the voter has received. A
 //! candidate needs the votes of a majority of the configuration in its own log, and a voter refuses a candidate whose
 //! log is shorter than the voter's. So a voter whose state was rolled back can make the group lose committed entries,
 //! as in real Raft. The set of voters changes through a joint configuration.
 
-use super::cluster::{Cluster, Event};
-use super::counts::counts;
-use super::seat::{Logged, VoterSeat};
-use crate::engine::ids::{Incarnation, NodeId, VoterId};
-use crate::engine::quorum::{Leadership, Voters};
-use crate::engine::table::{Table, TableChange, TableEntry};
+use crate::cluster::{Cluster, Event};
+use crate::counts::counts;
+use crate::raft_voter::{Logged, VoterSeat};
+use ringdove_core::ids::{Incarnation, NodeId, VoterId};
+use ringdove_core::quorum::{Leadership, Voters};
+use ringdove_core::table::{Table, TableChange, TableEntry};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -178,7 +178,7 @@ impl Cluster {
     }
 
     /// Whether `node` reaches a majority of the voters of an incarnation.
-    pub(super) fn has_majority(&self, incarnation: Incarnation, node: NodeId) -> bool {
+    pub(crate) fn has_majority(&self, incarnation: Incarnation, node: NodeId) -> bool {
         let is_reached = |voter| self.reached(incarnation, node, voter).is_some();
         self.logs.get(&incarnation).is_some_and(|log| log.config.have_majority(is_reached))
     }
@@ -201,7 +201,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn form_log(&mut self, node: NodeId, table: Table) {
+    pub(crate) fn form_log(&mut self, node: NodeId, table: Table) {
         let Some(voter) = self.seat(node).map(|seat| seat.voter) else { return };
         self.committed.takeovers += u64::from(!self.logs.is_empty());
         self.join_log(node, voter, table.incarnation);
@@ -213,7 +213,7 @@ impl Cluster {
 
     /// Makes a node take part in Raft as `voter`, and only in the group of this incarnation. If the node abandoned its
     /// own single-node cluster to join another cluster, the log of the abandoned cluster is removed.
-    pub(super) fn join_log(&mut self, node: NodeId, voter: VoterId, incarnation: Incarnation) {
+    pub(crate) fn join_log(&mut self, node: NodeId, voter: VoterId, incarnation: Incarnation) {
         let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up) else { return };
         let mut disk = sim.disk.and_then(|machine| self.disks.get_mut(&machine));
         if let Some(disk) = &mut disk {
@@ -242,7 +242,7 @@ impl Cluster {
     }
 
     /// What the Raft instance of a node reports; `None` if the node is not in this group.
-    pub(super) fn leadership_at(
+    pub(crate) fn leadership_at(
         &self,
         node: NodeId,
         incarnation: Incarnation,
@@ -255,7 +255,8 @@ impl Cluster {
         Some(Leadership { incarnation, term, leader, voters: logged.voters.clone() })
     }
 
-    pub(super) fn propose(&mut self, node: NodeId, entry: TableEntry) {
+    /// Lets `node` propose an entry to the Raft log of its incarnation.
+    pub fn propose(&mut self, node: NodeId, entry: TableEntry) {
         let Some(incarnation) = self.seat(node).and_then(VoterSeat::group) else { return };
         let Some(log) = self.logs.get(&incarnation) else { return };
         let (term, now_us) = (log.term, self.now().mono_us);
@@ -276,7 +277,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn commit(&mut self, incarnation: Incarnation, term: u64, entry: &TableEntry) {
+    pub(crate) fn commit(&mut self, incarnation: Incarnation, term: u64, entry: &TableEntry) {
         let outage_us = self.log_config.unavailable_until_us.saturating_sub(self.now().mono_us);
         if outage_us > 0 {
             self.after(outage_us, Event::Commit(incarnation, term, entry.clone()));
@@ -338,7 +339,7 @@ impl Cluster {
         }
     }
 
-    pub(super) fn set_voters(&mut self, node: NodeId, voters: Vec<VoterId>) {
+    pub(crate) fn set_voters(&mut self, node: NodeId, voters: Vec<VoterId>) {
         let Some(own) = self.seat(node) else { return };
         let (me, Some(incarnation)) = (own.voter, own.group()) else { return };
         let Some(log) = self.logs.get(&incarnation).filter(|log| log.leader == Some(node)) else { return };
@@ -372,7 +373,7 @@ impl Cluster {
     }
 
     /// The leader of `term` ends a joint configuration.
-    pub(super) fn settle_voters(&mut self, incarnation: Incarnation, term: u64) {
+    pub(crate) fn settle_voters(&mut self, incarnation: Incarnation, term: u64) {
         let Some(log) = self.logs.get(&incarnation).filter(|log| log.is_joint && log.term == term) else {
             return;
         };
@@ -395,7 +396,7 @@ impl Cluster {
     }
 
     /// Elects a leader for each log that has lost its leader, and updates the voters. Called frequently.
-    pub(super) fn serve_logs(&mut self) {
+    pub(crate) fn serve_logs(&mut self) {
         let incarnations: Vec<Incarnation> = self.logs.keys().copied().collect();
         for incarnation in incarnations {
             self.elect(incarnation);

@@ -1,10 +1,10 @@
-//! One voter's state (its *seat*) in the [simulated Raft log](super::agreed_log). On a node with a data directory, this
+//! One voter's state (its *seat*) in the [simulated Raft log](crate::raft_log). On a node with a data directory, this
 //! state survives restarts.
 
-use crate::engine::ids::{Incarnation, VoterId};
-use crate::engine::node::recovery::StoredLog;
-use crate::engine::quorum::Voters;
-use crate::engine::table::{Table, TableEntry};
+use ringdove_core::ids::{Incarnation, VoterId};
+use ringdove_core::quorum::Voters;
+use ringdove_core::table::{Table, TableEntry};
+use ringdove_engine::node::recovery::StoredLog;
 use std::sync::Arc;
 
 /// The state of a log after one of its entries.

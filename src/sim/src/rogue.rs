@@ -1,25 +1,25 @@
 //! A faulty member that sends well-formed but invalid messages in addition to its normal traffic. The receiver must
 //! refuse and count each of these messages, and must not change its state.
 
-use super::cluster::Cluster;
-use super::random::Random;
-use crate::engine::command;
-use crate::engine::controller::{Order, Report, Sealed};
-use crate::engine::database::Places;
-use crate::engine::ids::{
+use crate::cluster::Cluster;
+use crate::random::Random;
+use ringdove_commands::command;
+use ringdove_commands::op::{Op, OwnedOp};
+use ringdove_core::database::Places;
+use ringdove_core::ids::{
     Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
 };
-use crate::engine::message::{
-    self, Ack, Batch, ForwardOutcome, Load, Message, NUMBER_MAX, OverlayEnd, Records, Refusal,
-    SnapshotVerdict, TableStep,
+use ringdove_core::limits::NUMBER_MAX;
+use ringdove_core::pubsub::NAME_BYTES_MAX;
+use ringdove_core::resp::Proto;
+use ringdove_core::table::Table;
+use ringdove_engine::controller::{Order, Report, Sealed};
+use ringdove_engine::message::{
+    self, Ack, Batch, ForwardOutcome, Load, Message, OverlayEnd, Records, Refusal, SnapshotVerdict, TableStep,
 };
-use crate::engine::node::Engine;
-use crate::engine::op::{Op, OwnedOp};
-use crate::engine::pubsub::NAME_BYTES_MAX;
-use crate::engine::record::{self, Effect};
-use crate::engine::resp::Proto;
-use crate::engine::store::EntryKind;
-use crate::engine::table::Table;
+use ringdove_engine::node::Engine;
+use ringdove_store::EntryKind;
+use ringdove_store::record::{self, Effect};
 use std::sync::Arc;
 
 /// The rogue member, once there is one.
@@ -50,7 +50,7 @@ struct PartitionPicture {
 
 impl Picture {
     fn of(engine: &Engine, rogue: NodeId) -> Picture {
-        let partition = |it: &crate::engine::partition::Partition| PartitionPicture {
+        let partition = |it: &ringdove_engine::partition::Partition| PartitionPicture {
             epoch: it.epoch,
             promised: it.promised,
             leads: it.is_primary(),
@@ -255,7 +255,7 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
         }
         28 => Message::Sealed(Sealed {
             deposed: nobody,
-            partitions: vec![crate::engine::controller::SealedPartition {
+            partitions: vec![ringdove_engine::controller::SealedPartition {
                 partition,
                 epoch,
                 last: Sequence(u64::MAX),

@@ -1,20 +1,21 @@
 //! One run: creates a cluster, faults and clients from a seed, and checks the promises.
 
-use super::agreed_log::Committed;
-use super::checks::{Checks, Violation, lost, unsettled};
-use super::cluster::{Cluster, Step};
-use super::counts::counts;
-use super::faults::{FaultCounts, Faults};
-use super::network::NetworkConfig;
-use super::operations::OPERATOR_US;
-use super::random::Random;
-use super::rogue::Rogue;
-use super::terms::{Clocks, Course, Terms};
-use super::workload::{Outcomes, Workload};
-use crate::engine::ids::PartitionId;
-use crate::engine::mutants::Mutation;
-use crate::engine::node::{Engine, Loss, LossRefusal};
-use crate::engine::table::ClusterSettings;
+use crate::checks::{Checks, Violation, lost, unsettled};
+use crate::cluster::{Cluster, Step};
+use crate::counts::counts;
+use crate::faults::{FaultCounts, Faults};
+use crate::network::NetworkConfig;
+use crate::operations::OPERATOR_US;
+use crate::raft_log::Committed;
+use crate::random::Random;
+use crate::rogue::Rogue;
+use crate::terms::{Clocks, Course, Terms};
+use crate::workload::{Outcomes, Workload};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::table::ClusterSettings;
+use ringdove_engine::node::Engine;
 use std::ops::AddAssign;
 
 /// The parameters of a run. Everything that is not listed here follows from the seed.

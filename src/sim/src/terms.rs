@@ -1,14 +1,14 @@
 //! The parameters of a run, drawn from its seed before it begins.
 
-use super::agreed_log::LogConfig;
-use super::clock::Clock;
-use super::cluster::Seat;
-use super::network::NetworkConfig;
-use super::random::Random;
-use super::workload::WorkloadConfig;
-use crate::engine::config::EngineConfig;
-use crate::engine::store::Eviction;
-use crate::engine::table::{ClusterSettings, Survival};
+use crate::clock::Clock;
+use crate::cluster::Seat;
+use crate::network::NetworkConfig;
+use crate::raft_log::LogConfig;
+use crate::random::Random;
+use crate::workload::WorkloadConfig;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_store::Eviction;
 
 /// How far the machines' clocks are off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,7 +26,7 @@ pub enum Clocks {
 /// `PeerConfig::lease_margin_us` compensates for that difference.
 const RATE_PPM_MAX: u64 = 15_000;
 /// The maximum error of a wall clock with `Clocks::Jumping`.
-pub(super) const JUMP_MS_MAX: u64 = 3_600_000;
+pub(crate) const JUMP_MS_MAX: u64 = 3_600_000;
 const SKEW_MS_MAX: u64 = 200;
 /// The maximum difference between the cluster times of two members, which they use to expire entries. The bound holds
 /// however wrong the machines' clocks are.

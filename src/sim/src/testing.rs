@@ -1,14 +1,15 @@
 //! Helpers for tests that drive a [`Cluster`] themselves.
 
-use super::cluster::Cluster;
-use super::network::NetworkConfig;
-use crate::engine::command;
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{MapId, NodeId, Slot};
-use crate::engine::node::Engine;
-use crate::engine::op::{Long, Op, Submitted, Ticket};
-use crate::engine::resp::Proto;
-use crate::engine::table::ClusterSettings;
+use crate::cluster::Cluster;
+use crate::network::NetworkConfig;
+use ringdove_commands::command;
+use ringdove_commands::op::{Long, Op, Submitted};
+use ringdove_core::ids::{MapId, NodeId, Slot};
+use ringdove_core::outcome::Ticket;
+use ringdove_core::resp::Proto;
+use ringdove_core::table::ClusterSettings;
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::node::Engine;
 
 /// One second of virtual time.
 pub const SECOND_US: u64 = 1_000_000;
@@ -36,7 +37,7 @@ pub fn formed_with(
 
 /// Whether every partition is served with all its replicas, and no node keeps a surplus replica.
 pub fn whole(cluster: &Cluster) -> bool {
-    super::checks::unsettled(cluster, &[]).is_none()
+    crate::checks::unsettled(cluster, &[]).is_none()
 }
 
 /// Builds the operation for a command, routed by its first key. `long` holds the large values of the command and its
@@ -94,8 +95,7 @@ pub fn arrived(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
 }
 
 /// Prints the log of the simulated nodes if `RUST_LOG` is set.
-#[cfg(test)]
-pub(super) fn log_if_asked() {
+pub(crate) fn log_if_asked() {
     if let Ok(filter) = tracing_subscriber::EnvFilter::try_from_default_env() {
         // Only the first call of a process has an effect.
         let _ =

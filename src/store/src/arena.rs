@@ -4,23 +4,23 @@
 //! larger than its entry. 32 pages, of any slot sizes, form a block of 2 MiB. Memory is taken from the operating system
 //! and returned to it in whole blocks, and a large arena backs each block with a huge page. For slots of more than 8
 //! KiB, a page fills a whole block. Sparse blocks are *drained*: they take no new entries, and shards move their
-//! remaining entries elsewhere ([`Shard::tidy`](super::Shard::tidy)).
+//! remaining entries elsewhere ([`Shard::tidy`](crate::Shard::tidy)).
 //!
 //! An entry larger than [`SMALL_BYTES_MAX`] has two heap allocations, for its head (header and key) and its value. Its
 //! id refers to a page that lists only such entries and reserves the page numbers of a whole block.
 
-use super::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
-use super::elements::{Changed, Elements};
-use super::entry::{self, EntryView, SMALL_BYTES_MAX, Shape};
-use super::long::LongValue;
-use super::shard::now_s;
-use super::value::Value;
-use crate::engine::ids::{MapId, Version};
-use crate::engine::time::Now;
+use crate::block::{BLOCK_BYTES, Memory, Pages, PreparedBlock};
+use crate::elements::{Changed, Elements};
+use crate::entry::{self, EntryView, SMALL_BYTES_MAX, Shape};
+use crate::shard::now_s;
+use crate::value::Value;
 use arrayvec::ArrayVec;
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::large::LongValue;
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
-mod draining;
+mod defragmentation;
 
 const PAGE_BYTES: usize = 64 << 10;
 const BLOCK_PAGES: usize = BLOCK_BYTES / PAGE_BYTES;
@@ -70,7 +70,7 @@ const fn class_bytes(class: usize) -> usize {
 
 /// Identifies an entry: a page and a slot in it. Never zero, so that zero can mean an empty slot of the index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct EntryId(pub u32);
+pub(crate) struct EntryId(pub u32);
 
 impl EntryId {
     fn page(self) -> usize {
@@ -106,7 +106,7 @@ enum Body {
 }
 
 /// The result of changing a large collection, from which the shard updates its bookkeeping.
-pub(super) struct ChangedEntry {
+pub(crate) struct ChangedEntry {
     pub changed: Changed,
     pub digest_before: u64,
     pub digest: u64,
@@ -205,7 +205,7 @@ struct Block {
 
 /// All entries of one node, of all partitions.
 ///
-/// Entries are found through the [`Shard`](super::Shard)s that store them; a shard must be
+/// Entries are found through the [`Shard`](crate::Shard)s that store them; a shard must be
 /// released to the arena before it is dropped, or its entries stay.
 #[derive(Debug)]
 pub struct Arena {
@@ -252,7 +252,7 @@ impl Default for Arena {
 
 /// Bytes that the allocator uses for an allocation. It has 4 size classes per doubling, as most allocators do.
 #[inline]
-pub(super) fn heap_bytes(bytes: usize) -> u64 {
+pub(crate) fn heap_bytes(bytes: usize) -> u64 {
     if bytes <= 8 {
         return 8 * u64::from(bytes > 0);
     }
@@ -300,7 +300,7 @@ impl Arena {
     }
 
     #[inline]
-    pub(super) fn used_since_s(&self) -> u32 {
+    pub(crate) fn used_since_s(&self) -> u32 {
         self.used_since_s
     }
 
@@ -347,15 +347,15 @@ impl Arena {
         self.block_bytes + self.large_bytes - self.entry_bytes
     }
 
-    pub(super) fn note_index_bytes(&mut self, before: u64, after: u64) {
+    pub(crate) fn note_index_bytes(&mut self, before: u64, after: u64) {
         self.index_bytes = self.index_bytes - before + after;
     }
 
-    pub(super) fn note_freeing_bytes(&mut self, before: u64, after: u64) {
+    pub(crate) fn note_freeing_bytes(&mut self, before: u64, after: u64) {
         self.freeing_bytes = self.freeing_bytes - before + after;
     }
 
-    pub(super) fn note_map_bytes(&mut self, map: MapId, added: u64, removed: u64) {
+    pub(crate) fn note_map_bytes(&mut self, map: MapId, added: u64, removed: u64) {
         let bytes = self.maps.entry(map).or_default();
         *bytes = *bytes + added - removed;
         if *bytes == 0 {
@@ -365,7 +365,7 @@ impl Arena {
 
     /// The bytes of an entry. For a large entry, these are only the header and the key.
     #[inline(always)]
-    pub(super) fn bytes(&self, id: EntryId) -> &[u8] {
+    pub(crate) fn bytes(&self, id: EntryId) -> &[u8] {
         let page = &self.pages[id.page()];
         // `slot_bytes` is 0 in a page of large entries.
         if page.slot_bytes == 0 {
@@ -387,7 +387,7 @@ impl Arena {
     }
 
     #[inline]
-    pub(super) fn bytes_mut(&mut self, id: EntryId) -> &mut [u8] {
+    pub(crate) fn bytes_mut(&mut self, id: EntryId) -> &mut [u8] {
         let page = &mut self.pages[id.page()];
         match &mut page.body {
             Body::Slots => {
@@ -400,7 +400,7 @@ impl Arena {
     }
 
     /// Prefetches the part of up to [`PREFETCHED_MAX`] entries that a delete reads, so that the cache misses overlap.
-    pub(super) fn prefetch_heads(&self, ids: impl Iterator<Item = EntryId>) {
+    pub(crate) fn prefetch_heads(&self, ids: impl Iterator<Item = EntryId>) {
         // Compute all addresses first: the fewer instructions between two cache misses, the more misses overlap.
         let mut heads = ArrayVec::<_, PREFETCHED_MAX>::new();
         heads.extend(ids.take(PREFETCHED_MAX).map(|id| entry::head(self.bytes(id))));
@@ -409,13 +409,13 @@ impl Arena {
     }
 
     /// Prefetches entries, so that the cache misses overlap.
-    pub(super) fn prefetch(&self, ids: impl Iterator<Item = EntryId>) {
+    pub(crate) fn prefetch(&self, ids: impl Iterator<Item = EntryId>) {
         std::hint::black_box(ids.fold(0, |read, id| read ^ entry::prefetch(self.bytes(id))));
     }
 
     /// The decoded entry.
     #[inline]
-    pub(super) fn view(&self, id: EntryId) -> EntryView<'_> {
+    pub(crate) fn view(&self, id: EntryId) -> EntryView<'_> {
         let page = &self.pages[id.page()];
         if page.slot_bytes > 0 {
             return entry::read(self.slot(id, page.slot_bytes));
@@ -442,7 +442,7 @@ impl Arena {
     }
 
     /// The elements of a large collection.
-    pub(super) fn elements(&self, id: EntryId) -> Option<&Elements> {
+    pub(crate) fn elements(&self, id: EntryId) -> Option<&Elements> {
         match &self.large(id)?.value {
             LargeValue::Elements(elements) => Some(elements),
             LargeValue::Bytes(_) => None,
@@ -452,7 +452,7 @@ impl Arena {
     /// Applies `change` to a large collection, and copies the version, expiry and last use from `head`. `hash` is the
     /// hash of the key. Returns `None` if the entry is not a large collection of the same kind as `head`.
     #[inline]
-    pub(super) fn change_elements(
+    pub(crate) fn change_elements(
         &mut self,
         id: EntryId,
         change: impl FnOnce(&mut Elements) -> Changed,
@@ -480,7 +480,7 @@ impl Arena {
     }
 
     /// Frees part of the memory that a cut has removed from this entry's large collection.
-    pub(super) fn free_cut(&mut self, id: EntryId) {
+    pub(crate) fn free_cut(&mut self, id: EntryId) {
         if let Body::Large(entries) = &mut self.pages[id.page()].body
             && let Some(Large { value: LargeValue::Elements(elements), .. }) = &mut entries[id.slot()]
         {
@@ -494,11 +494,11 @@ impl Arena {
     }
 
     /// Bytes of cuts that are still to be freed, in all maps.
-    pub(super) fn cut_bytes(&self) -> u64 {
+    pub(crate) fn cut_bytes(&self) -> u64 {
         self.cut_bytes
     }
 
-    /// Whether any shard may still have memory to free after a [cut](super::Shard::free_cut) (range delete).
+    /// Whether any shard may still have memory to free after a [cut](crate::Shard::free_cut) (range delete).
     pub fn has_cuts(&self) -> bool {
         self.has_cuts
     }
@@ -530,7 +530,7 @@ impl Arena {
 
     /// Bytes that the entry takes, including slack.
     #[inline]
-    pub(super) fn size(&self, id: EntryId) -> u64 {
+    pub(crate) fn size(&self, id: EntryId) -> u64 {
         let page = &self.pages[id.page()];
         if page.slot_bytes > 0 {
             return u64::from(page.slot_bytes);
@@ -539,7 +539,7 @@ impl Arena {
     }
 
     /// Stores a new entry.
-    pub(super) fn insert(&mut self, view: &EntryView<'_>, value_hash: u64) -> EntryId {
+    pub(crate) fn insert(&mut self, view: &EntryView<'_>, value_hash: u64) -> EntryId {
         let shape = view.shape();
         let id = self.allocate(shape);
         if shape.large {
@@ -553,7 +553,7 @@ impl Arena {
     /// Overwrites a small entry with another one of the same key, if both have the same slot size and header layout,
     /// as in most updates. Returns false, and changes nothing, if they differ.
     #[inline]
-    pub(super) fn overwrite(&mut self, id: EntryId, view: &EntryView<'_>, value_hash: u64) -> bool {
+    pub(crate) fn overwrite(&mut self, id: EntryId, view: &EntryView<'_>, value_hash: u64) -> bool {
         let shape = view.shape();
         let page = &self.pages[id.page()];
         let is_small = page.slot_bytes > 0 && !shape.large;
@@ -562,7 +562,7 @@ impl Arena {
     }
 
     /// Replaces an entry with another. Returns the id of the new one.
-    pub(super) fn replace(&mut self, id: EntryId, view: &EntryView<'_>, value_hash: u64) -> EntryId {
+    pub(crate) fn replace(&mut self, id: EntryId, view: &EntryView<'_>, value_hash: u64) -> EntryId {
         let shape = view.shape();
         let page = &self.pages[id.page()];
         let stays = match &page.body {
@@ -612,12 +612,12 @@ impl Arena {
     }
 
     /// Notes a use of the entry.
-    pub(super) fn set_used(&mut self, id: EntryId, accessed_s: u32, frequency: u8) {
+    pub(crate) fn set_used(&mut self, id: EntryId, accessed_s: u32, frequency: u8) {
         entry::set_used(self.bytes_mut(id), accessed_s, frequency);
     }
 
     /// Sets the expiry and the version of an entry. Returns its id, which is new if the entry had to move.
-    pub(super) fn set_expiry(&mut self, id: EntryId, expire_at_ms: u64, version: Version) -> EntryId {
+    pub(crate) fn set_expiry(&mut self, id: EntryId, expire_at_ms: u64, version: Version) -> EntryId {
         if entry::set_expiry(self.bytes_mut(id), expire_at_ms, version) {
             return id;
         }
@@ -666,7 +666,7 @@ impl Arena {
     }
 
     /// Frees an entry. Returns the number of bytes freed.
-    pub(super) fn remove(&mut self, id: EntryId) -> u64 {
+    pub(crate) fn remove(&mut self, id: EntryId) -> u64 {
         let size = self.size(id);
         self.empty_large(id);
         let page_index = id.page();

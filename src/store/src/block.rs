@@ -6,11 +6,11 @@ use std::alloc::{Layout, handle_alloc_error};
 use std::ops::{Deref, DerefMut};
 
 /// The size of a block: 2 MiB, which is one huge page on x86-64 and on most ARM64 systems.
-pub(super) const BLOCK_BYTES: usize = 2 << 20;
+pub(crate) const BLOCK_BYTES: usize = 2 << 20;
 
 /// The size of the operating system's pages that back a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pages {
+pub(crate) enum Pages {
     /// The system's smallest pages: memory that was never used is not resident.
     Small,
     /// One huge page, if the system supports huge pages. The whole block is resident, but needs only one page fault
@@ -20,7 +20,7 @@ pub(super) enum Pages {
 
 /// [`BLOCK_BYTES`] of memory, zeroed when it is mapped. The default has no mapping.
 #[derive(Debug, Default)]
-pub(super) struct Memory {
+pub(crate) struct Memory {
     mapping: Option<MmapMut>,
     /// The length of the prefix that may be resident, in bytes.
     resident: usize,
@@ -28,7 +28,7 @@ pub(super) struct Memory {
 
 impl Memory {
     /// Maps a block. Aborts if the system has no memory left, as allocating does.
-    pub(super) fn map(pages: Pages) -> Memory {
+    pub(crate) fn map(pages: Pages) -> Memory {
         let mapping = MmapMut::map_anon(BLOCK_BYTES).unwrap_or_else(|_| {
             handle_alloc_error(Layout::array::<u8>(BLOCK_BYTES).unwrap_or(Layout::new::<u8>()))
         });
@@ -38,21 +38,21 @@ impl Memory {
     }
 
     /// Records that bytes up to `end` are used. Returns by how much the resident bytes may have grown.
-    pub(super) fn use_until(&mut self, end: usize) -> u64 {
+    pub(crate) fn use_until(&mut self, end: usize) -> u64 {
         let more = end.saturating_sub(self.resident);
         self.resident += more;
         more as u64
     }
 
     /// Bytes that may be resident.
-    pub(super) fn resident_bytes(&self) -> u64 {
+    pub(crate) fn resident_bytes(&self) -> u64 {
         self.resident as u64
     }
 }
 
-/// A block whose pages have already been faulted in. Any thread can prepare one for an [`Arena`](super::Arena).
+/// A block whose pages have already been faulted in. Any thread can prepare one for an [`Arena`](crate::Arena).
 #[derive(Debug)]
-pub struct PreparedBlock(pub(super) Memory);
+pub struct PreparedBlock(pub(crate) Memory);
 
 impl PreparedBlock {
     /// Maps a block, and writes to each of its pages.

@@ -1,17 +1,18 @@
 //! Element-wise changes to collections. Commands make them on the primary, and the other replicas apply the same
 //! changes from records. A collection is deleted when its last element is removed.
 
-use super::arena::{Arena, ChangedEntry, EntryId};
-use super::due::{Expiring, due_s};
-use super::elements::{
+use crate::arena::{Arena, ChangedEntry, EntryId};
+use crate::due::{Expiring, due_s};
+use crate::elements::{
     BUILT_BYTES_MIN, Changed, Elements, Order, PIECE_BYTES_MAX, Place as ElementPlace, packed,
 };
-use super::entry::{self, EntryView, KeyRef};
-use super::index::Place;
-use super::keyspace::Keyspace;
-use super::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
-use super::value::{EntryKind, Value, ValueBuf};
-use crate::engine::record::Effect;
+use crate::entry::{self, EntryView};
+use crate::index::Place;
+use crate::keyspace::Keyspace;
+use crate::record::Effect;
+use crate::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
+use crate::value::{EntryKind, Value, ValueBuf};
+use ringdove_core::key::KeyRef;
 
 /// Changes beyond this many bytes are logged as several records.
 const RECORD_BYTES_MAX: usize = 256 << 10;
@@ -75,7 +76,7 @@ impl Shard {
     /// Applies `changes` to the collection at a key. `found` is the result of looking up the key, and `head` holds the
     /// entry's new metadata, without elements. An existing value of another kind is replaced.
     #[inline(always)]
-    pub(super) fn change(
+    pub(crate) fn change(
         &mut self,
         arena: &mut Arena,
         found: Option<(Place, EntryId)>,
@@ -95,7 +96,7 @@ impl Shard {
     /// Like [`Shard::change`], for a large collection of the same kind. For any other entry, it changes nothing and
     /// returns `None`.
     #[inline(always)]
-    pub(super) fn change_large(
+    pub(crate) fn change_large(
         &mut self,
         arena: &mut Arena,
         (place, id): (Place, EntryId),
@@ -169,7 +170,7 @@ impl Keyspace<'_> {
     /// Like [`change`](Keyspace::change), where `found` is the result of looking up the key. `used` is the entry's new
     /// last access time and access frequency.
     #[inline(always)]
-    pub(super) fn change_at(
+    pub(crate) fn change_at(
         &mut self,
         found: Option<(Place, EntryId)>,
         key: KeyRef<'_>,
@@ -196,7 +197,7 @@ impl Keyspace<'_> {
 
     /// Builds the metadata that a collection has after a change: an entry with a new version and no elements.
     #[inline(always)]
-    pub(super) fn changed_head<'k>(
+    pub(crate) fn changed_head<'k>(
         &mut self,
         KeyRef { map, key, .. }: KeyRef<'k>,
         kind: EntryKind,
@@ -233,8 +234,8 @@ impl Keyspace<'_> {
     /// This is the only function that chooses between logging all elements and logging a reference to `source`.
     /// Disabling sharing with [`RecordLog::set_sharing`] forces it to log all elements.
     ///
-    /// [`RecordLog::set_sharing`]: crate::engine::record::RecordLog::set_sharing
-    pub(super) fn log_whole(&mut self, view: &EntryView<'_>, hash: u64, source: Option<&KeyRef<'_>>) {
+    /// [`RecordLog::set_sharing`]: crate::record::RecordLog::set_sharing
+    pub(crate) fn log_whole(&mut self, view: &EntryView<'_>, hash: u64, source: Option<&KeyRef<'_>>) {
         let EntryView { map, key, expire_at_ms, version, .. } = *view;
         let effect = match source {
             // This log only counts records, so use a short placeholder instead of encoding what may be millions of

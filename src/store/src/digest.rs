@@ -1,31 +1,31 @@
 //! Digests, which anti-entropy compares between replicas.
 
-use crate::engine::ids::Version;
+use ringdove_core::ids::Version;
 
 /// The digest of a replica: the wrapping sum of its entries' hashes. Equal contents have equal digests, whatever the
 /// history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Digest(u64);
+pub(crate) struct Digest(u64);
 
 impl Digest {
-    pub(super) fn value(self) -> u64 {
+    pub(crate) fn value(self) -> u64 {
         self.0
     }
 
     #[inline]
-    pub(super) fn add(&mut self, entry_hash: u64) {
+    pub(crate) fn add(&mut self, entry_hash: u64) {
         self.0 = self.0.wrapping_add(entry_hash);
     }
 
     #[inline]
-    pub(super) fn remove(&mut self, entry_hash: u64) {
+    pub(crate) fn remove(&mut self, entry_hash: u64) {
         self.0 = self.0.wrapping_sub(entry_hash);
     }
 }
 
 /// The hash of an entry: of its key (by hash), kind, version, expiry and value (by hash).
 #[inline]
-pub(super) fn entry_hash(
+pub(crate) fn entry_hash(
     key_hash: u64,
     kind: u8,
     version: Version,

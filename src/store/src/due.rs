@@ -1,14 +1,14 @@
 //! Expiry times for the slots of an index segment, so that sweeps find expired entries without reading the entries.
 //! Times are rounded up to wall seconds. An entry is *due* once its time has been reached.
 
-use super::arena::heap_bytes;
+use crate::arena::heap_bytes;
 
 /// The expiry time that means "never".
-pub(super) const NEVER_S: u32 = u32::MAX;
+pub(crate) const NEVER_S: u32 = u32::MAX;
 
 /// Which part of an entry an expiry time applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Expiring {
+pub(crate) enum Expiring {
     /// The whole entry.
     Entry,
     /// The elements of a collection. The time is the earliest expiry of any element.
@@ -16,12 +16,12 @@ pub(super) enum Expiring {
 }
 
 impl Expiring {
-    pub(super) const ALL: [Expiring; 2] = [Expiring::Entry, Expiring::Elements];
+    pub(crate) const ALL: [Expiring; 2] = [Expiring::Entry, Expiring::Elements];
 }
 
 /// The first second at which something with this expiry (0 is never) has certainly expired.
 #[inline]
-pub(super) fn due_s(expire_at_ms: u64) -> u32 {
+pub(crate) fn due_s(expire_at_ms: u64) -> u32 {
     match expire_at_ms {
         0 => NEVER_S,
         ms => u32::try_from(ms.div_ceil(1_000)).unwrap_or(NEVER_S).min(NEVER_S - 1),
@@ -30,7 +30,7 @@ pub(super) fn due_s(expire_at_ms: u64) -> u32 {
 
 /// For each slot of a segment, the second from which its entry is due.
 #[derive(Debug)]
-pub(super) struct Due {
+pub(crate) struct Due {
     /// One time per slot. Empty, to save memory, while nothing expires.
     at_s: Vec<u32>,
     /// No entry is due before this second.
@@ -46,7 +46,7 @@ impl Default for Due {
 impl Due {
     /// Creates the times for `slots` slots, none of which expires. If `capacity` is 0, allocation is deferred until the
     /// first time is set.
-    pub(super) fn new(slots: usize, capacity: usize) -> Due {
+    pub(crate) fn new(slots: usize, capacity: usize) -> Due {
         let mut at_s = Vec::with_capacity(capacity);
         if capacity > 0 {
             at_s.resize(slots, NEVER_S);
@@ -55,36 +55,36 @@ impl Due {
     }
 
     #[inline]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.at_s.is_empty()
     }
 
-    pub(super) fn next_s(&self) -> u32 {
+    pub(crate) fn next_s(&self) -> u32 {
         self.next_s
     }
 
-    pub(super) fn capacity(&self) -> usize {
+    pub(crate) fn capacity(&self) -> usize {
         self.at_s.capacity()
     }
 
     /// Bytes allocated.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         heap_bytes(self.capacity() * 4)
     }
 
     /// The times of all slots, or an empty slice if nothing expires.
-    pub(super) fn all(&self) -> &[u32] {
+    pub(crate) fn all(&self) -> &[u32] {
         &self.at_s
     }
 
     #[inline]
-    pub(super) fn at(&self, slot: usize) -> u32 {
+    pub(crate) fn at(&self, slot: usize) -> u32 {
         self.at_s.get(slot).copied().unwrap_or(NEVER_S)
     }
 
     /// Sets the time of one slot. `slots` is the number of slots in the segment.
     #[inline]
-    pub(super) fn set(&mut self, slot: usize, due_s: u32, slots: usize) {
+    pub(crate) fn set(&mut self, slot: usize, due_s: u32, slots: usize) {
         if self.at_s.is_empty() {
             if due_s == NEVER_S {
                 return;
@@ -96,7 +96,7 @@ impl Due {
     }
 
     /// Appends a slot that never expires, after the segment has grown by one.
-    pub(super) fn grow(&mut self) {
+    pub(crate) fn grow(&mut self) {
         if !self.at_s.is_empty() {
             self.at_s.push(NEVER_S);
         }
@@ -104,7 +104,7 @@ impl Due {
 
     /// Shifts the slots `at..end` up by one, and resets slot `at` to "never".
     #[inline]
-    pub(super) fn open(&mut self, at: usize, end: usize) {
+    pub(crate) fn open(&mut self, at: usize, end: usize) {
         if !self.at_s.is_empty() {
             self.at_s.copy_within(at..end, at + 1);
             self.at_s[at] = NEVER_S;
@@ -113,7 +113,7 @@ impl Due {
 
     /// Shifts the slots `at + 1..end` down by one, and resets slot `end - 1` to "never".
     #[inline]
-    pub(super) fn close(&mut self, at: usize, end: usize) {
+    pub(crate) fn close(&mut self, at: usize, end: usize) {
         if !self.at_s.is_empty() {
             self.at_s.copy_within(at + 1..end, at);
             self.at_s[end - 1] = NEVER_S;
@@ -122,7 +122,7 @@ impl Due {
 
     /// The first slot from `from` on that is due at `now_s`. If there is none and `from` is zero, `next_s` becomes
     /// exact.
-    pub(super) fn find(&mut self, from: usize, now_s: u32) -> Option<usize> {
+    pub(crate) fn find(&mut self, from: usize, now_s: u32) -> Option<usize> {
         let rest = self.at_s.get(from..).unwrap_or_default();
         if let Some(distance) = rest.iter().position(|&due_s| due_s <= now_s) {
             return Some(from + distance);

@@ -7,14 +7,14 @@
 use smallvec::SmallVec;
 
 pub mod packed;
-mod pieces;
+mod tree;
 
 pub use packed::{Change, Element};
-pub use pieces::{BUILT_BYTES_MIN, Elements, Hint, Iter};
+pub use tree::{BUILT_BYTES_MIN, Elements, Hint, Iter};
 
 /// The maximum size of a small collection, in bytes. It is also the target size limit of a piece in a large one, except
 /// that the pieces of lists may be twice as large, and a single element may be larger.
-pub(super) const PIECE_BYTES_MAX: usize = 1_024;
+pub(crate) const PIECE_BYTES_MAX: usize = 1_024;
 
 /// The order of a collection's elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

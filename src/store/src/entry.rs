@@ -10,15 +10,15 @@
 //!
 //! A small entry of the unnamed map that never expires takes 16 bytes besides key and value.
 
-use super::digest::entry_hash;
-use super::value::{EntryKind, Value};
-use crate::engine::ids::{MapId, Version};
-use crate::engine::record::Effect;
+use crate::digest::entry_hash;
+use crate::record::Effect;
+use crate::value::{EntryKind, Value};
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::key::KeyRef;
 use std::ops::Range;
-use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 /// The largest entry that is stored in a page slot; the value of a larger one has its own allocation.
-pub(super) const SMALL_BYTES_MAX: usize = 62 << 10;
+pub(crate) const SMALL_BYTES_MAX: usize = 62 << 10;
 
 /// Header bytes before the lengths.
 const FIXED_BYTES: usize = 14;
@@ -38,30 +38,6 @@ const FLAG_NAMED: u8 = 0b1000_0000;
 /// Values from this length on have their hash stored, which costs them at most 3 %; hashing a
 /// shorter one again is cheap.
 const HASHED_VALUE_BYTES_MIN: usize = 256;
-
-/// A key of a map with its hash, which is computed once.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct KeyRef<'a> {
-    /// The map.
-    pub map: MapId,
-    /// The key's bytes.
-    pub key: &'a [u8],
-    /// XXH3-64 of the key, seeded by the map: the same on every node.
-    pub hash: u64,
-}
-
-impl<'a> KeyRef<'a> {
-    /// Hashes a key.
-    #[inline]
-    pub fn new(map: MapId, key: &'a [u8]) -> KeyRef<'a> {
-        KeyRef { map, key, hash: xxh3_64_with_seed(key, u64::from(map.0)) }
-    }
-
-    /// The hash prefix that orders the index and the scan cursor.
-    pub(super) fn prefix(&self) -> u32 {
-        (self.hash >> 32) as u32
-    }
-}
 
 /// A decoded entry, borrowed from the arena.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,7 +60,7 @@ pub struct EntryView<'a> {
 
 /// The size of an entry that isn't stored yet.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shape {
+pub(crate) struct Shape {
     /// All bytes, header included.
     pub bytes: usize,
     /// Whether it needs an allocation of its own.
@@ -108,7 +84,7 @@ impl<'a> EntryView<'a> {
 
     /// The new entry that an effect creates; `None` if it creates none.
     #[inline]
-    pub(super) fn made_by(effect: &Effect<'a>, accessed_s: u32, frequency: u8) -> Option<EntryView<'a>> {
+    pub(crate) fn made_by(effect: &Effect<'a>, accessed_s: u32, frequency: u8) -> Option<EntryView<'a>> {
         let Effect::Put { map, key, value, kind, expire_at_ms, version } = *effect else { return None };
         let value = Value::new(kind, value);
         Some(EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency })
@@ -117,7 +93,7 @@ impl<'a> EntryView<'a> {
 
 impl EntryView<'_> {
     #[inline]
-    pub(super) fn shape(&self) -> Shape {
+    pub(crate) fn shape(&self) -> Shape {
         if self.value.elements.is_none() {
             let bytes = header_bytes(self.small_flags()) + self.key.len() + self.value.bytes.len();
             if bytes <= SMALL_BYTES_MAX {
@@ -181,7 +157,7 @@ impl EntryView<'_> {
     }
 
     /// Writes a small entry at the front of its slot.
-    pub(super) fn write_small(&self, value_hash: u64, slot: &mut [u8]) {
+    pub(crate) fn write_small(&self, value_hash: u64, slot: &mut [u8]) {
         let (header, len) = self.header(value_hash, self.small_flags());
         let (head, rest) = slot.split_at_mut(len);
         head.copy_from_slice(&header[..len]);
@@ -192,12 +168,12 @@ impl EntryView<'_> {
 
     /// The result that [`digest`] will return once this entry is stored.
     #[inline]
-    pub(super) fn digest(&self, key_hash: u64, value_hash: u64) -> u64 {
+    pub(crate) fn digest(&self, key_hash: u64, value_hash: u64) -> u64 {
         entry_hash(key_hash, self.value.kind as u8, self.version, self.expire_at_ms, value_hash)
     }
 
     /// Header and key of a large entry, in an allocation of exactly their size.
-    pub(super) fn large_head(&self, value_hash: u64) -> Box<[u8]> {
+    pub(crate) fn large_head(&self, value_hash: u64) -> Box<[u8]> {
         let (header, len) = self.header(value_hash, self.large_flags());
         [&header[..len], self.key].concat().into_boxed_slice()
     }
@@ -277,7 +253,7 @@ fn spans(bytes: &[u8]) -> (usize, usize, usize) {
 }
 
 /// Reads a byte of each cache line of a short entry, to bring them into the cache; see
-/// [`Shard::prefetch`](super::Shard::prefetch).
+/// [`Shard::prefetch`](crate::Shard::prefetch).
 #[inline]
 pub fn prefetch(bytes: &[u8]) -> u64 {
     const CACHE_LINE_BYTES: usize = 64;
@@ -290,7 +266,7 @@ pub fn prefetch(bytes: &[u8]) -> u64 {
 
 /// The bytes that computing the entry's digest reads, assuming a key of typical length. A long value is left out,
 /// because its hash is in the header.
-pub(super) fn head(bytes: &[u8]) -> &[u8] {
+pub(crate) fn head(bytes: &[u8]) -> &[u8] {
     /// Enough for the header and a typical key.
     const HEAD_BYTES: usize = 63;
     if bytes.len() > HEADER_BYTES_MAX + HASHED_VALUE_BYTES_MIN { &bytes[..HEAD_BYTES] } else { bytes }
@@ -298,7 +274,7 @@ pub(super) fn head(bytes: &[u8]) -> &[u8] {
 
 /// Decodes an entry from its slot, or the head of a large entry, whose value is then empty.
 #[inline]
-pub(super) fn read(bytes: &[u8]) -> EntryView<'_> {
+pub(crate) fn read(bytes: &[u8]) -> EntryView<'_> {
     let (key_at, value_at, end) = spans(bytes);
     EntryView {
         map: map(bytes),
@@ -314,7 +290,7 @@ pub(super) fn read(bytes: &[u8]) -> EntryView<'_> {
 /// The byte range of the value if the entry is a small, unexpired string in the unnamed map; otherwise `None`. This is
 /// the fast path for nearly all reads.
 #[inline(always)]
-pub(super) fn plain_value(bytes: &[u8], now_ms: u64) -> Option<Range<usize>> {
+pub(crate) fn plain_value(bytes: &[u8], now_ms: u64) -> Option<Range<usize>> {
     const OTHERS: u8 = FLAG_KIND | FLAG_LARGE | FLAG_NAMED;
     let flags = flags(bytes);
     let has_expired = || u64_at(bytes, expiry_at(flags)) <= now_ms;
@@ -327,7 +303,7 @@ pub(super) fn plain_value(bytes: &[u8], now_ms: u64) -> Option<Range<usize>> {
 
 /// Whether the entry is that of `key`.
 #[inline]
-pub(super) fn is_of(bytes: &[u8], key: &KeyRef<'_>) -> bool {
+pub(crate) fn is_of(bytes: &[u8], key: &KeyRef<'_>) -> bool {
     let (key_at, value_at, _) = spans(bytes);
     bytes[key_at..value_at] == *key.key && map(bytes) == key.map
 }
@@ -338,41 +314,41 @@ fn flags(bytes: &[u8]) -> u8 {
 }
 
 #[inline]
-pub(super) fn map(bytes: &[u8]) -> MapId {
+pub(crate) fn map(bytes: &[u8]) -> MapId {
     let flags = flags(bytes);
     MapId(if flags & FLAG_NAMED != 0 { u16_at(bytes, header_bytes(flags) - 2) } else { 0 })
 }
 
 #[inline]
-pub(super) fn kind(bytes: &[u8]) -> EntryKind {
+pub(crate) fn kind(bytes: &[u8]) -> EntryKind {
     EntryKind::from_u8(flags(bytes) & FLAG_KIND).unwrap_or(EntryKind::String)
 }
 
 #[inline]
-pub(super) fn version(bytes: &[u8]) -> Version {
+pub(crate) fn version(bytes: &[u8]) -> Version {
     Version(u64_at(fixed(bytes), 0))
 }
 
 #[inline]
-pub(super) fn accessed_s(bytes: &[u8]) -> u32 {
+pub(crate) fn accessed_s(bytes: &[u8]) -> u32 {
     u32_at(fixed(bytes), 8)
 }
 
 #[inline]
-pub(super) fn frequency(bytes: &[u8]) -> u8 {
+pub(crate) fn frequency(bytes: &[u8]) -> u8 {
     fixed(bytes)[12]
 }
 
 /// Absolute expiry; 0 is never.
 #[inline]
-pub(super) fn expire_at_ms(bytes: &[u8]) -> u64 {
+pub(crate) fn expire_at_ms(bytes: &[u8]) -> u64 {
     let flags = flags(bytes);
     if flags & FLAG_EXPIRES != 0 { u64_at(bytes, expiry_at(flags)) } else { 0 }
 }
 
 /// The hash of the value: stored with long ones, computed for short ones.
 #[inline]
-pub(super) fn value_hash(bytes: &[u8]) -> u64 {
+pub(crate) fn value_hash(bytes: &[u8]) -> u64 {
     let flags = flags(bytes);
     if flags & FLAG_HASHED == 0 {
         let (_, value_at, end) = spans(bytes);
@@ -383,19 +359,19 @@ pub(super) fn value_hash(bytes: &[u8]) -> u64 {
 
 /// The hash of the entry for the digests.
 #[inline]
-pub(super) fn digest(bytes: &[u8], key_hash: u64) -> u64 {
+pub(crate) fn digest(bytes: &[u8], key_hash: u64) -> u64 {
     digest_with(bytes, key_hash, value_hash(bytes))
 }
 
 /// As [`digest`], where the hash of the value is known.
 #[inline]
-pub(super) fn digest_with(bytes: &[u8], key_hash: u64, value_hash: u64) -> u64 {
+pub(crate) fn digest_with(bytes: &[u8], key_hash: u64, value_hash: u64) -> u64 {
     let kind = flags(bytes) & FLAG_KIND;
     entry_hash(key_hash, kind, version(bytes), expire_at_ms(bytes), value_hash)
 }
 
 /// Updates the header of a large collection after a change: version, last use, expiry and value hash.
-pub(super) fn set_changed(bytes: &mut [u8], view: &EntryView<'_>, value_hash: u64) {
+pub(crate) fn set_changed(bytes: &mut [u8], view: &EntryView<'_>, value_hash: u64) {
     bytes[0..8].copy_from_slice(&view.version.0.to_le_bytes());
     set_used(bytes, view.accessed_s, view.frequency);
     let at = expiry_at(bytes[13]);
@@ -404,7 +380,7 @@ pub(super) fn set_changed(bytes: &mut [u8], view: &EntryView<'_>, value_hash: u6
 }
 
 /// Notes a use of the entry.
-pub(super) fn set_used(bytes: &mut [u8], accessed_s: u32, frequency: u8) {
+pub(crate) fn set_used(bytes: &mut [u8], accessed_s: u32, frequency: u8) {
     bytes[8..12].copy_from_slice(&accessed_s.to_le_bytes());
     bytes[12] = frequency;
 }
@@ -412,7 +388,7 @@ pub(super) fn set_used(bytes: &mut [u8], accessed_s: u32, frequency: u8) {
 /// Overwrites a small entry in place with another value of the same key. Returns false, and changes nothing, if the
 /// header would have other fields.
 #[inline]
-pub(super) fn overwrite(slot: &mut [u8], view: &EntryView<'_>, value_hash: u64) -> bool {
+pub(crate) fn overwrite(slot: &mut [u8], view: &EntryView<'_>, value_hash: u64) -> bool {
     let flags = view.small_flags();
     let (key_at, value_at, _) = spans(slot);
     if (slot[13] ^ flags) & !FLAG_KIND != 0 || value_at - key_at != view.key.len() {
@@ -426,7 +402,7 @@ pub(super) fn overwrite(slot: &mut [u8], view: &EntryView<'_>, value_hash: u64) 
 
 /// Sets version and expiry in place. Returns false, and changes nothing, if the entry has to gain or lose the room
 /// for an expiry.
-pub(super) fn set_expiry(bytes: &mut [u8], expire_at_ms: u64, version: Version) -> bool {
+pub(crate) fn set_expiry(bytes: &mut [u8], expire_at_ms: u64, version: Version) -> bool {
     let has_room = bytes[13] & FLAG_EXPIRES != 0;
     // A small entry that stops expiring frees its eight bytes.
     if (has_room && (expire_at_ms != 0 || bytes[13] & FLAG_LARGE != 0)) || (!has_room && expire_at_ms == 0) {

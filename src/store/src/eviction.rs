@@ -1,10 +1,12 @@
 //! Eviction: deleting entries when the node or a named map exceeds its memory limit.
 
-use super::index::Place;
-use super::keyspace::{Keyspace, mix};
-use crate::engine::ids::MapId;
-use crate::engine::notifications::Classes;
+use crate::index::Place;
+use crate::keyspace::{Keyspace, mix};
+use ringdove_core::ids::MapId;
+use ringdove_core::notifications::Classes;
+use ringdove_core::text::{Quoted, cleaned};
 use std::fmt;
+use std::str::FromStr;
 
 /// Entries compared for each one that is evicted.
 const SAMPLES: u64 = 16;
@@ -35,6 +37,19 @@ impl Eviction {
     }
 }
 
+impl FromStr for Eviction {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Eviction, String> {
+        let text = cleaned(text);
+        let shown = Quoted(text);
+        Eviction::ALL
+            .into_iter()
+            .find(|policy| policy.as_str().eq_ignore_ascii_case(text))
+            .ok_or_else(|| format!("{shown} is not one of noeviction, allkeys-lru, volatile-ttl"))
+    }
+}
+
 impl fmt::Display for Eviction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.as_str())
@@ -42,7 +57,7 @@ impl fmt::Display for Eviction {
 }
 
 impl Keyspace<'_> {
-    /// Frees memory until [`Arena::bytes_used`](super::Arena::bytes_used) is `bytes_goal` lower or
+    /// Frees memory until [`Arena::bytes_used`](crate::Arena::bytes_used) is `bytes_goal` lower or
     /// the policy finds no more entries here, and returns by how much it fell. Each evicted entry
     /// gets a delete record.
     ///

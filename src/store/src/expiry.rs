@@ -1,15 +1,15 @@
 //! Expiry of individual elements (hash fields), which the primary decides. Commands don't see expired elements. A
 //! periodic sweep removes them, unless a write replaces them first.
 
-use super::arena::EntryId;
-use super::due::Expiring;
-use super::elements::{Change, packed};
-use super::entry::KeyRef;
-use super::index::Place;
-use super::keyspace::Keyspace;
-use super::shard::now_s;
-use super::value::Value;
-use crate::engine::notifications::Classes;
+use crate::arena::EntryId;
+use crate::due::Expiring;
+use crate::elements::{Change, packed};
+use crate::index::Place;
+use crate::keyspace::Keyspace;
+use crate::shard::now_s;
+use crate::value::Value;
+use ringdove_core::key::KeyRef;
+use ringdove_core::notifications::Classes;
 use std::collections::BTreeSet;
 
 /// Removing this many elements takes about as long as deleting one entry.
@@ -67,7 +67,7 @@ impl Keyspace<'_> {
     }
 
     /// Deletes a collection whose elements have all expired.
-    pub(super) fn remove_used_up(&mut self, place: Place, key: &KeyRef<'_>) {
+    pub(crate) fn remove_used_up(&mut self, place: Place, key: &KeyRef<'_>) {
         self.remove(place, key.hash);
         self.notify(Classes::HASH, "hexpired", key);
         self.notify(Classes::GENERIC, "del", key);
@@ -75,7 +75,7 @@ impl Keyspace<'_> {
 
     /// Counts the expired, but still stored, elements that `changes` overwrites. Clients see these elements as newly
     /// added.
-    pub(super) fn count_renewed(&self, (place, id): (Place, EntryId), changes: &[u8]) -> usize {
+    pub(crate) fn count_renewed(&self, (place, id): (Place, EntryId), changes: &[u8]) -> usize {
         let due_s = self.shard.index().due_s(Expiring::Elements, place);
         // Allow one more second, because `due_s` is rounded up.
         if due_s > now_s(self.context.now).saturating_add(1) {

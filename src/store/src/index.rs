@@ -5,10 +5,11 @@
 //! select a segment; a full segment is split in half, and the directory doubles when the halves
 //! need one bit more than it has. So no insert ever moves more than one segment.
 
-use super::arena::{Arena, EntryId};
-use super::due::{Expiring, NEVER_S};
-use super::entry::{self, KeyRef};
-use super::segment::{Segment, SegmentShape};
+use crate::arena::{Arena, EntryId};
+use crate::due::{Expiring, NEVER_S};
+use crate::entry;
+use crate::segment::{Segment, SegmentShape};
+use ringdove_core::key::KeyRef;
 use smallvec::SmallVec;
 
 /// A segment of this many entries is split in half.
@@ -22,7 +23,7 @@ const DUE_SEGMENTS_MAX: usize = 64;
 
 /// The position of an entry in the index. Any insert or removal invalidates it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Place {
+pub(crate) struct Place {
     segment: u32,
     slot: u32,
 }
@@ -36,7 +37,7 @@ impl Place {
 /// The layout and capacity of an index and of one of its segments. A trial saves this so that undoing its changes also
 /// restores the memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct IndexShape {
+pub(crate) struct IndexShape {
     depth: u8,
     segments: u32,
     /// Allocated capacities of `segments` and `directory`.
@@ -46,7 +47,7 @@ pub(super) struct IndexShape {
 
 #[derive(Debug)]
 #[repr(C)]
-pub(super) struct Index {
+pub(crate) struct Index {
     /// A partition with few entries has one segment. It is stored inline, which saves a memory access.
     segments: SmallVec<[Segment; 1]>,
     /// Empty while there is at most one segment.
@@ -75,17 +76,17 @@ impl Default for Index {
 }
 
 impl Index {
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// The number of entries that have an expiry of this kind, including expired ones that aren't deleted yet.
-    pub(super) fn expiring(&self, what: Expiring) -> usize {
+    pub(crate) fn expiring(&self, what: Expiring) -> usize {
         self.expiring[what as usize] as usize
     }
 
     /// Bytes allocated, the segments' headers included.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let apart = if self.segments.spilled() { self.segments.capacity() } else { 0 };
         let headers = apart * size_of::<Segment>() + self.directory.capacity() * 4;
         self.bytes + headers as u64
@@ -100,13 +101,13 @@ impl Index {
     }
 
     /// The segment whose interval holds this prefix.
-    pub(super) fn segment_at(&self, prefix: u32) -> Option<&Segment> {
+    pub(crate) fn segment_at(&self, prefix: u32) -> Option<&Segment> {
         self.segments.get(self.segment_of(prefix))
     }
 
     /// The place of a key's entry, its id and its bytes.
     #[inline(always)]
-    pub(super) fn find<'a>(&self, arena: &'a Arena, key: &KeyRef<'_>) -> Option<(Place, EntryId, &'a [u8])> {
+    pub(crate) fn find<'a>(&self, arena: &'a Arena, key: &KeyRef<'_>) -> Option<(Place, EntryId, &'a [u8])> {
         let prefix = key.prefix();
         let at = self.segment_of(prefix);
         let mut found = None;
@@ -121,16 +122,16 @@ impl Index {
 
     /// When the entry at `place`, or its earliest element, expires, rounded up to wall seconds.
     #[inline]
-    pub(super) fn due_s(&self, what: Expiring, place: Place) -> u32 {
+    pub(crate) fn due_s(&self, what: Expiring, place: Place) -> u32 {
         self.segments[place.segment as usize].due_s(what, place.slot as usize)
     }
 
     #[inline]
-    pub(super) fn id(&self, place: Place) -> EntryId {
+    pub(crate) fn id(&self, place: Place) -> EntryId {
         self.segments[place.segment as usize].id(place.slot as usize)
     }
 
-    pub(super) fn set_id(&mut self, place: Place, id: EntryId) {
+    pub(crate) fn set_id(&mut self, place: Place, id: EntryId) {
         self.segments[place.segment as usize].set_id(place.slot as usize, id);
     }
 
@@ -149,7 +150,7 @@ impl Index {
 
     /// Sets the second at which the entry at a place, or an element of it, is due. Returns whether it changed.
     #[inline(always)]
-    pub(super) fn set_due_s(&mut self, what: Expiring, place: Place, due_s: u32) -> bool {
+    pub(crate) fn set_due_s(&mut self, what: Expiring, place: Place, due_s: u32) -> bool {
         (due_s != NEVER_S || self.expiring[what as usize] > 0) && self.change_due_s(what, place, due_s)
     }
 
@@ -166,7 +167,7 @@ impl Index {
     }
 
     /// Adds an entry, none of whose elements expires. Returns its place.
-    pub(super) fn insert(&mut self, prefix: u32, id: EntryId, due_s: u32) -> Place {
+    pub(crate) fn insert(&mut self, prefix: u32, id: EntryId, due_s: u32) -> Place {
         if self.segments.is_empty() {
             self.segments.push(Segment::new(0, 0));
         }
@@ -182,7 +183,7 @@ impl Index {
 
     /// Splits and grows the segment at `prefix` to fit the entries that `other` has in the same interval. Those entries
     /// are about to arrive in hash order, and would form one long run if the segment grew only on demand.
-    pub(super) fn reserve_for(&mut self, other: &Index, prefix: u32) {
+    pub(crate) fn reserve_for(&mut self, other: &Index, prefix: u32) {
         let Some(theirs) = other.segment_at(prefix) else { return };
         while self.segments[self.segment_of(prefix)].depth() < theirs.depth()
             && self.split(self.segment_of(prefix))
@@ -218,7 +219,7 @@ impl Index {
     }
 
     /// Removes the entry at a place and returns its id.
-    pub(super) fn remove(&mut self, place: Place) -> EntryId {
+    pub(crate) fn remove(&mut self, place: Place) -> EntryId {
         let id = self.id(place);
         for what in Expiring::ALL {
             self.expiring[what as usize] -= u32::from(self.due_s(what, place) != NEVER_S);
@@ -232,7 +233,7 @@ impl Index {
     }
 
     /// The current shape of the index and of the segment that covers `prefix`.
-    pub(super) fn shape(&self, prefix: u32) -> IndexShape {
+    pub(crate) fn shape(&self, prefix: u32) -> IndexShape {
         IndexShape {
             depth: self.depth,
             segments: self.segments.len() as u32,
@@ -243,7 +244,7 @@ impl Index {
 
     /// Restores a shape that was taken for `prefix`. The index must hold the same entries as it did then, so changes
     /// must be undone in reverse order.
-    pub(super) fn restore(&mut self, prefix: u32, shape: IndexShape) {
+    pub(crate) fn restore(&mut self, prefix: u32, shape: IndexShape) {
         if self.segments.is_empty() || self.shape(prefix) == shape {
             return;
         }
@@ -277,13 +278,13 @@ impl Index {
     }
 
     /// Takes all segments out; the index is empty then.
-    pub(super) fn take(&mut self) -> Vec<Segment> {
+    pub(crate) fn take(&mut self) -> Vec<Segment> {
         std::mem::take(self).segments.into_vec()
     }
 
     /// The first due entry from `from` on, in some order; `None` if there is none or the search
     /// would take too long. To continue after a removal, pass the place of the removed entry.
-    pub(super) fn next_due(&mut self, what: Expiring, from: Place, now_s: u32) -> Option<Place> {
+    pub(crate) fn next_due(&mut self, what: Expiring, from: Place, now_s: u32) -> Option<Place> {
         if self.next_due_s[what as usize] > now_s {
             return None;
         }
@@ -311,7 +312,7 @@ impl Index {
     }
 
     /// Due entries that [`next_due`](Index::next_due) may return next.
-    pub(super) fn due_from(
+    pub(crate) fn due_from(
         &self,
         what: Expiring,
         from: Place,
@@ -322,7 +323,7 @@ impl Index {
     }
 
     /// The entry that expires next, to the second.
-    pub(super) fn nearest_due(&mut self) -> Option<Place> {
+    pub(crate) fn nearest_due(&mut self) -> Option<Place> {
         loop {
             let at =
                 (0..self.segments.len()).min_by_key(|&at| self.segments[at].next_due_s(Expiring::Entry))?;
@@ -338,7 +339,7 @@ impl Index {
     }
 
     /// A random entry: the first one from a slot on that `entropy` selects.
-    pub(super) fn random(&self, entropy: u64) -> Option<Place> {
+    pub(crate) fn random(&self, entropy: u64) -> Option<Place> {
         if self.len == 0 {
             return None;
         }
@@ -361,7 +362,7 @@ impl Index {
     /// Places and ids of the entries from a prefix on, in hash order: `count` of them, and the
     /// others that share the last one's prefix. Also returns the prefix to continue from, `None` at
     /// the end.
-    pub(super) fn places_from(&self, from: u32, count: usize) -> (Vec<(Place, EntryId)>, Option<u32>) {
+    pub(crate) fn places_from(&self, from: u32, count: usize) -> (Vec<(Place, EntryId)>, Option<u32>) {
         let mut places = Vec::new();
         let mut next = Some(from);
         while let Some(prefix) = next {
@@ -382,25 +383,25 @@ impl Index {
 
     /// Reads the fields that locate the segments, to bring them into the cache.
     #[inline]
-    pub(super) fn prefetch(&self) -> u64 {
+    pub(crate) fn prefetch(&self) -> u64 {
         self.directory.len() as u64
     }
 
     /// The slots that a lookup of this prefix reads first.
     #[inline]
-    pub(super) fn slots_of(&self, prefix: u32) -> &[u64] {
+    pub(crate) fn slots_of(&self, prefix: u32) -> &[u64] {
         self.segments.get(self.segment_of(prefix)).map_or(&[], |segment| segment.slots_of(prefix))
     }
 
     /// The first entry with this prefix, if there is one.
     #[inline]
-    pub(super) fn first_of(&self, prefix: u32) -> Option<EntryId> {
+    pub(crate) fn first_of(&self, prefix: u32) -> Option<EntryId> {
         let segment = self.segments.get(self.segment_of(prefix))?;
         segment.find(prefix, |_| true).map(|slot| segment.id(slot))
     }
 
     #[cfg(test)]
-    pub(super) fn check(&self) {
+    pub(crate) fn check(&self) {
         self.segments.iter().for_each(Segment::check);
         assert_eq!(self.len, self.segments.iter().map(Segment::len).sum::<usize>());
         for what in Expiring::ALL {

@@ -1,21 +1,22 @@
 //! The keyspace: the interface through which commands read and write one partition on its primary.
 
-use super::arena::{Arena, EntryId};
-use super::due::Expiring;
-use super::entry::{self, EntryView, KeyRef};
-use super::index::Place;
-use super::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
-use super::token::FencingToken;
-use super::trial::Trial;
-use super::value::collection::Collection;
-use super::value::{EntryKind, Value, ValueBuf};
-use crate::engine::database::Places;
-use crate::engine::hlc::Hlc;
-use crate::engine::ids::{Level, MapId, PartitionId, Version};
-use crate::engine::notifications::{Classes, Notifications};
-use crate::engine::record::{Effect, Limits, RecordLog};
-use crate::engine::table::{MapDefaults, MapDefinition};
-use crate::engine::time::Now;
+use crate::arena::{Arena, EntryId};
+use crate::due::Expiring;
+use crate::entry::{self, EntryView};
+use crate::index::Place;
+use crate::record::{Effect, Limits, RecordLog};
+use crate::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
+use crate::undo_log::Trial;
+use crate::value::collection::Collection;
+use crate::value::{EntryKind, Value, ValueBuf};
+use ringdove_core::database::Places;
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Level, MapId, PartitionId, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::notifications::{Classes, Notifications};
+use ringdove_core::table::{MapDefaults, MapDefinition};
+use ringdove_core::time::Now;
+use ringdove_core::token::FencingToken;
 
 /// Upper bounds on the size of a value in a reply, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
@@ -61,7 +62,7 @@ impl KeyspaceContext<'_> {
 }
 
 /// A live entry that a lookup found, with fields of its header.
-pub(super) struct Found {
+pub(crate) struct Found {
     pub place: Place,
     pub id: EntryId,
     pub kind: EntryKind,
@@ -74,13 +75,13 @@ pub(super) struct Found {
 /// log as a record, including deletes by expiry and eviction.
 #[derive(Debug)]
 pub struct Keyspace<'a> {
-    pub(super) shard: &'a mut Shard,
-    pub(super) arena: &'a mut Arena,
-    pub(super) hlc: &'a mut Hlc,
-    pub(super) log: &'a mut RecordLog,
-    pub(super) context: KeyspaceContext<'a>,
+    pub(crate) shard: &'a mut Shard,
+    pub(crate) arena: &'a mut Arena,
+    pub(crate) hlc: &'a mut Hlc,
+    pub(crate) log: &'a mut RecordLog,
+    pub(crate) context: KeyspaceContext<'a>,
     /// The trial in progress, if any: it can undo all changes made since it began.
-    pub(super) trial: Option<Box<Trial>>,
+    pub(crate) trial: Option<Box<Trial>>,
     /// Lookups of keys by commands.
     lookups: u64,
     /// Lookups that found a live entry.
@@ -469,7 +470,7 @@ impl<'a> Keyspace<'a> {
 
     /// A key's live entry and its place. An expired or idle entry is deleted.
     #[inline(always)]
-    pub(super) fn live(&mut self, key: &KeyRef<'_>) -> Option<Found> {
+    pub(crate) fn live(&mut self, key: &KeyRef<'_>) -> Option<Found> {
         self.lookups += 1;
         let (place, id, bytes) = self.shard.index().find(self.arena, key)?;
         let (kind, accessed_s, frequency) =
@@ -491,7 +492,7 @@ impl<'a> Keyspace<'a> {
     /// Whether an entry is expired, or idle for too long. Last uses are stored in whole seconds: an
     /// entry may outlive its idle time by up to two seconds, but is never deleted early.
     #[inline]
-    pub(super) fn is_gone(&self, map: MapId, expire_at_ms: u64, accessed_s: u32) -> bool {
+    pub(crate) fn is_gone(&self, map: MapId, expire_at_ms: u64, accessed_s: u32) -> bool {
         if expire_at_ms != 0 && expire_at_ms <= self.now_ms() {
             return true;
         }
@@ -513,7 +514,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Deletes the entry at a place and appends the record. Returns the number of bytes freed.
-    pub(super) fn remove(&mut self, place: Place, hash: u64) -> u64 {
+    pub(crate) fn remove(&mut self, place: Place, hash: u64) -> u64 {
         let version = self.hlc.tick(self.now_ms());
         let view = self.arena.view(self.shard.id(place));
         let effect = Effect::Delete { map: view.map, key: view.key, version };
@@ -526,7 +527,7 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Deletes the entry at `place` because of expiry or eviction, and queues `event` as its notification.
-    pub(super) fn remove_as(&mut self, class: Classes, event: &'static str, place: Place) {
+    pub(crate) fn remove_as(&mut self, class: Classes, event: &'static str, place: Place) {
         let EntryView { map, key, .. } = self.arena.view(self.shard.id(place));
         let hash = KeyRef::new(map, key).hash;
         let told = self.is_observed().then(|| key.to_vec());
@@ -567,7 +568,7 @@ impl<'a> Keyspace<'a> {
 /// A logarithmic counter like that of Redis's LFU: it drops by one per minute, and a use increments
 /// it with a probability that falls as it grows.
 #[inline]
-pub(super) fn frequency_after_use(frequency: u8, since_s: u32, entropy: u64) -> u8 {
+pub(crate) fn frequency_after_use(frequency: u8, since_s: u32, entropy: u64) -> u8 {
     const LOG_FACTOR: u64 = 10;
     let decayed = frequency.saturating_sub((since_s / 60).min(255) as u8);
     let odds = u64::from(decayed.saturating_sub(FREQUENCY_NEW)) * LOG_FACTOR + 1;
@@ -577,7 +578,7 @@ pub(super) fn frequency_after_use(frequency: u8, since_s: u32, entropy: u64) -> 
 }
 
 /// Derives a different random number from `entropy` for each `step` (the finalizer of SplitMix64).
-pub(super) fn mix(entropy: u64, step: u64) -> u64 {
+pub(crate) fn mix(entropy: u64, step: u64) -> u64 {
     let mut z = entropy.wrapping_add(step.wrapping_add(1).wrapping_mul(0x9E37_79B9_7F4A_7C15));
     z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
     z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);

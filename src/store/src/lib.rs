@@ -10,13 +10,20 @@
 //! - Every [`Value`] has an [`EntryKind`], and each kind has its own file in `value/`.
 //! - The [`Keyspace`] runs on the primary. It decides which entries expire or are evicted, and logs every change as a
 //!   record. The other replicas apply those records with [`Shard::apply`].
+//! - [`record`] defines the format of those records, and [`rdb`] converts values to and from the format of Redis.
+//!
+//! Start with [`Keyspace`], because every command uses it.
 //!
 //! **Architecture Invariant:** key bytes are always compared; a hash alone never identifies a key.
+//!
+//! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
+//! generators. It receives time and entropy as arguments, and returns its results as values.
+#![forbid(unsafe_code)]
+#![deny(missing_docs)]
 
 mod arena;
 mod block;
 mod change;
-mod cut;
 mod digest;
 mod due;
 pub mod elements;
@@ -25,23 +32,25 @@ mod eviction;
 mod expiry;
 mod index;
 mod keyspace;
-mod long;
+mod range_delete;
+pub mod rdb;
+pub mod record;
 mod segment;
 mod shard;
 #[cfg(test)]
 mod tests;
-mod token;
-mod trial;
+mod undo_log;
 pub mod value;
 
 pub use arena::{ARENA_BYTES_MAX, Arena, PREFETCHED_MAX};
 pub use block::PreparedBlock;
-pub use entry::{EntryView, KeyRef, prefetch as prefetch_entry};
+pub use entry::{EntryView, prefetch as prefetch_entry};
 pub use eviction::Eviction;
 pub use expiry::Swept;
 pub use keyspace::{Keyspace, KeyspaceContext, ShownLen};
-pub use long::{LongInput, LongValue};
+pub use ringdove_core::key::KeyRef;
+pub use ringdove_core::large::{LongInput, LongValue};
+pub use ringdove_core::token::FencingToken;
 pub use shard::{ScanLimit, Shard};
-pub use token::FencingToken;
-pub use trial::Trial;
+pub use undo_log::Trial;
 pub use value::{EntryKind, Value, ValueBuf};

@@ -1,23 +1,24 @@
 //! Cuts (range deletes). A cut removes adjacent elements of a list or a sorted set with one short record. Each replica
 //! frees the memory of a long range later, in small steps that are invisible to clients and to other replicas.
 
-use super::arena::{Arena, EntryId};
-use super::elements::{Change, Elements, packed};
-use super::entry::{EntryView, KeyRef};
-use super::index::Place;
-use super::keyspace::{Found, Keyspace};
-use super::shard::{FREQUENCY_NEW, Shard, now_s};
-use crate::engine::ids::MapId;
-use crate::engine::record::Effect;
+use crate::arena::{Arena, EntryId};
+use crate::elements::{Change, Elements, packed};
+use crate::entry::EntryView;
+use crate::index::Place;
+use crate::keyspace::{Found, Keyspace};
+use crate::record::Effect;
+use crate::shard::{FREQUENCY_NEW, Shard, now_s};
+use ringdove_core::ids::MapId;
+use ringdove_core::key::KeyRef;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-pub(super) type CutKeys = BTreeSet<(MapId, Box<[u8]>)>;
+pub(crate) type CutKeys = BTreeSet<(MapId, Box<[u8]>)>;
 
 impl Shard {
     /// Removes the elements whose sort keys are in `places` from the collection at `head`'s key, if it is of `head`'s
     /// kind. `head` holds the entry's new metadata, without elements.
-    pub(super) fn cut(&mut self, arena: &mut Arena, head: &EntryView<'_>, places: Range<&[u8]>) {
+    pub(crate) fn cut(&mut self, arena: &mut Arena, head: &EntryView<'_>, places: Range<&[u8]>) {
         let (key, kind) = (KeyRef::new(head.map, head.key), head.value.kind);
         let Some(found) = self.find(arena, &key) else { return };
         if arena.elements(found.1).is_some() {
@@ -62,7 +63,7 @@ impl Shard {
 
     /// Remembers that the collection at this key may have memory to free after a cut.
     #[cold]
-    pub(super) fn note_cut(&mut self, arena: &mut Arena, map: MapId, key: &[u8]) {
+    pub(crate) fn note_cut(&mut self, arena: &mut Arena, map: MapId, key: &[u8]) {
         self.cut_keys_mut().get_or_insert_default().insert((map, key.into()));
         arena.set_has_cuts(true);
     }

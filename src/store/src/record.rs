@@ -15,22 +15,21 @@
 //! | 3 clear | `version u64` |
 //! | 4 expire | `version u64, expire_at_ms u64, key_len u32`, key |
 //! | 5 remember | `version u64` (0), then a [`DedupUpdate`] |
-//! | 6 change | as put, with [changes](super::store::elements::packed) of a collection as the value; from level 3 on |
+//! | 6 change | as put, with [changes](crate::elements::packed) of a collection as the value; from level 3 on |
 //! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source; from level 3 on |
 //! | 8 cut | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
 
-use super::dedup::DedupUpdate;
-use super::ids::{MapId, Version};
-use super::store::elements::{Order, packed};
-use super::store::{EntryKind, KeyRef};
+use crate::EntryKind;
+use crate::elements::{Order, packed};
+use ringdove_core::dedup::DedupUpdate;
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
 use thiserror::Error;
 
-pub use super::partition::log::RecordLog;
+mod log;
 
-/// The longest key that can be stored at all, whatever the configuration.
-pub const KEY_BYTES_MAX: u32 = 64 << 10;
-/// The longest value that can be stored at all, whatever the configuration: it has to fit into one frame.
-pub const VALUE_BYTES_MAX: u32 = 64 << 20;
+pub use log::{Boundary, RecordLog};
 
 /// The maximum size of one operation's records that are sent in a single message. It allows for a key and a value of
 /// maximum length, plus the accompanying records.
@@ -102,7 +101,7 @@ pub enum Effect<'a> {
         map: MapId,
         /// The key.
         key: &'a [u8],
-        /// The [changes](super::store::elements::packed).
+        /// The [changes](crate::elements::packed).
         changes: &'a [u8],
         /// The kind of the collection.
         kind: EntryKind,
@@ -128,7 +127,7 @@ pub enum Effect<'a> {
         version: Version,
     },
     /// A range delete: removes the elements of a list or sorted set whose
-    /// [places](super::store::elements::Order::cut_place) (sort keys) are in `from..until`. If no elements remain, the
+    /// [places](crate::elements::Order::cut_place) (sort keys) are in `from..until`. If no elements remain, the
     /// key is deleted.
     Cut {
         /// The map of the key.
@@ -394,14 +393,24 @@ fn key_len(rest: &mut &[u8]) -> Result<u32, RecordError> {
 }
 
 /// Takes the next `N` bytes, to be decoded as a number.
-pub(super) fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], RecordError> {
+/// Takes the next `N` bytes from `rest`.
+///
+/// # Errors
+/// If `rest` is shorter.
+#[inline]
+pub fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], RecordError> {
     let (head, tail) = rest.split_first_chunk::<N>().ok_or(RecordError::Truncated)?;
     *rest = tail;
     Ok(*head)
 }
 
 /// Takes a slice of this length.
-pub(super) fn take_slice<'a>(rest: &mut &'a [u8], len: u32) -> Result<&'a [u8], RecordError> {
+/// Takes the next `len` bytes from `rest`.
+///
+/// # Errors
+/// If `rest` is shorter.
+#[inline]
+pub fn take_slice<'a>(rest: &mut &'a [u8], len: u32) -> Result<&'a [u8], RecordError> {
     let (head, tail) = rest.split_at_checked(len as usize).ok_or(RecordError::Truncated)?;
     *rest = tail;
     Ok(head)

@@ -8,8 +8,8 @@
 //!
 //! See Amble and Knuth, "Ordered hash tables" (1974); this variant uses a monotone function for the home slot.
 
-use super::arena::{EntryId, heap_bytes};
-use super::due::{Due, Expiring, NEVER_S};
+use crate::arena::{EntryId, heap_bytes};
+use crate::due::{Due, Expiring, NEVER_S};
 
 const SLOTS_MIN: usize = 8;
 
@@ -17,7 +17,7 @@ const SLOTS_MIN: usize = 8;
 /// multiple of its width.
 #[derive(Debug)]
 #[repr(C)]
-pub(super) struct Segment {
+pub(crate) struct Segment {
     slots: Vec<u64>,
     /// Home slots are below this index; the slots from here on hold the overflow of the last run.
     homes: u32,
@@ -37,7 +37,7 @@ pub(super) struct Segment {
 
 /// The capacity of a segment, independent of its contents.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct SegmentShape {
+pub(crate) struct SegmentShape {
     depth: u8,
     homes: u32,
     slots: u32,
@@ -67,14 +67,14 @@ fn homes_in(capacity: usize) -> u32 {
 
 impl SegmentShape {
     /// The first prefix of the interval that contains `prefix`.
-    pub(super) fn first_at(self, prefix: u32) -> u32 {
+    pub(crate) fn first_at(self, prefix: u32) -> u32 {
         prefix & !(u32::MAX >> self.depth)
     }
 }
 
 impl Segment {
     /// An empty segment; it allocates with the first entry.
-    pub(super) fn new(first: u32, depth: u8) -> Segment {
+    pub(crate) fn new(first: u32, depth: u8) -> Segment {
         Segment {
             slots: Vec::new(),
             due: Due::default(),
@@ -88,20 +88,20 @@ impl Segment {
         }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len as usize
     }
 
-    pub(super) fn depth(&self) -> u8 {
+    pub(crate) fn depth(&self) -> u8 {
         self.depth
     }
 
-    pub(super) fn first(&self) -> u32 {
+    pub(crate) fn first(&self) -> u32 {
         self.first
     }
 
     /// The exclusive end of the interval; at most `2^32`.
-    pub(super) fn end(&self) -> u64 {
+    pub(crate) fn end(&self) -> u64 {
         u64::from(self.first) + (1 << (32 - self.depth))
     }
 
@@ -120,12 +120,12 @@ impl Segment {
     }
 
     /// A lower bound on the next expiry in this segment, in wall seconds.
-    pub(super) fn next_due_s(&self, what: Expiring) -> u32 {
+    pub(crate) fn next_due_s(&self, what: Expiring) -> u32 {
         self.due(what).map_or(NEVER_S, Due::next_s)
     }
 
     /// Bytes allocated.
-    pub(super) fn bytes(&self) -> u64 {
+    pub(crate) fn bytes(&self) -> u64 {
         let elements = self.elements_due.as_ref().map_or(0, |due| due.bytes() + size_of::<Due>() as u64);
         heap_bytes(self.slots.capacity() * 8) + self.due.bytes() + elements
     }
@@ -138,7 +138,7 @@ impl Segment {
 
     /// The slots that a lookup of this prefix reads first: one cache line's worth from its home slot on.
     #[inline]
-    pub(super) fn slots_of(&self, prefix: u32) -> &[u64] {
+    pub(crate) fn slots_of(&self, prefix: u32) -> &[u64] {
         let home = self.home(prefix);
         let slots = self.slots.get(home..).unwrap_or_default();
         &slots[..slots.len().min(8)]
@@ -146,7 +146,7 @@ impl Segment {
 
     /// The first position with this prefix whose entry `is_it` accepts.
     #[inline]
-    pub(super) fn find(&self, prefix: u32, mut is_it: impl FnMut(EntryId) -> bool) -> Option<usize> {
+    pub(crate) fn find(&self, prefix: u32, mut is_it: impl FnMut(EntryId) -> bool) -> Option<usize> {
         const LINEAR_PROBES: usize = 24;
         if prefix > self.last {
             return None;
@@ -197,7 +197,7 @@ impl Segment {
     }
 
     /// Adds an entry. Returns its position.
-    pub(super) fn insert(&mut self, prefix: u32, id: EntryId, due_s: u32) -> usize {
+    pub(crate) fn insert(&mut self, prefix: u32, id: EntryId, due_s: u32) -> usize {
         if u64::from(self.len + 1) * 8 > u64::from(self.homes) * 7 {
             let needed = (self.len as usize + 1) * 8 / 7 + 2;
             self.rebuild(capacity_for(needed.max(self.slots.len() + 1)));
@@ -230,7 +230,7 @@ impl Segment {
     }
 
     /// Removes the entry at a position.
-    pub(super) fn remove(&mut self, at: usize) {
+    pub(crate) fn remove(&mut self, at: usize) {
         // The rest of the run moves back by one slot, up to an entry that is in its home slot.
         let end = (at + 1..self.slots.len())
             .find(|&next| self.slots[next] == 0 || self.home(prefix_of(self.slots[next])) == next)
@@ -262,15 +262,15 @@ impl Segment {
         self.slots[at..].iter().take(LOOKED_AT).filter(|&&slot| slot != 0).count() <= LOOKED_AT / 3
     }
 
-    pub(super) fn id(&self, at: usize) -> EntryId {
+    pub(crate) fn id(&self, at: usize) -> EntryId {
         id_of(self.slots[at])
     }
 
-    pub(super) fn set_id(&mut self, at: usize, id: EntryId) {
+    pub(crate) fn set_id(&mut self, at: usize, id: EntryId) {
         self.slots[at] = self.slots[at] >> 32 << 32 | u64::from(id.0);
     }
 
-    pub(super) fn set_due_s(&mut self, what: Expiring, at: usize, due_s: u32) {
+    pub(crate) fn set_due_s(&mut self, what: Expiring, at: usize, due_s: u32) {
         let slots = self.slots.len();
         match what {
             Expiring::Entry => self.due.set(at, due_s, slots),
@@ -281,7 +281,7 @@ impl Segment {
 
     /// The first position from `from` on that is due at `now_s`. If there is none and `from` is
     /// zero, [`next_due_s`](Segment::next_due_s) becomes exact.
-    pub(super) fn next_due(&mut self, what: Expiring, from: usize, now_s: u32) -> Option<usize> {
+    pub(crate) fn next_due(&mut self, what: Expiring, from: usize, now_s: u32) -> Option<usize> {
         let Expiring::Elements = what else { return self.due.find(from, now_s) };
         let found = self.elements_due.as_mut()?.find(from, now_s);
         self.elements_due.take_if(|due| due.is_empty());
@@ -289,7 +289,7 @@ impl Segment {
     }
 
     /// The entries from a position on that are due at `now_s`.
-    pub(super) fn due_from(
+    pub(crate) fn due_from(
         &self,
         what: Expiring,
         from: usize,
@@ -303,12 +303,12 @@ impl Segment {
 
     /// When the entry at a position is due.
     #[inline]
-    pub(super) fn due_s(&self, what: Expiring, at: usize) -> u32 {
+    pub(crate) fn due_s(&self, what: Expiring, at: usize) -> u32 {
         self.due(what).map_or(NEVER_S, |due| due.at(at))
     }
 
     /// The entries from a prefix on, in order of their prefixes, with their positions.
-    pub(super) fn iter_from(&self, prefix: u32) -> impl Iterator<Item = (usize, u32, EntryId)> + '_ {
+    pub(crate) fn iter_from(&self, prefix: u32) -> impl Iterator<Item = (usize, u32, EntryId)> + '_ {
         let start = self.lower_bound_from(self.home(prefix.max(self.first)), prefix);
         self.slots[start..]
             .iter()
@@ -318,18 +318,18 @@ impl Segment {
     }
 
     /// Number of slots, including empty ones.
-    pub(super) fn slot_count(&self) -> usize {
+    pub(crate) fn slot_count(&self) -> usize {
         self.slots.len()
     }
 
     /// The entry at a position, if there is one.
-    pub(super) fn get(&self, at: usize) -> Option<(u32, EntryId)> {
+    pub(crate) fn get(&self, at: usize) -> Option<(u32, EntryId)> {
         let slot = *self.slots.get(at)?;
         (slot != 0).then(|| (prefix_of(slot), id_of(slot)))
     }
 
     /// Removes the last entry. The segment can't be used for lookups afterwards.
-    pub(super) fn pop(&mut self) -> Option<EntryId> {
+    pub(crate) fn pop(&mut self) -> Option<EntryId> {
         while let Some(slot) = self.slots.pop() {
             if slot != 0 {
                 self.len -= 1;
@@ -340,7 +340,7 @@ impl Segment {
     }
 
     /// Splits the interval in half: this segment keeps the lower half, the upper one is returned.
-    pub(super) fn split(&mut self) -> Segment {
+    pub(crate) fn split(&mut self) -> Segment {
         let depth = self.depth + 1;
         let middle = self.first + (1u32 << (32 - depth));
         let mut lower = Segment::new(self.first, depth);
@@ -354,7 +354,7 @@ impl Segment {
     }
 
     /// Makes room for this many entries.
-    pub(super) fn reserve(&mut self, len: usize) {
+    pub(crate) fn reserve(&mut self, len: usize) {
         if len * 8 > self.homes as usize * 7 {
             self.rebuild(capacity_for(len * 5 / 4 + 2));
         }
@@ -367,7 +367,7 @@ impl Segment {
         self.place(capacity, &slots, [due.all(), elements_due]);
     }
 
-    pub(super) fn shape(&self) -> SegmentShape {
+    pub(crate) fn shape(&self) -> SegmentShape {
         SegmentShape {
             depth: self.depth,
             homes: self.homes,
@@ -382,7 +382,7 @@ impl Segment {
 
     /// Restores an earlier shape of this segment, and merges `upper` back into it. `upper` lists the segments that were
     /// split off since then, in hash order. Together they must hold the same entries as when `shape` was taken.
-    pub(super) fn restore(&mut self, shape: SegmentShape, upper: &[Segment]) {
+    pub(crate) fn restore(&mut self, shape: SegmentShape, upper: &[Segment]) {
         let mut slots = std::mem::take(&mut self.slots);
         let mut due =
             Expiring::ALL.map(|what| self.due(what).map_or_else(Vec::new, |due| due.all().to_vec()));
@@ -449,7 +449,7 @@ impl Segment {
 
     /// Panics unless order and home slots are as the module's documentation says.
     #[cfg(test)]
-    pub(super) fn check(&self) {
+    pub(crate) fn check(&self) {
         let mut last = 0;
         let mut len = 0;
         for (at, &slot) in self.slots.iter().enumerate().filter(|(_, slot)| **slot != 0) {
@@ -574,7 +574,7 @@ mod tests {
 
     #[test]
     fn removals_in_hash_order_leave_short_runs() {
-        let prefix = |number: u32| (crate::engine::store::keyspace::mix(0, number.into()) >> 32) as u32;
+        let prefix = |number: u32| (crate::keyspace::mix(0, number.into()) >> 32) as u32;
         let mut segment = Segment::new(0, 0);
         for number in 1..=3_000 {
             segment.insert(prefix(number), EntryId(number), NEVER_S);

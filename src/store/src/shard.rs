@@ -1,27 +1,28 @@
 //! A shard: the index and digest of one partition's entries, whose bytes are in the shared arena. The primary changes
 //! its shard through a `Keyspace`; the other replicas apply records to theirs.
 
-use super::arena::{Arena, EntryId, PREFETCHED_MAX};
-use super::cut::CutKeys;
-use super::digest::Digest;
-use super::due::{Expiring, NEVER_S, due_s};
-use super::elements::Elements;
-use super::entry::{self, EntryView, KeyRef};
-use super::index::{Index, IndexShape, Place};
-use super::keyspace::frequency_after_use;
-use super::segment::Segment;
-use super::value::EntryKind;
-use super::value::collection::Collection;
-use crate::engine::ids::{MapId, Version};
-use crate::engine::record::Effect;
-use crate::engine::time::Now;
+use crate::arena::{Arena, EntryId, PREFETCHED_MAX};
+use crate::digest::Digest;
+use crate::due::{Expiring, NEVER_S, due_s};
+use crate::elements::Elements;
+use crate::entry::{self, EntryView};
+use crate::index::{Index, IndexShape, Place};
+use crate::keyspace::frequency_after_use;
+use crate::range_delete::CutKeys;
+use crate::record::Effect;
+use crate::segment::Segment;
+use crate::value::EntryKind;
+use crate::value::collection::Collection;
 use arrayvec::ArrayVec;
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::time::Now;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 /// Frequency of a new entry, so that it isn't the first to be evicted (Redis's `LFU_INIT_VAL`).
-pub(super) const FREQUENCY_NEW: u8 = 5;
+pub(crate) const FREQUENCY_NEW: u8 = 5;
 /// The exclusive upper bound of scan cursors, which are 32-bit hash prefixes.
 const PREFIX_END: u64 = 1 << 32;
 /// The number of cleared entries to free each time a record is applied.
@@ -43,7 +44,7 @@ pub struct ScanLimit {
 /// One partition's entries: the index over the arena, with their digest.
 ///
 /// A shard has no clock and makes no decisions: an expired entry stays until a
-/// [`Keyspace`](super::Keyspace) (at the primary) or a record (elsewhere) deletes it.
+/// [`Keyspace`](crate::Keyspace) (at the primary) or a record (elsewhere) deletes it.
 /// [`release`](Shard::release) it before dropping it, or the arena keeps its entries.
 #[derive(Debug, Default)]
 #[repr(C)]
@@ -63,7 +64,7 @@ pub struct Shard {
     tidy_from: u32,
     /// Prefix from which the search for idle entries continues.
     idle_from: u32,
-    /// Keys whose collections may have memory of a [cut](super::cut) to free. Most shards never have any.
+    /// Keys whose collections may have memory of a [cut](crate::range_delete) to free. Most shards never have any.
     cut_keys: Option<Box<CutKeys>>,
 }
 
@@ -78,7 +79,7 @@ struct Trash {
 
 /// The contents of a shard, taken out of it. The entries stay in the arena.
 #[derive(Debug)]
-pub(super) struct TakenOut {
+pub(crate) struct TakenOut {
     index: Index,
     digest: Digest,
     named: BTreeMap<MapId, usize>,
@@ -143,7 +144,7 @@ impl Shard {
         self.entry_bytes
     }
 
-    pub(super) fn digest_mut(&mut self) -> &mut Digest {
+    pub(crate) fn digest_mut(&mut self) -> &mut Digest {
         &mut self.digest
     }
 
@@ -156,7 +157,7 @@ impl Shard {
     pub const CURSOR_END: u64 = PREFIX_END;
 
     /// The fast path for reading a small, unexpired string of the unnamed map. Counts as a use. If it returns `None`,
-    /// the caller must fall back to [`Keyspace::get`](super::Keyspace::get).
+    /// the caller must fall back to [`Keyspace::get`](crate::Keyspace::get).
     #[inline(always)]
     pub fn plain_string<'a>(
         &self,
@@ -510,37 +511,37 @@ impl Shard {
         arena.elements(self.index.first_of((hash >> 32) as u32)?)
     }
 
-    pub(super) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(Place, EntryId)> {
+    pub(crate) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(Place, EntryId)> {
         let (place, id, _) = self.index.find(arena, key)?;
         Some((place, id))
     }
 
     #[inline]
-    pub(super) fn id(&self, place: Place) -> EntryId {
+    pub(crate) fn id(&self, place: Place) -> EntryId {
         self.index.id(place)
     }
 
-    pub(super) fn index(&self) -> &Index {
+    pub(crate) fn index(&self) -> &Index {
         &self.index
     }
 
-    pub(super) fn index_mut(&mut self) -> &mut Index {
+    pub(crate) fn index_mut(&mut self) -> &mut Index {
         &mut self.index
     }
 
-    pub(super) fn idle_from(&self) -> u32 {
+    pub(crate) fn idle_from(&self) -> u32 {
         self.idle_from
     }
 
-    pub(super) fn set_idle_from(&mut self, prefix: u32) {
+    pub(crate) fn set_idle_from(&mut self, prefix: u32) {
         self.idle_from = prefix;
     }
 
-    pub(super) fn cut_keys(&self) -> Option<&CutKeys> {
+    pub(crate) fn cut_keys(&self) -> Option<&CutKeys> {
         self.cut_keys.as_deref()
     }
 
-    pub(super) fn cut_keys_mut(&mut self) -> &mut Option<Box<CutKeys>> {
+    pub(crate) fn cut_keys_mut(&mut self) -> &mut Option<Box<CutKeys>> {
         &mut self.cut_keys
     }
 
@@ -550,13 +551,13 @@ impl Shard {
     }
 
     /// Stores an entry, replacing any existing one. The version and the frequency are the view's.
-    pub(super) fn put(&mut self, arena: &mut Arena, view: &EntryView<'_>, hash: u64) {
+    pub(crate) fn put(&mut self, arena: &mut Arena, view: &EntryView<'_>, hash: u64) {
         let found = self.find(arena, &KeyRef { map: view.map, key: view.key, hash });
         self.put_at(arena, found, view, hash);
     }
 
     /// As [`put`](Shard::put), where `found` is the result of looking up the key.
-    pub(super) fn put_at(
+    pub(crate) fn put_at(
         &mut self,
         arena: &mut Arena,
         found: Option<(Place, EntryId)>,
@@ -567,7 +568,7 @@ impl Shard {
     }
 
     /// Like [`put_at`](Shard::put_at), for a caller that already knows the earliest expiry of the value's elements.
-    pub(super) fn put_due(
+    pub(crate) fn put_due(
         &mut self,
         arena: &mut Arena,
         found: Option<(Place, EntryId)>,
@@ -603,7 +604,7 @@ impl Shard {
 
     /// Records the earliest expiry of any element of the entry at `place`.
     #[inline]
-    pub(super) fn set_elements_due(&mut self, arena: &mut Arena, place: Place, due_s: u32) {
+    pub(crate) fn set_elements_due(&mut self, arena: &mut Arena, place: Place, due_s: u32) {
         if self.index.set_due_s(Expiring::Elements, place, due_s) {
             self.note_index(arena);
         }
@@ -643,14 +644,14 @@ impl Shard {
     }
 
     /// Deletes the entry at a place. Returns the number of bytes freed.
-    pub(super) fn remove(&mut self, arena: &mut Arena, place: Place, hash: u64) -> u64 {
+    pub(crate) fn remove(&mut self, arena: &mut Arena, place: Place, hash: u64) -> u64 {
         let id = self.take_out(arena, place, hash);
         self.free(arena, id)
     }
 
     /// Takes an entry out of the index. It stays in the arena until it is [put back](Shard::put_back) or
     /// [freed](Shard::free).
-    pub(super) fn take_out(&mut self, arena: &mut Arena, place: Place, hash: u64) -> EntryId {
+    pub(crate) fn take_out(&mut self, arena: &mut Arena, place: Place, hash: u64) -> EntryId {
         let id = self.index.remove(place);
         let bytes = arena.bytes(id);
         self.digest.remove(entry::digest(bytes, hash));
@@ -666,7 +667,7 @@ impl Shard {
     }
 
     /// Frees an entry that was taken out. Returns the number of bytes freed.
-    pub(super) fn free(&mut self, arena: &mut Arena, id: EntryId) -> u64 {
+    pub(crate) fn free(&mut self, arena: &mut Arena, id: EntryId) -> u64 {
         let map = entry::map(arena.bytes(id));
         let size = arena.remove(id);
         self.note_entry(arena, map, 0, size);
@@ -674,7 +675,7 @@ impl Shard {
     }
 
     /// Puts an entry back that was taken out.
-    pub(super) fn put_back(&mut self, arena: &mut Arena, id: EntryId, hash: u64) {
+    pub(crate) fn put_back(&mut self, arena: &mut Arena, id: EntryId, hash: u64) {
         if arena.elements(id).is_some_and(Elements::has_cut) {
             let EntryView { map, key, .. } = arena.view(id);
             let key = key.to_vec();
@@ -687,19 +688,19 @@ impl Shard {
     }
 
     /// The shape of the index around a key.
-    pub(super) fn shape(&self, hash: u64) -> IndexShape {
+    pub(crate) fn shape(&self, hash: u64) -> IndexShape {
         self.index.shape((hash >> 32) as u32)
     }
 
     /// Restores an earlier shape of the index, which must hold the same entries as it did then.
-    pub(super) fn restore_shape(&mut self, arena: &mut Arena, hash: u64, shape: IndexShape) {
+    pub(crate) fn restore_shape(&mut self, arena: &mut Arena, hash: u64, shape: IndexShape) {
         self.index.restore((hash >> 32) as u32, shape);
         self.note_index(arena);
     }
 
     /// Takes the entries of all maps out of the index. `out_bytes` is the size of the entries that are already taken
     /// out.
-    pub(super) fn take_all(&mut self, out_bytes: u64) -> TakenOut {
+    pub(crate) fn take_all(&mut self, out_bytes: u64) -> TakenOut {
         TakenOut {
             index: std::mem::take(&mut self.index),
             digest: std::mem::take(&mut self.digest),
@@ -709,14 +710,14 @@ impl Shard {
     }
 
     /// Puts all entries back that were taken out. There must be no others.
-    pub(super) fn put_all_back(&mut self, arena: &mut Arena, taken: TakenOut) {
+    pub(crate) fn put_all_back(&mut self, arena: &mut Arena, taken: TakenOut) {
         debug_assert_eq!(self.index.len(), 0);
         (self.index, self.digest, self.named) = (taken.index, taken.digest, taken.named);
         self.note_index(arena);
     }
 
     /// Discards the entries that [`take_all`](Shard::take_all) took out; their memory is freed in steps.
-    pub(super) fn discard(&mut self, arena: &mut Arena, mut taken: TakenOut) {
+    pub(crate) fn discard(&mut self, arena: &mut Arena, mut taken: TakenOut) {
         self.add_trash(arena, taken.index.take(), taken.bytes);
     }
 
@@ -735,7 +736,7 @@ impl Shard {
     }
 
     /// Sets the expiry and the version of the entry at a place, which stays valid.
-    pub(super) fn set_expiry(
+    pub(crate) fn set_expiry(
         &mut self,
         arena: &mut Arena,
         place: Place,
@@ -755,7 +756,7 @@ impl Shard {
     }
 
     /// Deletes all entries of a map.
-    pub(super) fn clear(&mut self, arena: &mut Arena, map: MapId) {
+    pub(crate) fn clear(&mut self, arena: &mut Arena, map: MapId) {
         if self.len_of(map) == self.len() {
             self.discard_all(arena);
         } else {
@@ -822,14 +823,14 @@ impl Shard {
         }
     }
 
-    pub(super) fn note_entry(&mut self, arena: &mut Arena, map: MapId, added: u64, removed: u64) {
+    pub(crate) fn note_entry(&mut self, arena: &mut Arena, map: MapId, added: u64, removed: u64) {
         self.entry_bytes = self.entry_bytes + added - removed;
         if map != MapId(0) && added != removed {
             arena.note_map_bytes(map, added, removed);
         }
     }
 
-    pub(super) fn note_index(&mut self, arena: &mut Arena) {
+    pub(crate) fn note_index(&mut self, arena: &mut Arena) {
         let trash_bytes =
             self.trash.as_ref().map_or(0, |trash| trash.segments.iter().map(Segment::bytes).sum());
         let bytes = self.index.bytes() + trash_bytes;
@@ -845,7 +846,7 @@ impl Shard {
     }
 
     #[cfg(test)]
-    pub(super) fn check(&self) {
+    pub(crate) fn check(&self) {
         self.index.check();
     }
 }
@@ -856,6 +857,6 @@ fn made_by<'a>(effect: &Effect<'a>, now: Now) -> Option<EntryView<'a>> {
 }
 
 /// The wall clock in seconds, the unit of an entry's last use.
-pub(super) fn now_s(now: Now) -> u32 {
+pub(crate) fn now_s(now: Now) -> u32 {
     u32::try_from(now.wall_ms / 1_000).unwrap_or(u32::MAX)
 }

@@ -1,17 +1,17 @@
 //! Tests of the storage engine against a model, and of its guarantees for scans, digests and memory.
 
-use super::value::string::StringValue;
-use super::*;
-use crate::engine::database::Places;
-use crate::engine::hlc::Hlc;
-use crate::engine::ids::{Level, MapId, PartitionId, Version};
-use crate::engine::record::{Effect, Limits, RecordLog, decode};
-use crate::engine::table::{MapDefaults, MapDefinition};
-use crate::engine::time::Now;
+use crate::record::{Effect, Limits, RecordLog, decode};
+use crate::value::string::StringValue;
+use crate::*;
+use ringdove_core::database::Places;
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Level, MapId, PartitionId, Version};
+use ringdove_core::table::{MapDefaults, MapDefinition};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
-mod cuts;
 mod expiring_elements;
+mod range_deletes;
 mod sharing;
 
 const START_MS: u64 = 1_700_000_000_000;

@@ -5,16 +5,17 @@
 //! arena until the trial ends, so nothing is copied and their memory still counts as used. Effects go to a separate
 //! log, so that none is replicated before the trial is complete.
 
-use super::arena::EntryId;
-use super::entry::{self, KeyRef};
-use super::index::{IndexShape, Place};
-use super::keyspace::Keyspace;
-use super::shard::TakenOut;
-use super::token::FencingToken;
-use crate::engine::hlc::Hlc;
-use crate::engine::ids::{MapId, Version};
-use crate::engine::notifications::Event;
-use crate::engine::record::RecordLog;
+use crate::arena::EntryId;
+use crate::entry;
+use crate::index::{IndexShape, Place};
+use crate::keyspace::Keyspace;
+use crate::record::RecordLog;
+use crate::shard::TakenOut;
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::notifications::Event;
+use ringdove_core::token::FencingToken;
 
 /// A trial in progress, with the means to undo it: see [`Keyspace::begin_trial`].
 #[derive(Debug)]
@@ -188,7 +189,7 @@ impl Keyspace<'_> {
     /// Prepares a put during a trial by taking any existing entry out. Always returns `None`, so the put inserts a new
     /// entry.
     #[cold]
-    pub(super) fn put_on_trial(
+    pub(crate) fn put_on_trial(
         &mut self,
         found: Option<(Place, EntryId)>,
         key: &KeyRef<'_>,
@@ -205,7 +206,7 @@ impl Keyspace<'_> {
 
     /// Takes an entry out, and records how to put it back.
     #[cold]
-    pub(super) fn take_out_on_trial(&mut self, place: Place, hash: u64) {
+    pub(crate) fn take_out_on_trial(&mut self, place: Place, hash: u64) {
         if self.shard.len() == 1 {
             // Removing the last entry also resets the index.
             return self.take_all_out();
@@ -220,7 +221,7 @@ impl Keyspace<'_> {
 
     /// Records expiry, version and last use of an entry, which are about to change.
     #[cold]
-    pub(super) fn change_on_trial(&mut self, id: EntryId, key: &KeyRef<'_>) {
+    pub(crate) fn change_on_trial(&mut self, id: EntryId, key: &KeyRef<'_>) {
         let bytes = self.arena.bytes(id);
         let head = Head {
             expire_at_ms: entry::expire_at_ms(bytes),
@@ -237,7 +238,7 @@ impl Keyspace<'_> {
 
     /// Takes all entries of a map out.
     #[cold]
-    pub(super) fn clear_on_trial(&mut self, map: MapId) {
+    pub(crate) fn clear_on_trial(&mut self, map: MapId) {
         if self.shard.len_of(map) == self.shard.len() {
             return self.take_all_out();
         }

@@ -8,15 +8,15 @@ pub mod collection;
 pub mod hash;
 pub mod list;
 pub mod lock;
-#[cfg(test)]
+#[cfg(feature = "testing")]
 pub mod sample;
 pub mod set;
 pub mod sorted_set;
 pub mod string;
 
-use super::due::NEVER_S;
-use super::elements::{Elements, Order, packed};
-use super::long::LongValue;
+use crate::due::NEVER_S;
+use crate::elements::{Elements, Order, packed};
+use ringdove_core::large::LongValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The properties of a kind of value.
@@ -76,7 +76,7 @@ kinds! {
     List = 4 in list,
     /// A sorted set: members with scores.
     SortedSet = 5 in sorted_set,
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     /// Only in tests: a kind that no command knows.
     Sample = 7 in sample,
 }
@@ -84,7 +84,7 @@ kinds! {
 impl EntryKind {
     /// Whether only the commands of this kind may change or replace a value of this kind.
     #[inline]
-    pub(super) fn is_guarded(self) -> bool {
+    pub(crate) fn is_guarded(self) -> bool {
         self.traits().is_guarded
     }
 
@@ -101,7 +101,7 @@ impl EntryKind {
 
     /// Hashes a value of this kind. The hash of a collection doesn't depend on the order of its elements.
     #[inline(always)]
-    pub(super) fn hash_of(self, bytes: &[u8]) -> u64 {
+    pub(crate) fn hash_of(self, bytes: &[u8]) -> u64 {
         if self.is_collection() { packed::digest(bytes) } else { xxh3_64(bytes) }
     }
 }
@@ -109,18 +109,18 @@ impl EntryKind {
 /// A value of any kind, borrowed from its entry or about to be stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Value<'a> {
-    pub(super) kind: EntryKind,
+    pub(crate) kind: EntryKind,
     /// The encoded value, as stored in entries and records.
-    pub(super) bytes: &'a [u8],
+    pub(crate) bytes: &'a [u8],
     /// The same bytes, if the value is long and can be shared.
-    pub(super) long: Option<&'a LongValue>,
+    pub(crate) long: Option<&'a LongValue>,
     /// The elements of a large collection, which has no `bytes`.
-    pub(super) elements: Option<&'a Elements>,
+    pub(crate) elements: Option<&'a Elements>,
 }
 
 impl<'a> Value<'a> {
     #[inline]
-    pub(super) fn new(kind: EntryKind, bytes: &'a [u8]) -> Value<'a> {
+    pub(crate) fn new(kind: EntryKind, bytes: &'a [u8]) -> Value<'a> {
         Value { kind, bytes, long: None, elements: None }
     }
 
@@ -168,7 +168,7 @@ impl<'a> Value<'a> {
     }
 
     /// Whether the value is a collection whose elements have all expired at the wall time `now_ms`.
-    pub(super) fn has_expired(&self, now_ms: u64) -> bool {
+    pub(crate) fn has_expired(&self, now_ms: u64) -> bool {
         self.kind.is_collection()
             && match self.elements {
                 Some(elements) => !elements.has_live(now_ms),
@@ -178,7 +178,7 @@ impl<'a> Value<'a> {
 
     /// The earliest expiry of any element, rounded up to wall seconds; `NEVER_S` if no element expires.
     #[inline]
-    pub(super) fn elements_due_s(&self) -> u32 {
+    pub(crate) fn elements_due_s(&self) -> u32 {
         match self.elements {
             _ if self.kind != EntryKind::Hash => NEVER_S,
             Some(elements) => elements.due_s(),
@@ -188,7 +188,7 @@ impl<'a> Value<'a> {
 
     /// The hash of the value.
     #[inline]
-    pub(super) fn hash(&self) -> u64 {
+    pub(crate) fn hash(&self) -> u64 {
         if let Some(long) = self.long {
             return long.hash();
         }
@@ -222,12 +222,12 @@ pub struct ValueBuf {
 }
 
 impl ValueBuf {
-    pub(super) fn new(kind: EntryKind, bytes: Vec<u8>) -> ValueBuf {
+    pub(crate) fn new(kind: EntryKind, bytes: Vec<u8>) -> ValueBuf {
         ValueBuf { kind, bytes, long: None, elements: None }
     }
 
     /// A large collection.
-    pub(super) fn of_elements(kind: EntryKind, elements: Elements) -> ValueBuf {
+    pub(crate) fn of_elements(kind: EntryKind, elements: Elements) -> ValueBuf {
         ValueBuf { kind, bytes: Vec::new(), long: None, elements: Some(elements) }
     }
 }

@@ -3,7 +3,7 @@
 use super::keys::Keys;
 use crate::harness::resp::Resp;
 use rand::RngExt;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -3,7 +3,7 @@
 use crate::harness::http;
 use crate::harness::process::{self, Lines};
 use crate::rig::network::{ADMIN_PORT, Need, Network, QUIC_PORT, RESP_PORT, SECRET};
-use ringdove::drivers::admin_http::{ClusterStatus, PartitionsStatus, Standing};
+use ringdove_server::admin_http::{ClusterStatus, PartitionsStatus, Standing};
 use rustix::process::{Pid, Signal, kill_process};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
 //! Numbered keys that are written before a fault and read after it.
 
 use crate::harness::resp::Resp;
-use ringdove::drivers::admin_http::PartitionsStatus;
-use ringdove::engine::ids::{PARTITION_COUNT_DEFAULT, Slot};
-use ringdove::engine::resp::Reply;
+use ringdove_core::ids::{PARTITION_COUNT_DEFAULT, Slot};
+use ringdove_core::resp::Reply;
+use ringdove_server::admin_http::PartitionsStatus;
 use std::net::SocketAddr;
 
 /// Commands in one pipeline.

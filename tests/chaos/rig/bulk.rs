@@ -1,7 +1,7 @@
 //! Enough data for re-replication to take time.
 
 use crate::harness::resp::Resp;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::net::SocketAddr;
 
 const VALUE_BYTES: usize = 4_096;

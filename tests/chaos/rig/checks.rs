@@ -3,7 +3,7 @@
 
 use super::history::{Action, Load, Outcome, Record};
 use bytes::Bytes;
-use ringdove::sim::linearizability::{self, Op, Operation};
+use ringdove_sim::linearizability::{self, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of steps to explain the history of one key.

@@ -5,7 +5,7 @@ use super::network::Network;
 use crate::harness::cluster::describe;
 use crate::harness::http;
 use crate::harness::process::{self, Process};
-use ringdove::drivers::admin_http::{ClusterStatus, Health, PartitionsStatus, Standing};
+use ringdove_server::admin_http::{ClusterStatus, Health, PartitionsStatus, Standing};
 use rustix::process::{Pid, Signal, kill_process};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

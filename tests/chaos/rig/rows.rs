@@ -2,18 +2,17 @@
 
 use super::bulk::Bulk;
 use super::checks::quantile;
-use super::fake_clock;
 use super::history::{Outcome, Record};
 use super::network::Need;
 use super::nodes::wait;
 use super::report::Report;
 use super::stage::Stage;
 use super::throttle::Throttle;
-use super::upgrade;
+use super::{fake_clock, upgrade};
 use rand::RngExt;
-use ringdove::drivers::admin_http::PartitionsStatus;
-use ringdove::engine::ids::PARTITION_COUNT_DEFAULT;
-use ringdove::engine::resp::Reply;
+use ringdove_core::ids::PARTITION_COUNT_DEFAULT;
+use ringdove_core::resp::Reply;
+use ringdove_server::admin_http::PartitionsStatus;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,7 @@
 use super::process::{self, Process};
 use super::resp::Resp;
 use super::wait::eventually;
-use ringdove::drivers::admin_http::{ClusterStatus, Health, Standing};
+use ringdove_server::admin_http::{ClusterStatus, Health, Standing};
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! A minimal HTTP client for admin servers.
 
-use ringdove::drivers::admin_http::{ClusterStatus, PartitionsStatus};
+use ringdove_server::admin_http::{ClusterStatus, PartitionsStatus};
 use serde::de::DeserializeOwned;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};

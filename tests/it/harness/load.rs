@@ -1,7 +1,7 @@
 //! Clients that write unique keys, and know which of them were acknowledged.
 
 use super::resp::Resp;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! A ringdove process.
 
 use super::http;
-use ringdove::drivers::admin_http::ClusterStatus;
+use ringdove_server::admin_http::ClusterStatus;
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! A minimal Redis client.
 
-use ringdove::engine::resp::{Reply, ReplyLimits};
+use ringdove_core::resp::{Reply, ReplyLimits};
 use std::io::{Error, ErrorKind, Read, Result, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;

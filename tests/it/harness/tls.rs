@@ -1,6 +1,6 @@
 //! A Redis client over TLS.
 
-use ringdove::drivers::pki::{NODE_NAME, files};
+use ringdove_client::pki::{NODE_NAME, files};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use std::io::{Read, Result, Write};

@@ -6,7 +6,7 @@ use crate::harness::cluster::{Cluster, HEAL_DEADLINE, turn};
 use crate::harness::resp::{Resp, encode};
 use crate::harness::wait::eventually;
 use crate::harness::{process, tools};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use xxhash_rust::xxh64::xxh64;
@@ -274,7 +274,7 @@ fn one_node_that_knows_olrics_commands_is_enough() {
     });
     let mut client = OlricClient::new(&node.resp.to_string());
     let mut knowing = vec![node.resp.to_string()];
-    if released.status().expect("a status").level >= ringdove::engine::ids::Level::OLRIC.0 {
+    if released.status().expect("a status").level >= ringdove_core::ids::Level::OLRIC.0 {
         knowing.push(released.resp.to_string());
     }
     let mut members = client.members.clone();

@@ -1,6 +1,6 @@
 //! Replies as `requests.txt` writes them, held against those that come.
 
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};

@@ -17,7 +17,7 @@
 use super::expected::Tokens;
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::resp::{Resp, encode};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::time::Duration;

@@ -1,13 +1,14 @@
 //! `ringdove backup --from`: a backup of the data directory of a stopped node, or of data that was set aside.
 
 use super::save::{Saved, begin_file, end_file};
-use crate::cli::Failure;
-use crate::cli::progress::Progress;
-use ringdove::config::{ByteSize, visible};
-use ringdove::drivers::journal::FolderError;
-use ringdove::drivers::journal::inspecting::Inspected;
-use ringdove::engine::journal::export::{Coverage, Export, Rebuilding};
-use ringdove::engine::journal::{ItemError, ReplayError};
+use crate::Failure;
+use crate::progress::Progress;
+use ringdove_core::text::visible;
+use ringdove_engine::journal::export::{Coverage, Export, Rebuilding};
+use ringdove_engine::journal::{ItemError, ReplayError};
+use ringdove_server::config::ByteSize;
+use ringdove_server::journal::FolderError;
+use ringdove_server::journal::inspection::Inspected;
 use std::io::Write;
 use std::path::Path;
 use std::time::UNIX_EPOCH;

@@ -8,7 +8,7 @@ mod source;
 pub use load::{LoadArgs, load};
 pub use save::{SaveArgs, save};
 
-use ringdove::Error;
+use ringdove_client::Error;
 use std::time::{Duration, Instant};
 
 /// How long a command is retried while the cluster recovers, beyond the client's own deadline.

@@ -1,16 +1,17 @@
 //! `ringdove backup`: writes all keys of a running cluster, or of a data directory, to a file in Redis's dump format.
 
 use super::{directory, patiently};
-use crate::cli::client::Connection;
-use crate::cli::progress::Progress;
-use crate::cli::signals::Signals;
-use crate::cli::{Failure, Outcome, block_on};
+use crate::client::Connection;
+use crate::progress::Progress;
+use crate::signals::Signals;
+use crate::{Failure, Outcome, block_on};
 use clap::Args;
-use ringdove::config::{ByteSize, path, visible};
-use ringdove::engine::journal::export::Export;
-use ringdove::engine::rdb::file::{FileWriter, LARGE, is_map, map_of};
-use ringdove::engine::resp::Reply;
-use ringdove::{Caller, Client, Error};
+use ringdove_client::{Caller, Client, Error};
+use ringdove_core::resp::Reply;
+use ringdove_core::text::visible;
+use ringdove_engine::journal::export::Export;
+use ringdove_server::config::{ByteSize, path};
+use ringdove_store::rdb::file::{FileWriter, LARGE, is_map, map_of};
 use std::collections::HashSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};

@@ -1,12 +1,12 @@
 //! Finds out which primary serves which keys, with a single `CLUSTER SLOTS`. Redis Cluster and ringdove reply in the
 //! same format.
 
-use super::super::Failure;
 use super::plan::key_bytes;
 use super::resp::RespTarget;
-use ringdove::config::HostPort;
-use ringdove::engine::ids::{SLOT_COUNT, Slot};
-use ringdove::engine::resp::Reply;
+use crate::Failure;
+use ringdove_core::ids::{SLOT_COUNT, Slot};
+use ringdove_core::resp::Reply;
+use ringdove_server::config::HostPort;
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
@@ -120,7 +120,7 @@ fn require_keys(addresses: &[HostPort], slots: &Slots, keys: u64) -> Result<(), 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove::engine::resp::ReplyLimits;
+    use ringdove_core::resp::ReplyLimits;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::TcpListener;
 

@@ -21,12 +21,12 @@ mod quic;
 mod report;
 mod resp;
 
-use super::client::Connection;
-use super::{Failure, Outcome, block_on};
+use crate::client::Connection;
+use crate::{Failure, Outcome, block_on};
 use plan::{Budget, Plan, Ratio};
 use report::Measured;
 use resp::RespTarget;
-use ringdove::config::{ByteSize, HostPort};
+use ringdove_server::config::{ByteSize, HostPort};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;

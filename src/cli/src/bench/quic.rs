@@ -1,14 +1,14 @@
 //! Load over QUIC, by the library's own client. The clients of a thread share its connections, as
 //! the tasks of a program do.
 
-use super::super::Failure;
-use super::super::client::Connection;
 use super::pace::Pace;
 use super::plan::{Budget, Op, Ops, Plan, key_bytes};
 use super::report::Measured;
+use crate::Failure;
+use crate::client::Connection;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use ringdove::{Client, Error};
+use ringdove_client::{Client, Error};
 use std::sync::Arc;
 use std::time::Instant;
 

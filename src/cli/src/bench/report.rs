@@ -1,9 +1,9 @@
 //! Collects the latencies and errors of a benchmark, and formats them as text or JSON.
 
-use super::super::Failure;
 use super::plan::{Op, Plan};
+use crate::Failure;
 use hdrhistogram::Histogram;
-use ringdove::config::ByteSize;
+use ringdove_server::config::ByteSize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 

@@ -1,18 +1,17 @@
 //! Load over RESP: one connection per client, one write and one wait per batch.
 
-use super::super::Failure;
 use super::cluster::Share;
 use super::pace::Pace;
 use super::plan::{Budget, Ops, Plan, key_bytes};
 use super::report::Measured;
-use ringdove::config::{HostPort, Password};
-use ringdove::engine::ids::SLOT_COUNT;
-use ringdove::engine::resp::{Reply, ReplyLimits};
-use std::fmt;
-use std::io;
+use crate::Failure;
+use ringdove_core::ids::SLOT_COUNT;
+use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_server::config::{HostPort, Password};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
+use std::{fmt, io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

@@ -4,21 +4,21 @@ use super::config::ClientConfig;
 use super::dial::Dial;
 use super::link::{Answer, Link, Pending};
 use super::nodes::Nodes;
-use super::numbering::{Number, Numbering};
 use super::routing::Routing;
-use crate::drivers::clock::deadline_after;
-use crate::drivers::pki::{Secret, Trust};
-use crate::drivers::quic::ClientDialer;
-use crate::engine::client_wire::frame::{
-    ARGS_MAX, MAP_NAME_BYTES_MAX, OFFLINE, RequestHead, frame_bytes_max, request_bytes,
-};
-use crate::engine::client_wire::{ClusterView, Outcome, Refusal};
-use crate::engine::ids::{ClientId, MapId, PartitionId};
-use crate::engine::record::VALUE_BYTES_MAX;
-use crate::engine::resp::Reply;
-use crate::engine::table::MapDefaults;
+use super::write_numbers::{Number, Numbering};
+use crate::deadline::deadline_after;
 use crate::error::Error;
 use crate::map::{Caller, Key, Map, MapOptions, Raw, Value};
+use crate::pki::{Secret, Trust};
+use crate::quic::ClientDialer;
+use ringdove_core::client_wire::frame::{
+    ARGS_MAX, MAP_NAME_BYTES_MAX, OFFLINE, RequestHead, frame_bytes_max, request_bytes,
+};
+use ringdove_core::client_wire::{ClusterView, Outcome, Refusal};
+use ringdove_core::ids::{ClientId, MapId, PartitionId};
+use ringdove_core::limits::VALUE_BYTES_MAX;
+use ringdove_core::resp::Reply;
+use ringdove_core::table::MapDefaults;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,12 +1,12 @@
 //! Settings of a client: seeds, trust, timeouts and limits.
 
-use crate::drivers::pki::{Secret, TlsError, Trust};
+use crate::pki::{Secret, TlsError, Trust};
 use std::time::Duration;
 
 /// Settings of a [`Client`](super::Client).
 ///
 /// ```
-/// use ringdove::client::ClientConfig;
+/// use ringdove_client::client::ClientConfig;
 /// use std::time::Duration;
 ///
 /// let config = ClientConfig::new(["10.0.0.1:7379", "cache.example:7379"])
@@ -54,7 +54,7 @@ impl ClientConfig {
     }
 
     /// Authenticates with TLS credentials that were derived from a secret or loaded from certificate files (see
-    /// [`Credentials::trust`](crate::config::Credentials::trust)).
+    /// [`Credentials::trust`](ringdove_server::config::Credentials::trust)).
     pub fn trust(mut self, trust: Trust) -> ClientConfig {
         self.trust = Some(trust);
         self

@@ -1,6 +1,6 @@
 //! Opening a channel to a node.
 
-use crate::drivers::quic::{ClientDialer, DialError};
+use crate::quic::{ClientDialer, DialError};
 use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;

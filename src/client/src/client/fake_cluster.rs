@@ -3,21 +3,22 @@
 
 use super::dial::{BoxFuture, Channel, Dial, DialFailure};
 use super::{Client, ClientConfig};
-use crate::engine::client_wire::{
+use ringdove_commands::command::{self, Plan, Step};
+use ringdove_core::client_wire::{
     ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, SessionLimits, Ticket,
 };
-use crate::engine::command::{self, Plan, Step};
-use crate::engine::database::Spread;
-use crate::engine::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag, Verdict};
-use crate::engine::hlc::Hlc;
-use crate::engine::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot};
-use crate::engine::record::{Limits, RecordLog};
-use crate::engine::resp::Proto;
-use crate::engine::store::{Arena, FencingToken, Keyspace, KeyspaceContext, Shard};
-use crate::engine::table::{
+use ringdove_core::database::Spread;
+use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag, Verdict};
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot};
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{
     ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
 };
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
+use ringdove_core::token::FencingToken;
+use ringdove_store::record::{Limits, RecordLog};
+use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -334,7 +335,7 @@ impl ClientHost for Host {
             Some(Fault::Offline) => {
                 let outcome = Outcome::Refused(Refusal::ClusterDown);
                 self.done
-                    .push((ticket, Done::Reply(outcome, crate::engine::client_wire::frame::OFFLINE.into())));
+                    .push((ticket, Done::Reply(outcome, ringdove_core::client_wire::frame::OFFLINE.into())));
                 return None;
             }
             Some(Fault::Upload(time)) => self.upload = Some(time),
@@ -470,7 +471,7 @@ impl State {
             maps: &self.table.maps,
             places: &self.table.places,
             limits: Limits::default(),
-            level: crate::engine::ids::Level::NEWEST,
+            level: ringdove_core::ids::Level::NEWEST,
         };
         let mut log = RecordLog::new();
         let mut keys = Keyspace::new(&mut home.shard, &mut self.arena, &mut home.hlc, &mut log, context);

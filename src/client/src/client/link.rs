@@ -7,12 +7,12 @@
 
 use super::dial::Channel;
 use super::nodes::Views;
-use crate::engine::client_wire::frame::{self, RequestHead, encode_request};
-use crate::engine::client_wire::{ClusterView, FromNode, Outcome, ToNode};
-use crate::engine::ids::MapId;
-use crate::engine::resp::{Reply, ReplyLimits};
-use crate::engine::table::MapDefaults;
 use bytes::{Buf, BytesMut};
+use ringdove_core::client_wire::frame::{self, RequestHead, encode_request};
+use ringdove_core::client_wire::{ClusterView, FromNode, Outcome, ToNode};
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::table::MapDefaults;
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

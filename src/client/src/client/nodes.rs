@@ -3,8 +3,8 @@
 use super::config::ClientConfig;
 use super::dial::{Channel, Dial, DialFailure};
 use super::link::Link;
-use crate::engine::client_wire::ClusterView;
-use crate::engine::ids::{PartitionId, TableVersion};
+use ringdove_core::client_wire::ClusterView;
+use ringdove_core::ids::{PartitionId, TableVersion};
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};

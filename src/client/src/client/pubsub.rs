@@ -6,11 +6,11 @@
 use super::Client;
 use super::dial::Channel;
 use super::nodes::Nodes;
-use crate::engine::client_wire::{ClusterView, FromNode, ToNode, frame};
-use crate::engine::resp::{Reply, ReplyLimits};
 use crate::error::Error;
 use crate::subscription::{Feed, Message, Subscription, subscription};
 use bytes::{Buf, Bytes, BytesMut};
+use ringdove_core::client_wire::{ClusterView, FromNode, ToNode, frame};
+use ringdove_core::resp::{Reply, ReplyLimits};
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -48,8 +48,8 @@ impl Client {
     /// node.
     ///
     /// ```no_run
-    /// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
-    /// use ringdove::Event;
+    /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
+    /// use ringdove_client::Event;
     ///
     /// let mut news = client.subscribe(["news"]).await?;
     /// client.publish("news", "hello").await?;

@@ -1,7 +1,7 @@
 //! Routing of commands: the slot that a command goes to, and whether it may be sent again.
 
-use crate::engine::command::{self, Flags, KeySpec, Route, SessionOp};
-use crate::engine::ids::{MapId, Slot};
+use super::commands::Command;
+use ringdove_core::ids::{MapId, Slot};
 use std::time::Duration;
 
 /// The routing of one command.
@@ -26,24 +26,14 @@ impl Routing {
     /// The routing of a command. A command that this build doesn't know might do anything, so it is
     /// treated as a write that can't be repeated.
     pub(super) fn of(args: &[&[u8]]) -> Routing {
-        let Ok(spec) = command::resolve(args) else {
+        let Some(command) = Command::resolve(args) else {
             return Routing { write: true, ..Routing::ANYWHERE };
         };
-        let mut slots = match spec.route {
-            Route::Key | Route::PerKey(_) | Route::Copies => spec.keys,
-            Route::Session(_) | Route::Slot | Route::PerPartition(_) => KeySpec::NONE,
-        }
-        .of(args)
-        .map(Slot::of);
+        let mut slots = command.keys.of(args).map(Slot::of);
         let slot = slots.next();
         let whole = slot.is_some() && slots.all(|other| Some(other) == slot);
-        // A repeated PUBLISH would deliver the message twice.
-        let publishes = matches!(spec.route, Route::Session(SessionOp::Publish(_)));
-        let wait = match spec.flags.has(Flags::BLOCKING) {
-            true => Duration::from_millis(command::wait_ms(spec, args)),
-            false => Duration::ZERO,
-        };
-        Routing { slot, whole, write: spec.is_write() || publishes, wait }
+        let wait = Duration::from_millis(command.timeout.map_or(0, |timeout| timeout.wait_ms(args)));
+        Routing { slot, whole, write: command.has_effects, wait }
     }
 
     /// Adjusts the routing for `map`. The client doesn't know which partitions hold databases 1 and above, so it sends

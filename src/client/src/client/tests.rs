@@ -2,18 +2,16 @@
 
 use super::fake_cluster::{FRAME_BYTES_MAX, FakeCluster, Fault};
 use super::{Client, ClientConfig};
-use crate::drivers::clock::Clock;
-use crate::drivers::pki::{Secret, Trust};
-use crate::drivers::quic::{self, ClientConnection, DownReason, Hello, Links, LocalFuture, Mesh, MeshConfig};
-use crate::engine::client_wire::{Outcome, Refusal};
-use crate::engine::frame::Class;
-use crate::engine::ids::{MapId, NodeId, TableVersion};
-use crate::engine::resp::Reply;
-use crate::engine::table::MapDefaults;
 use crate::error::{Error, WriteOutcome};
-use bytes::Bytes;
+use crate::pki::{Role, Secret, Trust};
+use crate::quic::hello::Introduction;
+use crate::quic::transport::{self, Timeouts};
+use crate::quic::{ClientConnection, Hello, handshake};
+use ringdove_core::client_wire::{Outcome, Refusal};
+use ringdove_core::ids::{MapId, NodeId, TableVersion};
+use ringdove_core::resp::Reply;
+use ringdove_core::table::MapDefaults;
 use std::net::SocketAddr;
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -328,31 +326,18 @@ async fn little_room_is_shared_by_all() {
     assert_eq!(run(&client, "STRLEN key3").await, Ok(Reply::Integer(200 << 10)));
 }
 
-/// The client listener of a real node; the fake cluster answers.
-struct FakeNode(FakeCluster);
-
-impl Links for FakeNode {
-    fn client(&self, connection: ClientConnection) {
-        let cluster = self.0.clone();
+/// Accepts QUIC connections from clients, and lets the first node of the fake cluster answer them.
+async fn accept_clients(endpoint: quinn::Endpoint, cluster: FakeCluster) {
+    while let Some(incoming) = endpoint.accept().await {
+        let Ok(connection) = incoming.await else { continue };
+        let (mut opened, _) = handshake::read_dialler(&connection).await.unwrap();
+        let hello = Hello { role: Role::Node, node: NodeId(1), ..opened.hello };
+        opened.send.write_all(&Introduction::of(hello).encode()).await.unwrap();
+        let cluster = cluster.clone();
         tokio::task::spawn_local(async move {
-            let stream = tokio::io::join(connection.recv, connection.send);
-            cluster.serve(0, stream).await;
-            ClientConnection::hang_up(&connection.connection, "done");
+            cluster.serve(0, tokio::io::join(opened.recv, opened.send)).await;
+            ClientConnection::hang_up(&connection, "done");
         });
-    }
-    fn link_up(&self, _peer: NodeId, _hello: &Hello, _addr: SocketAddr) {}
-    fn link_down(&self, _peer: NodeId, _reason: DownReason) {}
-    fn frames(&self, _peer: NodeId, _class: Class, _frames: &mut Vec<Bytes>) {}
-    fn datagram(&self, _peer: NodeId, _bytes: Bytes) {}
-    fn request(&self, _peer: NodeId, _body: Bytes) -> LocalFuture<Result<Bytes, quic::Refusal>> {
-        Box::pin(async { Err(quic::Refusal("no requests here".to_owned())) })
-    }
-    fn outdated(&self, _hello: &Hello) -> Option<String> {
-        None
-    }
-
-    fn accepts(&self, _hello: &Hello) -> Result<(), quic::Refusal> {
-        Ok(())
     }
 }
 
@@ -368,9 +353,11 @@ async fn over_quic_it_is_the_same() {
 async fn serve_over_quic() {
     let cluster = FakeCluster::new(1);
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let config = MeshConfig::new(listen, trust("a secret long enough"), NodeId(1), Clock::new());
-    let mesh = Mesh::bind(config, Rc::new(FakeNode(cluster.clone()))).unwrap();
-    let address = mesh.local_addr().unwrap();
+    let timeouts = Timeouts { idle_timeout: Duration::from_secs(10), keep_alive: Duration::from_secs(1) };
+    let config = transport::server_config(&trust("a secret long enough"), timeouts).unwrap();
+    let endpoint = quinn::Endpoint::server(config, listen).unwrap();
+    let address = endpoint.local_addr().unwrap();
+    tokio::task::spawn_local(accept_clients(endpoint, cluster.clone()));
     cluster.locate(0, address);
     let config = || ClientConfig::new([address.to_string()]);
 
@@ -384,5 +371,4 @@ async fn serve_over_quic() {
 
     let error = Client::connect(config().trust(trust("another secret altogether"))).await.unwrap_err();
     assert!(matches!(error, Error::NotAuthorised(_)), "{error}");
-    mesh.close("done").await;
 }

@@ -1,11 +1,11 @@
 //! Sequence numbers for writes. Each partition has its own sequence, without gaps.
 //!
 //! Numbers let a primary tell a repeated write from a new one
-//! ([`dedup`](crate::engine::dedup)). A number is outstanding from [`Numbering::take`] until its
+//! ([`dedup`](ringdove_core::dedup)). A number is outstanding from [`Numbering::take`] until its
 //! [`Number`] is dropped. All numbers below the lowest outstanding one are acknowledged.
 
-use crate::engine::dedup::{RequestTag, WINDOW_MAX};
-use crate::engine::ids::{ClientId, PartitionId};
+use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
+use ringdove_core::ids::{ClientId, PartitionId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;

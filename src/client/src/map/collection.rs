@@ -1,9 +1,9 @@
 //! Code shared by the handles of hashes, lists, sets and sorted sets.
 
 use super::Caller;
-use crate::engine::ids::MapId;
-use crate::engine::resp::Reply;
 use crate::error::Error;
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
 use std::fmt;
 
 /// The map and key of a collection, and the caller that runs its commands.

@@ -1,8 +1,8 @@
 //! Counters: integers stored in decimal digits, as in Redis.
 
 use super::{Caller, reply};
-use crate::engine::ids::MapId;
 use crate::error::Error;
+use ringdove_core::ids::MapId;
 use std::fmt;
 
 /// A handle to the integer under one key. Clones are cheap and refer to the same integer.

@@ -3,8 +3,8 @@
 use super::collection::{Place, handle};
 use super::options::{TimeToLive, millis, unix_millis};
 use super::{Caller, Key, Value, reply};
-use crate::engine::resp::Reply;
 use crate::error::Error;
+use ringdove_core::resp::Reply;
 use std::borrow::Borrow;
 use std::marker::PhantomData;
 use std::time::{Duration, SystemTime};
@@ -16,7 +16,7 @@ use std::time::{Duration, SystemTime};
 /// write.
 ///
 /// ```no_run
-/// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
+/// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
 /// let carts = client.map::<str, u32>("carts").await?;
 /// let cart = carts.hash::<str, u32, _>("ann")?;
 /// cart.set("apples", &3).await?;

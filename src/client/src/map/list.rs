@@ -11,7 +11,7 @@ use std::time::Duration;
 /// A list exists as long as it has items. Positions count from 0, negative ones from the end: -1 is the last item.
 ///
 /// ```no_run
-/// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
+/// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
 /// let jobs = client.map::<str, u32>("jobs").await?.list::<String, _>("mails")?;
 /// jobs.push_back(&"to ann".to_owned()).await?;
 /// assert_eq!(jobs.pop_front().await?.as_deref(), Some("to ann"));

@@ -2,11 +2,11 @@
 
 use super::options::millis;
 use super::{Caller, reply};
-use crate::drivers::clock::deadline_after;
-use crate::engine::ids::{Epoch, Incarnation, MapId, Sequence};
-use crate::engine::resp::Reply;
-use crate::engine::store::FencingToken;
+use crate::deadline::deadline_after;
 use crate::error::Error;
+use ringdove_core::ids::{Epoch, Incarnation, MapId, Sequence};
+use ringdove_core::resp::Reply;
+use ringdove_core::token::FencingToken;
 use std::fmt;
 use std::time::Duration;
 use tokio::time::Instant;

@@ -23,25 +23,25 @@ mod sorted_set;
 mod tests;
 mod value;
 
-pub use crate::engine::store::FencingToken;
 pub use counter::Counter;
 pub use hash::Hash;
 pub use key::{Coded, Key};
 pub use list::List;
 pub use lock::Lock;
 pub use options::{MapOptions, SetOptions, SetOutcome, TimeToLive};
+pub use ringdove_core::token::FencingToken;
 pub use scan::Scan;
 pub use set::Set;
 pub use sorted_set::SortedSet;
 pub use value::{Raw, Text, Value};
 
-use crate::engine::ids::{MapId, Version};
-use crate::engine::resp::Reply;
 use crate::error::Error;
 use collection::Place;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use options::millis;
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::resp::Reply;
 use std::borrow::{Borrow, Cow};
 use std::fmt;
 use std::marker::PhantomData;

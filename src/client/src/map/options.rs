@@ -2,9 +2,9 @@
 
 use super::reply;
 use super::value::Value;
-use crate::engine::resp::Reply;
-use crate::engine::table::MapDefaults;
 use crate::error::Error;
+use ringdove_core::resp::Reply;
+use ringdove_core::table::MapDefaults;
 use std::borrow::Cow;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
@@ -31,7 +31,7 @@ impl MapOptions {
 /// Options for a write. With the default options, the write behaves like [`Map::set`](super::Map::set).
 ///
 /// ```
-/// use ringdove::map::SetOptions;
+/// use ringdove_client::map::SetOptions;
 /// use std::time::Duration;
 ///
 /// let lease = SetOptions::new().ttl(Duration::from_secs(30)).only_if_absent();

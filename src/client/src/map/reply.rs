@@ -2,9 +2,9 @@
 
 use super::options::TimeToLive;
 use super::value::Value;
-use crate::engine::ids::Version;
-use crate::engine::resp::Reply;
 use crate::error::Error;
+use ringdove_core::ids::Version;
+use ringdove_core::resp::Reply;
 use std::time::Duration;
 
 fn unexpected(expected: &str, reply: &Reply) -> Error {

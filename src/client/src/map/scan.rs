@@ -2,8 +2,8 @@
 
 use super::key::Key;
 use super::{Caller, reply};
-use crate::engine::ids::MapId;
 use crate::error::Error;
+use ringdove_core::ids::MapId;
 use std::fmt;
 use std::marker::PhantomData;
 
@@ -13,9 +13,9 @@ const PAGE_SIZE: usize = 1_000;
 /// A scan in progress.
 ///
 /// ```no_run
-/// # async fn run<C: ringdove::map::Caller>(
-/// #     map: ringdove::map::Map<str, u64, C>,
-/// # ) -> Result<(), ringdove::Error> {
+/// # async fn run<C: ringdove_client::map::Caller>(
+/// #     map: ringdove_client::map::Map<str, u64, C>,
+/// # ) -> Result<(), ringdove_client::Error> {
 /// let mut scan = map.scan().matching("user:*");
 /// while let Some(keys) = scan.next_page().await? {
 ///     for key in keys {

@@ -11,7 +11,7 @@ use std::marker::PhantomData;
 /// A set exists as long as it has members.
 ///
 /// ```no_run
-/// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
+/// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
 /// let tags = client.map::<str, u32>("articles").await?.set_of::<str, _>("tags of 7")?;
 /// tags.insert("birds").await?;
 /// assert!(tags.contains("birds").await?);

@@ -12,7 +12,7 @@ use std::marker::PhantomData;
 /// the end, so -1 is the member with the highest score. Members with equal scores are ordered by their bytes.
 ///
 /// ```no_run
-/// # async fn run(client: ringdove::Client) -> Result<(), ringdove::Error> {
+/// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
 /// let scores = client.map::<str, u32>("games").await?.sorted_set::<str, _>("chess")?;
 /// scores.insert("ann", 1_720.0).await?;
 /// let best = scores.range(-10, -1).await?;

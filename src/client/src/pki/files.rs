@@ -6,7 +6,7 @@
 use super::authority::{Authority, Issued};
 use super::expiry::accepted_until;
 use super::{Role, TlsError, Trust};
-use crate::config::text::shown_path;
+use ringdove_core::text::shown_path;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fs::{self, DirBuilder, OpenOptions};

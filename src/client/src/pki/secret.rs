@@ -1,6 +1,6 @@
 //! The cluster secret.
 
-use crate::config::text;
+use ringdove_core::text;
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};

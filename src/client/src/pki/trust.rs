@@ -112,8 +112,8 @@ impl Trust {
 
     /// A node's trust in the authorities of the seeds `trusted`, with a certificate that the authority of the seed
     /// `issuer` signed `age` ago for a day. It may have expired, which [`Trust::from_issued`] would refuse.
-    #[cfg(test)]
-    pub(in crate::drivers) fn for_tests(issuer: u8, trusted: &[u8], age: Duration) -> Trust {
+    #[cfg(any(test, feature = "testing"))]
+    pub fn for_tests(issuer: u8, trusted: &[u8], age: Duration) -> Trust {
         let authority = |seed: u8| Authority::from_seed(&[seed; 32]).unwrap();
         let day = Duration::from_secs(24 * 3_600);
         let issued = authority(issuer).issue(Role::Node, "test", SystemTime::now() - age, day).unwrap();
@@ -197,7 +197,7 @@ impl Trust {
     /// The key of QUIC's stateless resets (RFC 9000, 10.3) for the endpoint at `addr`. A node that restarts there has
     /// the same key, so its resets end the connections of its predecessor at once. Other addresses have other keys,
     /// so that the resets of one node never end the connections of another.
-    pub(in crate::drivers) fn reset_key(&self, addr: SocketAddr) -> ring::hmac::Key {
+    pub(crate) fn reset_key(&self, addr: SocketAddr) -> ring::hmac::Key {
         use ring::hmac::{HMAC_SHA256, Key, sign};
         let shared = Key::new(HMAC_SHA256, self.reset_key.as_slice());
         Key::new(HMAC_SHA256, sign(&shared, addr.to_string().as_bytes()).as_ref())

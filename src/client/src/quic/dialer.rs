@@ -3,9 +3,9 @@
 use super::handshake::{self, CloseCode, DialError, Opened};
 use super::hello::{Hello, Introduction, NAME_BYTES_MAX};
 use super::transport::{self, Timeouts};
-use crate::drivers::pki::{Role, Trust};
-use crate::engine::ids::{Incarnation, Level, NodeId};
+use crate::pki::{Role, Trust};
 use quinn::{Connection, Endpoint, RecvStream, SendStream};
+use ringdove_core::ids::{Incarnation, Level, NodeId};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
@@ -17,7 +17,7 @@ const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
 const TIMEOUTS: Timeouts =
     Timeouts { idle_timeout: Duration::from_secs(10), keep_alive: Duration::from_secs(2) };
 /// The longest idle timeout that a client can choose. Nodes keep silent client connections for as long.
-pub(crate) const SILENCE_MAX: Duration = Duration::from_secs(600);
+pub const SILENCE_MAX: Duration = Duration::from_secs(600);
 
 /// A connection between a client and a node, hellos exchanged.
 ///
@@ -39,12 +39,8 @@ pub struct ClientConnection {
 }
 
 impl ClientConnection {
-    pub(super) fn new(
-        connection: Connection,
-        hello: Hello,
-        send: SendStream,
-        recv: RecvStream,
-    ) -> ClientConnection {
+    /// Wraps a connection whose hellos have been exchanged.
+    pub fn new(connection: Connection, hello: Hello, send: SendStream, recv: RecvStream) -> ClientConnection {
         let addr = connection.remote_address();
         let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
         ClientConnection { hello, addr, send, recv, connection }

@@ -1,16 +1,16 @@
 //! Exchanges hellos on a new connection, and defines the reasons for which connections end.
 
 use super::hello::{HELLO_BYTES_MAX, Hello, HelloError, Introduction};
-use crate::drivers::pki::{Role, peer_role};
-use crate::engine::ids::NodeId;
+use crate::pki::{Role, peer_role};
 use quinn::{Connection, ConnectionError, Endpoint, RecvStream, SendStream, VarInt};
+use ringdove_core::ids::NodeId;
 use rustls::pki_types::CertificateDer;
 use std::fmt;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The name in every node's certificate.
-const SERVER_NAME: &str = crate::drivers::pki::NODE_NAME;
+const SERVER_NAME: &str = crate::pki::NODE_NAME;
 /// The longest reason sent with a close, in bytes.
 const REASON_BYTES_MAX: usize = 200;
 /// TLS alerts appear as QUIC errors in this range (RFC 9001, 4.8).
@@ -54,7 +54,7 @@ impl CloseCode {
 }
 
 /// Closes a connection for a reason.
-pub(super) fn close(connection: &Connection, code: CloseCode, reason: &str) {
+pub fn close(connection: &Connection, code: CloseCode, reason: &str) {
     let reason = &reason.as_bytes()[..reason.len().min(REASON_BYTES_MAX)];
     connection.close(VarInt::from_u32(code as u32), reason);
 }
@@ -228,20 +228,20 @@ impl From<DownReason> for DialError {
 }
 
 /// A connection on which the other side's hello has been read, with the stream that carried it.
-pub(super) struct Opened {
-    pub(super) connection: Connection,
+pub struct Opened {
+    pub connection: Connection,
     /// The other side's hello.
-    pub(super) hello: Hello,
+    pub hello: Hello,
     /// The name of the other side's cluster; empty if it has none.
-    pub(super) cluster: String,
+    pub cluster: String,
     /// See [`Introduction::serial`].
-    pub(super) serial: u64,
-    pub(super) send: SendStream,
-    pub(super) recv: RecvStream,
+    pub serial: u64,
+    pub send: SendStream,
+    pub recv: RecvStream,
 }
 
 /// Dials, sends our hello and reads that of the other side, within `timeout`.
-pub(super) async fn open(
+pub async fn open(
     endpoint: &Endpoint,
     config: quinn::ClientConfig,
     addr: SocketAddr,
@@ -279,7 +279,7 @@ pub(super) async fn open(
 
 /// Reads the dialler's hello on a connection that it opened. Also returns the role that its certificate allows.
 /// `None`: the connection is of no use and has been closed.
-pub(super) async fn read_dialler(connection: &Connection) -> Option<(Opened, Role)> {
+pub async fn read_dialler(connection: &Connection) -> Option<(Opened, Role)> {
     let (send, mut recv) = connection.accept_bi().await.ok()?;
     let Introduction { hello, cluster, serial } = match read_hello(&mut recv).await {
         Some(Ok(introduction)) => introduction,
@@ -305,7 +305,7 @@ pub(super) async fn read_dialler(connection: &Connection) -> Option<(Opened, Rol
 }
 
 /// Why a dialler must be refused: it is this node itself, or it expects another node.
-pub(super) fn misdirected(ours: NodeId, theirs: &Hello) -> Option<(CloseCode, &'static str)> {
+pub fn misdirected(ours: NodeId, theirs: &Hello) -> Option<(CloseCode, &'static str)> {
     if theirs.role == Role::Client {
         return None;
     }
@@ -320,7 +320,7 @@ pub(super) fn misdirected(ours: NodeId, theirs: &Hello) -> Option<(CloseCode, &'
 
 /// Returns the reason to refuse a link if the two nodes have different cluster names. An empty name matches every name,
 /// so that a running cluster can be given a name one node at a time.
-pub(super) fn of_other_clusters(dialled: &str, dialling: &str) -> Option<String> {
+pub fn of_other_clusters(dialled: &str, dialling: &str) -> Option<String> {
     let differ = !dialled.is_empty() && !dialling.is_empty() && dialled != dialling;
     differ.then(|| {
         format!("the dialled node belongs to cluster `{dialled}`, the dialling node to cluster `{dialling}`")

@@ -4,8 +4,8 @@
 //! later versions only append fields, so that any two versions can read each other's range and agree on a version, or
 //! close the connection with a reason.
 
-use crate::drivers::pki::Role;
-use crate::engine::ids::{Incarnation, Level, NodeId};
+use crate::pki::Role;
+use ringdove_core::ids::{Incarnation, Level, NodeId};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
@@ -15,7 +15,7 @@ pub const HELLO_BYTES_MAX: usize = 1_024;
 /// The longest name in a hello, in bytes.
 pub const NAME_BYTES_MAX: usize = 255;
 /// The longest name of a cluster in a hello, in bytes.
-pub(super) const CLUSTER_BYTES_MAX: usize = 64;
+pub const CLUSTER_BYTES_MAX: usize = 64;
 
 /// The message with which each side introduces itself when a connection opens, with the fields that every build
 /// sends. For later fields see `Introduction`.
@@ -94,25 +94,25 @@ impl Hello {
 /// A hello together with the fields that were added after the first release. Older builds ignore these fields and don't
 /// send them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Introduction {
-    pub(super) hello: Hello,
+pub struct Introduction {
+    pub hello: Hello,
     /// The name of the cluster that the sender belongs to, at most [`CLUSTER_BYTES_MAX`] bytes; empty if it
     /// was given none.
-    pub(super) cluster: String,
+    pub cluster: String,
     /// The number that the dialling node gave this connection, counting from 1. The accepting node echoes it. It is 0
     /// if there is no such number. Handshakes may finish in a different order on each side, so both sides use this
     /// number to rank the links of one dialler.
-    pub(super) serial: u64,
+    pub serial: u64,
 }
 
 impl Introduction {
     /// An introduction without a cluster name or a serial number.
-    pub(super) fn of(hello: Hello) -> Introduction {
+    pub fn of(hello: Hello) -> Introduction {
         Introduction { hello, cluster: String::new(), serial: 0 }
     }
 
     /// The bytes to send, length included.
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub fn encode(&self) -> Vec<u8> {
         let mut body = postcard::to_stdvec(&self.hello).unwrap_or_default();
         body.extend(postcard::to_stdvec(&(&self.cluster, self.serial)).unwrap_or_default());
         with_length(&body)
@@ -122,7 +122,7 @@ impl Introduction {
     ///
     /// # Errors
     /// As [`Hello::decode`].
-    pub(super) fn decode(body: &[u8]) -> Result<Introduction, HelloError> {
+    pub fn decode(body: &[u8]) -> Result<Introduction, HelloError> {
         let (hello, rest) = Hello::take(body)?;
         let (cluster, rest) = appended::<String>(rest)?;
         let (serial, _) = appended(rest)?;
@@ -187,41 +187,6 @@ mod tests {
         assert_eq!(usize::from(u16::from_le_bytes([bytes[0], bytes[1]])), bytes.len() - 2);
         bytes.extend_from_slice(b"a field of the future");
         assert_eq!(Hello::decode(&bytes[2..]), Ok(hello()));
-    }
-
-    /// Two builds that misread each other's messages lose data. This test notices changes of the wire format: it
-    /// decodes pseudo-random bytes as messages, entries of the Raft log, records and hellos, and compares a checksum
-    /// of how many bytes each decoder leaves.
-    #[test]
-    fn what_nodes_say_to_each_other_is_as_noted_for_this_version() {
-        const NOTED: (u16, u32) = (4, 2_492_100_580);
-        let (mut seed, mut taken) = (7u64, crc32fast::Hasher::new());
-        let mut random = |below: u64| {
-            seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-            (seed >> 33) % below
-        };
-        for round in 0..64 * 400u32 {
-            // Mostly small numbers: kinds, lengths and flags that exist.
-            let mut bytes: Vec<u8> =
-                (0..200).map(|_| if random(8) > 0 { random(4) } else { random(256) } as u8).collect();
-            bytes[0] = (round % 64) as u8;
-            let mut message = &bytes[..];
-            let message = crate::engine::message::next(&mut message).ok().map(|_| message.len());
-            let entry = postcard::take_from_bytes::<crate::engine::table::TableEntry>(&bytes);
-            let entry = entry.ok().map(|(_, rest)| rest.len());
-            let mut record = &bytes[..];
-            let record = crate::engine::record::decode(&mut record).ok().map(|_| record.len());
-            let hello = postcard::take_from_bytes::<Hello>(&bytes).ok().map(|(_, rest)| rest.len());
-            for rest in [message, entry, record, hello] {
-                taken.update(&rest.map_or(u32::MAX, |rest| rest as u32).to_le_bytes());
-            }
-        }
-        let found = (Level::NEWEST.0, taken.finalize());
-        assert_eq!(
-            found, NOTED,
-            "what nodes say to each other has changed: raise Level::NEWEST, and Level::FIRST unless both ways are still \
-             understood, then note the new numbers here"
-        );
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! QUIC's settings, and why each has its value.
 
-use crate::drivers::pki::{TlsError, Trust};
+use crate::pki::{TlsError, Trust};
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
 use quinn::{
     AckFrequencyConfig, ConnectionId, ConnectionIdGenerator, EndpointConfig, IdleTimeout, MtuDiscoveryConfig,
@@ -41,13 +41,13 @@ const BIDI_STREAMS_MAX: u32 = 256;
 
 /// The timeouts by which a silent peer is noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Timeouts {
-    pub(super) idle_timeout: Duration,
-    pub(super) keep_alive: Duration,
+pub struct Timeouts {
+    pub idle_timeout: Duration,
+    pub keep_alive: Duration,
 }
 
 /// A bound UDP socket with large buffers; a wildcard IPv6 address also serves IPv4.
-pub(super) fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
+pub fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
     let socket = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     if addr.is_ipv6() && addr.ip().is_unspecified() {
         socket.set_only_v6(false)?;
@@ -65,7 +65,7 @@ pub(super) fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// The settings of the endpoint that peers reach at `addr`.
-pub(super) fn endpoint_config(trust: &Trust, addr: SocketAddr) -> EndpointConfig {
+pub fn endpoint_config(trust: &Trust, addr: SocketAddr) -> EndpointConfig {
     let mut config = EndpointConfig::new(Arc::new(trust.reset_key(addr)));
     config.cid_generator(|| Box::new(RandomCids));
     if config.max_udp_payload_size(MTU_BYTES_MAX).is_err() {
@@ -93,7 +93,7 @@ impl ConnectionIdGenerator for RandomCids {
     }
 }
 
-pub(super) fn server_config(trust: &Trust, timeouts: Timeouts) -> Result<quinn::ServerConfig, TlsError> {
+pub fn server_config(trust: &Trust, timeouts: Timeouts) -> Result<quinn::ServerConfig, TlsError> {
     let tls = QuicServerConfig::try_from(trust.server_config()?)
         .map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ServerConfig::with_crypto(Arc::new(tls));
@@ -105,17 +105,14 @@ pub(super) fn server_config(trust: &Trust, timeouts: Timeouts) -> Result<quinn::
     Ok(config)
 }
 
-pub(super) fn client_config(
-    tls: rustls::ClientConfig,
-    timeouts: Timeouts,
-) -> Result<quinn::ClientConfig, TlsError> {
+pub fn client_config(tls: rustls::ClientConfig, timeouts: Timeouts) -> Result<quinn::ClientConfig, TlsError> {
     let tls = QuicClientConfig::try_from(tls).map_err(|error| rustls::Error::General(error.to_string()))?;
     let mut config = quinn::ClientConfig::new(Arc::new(tls));
     config.transport_config(transport_config(timeouts));
     Ok(config)
 }
 
-pub(super) fn transport_config(timeouts: Timeouts) -> Arc<TransportConfig> {
+pub fn transport_config(timeouts: Timeouts) -> Arc<TransportConfig> {
     let mut mtu = MtuDiscoveryConfig::default();
     mtu.upper_bound(MTU_BYTES_MAX);
     let mut congestion = quinn::congestion::CubicConfig::default();

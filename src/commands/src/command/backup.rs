@@ -1,15 +1,15 @@
 //! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all maps page by page, and RD.PIECE reads a
 //! large collection in pieces.
 
+use super::error::{REPLY_BYTES_MAX, Refusal};
 use super::execution::Execution;
-use super::number::parse_integer;
-use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::scan::{ScanArgs, reply_page, walk};
 use super::spec::{CommandSpec, Flags, Gathering, Group};
-use crate::engine::ids::MapId;
-use crate::engine::rdb::file::{LARGE, NamedMap, push_entry, push_piece};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::ScanLimit;
+use ringdove_core::ids::MapId;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::ScanLimit;
+use ringdove_store::rdb::file::{LARGE, NamedMap, push_entry, push_piece};
 use std::collections::BTreeMap;
 
 const FLAGS: Flags = Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN);

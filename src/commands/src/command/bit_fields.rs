@@ -1,13 +1,13 @@
 //! Integers of any width within a string: BITFIELD and BITFIELD_RO.
 
 use super::bits::{B, bytes_at, offset};
+use super::error::Refusal;
 use super::execution::{Execution, string_at};
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::size::arguments;
 use super::spec::{CommandSpec, Flags};
-use crate::engine::record::VALUE_BYTES_MAX;
-use crate::engine::store::Value;
+use ringdove_core::limits::VALUE_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+use ringdove_store::Value;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[

@@ -1,13 +1,14 @@
 //! Strings as arrays of bits: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP. (BITFIELD is in `bit_fields.rs`.)
 
+use super::error::Refusal;
 use super::execution::{Execution, StringEntry, check_unguarded, string_at};
-use super::key_spec::{Changes as Changed, KeySpec};
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::size::{arguments, stored_and_arguments};
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::record::VALUE_BYTES_MAX;
-use crate::engine::store::{KeyRef, Keyspace, Value};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec};
+use ringdove_core::limits::VALUE_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+use ringdove_store::{Keyspace, Value};
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);

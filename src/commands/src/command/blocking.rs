@@ -1,13 +1,11 @@
 //! Helpers for blocking commands such as BLPOP and RD.LOCKWAIT: which keys they wait for, and for how long. The waiting
 //! itself is implemented in `partition/primary/blocked.rs`.
 
-use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::error::Refusal;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::store::{EntryKind, KeyRef};
-
-/// The longest wait that messages between nodes can express, minus one hour of margin for the reply.
-const WAIT_MS_MAX: u64 = (u32::MAX - 3_600_000) as u64;
+use ringdove_core::key::KeyRef;
+use ringdove_core::timeout::{Timeout, parse_millis, parse_seconds};
+use ringdove_store::EntryKind;
 
 /// The keys among its arguments from which a blocking pop may take elements. The pop treats its other keys as absent,
 /// whatever their type.
@@ -37,14 +35,16 @@ impl Sources {
 /// invalid.
 #[cold]
 pub fn wait_ms(spec: &CommandSpec, args: &[&[u8]]) -> u64 {
-    let wait_ms = match spec.name {
-        "rd.lockwait" => lock_wait_ms(args),
-        "blmpop" | "bzmpop" => timeout_ms(args.get(1).copied().unwrap_or_default()),
-        _ if spec.flags.has(Flags::BLOCKING) => timeout_ms(args.last().copied().unwrap_or_default()),
-        _ => return 0,
-    };
-    // The command itself refuses an invalid time.
-    wait_ms.unwrap_or(0).min(WAIT_MS_MAX)
+    timeout_of(spec).map_or(0, |timeout| timeout.wait_ms(args))
+}
+
+/// The timeout argument of a blocking command.
+pub fn timeout_of(spec: &CommandSpec) -> Option<Timeout> {
+    match spec.name {
+        "rd.lockwait" => Some(Timeout::Millis(4)),
+        "blmpop" | "bzmpop" => Some(Timeout::Seconds(1)),
+        _ => spec.flags.has(Flags::BLOCKING).then_some(Timeout::SecondsLast),
+    }
 }
 
 /// The kind of collection that a blocking command pops from; `None` if it waits for a lock.
@@ -65,18 +65,11 @@ pub fn awaited_keys<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> impl Iterat
 /// Parses the timeout of RD.LOCKWAIT, in milliseconds. Returns 0 for RD.LOCK, which has no such argument.
 pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, Refusal> {
     let Some(wait_ms) = args.get(4) else { return Ok(0) };
-    parse_integer(wait_ms).and_then(|ms| u64::try_from(ms).ok()).ok_or(Refusal::NotInteger)
+    parse_millis(wait_ms).ok_or(Refusal::NotInteger)
 }
 
 /// Parses a timeout in seconds, which may have a fraction, and returns it in milliseconds. A timeout of 0 means
 /// forever, and is returned as `u64::MAX`.
 pub(super) fn timeout_ms(text: &[u8]) -> Result<u64, Refusal> {
-    let seconds = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-    match seconds.filter(|seconds| seconds.is_finite()) {
-        None => Err(Refusal::err("timeout is not a float or out of range")),
-        Some(seconds) if seconds < 0.0 => Err(Refusal::err("timeout is negative")),
-        Some(seconds) if seconds * 1_000.0 >= i64::MAX as f64 => Err(Refusal::err("timeout is out of range")),
-        Some(0.0) => Ok(u64::MAX),
-        Some(seconds) => Ok((seconds * 1_000.0).ceil() as u64),
-    }
+    parse_seconds(text).map_err(Refusal::err)
 }

@@ -4,14 +4,15 @@
 //! Every value has a version, which is a reading of the partition's clock and grows with every write of the key. A
 //! version is never 0, because 0 means that the key is absent.
 
+use super::error::Refusal;
 use super::execution::{Execution, check_unguarded, string_at};
-use super::key_spec::KeySpec;
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::set_options::{Grammar, SetOptions};
 use super::spec::{CommandSpec, Flags, Group};
 use super::strings;
-use crate::engine::store::{KeyRef, Value};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::number::parse_integer;
+use ringdove_store::Value;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);

@@ -1,19 +1,20 @@
 //! Code shared by the commands on hashes, lists, sets and sorted sets.
 
+use super::error::{REPLY_BYTES_MAX, Refusal};
 use super::execution::Execution;
-use super::glob::glob_matches;
-use super::number::parse_integer;
-use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::scan::ScanArgs;
 use super::spec::CollectionRead;
-use crate::engine::ids::Level;
-use crate::engine::lane::next_random;
-use crate::engine::resp::{Proto, ReplyWriter};
-use crate::engine::store::elements::{Change, Changed, Element, Elements, packed};
-use crate::engine::store::value::collection::Collection;
-use crate::engine::store::value::sorted_set::Score;
-use crate::engine::store::{EntryKind, KeyRef, Keyspace};
 use arrayvec::ArrayVec;
+use ringdove_core::glob::glob_matches;
+use ringdove_core::ids::Level;
+use ringdove_core::key::KeyRef;
+use ringdove_core::number::parse_integer;
+use ringdove_core::random::next_random;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_store::elements::{Change, Changed, Element, Elements, packed};
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::sorted_set::Score;
+use ringdove_store::{EntryKind, Keyspace};
 use std::collections::HashSet;
 use std::ops::Range;
 

@@ -5,19 +5,20 @@
 //! values that never existed at the same time.
 
 use super::blocking::Sources;
+use super::error::Refusal;
 use super::execution::{Execution, Request, execute};
 use super::gather::number_of;
-use super::key_spec::Movable;
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::database::Places;
-use crate::engine::hlc::Hlc;
-use crate::engine::ids::{Level, MapId, PartitionId};
-use crate::engine::record::{self, Effect, Limits, RecordLog};
-use crate::engine::resp::Proto;
-use crate::engine::store::{Arena, FencingToken, Keyspace, KeyspaceContext, Shard};
-use crate::engine::time::Now;
+use ringdove_core::database::Places;
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Level, MapId, PartitionId};
+use ringdove_core::key_spec::Movable;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::Proto;
+use ringdove_core::time::Now;
+use ringdove_core::token::FencingToken;
+use ringdove_store::record::{self, Effect, Limits, RecordLog};
+use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
@@ -161,7 +162,7 @@ impl Copies {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::session::testing::{TestNode, command, script, script_on, sent};
+    use crate::session::testing::{TestNode, command, script, script_on, sent};
 
     #[test]
     fn reads_take_keys_of_several_slots() {
@@ -247,7 +248,7 @@ mod tests {
     #[test]
     fn replies_that_are_no_records_are_refused() {
         let args = [&b"SUNION"[..], b"a", b"b"];
-        let spec = crate::engine::command::resolve(&args).expect("a command");
+        let spec = crate::command::resolve(&args).expect("a command");
         let copies = || Copies::new(spec, &args, MapId(0));
         assert_eq!(copies().take(0, b"$-1\r\n"), Ok(()));
         assert_eq!(copies().take(0, b"_\r\n"), Ok(()));

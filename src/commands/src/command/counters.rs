@@ -1,12 +1,12 @@
 //! Counters: strings that hold a number.
 
+use super::error::Refusal;
 use super::execution::{Execution, string_at};
-use super::extended::Extended;
-use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::long_double::Extended;
 use super::size::arguments;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::store::Value;
+use ringdove_core::number::parse_integer;
+use ringdove_store::Value;
 
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 const S: Group = Group::STRING;

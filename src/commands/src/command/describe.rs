@@ -1,10 +1,10 @@
 //! COMMAND, ACL CAT and HELP: the command table as clients see it.
 
-use super::glob::glob_matches_any_case;
-use super::refusal::Refusal;
+use super::error::Refusal;
 use super::spec::{CommandSpec, Flags, Route, SessionOp};
 use super::table::{all, lookup, resolve, subcommand};
-use crate::engine::resp::ReplyWriter;
+use ringdove_core::glob::glob_matches_any_case;
+use ringdove_core::resp::ReplyWriter;
 
 /// COMMAND: a row for every command.
 pub fn write_all(reply: &mut ReplyWriter<'_>) {

@@ -1,14 +1,13 @@
 //! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis.
 
 use super::collections::{Changes, replace};
+use super::error::{REPLY_BYTES_MAX, Refusal};
 use super::execution::{Execution, check_unguarded};
 use super::lists::list_of;
-use super::number::parse_integer;
-use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::rdb;
-use crate::engine::store::elements::Element;
-use crate::engine::store::{EntryKind, Value};
+use ringdove_core::number::parse_integer;
+use ringdove_store::elements::Element;
+use ringdove_store::{EntryKind, Value, rdb};
 
 const G: Group = Group::GENERIC;
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::UNFORESEEN);

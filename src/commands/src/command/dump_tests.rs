@@ -1,6 +1,6 @@
 //! DUMP and RESTORE, with the replies of Redis 7. Their format is tested in `engine/rdb/`.
 
-use crate::engine::session::testing::{TestNode, command, script, script_on};
+use crate::session::testing::{TestNode, command, script, script_on};
 
 #[test]
 fn values_are_restored() {

@@ -1,5 +1,6 @@
 //! The errors with which commands are refused, and their RESP error texts.
 
+use ringdove_core::pubsub::SubscribeError;
 use thiserror::Error;
 
 /// The maximum bytes of a reply that consists of many values. Tests have a lower limit, to use less
@@ -120,6 +121,9 @@ pub enum Refusal {
     /// The command is answered by connections and has no meaning at a partition.
     #[error("ERR command '{0}' does not run at a partition")]
     NotForPartitions(&'static str),
+    /// A subscription exceeds a limit.
+    #[error(transparent)]
+    Subscribe(#[from] SubscribeError),
     /// Any other error. The text begins with the error code, such as `ERR`.
     #[error("{0}")]
     Text(String),

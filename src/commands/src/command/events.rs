@@ -5,14 +5,15 @@
 //! event is the command's name.
 
 use super::execution::{Request, run};
-use super::key_spec::{Access, Movable};
-use super::number::parse_integer;
 use super::spec::{CommandSpec, Flags};
-use crate::engine::database::Places;
-use crate::engine::ids::Version;
-use crate::engine::notifications::Classes;
-use crate::engine::store::value::collection::Collection;
-use crate::engine::store::{EntryKind, KeyRef, Keyspace};
+use ringdove_core::database::Places;
+use ringdove_core::ids::Version;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Access, Movable};
+use ringdove_core::notifications::Classes;
+use ringdove_core::number::parse_integer;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::{EntryKind, Keyspace};
 use std::collections::HashSet;
 
 /// The properties of a key's entry that events depend on.

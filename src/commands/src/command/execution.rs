@@ -1,15 +1,17 @@
 //! Running one command at the primary of one partition.
 
 use super::blocking::Sources;
+use super::error::Refusal;
 use super::events::run_observed;
-use super::refusal::Refusal;
 use super::spec::CommandSpec;
-use crate::engine::ids::{MapId, Version};
-use crate::engine::op::{Long, Splice};
-use crate::engine::resp::{LONG_BYTES_MIN, Proto, ReplyWriter};
-use crate::engine::store::value::string::StringValue;
-use crate::engine::store::{EntryView, KeyRef, Keyspace, LongValue, Value};
+use crate::op::{Long, Splice};
 use bytes::Bytes;
+use ringdove_core::ids::{MapId, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::large::LongValue;
+use ringdove_core::resp::{LONG_BYTES_MIN, Proto, ReplyWriter};
+use ringdove_store::value::string::StringValue;
+use ringdove_store::{EntryView, Keyspace, Value};
 
 /// The input of [`execute`].
 #[derive(Clone, Copy, Debug)]

@@ -1,10 +1,10 @@
 //! Expiry: the EXPIRE and TTL families.
 
+use super::error::Refusal;
 use super::execution::{Execution, check_unguarded};
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::set_options::{ExpiryUnit, expiry};
 use super::spec::{CommandSpec, Flags, Group};
+use ringdove_core::number::parse_integer;
 use std::borrow::Cow;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);

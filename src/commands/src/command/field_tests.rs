@@ -1,6 +1,6 @@
 //! Fields that expire, with the replies of Redis 8.
 
-use crate::engine::session::testing::script;
+use crate::session::testing::script;
 
 #[test]
 fn fields_get_and_lose_an_expiry() {

@@ -1,16 +1,16 @@
 //! Commands for the expiry of hash fields (HEXPIRE, HTTL and their variants), and HGETDEL, HGETEX and HSETEX.
 
 use super::collections::{Changes, check_reply_len, collection_at};
+use super::error::Refusal;
 use super::execution::Execution;
 use super::expiry::{Conditions, shown};
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::set_options::{ExpiryUnit, expiry, unit_of};
 use super::size::{arguments, stored_and_arguments};
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::store::EntryKind::Hash;
-use crate::engine::store::elements::{Element, packed};
-use crate::engine::store::value::collection::Collection;
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::Hash;
+use ringdove_store::elements::{Element, packed};
+use ringdove_store::value::collection::Collection;
 use std::collections::BTreeMap;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);

@@ -5,12 +5,12 @@
 mod waves;
 
 use super::copies::Copies;
-use super::refusal::{REPLY_BYTES_MAX, Refusal};
+use super::error::{REPLY_BYTES_MAX, Refusal};
 use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Gathering};
-use crate::engine::database::Spread;
-use crate::engine::ids::{PartitionId, Slot};
-use crate::engine::resp::{Proto, ReplyWriter};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{PartitionId, Slot};
+use ringdove_core::resp::{Proto, ReplyWriter};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -505,7 +505,7 @@ pub(super) fn number_of(reply: &[u8], kind: u8) -> Option<(i64, &[u8])> {
 
 #[cfg(test)]
 mod tests {
-    use crate::engine::session::testing::{TestNode, script_on, sent};
+    use crate::session::testing::{TestNode, script_on, sent};
 
     #[test]
     fn commands_without_keys_ask_only_the_partition_of_a_database_that_is_kept_together() {

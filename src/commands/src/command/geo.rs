@@ -2,15 +2,15 @@
 //! related commands are in `geo_search.rs`.
 
 use super::collections::collection_at;
+use super::error::Refusal;
 use super::execution::Execution;
 use super::geohash::Place;
-use super::refusal::Refusal;
 use super::sorted_sets::{AddOptions, add_members, parse_score};
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::EntryKind::SortedSet;
-use crate::engine::store::value::collection::Collection;
-use crate::engine::store::value::sorted_set::Score;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::EntryKind::SortedSet;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::sorted_set::Score;
 
 pub(super) const G: Group = Group::new("geo", "@geo");
 const READ: Flags = Flags::READONLY;

@@ -1,20 +1,20 @@
 //! GEOSEARCH, GEORADIUS and related commands, which find the members within a circle or a box.
 
 use super::collections::{Changes, check_reply_len, collection_at, store};
+use super::error::Refusal;
 use super::execution::{Execution, check_unguarded};
 use super::geo::{G, parse_place, parse_unit, place_of, write_distance, write_place};
 use super::geohash::{Place, Shape};
-use super::key_spec::{Changes as Changed, KeySpec, Movable};
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::size::stored_and_arguments;
 use super::sorted_sets::parse_score;
 use super::spec::{CommandSpec, Exec, Flags};
-use crate::engine::store::EntryKind::SortedSet;
-use crate::engine::store::KeyRef;
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
-use crate::engine::store::value::sorted_set::Score;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::SortedSet;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::sorted_set::Score;
 
 const READ: Flags = Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::SHOWS).and(Flags::UNFORESEEN);

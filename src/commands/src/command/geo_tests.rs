@@ -1,6 +1,6 @@
 //! Places in sorted sets, with the replies of Redis 7.
 
-use crate::engine::session::testing::script;
+use crate::session::testing::script;
 
 const SICILY: &str = "
     GEOADD g 13.361389 38.115556 Palermo 15.087269 37.502669 Catania => :2

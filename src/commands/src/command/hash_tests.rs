@@ -1,8 +1,8 @@
 //! Hashes, with the replies of Redis 7.
 
-use crate::engine::ids::MapId;
-use crate::engine::resp::Reply;
-use crate::engine::session::testing::{TestNode, command, run_in_map, script, script_on, sent};
+use crate::session::testing::{TestNode, command, run_in_map, script, script_on, sent};
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Reply;
 use std::collections::BTreeMap;
 
 #[test]
@@ -96,7 +96,7 @@ fn ask(node: &mut TestNode, args: &[&str]) -> Reply {
     let mut connection = node.connect();
     let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
     connection.receive(&command(&args), node);
-    let limits = crate::engine::resp::ReplyLimits::default();
+    let limits = ringdove_core::resp::ReplyLimits::default();
     Reply::parse(connection.output(), &limits).expect("a reply").expect("whole").0
 }
 

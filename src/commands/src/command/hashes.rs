@@ -5,16 +5,16 @@ use super::collections::{
     scan as scan_elements,
 };
 use super::counters::float;
+use super::error::Refusal;
 use super::execution::Execution;
-use super::extended::Extended;
-use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::long_double::Extended;
 use super::size::arguments;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::EntryKind::Hash;
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::EntryKind::Hash;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
 
 const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
 const READ_FAST: Flags = READ.and(Flags::FAST);

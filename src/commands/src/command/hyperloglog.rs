@@ -3,11 +3,11 @@
 //!
 //! Sketches are strings in Redis's format, so they can be moved between ringdove and Redis.
 
+use super::error::Refusal;
 use super::execution::{Execution, string_at};
-use super::key_spec::{Changes as Changed, KeySpec};
-use super::refusal::Refusal;
 use super::spec::{CommandSpec, Flags, Group, Route};
-use crate::engine::store::Value;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec};
+use ringdove_store::Value;
 
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const H: Group = Group::new("hyperloglog", "@hyperloglog");

@@ -1,13 +1,15 @@
 //! Keys of any kind: DEL, EXISTS, TYPE, RENAME, COPY, OBJECT, MEMORY USAGE.
 
+use super::error::Refusal;
 use super::execution::{Execution, check_unguarded};
-use super::key_spec::{Changes, KeySpec};
-use super::number::{database, parse_integer};
-use super::refusal::Refusal;
+use super::number::database;
 use super::size::stored_and_arguments;
 use super::spec::{CommandSpec, Flags, Gathering, Group, Route, SessionOp};
-use crate::engine::database::Spread;
-use crate::engine::store::{EntryView, KeyRef, ValueBuf};
+use ringdove_core::database::Spread;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes, KeySpec};
+use ringdove_core::number::parse_integer;
+use ringdove_store::{EntryView, ValueBuf};
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const G: Group = Group::GENERIC;

@@ -1,10 +1,10 @@
 //! LCS: the longest common subsequence of two strings.
 
+use super::error::Refusal;
 use super::execution::{Execution, string_at};
-use super::key_spec::KeySpec;
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::spec::{CommandSpec, Flags, Group, Route};
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::number::parse_integer;
 
 const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
 

@@ -1,6 +1,6 @@
 //! Lists, with the replies of Redis 7.0.
 
-use crate::engine::session::testing::script;
+use crate::session::testing::script;
 
 #[test]
 fn items_are_pushed_popped_and_read() {

@@ -5,17 +5,17 @@
 
 use super::blocking::{Sources, timeout_ms};
 use super::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
+use super::error::{REPLY_BYTES_MAX, Refusal};
 use super::execution::Execution;
-use super::key_spec::{KeySpec, Movable};
-use super::number::parse_integer;
-use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::size::stored_and_arguments;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::EntryKind::List;
-use crate::engine::store::KeyRef;
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::EntryKind::List;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
 use smallvec::SmallVec;
 use std::ops::Range;
 

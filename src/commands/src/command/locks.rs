@@ -4,13 +4,15 @@
 //! increase, so the protected resource can reject a former holder that didn't notice the end of its lease.
 
 use super::blocking::lock_wait_ms;
+use super::error::Refusal;
 use super::execution::Execution;
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::value::lock::Lock;
-use crate::engine::store::{FencingToken, KeyRef, Keyspace};
+use ringdove_core::key::KeyRef;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::token::FencingToken;
+use ringdove_store::Keyspace;
+use ringdove_store::value::lock::Lock;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::FAST);

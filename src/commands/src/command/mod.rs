@@ -14,17 +14,16 @@ mod bits;
 mod blocking;
 mod cas;
 mod collections;
-mod combining;
 mod copies;
 mod counters;
 mod describe;
 mod dump;
 #[cfg(test)]
 mod dump_tests;
+mod error;
 mod events;
 mod execution;
 mod expiry;
-mod extended;
 #[cfg(test)]
 mod field_tests;
 mod fields;
@@ -34,27 +33,26 @@ mod geo_search;
 #[cfg(test)]
 mod geo_tests;
 mod geohash;
-mod glob;
 #[cfg(test)]
 mod hash_tests;
 mod hashes;
 mod hyperloglog;
-mod key_spec;
 mod keys;
 mod lcs;
 #[cfg(test)]
 mod list_tests;
 mod lists;
 mod locks;
+mod long_double;
 mod monitoring;
 mod number;
 mod olric;
 mod plan;
 mod pubsub;
 mod ranges;
-mod refusal;
 mod scan;
 mod sessions;
+mod set_algebra;
 mod set_options;
 #[cfg(test)]
 mod set_tests;
@@ -75,22 +73,18 @@ mod table;
 mod tests;
 mod transaction;
 #[cfg(test)]
-mod trial_tests;
+mod undo_tests;
 
-pub use blocking::{Sources, awaited_keys, pops_from, wait_ms};
+pub use blocking::{Sources, awaited_keys, pops_from, timeout_of, wait_ms};
 pub use describe::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
 };
+pub use error::Refusal;
 pub use execution::{Execution, Request, execute};
 pub use gather::{AtOnce, Gather, Step, Sub};
-pub use glob::glob_matches;
-pub(crate) use glob::glob_matches_any_case;
-pub use key_spec::{Access, Changes, KeySpec, Movable};
 pub(crate) use number::database;
-pub use number::parse_integer;
 pub use olric::DMapOp;
 pub use plan::{Plan, has_many_slots, plan};
-pub use refusal::Refusal;
 pub(crate) use sessions::answer_anywhere;
 pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};

@@ -1,8 +1,8 @@
 //! The rows of the command table for Olric clients. Connections translate Olric's map commands into commands that every
 //! build supports (`session/olric.rs`), so a partition never receives an Olric command.
 
-use super::key_spec::{Changes, KeySpec};
 use super::spec::{CommandSpec, Flags, Group, SessionOp as Op};
+use ringdove_core::key_spec::{Changes, KeySpec};
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::FAST);

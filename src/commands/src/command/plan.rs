@@ -1,12 +1,12 @@
 //! Decides where a command runs: at the connection, at one partition, or in parts at several partitions.
 
+use super::error::Refusal;
 use super::gather::Gather;
-use super::refusal::Refusal;
 use super::scan::slot_argument;
 use super::spec::{CommandSpec, Route, SessionOp};
-use crate::engine::database::Spread;
-use crate::engine::ids::{PartitionId, Slot};
-use crate::engine::resp::Proto;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{PartitionId, Slot};
+use ringdove_core::resp::Proto;
 
 /// Where a command runs.
 #[derive(Debug)]

@@ -1,9 +1,9 @@
 //! The rows of the command table for publish/subscribe. Connections handle these commands without a partition.
 
-use super::key_spec::KeySpec;
 use super::sessions::help;
 use super::spec::{CommandSpec, Flags, Group, SessionOp as Op};
-use crate::engine::pubsub::Kind;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::pubsub::Kind;
 
 const TELL: Flags = Flags::PUBSUB.and(Flags::STALE);
 const LISTEN: Flags = TELL.and(Flags::NOSCRIPT);

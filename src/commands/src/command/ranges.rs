@@ -1,12 +1,12 @@
 //! Parts of strings: APPEND, STRLEN, GETRANGE, SETRANGE.
 
+use super::error::Refusal;
 use super::execution::{Execution, string_at};
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::size::stored_and_arguments;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::record::VALUE_BYTES_MAX;
-use crate::engine::store::Value;
+use ringdove_core::limits::VALUE_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+use ringdove_store::Value;
 
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const S: Group = Group::STRING;

@@ -2,14 +2,14 @@
 //!
 //! These functions see one partition. [`Gather`](super::Gather) combines their replies.
 
+use super::error::Refusal;
 use super::execution::Execution;
-use super::glob::glob_matches;
-use super::key_spec::KeySpec;
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::spec::{CommandSpec, Flags, Gathering, Group, Route, SessionOp};
-use crate::engine::database::DATABASES;
-use crate::engine::ids::{MapId, SLOT_COUNT, Slot};
+use ringdove_core::database::DATABASES;
+use ringdove_core::glob::glob_matches;
+use ringdove_core::ids::{MapId, SLOT_COUNT, Slot};
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::number::parse_integer;
 
 const G: Group = Group::GENERIC;
 const LIST: Flags = Flags::READONLY.and(Flags::UNFORESEEN);
@@ -83,7 +83,7 @@ impl<'a> ScanArgs<'a> {
 fn scan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let ScanArgs { cursor, pattern, count, kind } = ScanArgs::parse(e.args)?;
     let (map, mut found, mut seen, mut matching) = (e.map, Vec::new(), 0, 0);
-    let mut writer = crate::engine::resp::ReplyWriter::new(&mut found, e.reply.proto);
+    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut found, e.reply.proto);
     let next = e.keys.scan(cursor, count, |view| {
         seen += 1;
         let right_kind = view.map == map
@@ -109,7 +109,7 @@ pub(super) fn reply_page(e: &mut Execution<'_, '_>, next: u64, seen: usize, coun
 /// Replies with an array of the keys for which `select` is true, at most `count_max`.
 fn collect(e: &mut Execution<'_, '_>, count_max: usize, select: impl Fn(&[u8]) -> bool) {
     let (map, mut found, mut count, mut cursor) = (e.map, Vec::new(), 0, 0);
-    let mut writer = crate::engine::resp::ReplyWriter::new(&mut found, e.reply.proto);
+    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut found, e.reply.proto);
     loop {
         cursor = e.keys.scan(cursor, STEP_ENTRIES, |view| {
             if view.map == map && count < count_max && select(view.key) {

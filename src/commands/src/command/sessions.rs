@@ -1,13 +1,13 @@
 //! The rows of the command table for connection, server and cluster commands. Connections answer nearly all of these
 //! commands themselves, without a partition.
 
-use super::key_spec::KeySpec;
+use super::error::Refusal;
 use super::number::database;
-use super::refusal::Refusal;
 use super::scan::{count_keys_in_slot, get_keys_in_slot};
 use super::spec::{CommandSpec, Flags, Group, Route, SessionOp as Op};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::time::Now;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::time::Now;
 
 const FAST: Flags = Flags::FAST;
 const OPEN: Flags = Flags::FAST.and(Flags::NO_AUTH).and(Flags::NOSCRIPT).and(Flags::STALE);

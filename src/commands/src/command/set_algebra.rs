@@ -1,8 +1,8 @@
 //! Iterates over the members of unions, intersections and differences of sets. No operation costs more than reading all
 //! of its sets once, and an intersection iterates over only the smallest set.
 
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
 use std::collections::HashSet;
 
 /// With up to this many sets, each member is looked up in the other sets. With more sets, unions and differences

@@ -1,7 +1,7 @@
 //! The options of SET and GETEX, and expiry arguments in general.
 
-use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::error::Refusal;
+use ringdove_core::number::parse_integer;
 
 /// The unit and the origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

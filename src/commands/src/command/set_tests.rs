@@ -1,6 +1,6 @@
 //! Sets, with the replies of Redis 7.0.
 
-use crate::engine::session::testing::script;
+use crate::session::testing::script;
 
 #[test]
 fn members_are_added_found_and_removed() {

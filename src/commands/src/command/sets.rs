@@ -4,17 +4,17 @@ use super::collections::{
     Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
     store as store_changes, store_shared,
 };
-use super::combining::{Combination, Source};
+use super::error::Refusal;
 use super::execution::{Execution, check_unguarded};
-use super::key_spec::{Changes as Changed, KeySpec, Movable};
-use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::set_algebra::{Combination, Source};
 use super::size::{all_stored, arguments};
 use super::spec::{CollectionRead, CommandSpec, Flags, Group, Route};
-use crate::engine::store::EntryKind::Set;
-use crate::engine::store::KeyRef;
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::Set;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
 use smallvec::SmallVec;
 
 const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
@@ -192,7 +192,7 @@ fn keys_from<'a>(e: &Execution<'a, '_>, first: usize, end: usize) -> Vec<KeyRef<
 fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
     let keys = keys_from(e, 1, e.args.len());
     let (mut members, mut count) = (Vec::new(), 0);
-    let mut writer = crate::engine::resp::ReplyWriter::new(&mut members, e.reply.proto);
+    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut members, e.reply.proto);
     let mut outcome = Ok(());
     each_combined(e, &keys, combination, |member| {
         count += 1;

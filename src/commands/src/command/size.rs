@@ -1,7 +1,7 @@
 //! Upper bounds on the number of bytes that a command writes, for the `size` column of the command table. Transactions
 //! use these bounds to check their size before they run.
 
-use crate::engine::store::elements::packed::AROUND_BYTES_MAX;
+use ringdove_store::elements::packed::AROUND_BYTES_MAX;
 
 /// The maximum bytes of values that a command with these arguments may write, if the longest value at its keys has
 /// `stored` bytes now.

@@ -1,19 +1,20 @@
 //! SORT and SORT_RO: the elements of a list, set or sorted set, ordered by their own or by other keys' values.
 
 use super::collections::{check_reply_len, store};
+use super::error::Refusal;
 use super::execution::{Execution, check_unguarded};
-use super::key_spec::{Changes, KeySpec, Movable};
 use super::lists::list_of;
-use super::number::parse_integer;
-use super::refusal::Refusal;
 use super::size::arguments;
 use super::sorted_sets::parse_score;
 use super::spec::{CommandSpec, Flags, Group};
-use crate::engine::database::Spread;
-use crate::engine::ids::{MapId, Slot};
-use crate::engine::store::EntryKind::{Hash, List, Set, SortedSet};
-use crate::engine::store::value::sorted_set::Score;
-use crate::engine::store::{KeyRef, Keyspace};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes, KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::{Hash, List, Set, SortedSet};
+use ringdove_store::Keyspace;
+use ringdove_store::value::sorted_set::Score;
 use std::ops::Range;
 
 const G: Group = Group::GENERIC;

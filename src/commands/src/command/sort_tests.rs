@@ -1,6 +1,6 @@
 //! SORT and LCS, with the replies of Redis 7.
 
-use crate::engine::session::testing::{TestNode, script, script_on};
+use crate::session::testing::{TestNode, script, script_on};
 
 #[test]
 fn elements_are_sorted() {

@@ -2,18 +2,19 @@
 //! each member.
 
 use super::collections::{Changes, check_reply_len, store, store_shared};
-use super::combining::{Combination, Source, len_of, members};
+use super::error::Refusal;
 use super::execution::{Execution, check_unguarded};
-use super::key_spec::{Changes as Changed, KeySpec, Movable};
-use super::number::parse_integer;
-use super::refusal::Refusal;
+use super::set_algebra::{Combination, Source, len_of, members};
 use super::size::all_stored;
 use super::sorted_sets::{READ, Z, array_len, parse_score, write_member};
 use super::spec::{CommandSpec, Flags, Route};
-use crate::engine::store::EntryKind::{Set, SortedSet};
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::sorted_set::Score;
-use crate::engine::store::{KeyRef, Keyspace, Value};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::{Set, SortedSet};
+use ringdove_store::elements::Element;
+use ringdove_store::value::sorted_set::Score;
+use ringdove_store::{Keyspace, Value};
 use std::collections::HashMap;
 
 #[rustfmt::skip] // One row per line.

@@ -1,19 +1,19 @@
 //! Ranges of sorted sets, by rank, by score and by name.
 
 use super::collections::{Changes, check_reply_len, collection_at, remove_range, store, store_shared};
+use super::error::{REPLY_BYTES_MAX, Refusal};
 use super::execution::{Execution, check_unguarded};
-use super::key_spec::{Changes as Changed, KeySpec};
 use super::lists::range_of;
-use super::number::parse_integer;
-use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::size::stored_and_arguments;
 use super::sorted_sets::{READ, Z, array_len, write_member};
 use super::spec::{CollectionRead, CommandSpec, Flags};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::EntryKind::SortedSet;
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
-use crate::engine::store::value::sorted_set::Score;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec};
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::EntryKind::SortedSet;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::sorted_set::Score;
 use std::ops::Range;
 
 const COUNT: Flags = Flags::READONLY.and(Flags::FAST);

@@ -1,6 +1,6 @@
 //! Sorted sets, with the replies of Redis 7.
 
-use crate::engine::session::testing::{TestNode, script, script_on};
+use crate::session::testing::{TestNode, script, script_on};
 
 #[test]
 fn members_have_scores_and_ranks() {

@@ -4,17 +4,17 @@ use super::blocking::timeout_ms;
 use super::collections::{
     Changes, collection_at, len, pop_count, random_with_values, read, remove, remove_range, scan,
 };
+use super::error::Refusal;
 use super::execution::Execution;
-use super::key_spec::{KeySpec, Movable};
 use super::lists::pop_arguments;
-use super::refusal::Refusal;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
-use crate::engine::resp::{Proto, ReplyWriter};
-use crate::engine::store::EntryKind::SortedSet;
-use crate::engine::store::KeyRef;
-use crate::engine::store::elements::Element;
-use crate::engine::store::value::collection::Collection;
-use crate::engine::store::value::sorted_set::Score;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{KeySpec, Movable};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_store::EntryKind::SortedSet;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::sorted_set::Score;
 use std::collections::BTreeMap;
 
 pub(super) const READ: Flags = Flags::READONLY.and(Flags::SHOWS);

@@ -1,16 +1,16 @@
 //! `CommandSpec`, which describes one command in the command table, and the types of its fields.
 
+use super::error::Refusal;
 use super::execution::Execution;
-use super::key_spec::{Access, Changes, KeySpec};
-use super::number::parse_integer;
 use super::olric::DMapOp;
-use super::refusal::Refusal;
 use super::size::{self, Size};
-use crate::engine::pubsub::Kind;
-use crate::engine::record::VALUE_BYTES_MAX;
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::EntryKind;
-use crate::engine::store::value::collection::Collection;
+use ringdove_core::key_spec::{Access, Changes, KeySpec};
+use ringdove_core::limits::VALUE_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+use ringdove_core::pubsub::Kind;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::EntryKind;
+use ringdove_store::value::collection::Collection;
 use std::ops::BitOr;
 
 /// Runs a command at its partition's primary, atomically, and writes its reply.
@@ -51,7 +51,7 @@ pub struct CommandSpec {
 }
 
 /// A fast path that replies directly from a live collection, without the cost of setting up a
-/// [`Keyspace`](crate::engine::store::Keyspace).
+/// [`Keyspace`](ringdove_store::Keyspace).
 #[derive(Debug)]
 pub struct CollectionRead {
     /// The kind of the collection.

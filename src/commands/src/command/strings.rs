@@ -1,10 +1,10 @@
 //! Whole strings: SET, GET and their relatives.
 
+use super::error::{REPLY_BYTES_MAX, Refusal};
 use super::execution::{Execution, StringEntry, check_unguarded, reply_value, string_at};
-use super::key_spec::KeySpec;
-use super::refusal::{REPLY_BYTES_MAX, Refusal};
 use super::set_options::{ExpiryUnit, Grammar, SetOptions, positive_expiry};
 use super::spec::{CommandSpec, Flags, Gathering, Group, Route};
+use ringdove_core::key_spec::KeySpec;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const PLAIN_READ: Flags = READ.and(Flags::PLAIN_READ).and(Flags::SHOWS);

@@ -1,6 +1,6 @@
 //! The command table and its index by name.
 
-use super::refusal::Refusal;
+use super::error::Refusal;
 use super::spec::CommandSpec;
 
 /// The rows of all families of commands.

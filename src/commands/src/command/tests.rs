@@ -1,8 +1,8 @@
 //! Commands against the replies of Redis 7.0.
 
-use crate::engine::ids::{MapId, PARTITION_COUNT_MAX};
-use crate::engine::session::testing::{START_MS, TestNode, run_in_map, script, script_on, sent};
-use crate::engine::table::{MapDefaults, MapDefinition};
+use crate::session::testing::{START_MS, TestNode, run_in_map, script, script_on, sent};
+use ringdove_core::ids::{MapId, PARTITION_COUNT_MAX};
+use ringdove_core::table::{MapDefaults, MapDefinition};
 use std::collections::BTreeSet;
 
 #[test]

@@ -2,20 +2,21 @@
 //! the same result as running the command without a trial.
 
 use super::transaction::size::written;
-use super::{Access, CommandSpec, KeySpec, Request, Route, all, execute, resolve};
-use crate::engine::database::Places;
-use crate::engine::hlc::Hlc;
-use crate::engine::ids::{Epoch, Incarnation, Level, MapId, PartitionId, Sequence, Slot, Version};
-use crate::engine::op::Long;
-use crate::engine::record::{Effect, Limits, RecordLog, decode};
-use crate::engine::resp::Proto;
-use crate::engine::store::value::sample::Sample;
-use crate::engine::store::{
-    Arena, EntryKind, EntryView, FencingToken, KeyRef, Keyspace, KeyspaceContext, LongInput, LongValue,
-    Shard, Value,
-};
-use crate::engine::table::{MapDefaults, MapDefinition};
-use crate::engine::time::Now;
+use super::{CommandSpec, Request, Route, all, execute, resolve};
+use crate::op::Long;
+use ringdove_core::database::Places;
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, PartitionId, Sequence, Slot, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Access, KeySpec};
+use ringdove_core::large::{LongInput, LongValue};
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{MapDefaults, MapDefinition};
+use ringdove_core::time::Now;
+use ringdove_core::token::FencingToken;
+use ringdove_store::record::{Effect, Limits, RecordLog, decode};
+use ringdove_store::value::sample::Sample;
+use ringdove_store::{Arena, EntryKind, EntryView, Keyspace, KeyspaceContext, Shard, Value};
 use std::collections::BTreeSet;
 
 const START_MS: u64 = 1_700_000_000_000;

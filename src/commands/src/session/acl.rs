@@ -1,8 +1,9 @@
 //! ACL: the only user is `default`, which may run everything. Neither its password nor a hash of it is shown.
 
-use super::facts::Facts;
-use crate::engine::command::{Refusal, SessionOp, parse_integer, resolve, write_categories, write_category};
-use crate::engine::resp::ReplyWriter;
+use super::host::Facts;
+use crate::command::{Refusal, SessionOp, resolve, write_categories, write_category};
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
 
 const USER: &str = "default";
 

@@ -1,18 +1,19 @@
 //! Dispatches the commands that a connection answers itself, without a partition: those about the connection, the
 //! server or the cluster. The resulting `Answer` tells `connection.rs` what remains to be done.
 
-use super::facts::Host;
+use super::host::Host;
 use super::state::{Access, Session};
 use super::telemetry::Telemetry;
 use super::{acl, calls, client, cluster, config, hello, info, monitoring, olric, pubsub, transaction};
-use crate::engine::command::{
-    CommandSpec, DMapOp, Refusal, SessionOp, answer_anywhere, database, lookup, parse_integer, write_all,
-    write_docs, write_help, write_info, write_keys, write_list,
+use crate::command::{
+    CommandSpec, DMapOp, Refusal, SessionOp, answer_anywhere, database, lookup, write_all, write_docs,
+    write_help, write_info, write_keys, write_list,
 };
-use crate::engine::database::{DATABASES, Places};
-use crate::engine::ids::{Level, Slot};
-use crate::engine::pubsub::Kind;
-use crate::engine::resp::ReplyWriter;
+use ringdove_core::database::{DATABASES, Places};
+use ringdove_core::ids::{Level, Slot};
+use ringdove_core::number::parse_integer;
+use ringdove_core::pubsub::Kind;
+use ringdove_core::resp::ReplyWriter;
 
 /// The longest DEBUG SLEEP, in seconds.
 const SLEEP_S_MAX: f64 = 3_600.0;
@@ -103,7 +104,7 @@ pub(super) fn answer(
             }
         }
         Op::Command => write_all(reply),
-        Op::CommandCount => reply.integer(crate::engine::command::all().count() as i64),
+        Op::CommandCount => reply.integer(crate::command::all().count() as i64),
         Op::CommandDocs => write_docs(reply, &args[2..]),
         Op::CommandInfo => write_info(reply, &args[2..]),
         Op::CommandList => write_list(reply, &args[2..])?,

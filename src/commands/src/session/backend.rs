@@ -1,14 +1,11 @@
-//! The `Backend` trait, through which the front end runs the commands of all kinds of clients, and its implementation
-//! for the engine.
+//! The `Backend` trait, through which the front end runs the commands of all kinds of clients.
 
-use super::facts::{Op, Submitted, Ticket};
-use crate::engine::ids::{Level, PartitionId};
-use crate::engine::mutants::Mutation;
-use crate::engine::node::{Engine, Loss, LossRefusal};
-use crate::engine::op;
-use crate::engine::op::Lookup;
-use crate::engine::pubsub::Publication;
-use crate::engine::time::Now;
+use super::host::{Op, Submitted, Ticket};
+use crate::op::Lookup;
+use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::pubsub::Publication;
 
 /// Runs commands for a front end.
 pub trait Backend {
@@ -41,7 +38,7 @@ pub trait Backend {
     /// partitions or members.
     ///
     /// # Errors
-    /// See [`Engine::accept_loss`].
+    /// If this node may not accept the loss now.
     fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal>;
     /// Starts to hand over this node's partitions, so that the node leaves the cluster permanently. Returns the number
     /// of partitions that are still assigned to it. Returns `None`, and changes nothing, if no other member can take
@@ -50,73 +47,5 @@ pub trait Backend {
     /// The bug that a test has injected, if any.
     fn mutation(&self) -> Mutation {
         Mutation::default()
-    }
-}
-
-/// Adapts an engine to [`Backend`] for one reply sink, such as a connection.
-pub struct EngineSink<'a> {
-    /// The engine.
-    pub engine: &'a mut Engine,
-    /// The time.
-    pub now: Now,
-    /// The sink that gets the replies: [`op::Ticket::sink`].
-    pub sink: u64,
-}
-
-impl EngineSink<'_> {
-    #[inline(always)]
-    fn ticket(&self, Ticket(number): Ticket) -> op::Ticket {
-        op::Ticket { sink: self.sink, number }
-    }
-}
-
-impl Backend for EngineSink<'_> {
-    fn partition_count(&self) -> u16 {
-        self.engine.table().settings.partitions
-    }
-
-    fn level(&self) -> Level {
-        self.engine.table().level
-    }
-
-    #[inline(always)]
-    fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        self.engine.submit(self.now, self.ticket(ticket), &op, out)
-    }
-
-    fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
-        self.engine.publish(self.now, self.ticket(ticket), publication, out)
-    }
-
-    fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
-        self.engine.prefetch(keys, writes);
-    }
-
-    fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
-        self.engine.find_hints(lookups);
-    }
-
-    fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
-        self.engine.use_hints(next, later);
-    }
-
-    fn stop_waiting(&mut self) {
-        self.engine.stop_waiting(self.now, self.sink);
-    }
-
-    fn entropy(&mut self) -> u64 {
-        self.engine.random()
-    }
-
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal> {
-        self.engine.accept_loss(self.now, loss)
-    }
-
-    fn leave(&mut self) -> Option<usize> {
-        self.engine.leave_for_good(self.now)
-    }
-
-    fn mutation(&self) -> Mutation {
-        self.engine.config().mutation
     }
 }

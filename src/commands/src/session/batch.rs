@@ -2,13 +2,14 @@
 //! misses overlap.
 
 use super::backend::Backend;
-use crate::engine::command::{CommandSpec, KeySpec, Route, resolve};
-use crate::engine::database::Spread;
-use crate::engine::ids::{MapId, PartitionId};
-use crate::engine::op::Lookup;
-use crate::engine::resp::{COMMON_ARGS_MAX, Decoded, Decoder, Front, ProtocolError, Trust};
-use crate::engine::store::KeyRef;
+use crate::command::{CommandSpec, Route, resolve};
+use crate::op::Lookup;
 use arrayvec::ArrayVec;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, PartitionId};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::resp::{COMMON_ARGS_MAX, Decoded, Decoder, Front, ProtocolError, Trust};
 
 /// Commands decoded at a time.
 const COMMANDS_MAX: usize = 64;

@@ -14,15 +14,15 @@ pub use any_order::{Call, Calls};
 pub(super) use fan_out::FanOut;
 
 use super::backend::Backend;
-use super::facts::Ticket;
-use crate::engine::command::{CommandSpec, Plan, Refusal, Route, SessionOp, has_many_slots, plan};
-use crate::engine::database::Spread;
-use crate::engine::ids::{Level, MapId, PartitionId, Slot};
-use crate::engine::message::Unavailable;
-use crate::engine::node::{Loss, LossRefusal};
-use crate::engine::op::{Fate, Long};
-use crate::engine::pubsub::{Kind, Publication};
-use crate::engine::resp::{Proto, ReplyWriter};
+use super::host::Ticket;
+use crate::command::{CommandSpec, Plan, Refusal, Route, SessionOp, has_many_slots, plan};
+use crate::op::Long;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::pubsub::{Kind, Publication};
+use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// A command, and how it is to run.
 #[derive(Clone, Copy)]

@@ -1,12 +1,13 @@
 //! CLIENT and its subcommands.
 
 use super::answer::Answer;
-use super::facts::{ClientInfo, ConnectionId, Host};
+use super::host::{ClientInfo, ConnectionId, Host};
 use super::state::{ReplyMode, Session};
-use crate::engine::command::{Refusal, SessionOp, parse_integer};
-use crate::engine::pubsub::Counts;
-use crate::engine::resp::{Proto, ReplyWriter};
-use crate::engine::time::Now;
+use crate::command::{Refusal, SessionOp};
+use ringdove_core::number::parse_integer;
+use ringdove_core::pubsub::Counts;
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::time::Now;
 use std::fmt::Write;
 
 pub(super) fn client(

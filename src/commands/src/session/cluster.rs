@@ -3,11 +3,11 @@
 //! Every member is shown as a master of the slots that it is the primary of. No replicas are shown, because a node
 //! holds replicas for many other nodes, which Redis's model cannot express.
 
-use super::facts::{Facts, LinkInfo};
-use crate::engine::command::Refusal;
-use crate::engine::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::table::{Member, MemberStatus, Table};
+use super::host::{Facts, LinkInfo};
+use crate::command::Refusal;
+use ringdove_core::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::table::{Member, MemberStatus, Table};
 use std::fmt::Write;
 use std::net::SocketAddr;
 

@@ -1,10 +1,12 @@
 //! CONFIG GET and SET. The parameters of the slow log are set here, all others by the node.
 
 use super::answer::Answer;
-use super::facts::{ConfigRefusal, Facts, Host};
+use super::host::{ConfigRefusal, Facts, Host};
 use super::telemetry::Telemetry;
-use crate::engine::command::{Refusal, glob_matches_any_case, parse_integer};
-use crate::engine::resp::ReplyWriter;
+use crate::command::Refusal;
+use ringdove_core::glob::glob_matches_any_case;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
 
 const SLOWER_THAN: &str = "slowlog-log-slower-than";
 const SLOW_LEN_MAX: &str = "slowlog-max-len";

@@ -1,33 +1,34 @@
 //! One RESP connection, without the socket. It decodes received bytes into commands, starts those commands, and encodes
 //! their replies in the order of the commands.
 
-mod completing;
-mod long;
-mod measuring;
+mod completion;
+mod large;
 mod messages;
 mod olric;
+mod timing;
 mod transactions;
 
-use crate::engine::database::Spread;
-use long::LongOutput;
-use measuring::{Kept, KeptAt, Lap, is_measured_alone};
+use large::LongOutput;
+use ringdove_core::database::Spread;
+use timing::{Kept, KeptAt, Lap, is_measured_alone};
 
 use super::answer::{Answer, answer};
 use super::backend::Backend;
 use super::batch::{Batch, Key, Lookups, Stop};
 use super::calls::{self, Begun, Command, FanOut};
 use super::cluster;
-use super::facts::{ClientInfo, ConnectionId, Host, Op, Submitted, Ticket};
+use super::host::{ClientInfo, ConnectionId, Host, Op, Submitted, Ticket};
 use super::olric::{Progress, translate_error};
 use super::state::{Access, Session};
 use super::telemetry::Telemetry;
-use crate::engine::command::{CommandList, CommandSpec, Refusal, SessionOp, resolve};
-use crate::engine::ids::{MapId, PartitionId, Slot};
-use crate::engine::op::{Fate, Long};
-use crate::engine::resp::{Decoder, DecoderLimits, Excess, Limit, ProtocolError, ReplyWriter, Trust};
-use crate::engine::store::LongInput;
-use crate::engine::time::{Now, TURN_US};
+use crate::command::{CommandList, CommandSpec, Refusal, SessionOp, resolve};
+use crate::op::Long;
 use olric::{Translated, is_of_olric};
+use ringdove_core::ids::{MapId, PartitionId, Slot};
+use ringdove_core::large::LongInput;
+use ringdove_core::outcome::Fate;
+use ringdove_core::resp::{Decoder, DecoderLimits, Excess, Limit, ProtocolError, ReplyWriter, Trust};
+use ringdove_core::time::{Now, TURN_US};
 use smallvec::SmallVec;
 use std::collections::VecDeque;
 use std::net::SocketAddr;

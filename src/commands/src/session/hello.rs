@@ -1,11 +1,12 @@
 //! HELLO and AUTH.
 
 use super::client::check_name;
-use super::facts::{Facts, Host};
+use super::host::{Facts, Host};
 use super::info::REDIS_VERSION;
 use super::state::{Access, Session, same_secret};
-use crate::engine::command::{Refusal, parse_integer};
-use crate::engine::resp::{Proto, ReplyWriter};
+use crate::command::Refusal;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// HELLO: `[version [AUTH user password] [SETNAME name]]`.
 pub(super) fn hello(

@@ -2,13 +2,13 @@
 //! adds the actions that a connection can request. A driver implements both.
 
 use super::backend::Backend;
-use crate::engine::database::DATABASES;
-use crate::engine::ids::{MapId, NodeId, PartitionId};
-pub use crate::engine::op::{Op, Submitted};
-use crate::engine::pubsub::{Counts, Registry};
-use crate::engine::resp::Proto;
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+pub use crate::op::{Op, Submitted};
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::pubsub::{Counts, Registry};
+use ringdove_core::resp::Proto;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
 use std::net::SocketAddr;
 
 /// The number of a connection at its node. It is unique while the node runs.

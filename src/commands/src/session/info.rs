@@ -1,8 +1,8 @@
 //! The INFO command, with the sections and field names of Redis.
 
-use super::facts::{Facts, JournalStats, Stats};
+use super::host::{Facts, JournalStats, Stats};
 use super::telemetry::Telemetry;
-use crate::engine::resp::ReplyWriter;
+use ringdove_core::resp::ReplyWriter;
 use std::fmt::Write;
 
 /// The version of Redis whose commands and replies ringdove follows. Clients use it to decide which features to enable.
@@ -237,7 +237,7 @@ fn keyspace(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::session::testing::TestNode;
+    use crate::session::testing::TestNode;
 
     fn persistence_of(stats: Stats) -> String {
         let (node, telemetry) = (TestNode::new(1), Telemetry::default());

@@ -3,8 +3,8 @@
 
 use super::testing::{TestNode, command, sent};
 use super::{Connection, ConnectionLimits};
-use crate::engine::resp::{DecoderLimits, LONG_BYTES_MIN};
 use proptest::prelude::*;
+use ringdove_core::resp::{DecoderLimits, LONG_BYTES_MIN};
 
 fn bulk(value: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()

@@ -2,7 +2,7 @@
 
 use super::testing::{TestNode, command, sent};
 use super::{Connection, ConnectionLimits};
-use crate::engine::resp::DecoderLimits;
+use ringdove_core::resp::DecoderLimits;
 
 /// Sends `bytes` between two PINGs, in two pieces that are cut at about 200 different places.
 fn check(limits: DecoderLimits, password: Option<&[u8]>, bytes: &[u8], expected: &str) {

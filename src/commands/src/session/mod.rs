@@ -20,13 +20,13 @@ mod client;
 mod cluster;
 mod config;
 mod connection;
-mod facts;
 mod hello;
+mod host;
 mod info;
 #[cfg(test)]
-mod limit_tests;
+mod large_value_tests;
 #[cfg(test)]
-mod long_tests;
+mod limit_tests;
 mod monitoring;
 #[cfg(test)]
 mod monitoring_tests;
@@ -46,11 +46,11 @@ mod transaction_tests;
 #[cfg(test)]
 mod turn_tests;
 
-pub use backend::{Backend, EngineSink};
+pub use backend::Backend;
 pub use calls::{Call, Calls};
 pub use config::EVENTS;
 pub use connection::{Connection, ConnectionLimits};
-pub use facts::{
+pub use host::{
     ClientInfo, ConfigRefusal, ConnectionId, Facts, Holding, Host, JournalStats, LinkInfo, Op, Stats,
     Submitted, Ticket,
 };

@@ -1,10 +1,11 @@
 //! The commands that monitoring tools send when they connect and at each scrape, except INFO. A command for a feature
 //! that ringdove lacks gets the reply that Redis gives when it has nothing to report.
 
-use super::facts::{Facts, Host};
+use super::host::{Facts, Host};
 use super::telemetry::{SlowCommand, Telemetry};
-use crate::engine::command::{Refusal, SessionOp, parse_integer};
-use crate::engine::resp::ReplyWriter;
+use crate::command::{Refusal, SessionOp};
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
 
 /// Number of entries that SLOWLOG GET shows by default.
 const SLOW_SHOWN: usize = 10;

@@ -1,11 +1,12 @@
 //! SUBSCRIBE, PUBSUB and related commands. (PUBLISH may have to wait for other nodes: `connection/messages.rs`.)
 
 use super::answer::Answer;
-use super::facts::Host;
+use super::host::Host;
 use super::state::{Access, Session};
-use crate::engine::command::{CommandSpec, Refusal, Route, SessionOp, glob_matches};
-use crate::engine::pubsub::{Kind, Registry};
-use crate::engine::resp::{Proto, ReplyWriter};
+use crate::command::{CommandSpec, Refusal, Route, SessionOp};
+use ringdove_core::glob::glob_matches;
+use ringdove_core::pubsub::{Kind, Registry};
+use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// The confirmations for the beginning and the end of a subscription of this kind.
 fn confirmations(kind: Kind) -> [&'static [u8]; 2] {

@@ -2,7 +2,7 @@
 
 use super::testing::{TestNode, script, script_on, sent};
 use super::{Connection, ConnectionLimits};
-use crate::engine::pubsub::{NAME_BYTES_MAX, Publication, SUBSCRIPTIONS_MAX};
+use ringdove_core::pubsub::{NAME_BYTES_MAX, Publication, SUBSCRIPTIONS_MAX};
 
 /// Publishes as another client, and passes messages to the connection as long as it takes them.
 fn publish(node: &mut TestNode, connection: &mut Connection, sharded: bool, channel: &str, payload: &str) {
@@ -118,9 +118,9 @@ fn no_message_comes_before_its_confirmation_or_after_its_end() {
     assert!(connection.output_is_due());
     assert_eq!(sent(&mut connection), ">3 $7 message $1 b $1 1");
     connection.receive(b"UNSUBSCRIBE b\r\n", &mut node);
-    node.registry.subscribe(7, crate::engine::pubsub::Kind::Channel, b"b");
+    node.registry.subscribe(7, ringdove_core::pubsub::Kind::Channel, b"b");
     publish(&mut node, &mut connection, false, "b", "2");
-    node.registry.unsubscribe(7, crate::engine::pubsub::Kind::Channel, b"b");
+    node.registry.unsubscribe(7, ringdove_core::pubsub::Kind::Channel, b"b");
     node.release(0, &mut connection);
     take(&mut node, &mut connection);
     assert_eq!(sent(&mut connection), "_ >3 $11 unsubscribe $1 b :1");
@@ -177,7 +177,7 @@ fn subscriptions_are_bounded() {
         ),
     );
     (1..SUBSCRIPTIONS_MAX as u64).for_each(|number| {
-        node.registry.subscribe(7, crate::engine::pubsub::Kind::Channel, &number.to_le_bytes());
+        node.registry.subscribe(7, ringdove_core::pubsub::Kind::Channel, &number.to_le_bytes());
     });
     script_on(
         &mut node,

@@ -1,12 +1,12 @@
 //! The server's state for a client.
 
-use super::facts::{ClientInfo, ConnectionId};
+use super::host::{ClientInfo, ConnectionId};
 use super::pubsub;
 use super::transaction::Transaction;
-use crate::engine::command::{CommandSpec, Flags, Refusal};
-use crate::engine::ids::MapId;
-use crate::engine::resp::Proto;
-use crate::engine::time::Now;
+use crate::command::{CommandSpec, Flags, Refusal};
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::Proto;
+use ringdove_core::time::Now;
 use std::hint::black_box;
 use std::net::SocketAddr;
 

@@ -4,17 +4,18 @@ use super::{
     Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, ConnectionLimits, Facts, Host, LinkInfo,
     Op, Stats, Submitted, Ticket,
 };
-use crate::engine::command::{Request, execute};
-use crate::engine::hlc::Hlc;
-use crate::engine::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence};
-use crate::engine::node::{Loss, LossRefusal};
-use crate::engine::pubsub::{Delivery, Publication, Registry};
-use crate::engine::record::{Limits, RecordLog};
-use crate::engine::store::{Arena, FencingToken, Keyspace, KeyspaceContext, Shard};
-use crate::engine::table::{
+use crate::command::{Request, execute};
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::pubsub::{Delivery, Publication, Registry};
+use ringdove_core::table::{
     Assignment, ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
 };
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
+use ringdove_core::token::FencingToken;
+use ringdove_store::record::{Limits, RecordLog};
+use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -181,7 +182,7 @@ impl TestNode {
                 proto: op.proto,
                 key_hash: op.key_hash,
                 long: op.long,
-                sources: crate::engine::command::Sources::All,
+                sources: crate::command::Sources::All,
             },
             &mut keys,
             out,
@@ -350,7 +351,7 @@ pub fn sent(connection: &mut Connection) -> String {
 /// Runs one command of the named map and shows the reply.
 pub fn run_in_map(node: &mut TestNode, map: MapId, command: &[&str]) -> String {
     let args: Vec<&[u8]> = command.iter().map(|arg| arg.as_bytes()).collect();
-    let spec = crate::engine::command::resolve(&args).expect("a command");
+    let spec = crate::command::resolve(&args).expect("a command");
     let mut out = Vec::new();
     let op = Op::new(spec, PartitionId(0), map, Default::default(), &args);
     node.run(op, &mut out);

@@ -2,9 +2,9 @@
 
 use super::testing::{TestNode, script, script_on, sent};
 use super::{ClientInfo, Connection, ConnectionId, ConnectionLimits};
-use crate::engine::ids::Epoch;
-use crate::engine::op::Fate;
-use crate::engine::resp::{Reply, ReplyLimits};
+use ringdove_core::ids::Epoch;
+use ringdove_core::outcome::Fate;
+use ringdove_core::resp::{Reply, ReplyLimits};
 
 #[test]
 fn the_small_ones() {
@@ -253,7 +253,7 @@ fn parsed(command: &str) -> Reply {
 
 #[test]
 fn long_replies_are_whole() {
-    let count = crate::engine::command::all().count();
+    let count = crate::command::all().count();
     assert!(matches!(parsed("COMMAND"), Reply::Array(rows) if rows.len() == count));
     assert!(matches!(parsed("COMMAND INFO"), Reply::Array(rows) if rows.len() == count));
     assert!(matches!(parsed("COMMAND LIST"), Reply::Array(rows) if rows.len() == count));
@@ -305,7 +305,7 @@ fn only_copies_in_sync_are_told() {
 #[test]
 fn cluster() {
     let mut node = TestNode::new(4);
-    std::sync::Arc::make_mut(&mut node.table.partitions[2]).primary = crate::engine::ids::NodeId(2);
+    std::sync::Arc::make_mut(&mut node.table.partitions[2]).primary = ringdove_core::ids::NodeId(2);
     std::sync::Arc::make_mut(&mut node.table.partitions[3]).epoch = Epoch(0);
     let mut connection = node.connect();
     let (one, two) = (format!("{:016x}{:024}", 1, 0), format!("{:016x}{:024}", 2, 0));
@@ -353,7 +353,7 @@ fn redirects() {
 fn ipv6_addresses_are_written_as_redis_writes_them() {
     let mut node = TestNode::new(16);
     node.moved = Some("[::1]:27311".parse().unwrap());
-    let member = node.table.members.get_mut(&crate::engine::ids::NodeId(1)).unwrap();
+    let member = node.table.members.get_mut(&ringdove_core::ids::NodeId(1)).unwrap();
     member.resp = "[2001:db8::5]:27311".parse().unwrap();
     let mut connection = node.connect();
     script_on(

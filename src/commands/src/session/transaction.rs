@@ -4,12 +4,12 @@
 //! expected versions of watched keys (`connection/transactions.rs`, `engine/command/transaction.rs`).
 
 use super::state::{Access, Session};
-use crate::engine::command::{CommandList, CommandSpec, Flags, Place, Refusal, Route, SessionOp};
-use crate::engine::database::Spread;
-use crate::engine::ids::{Level, Slot};
-use crate::engine::record::TOGETHER_BYTES_MAX;
-use crate::engine::resp::{Reply, ReplyLimits, ReplyWriter};
-use crate::engine::table::Table;
+use crate::command::{CommandList, CommandSpec, Flags, Place, Refusal, Route, SessionOp};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{Level, Slot};
+use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
+use ringdove_core::table::Table;
+use ringdove_store::record::TOGETHER_BYTES_MAX;
 
 /// Maximum number of keys that a client may watch at a time.
 const WATCHED_MAX: usize = 1_024;

@@ -450,11 +450,11 @@ fn what_comes_from_elsewhere_is_checked() {
     connection.receive(b"RD.VERSION k none{k}\r\n", &mut node);
     assert!(sent(&mut connection).ends_with(" :0"));
     let args: [&[u8]; 4] = [b"RD.EXEC", b"READ", b"7629", b"0"];
-    let spec = crate::engine::command::resolve(&args).expect("a command");
+    let spec = crate::command::resolve(&args).expect("a command");
     let op = super::Op::new(
         spec,
-        crate::engine::ids::PartitionId(0),
-        crate::engine::ids::MapId(0),
+        ringdove_core::ids::PartitionId(0),
+        ringdove_core::ids::MapId(0),
         Default::default(),
         &args,
     );
@@ -511,7 +511,7 @@ fn messages_of_a_transaction_leave_once_it_has_taken_effect() {
     for deferring in [false, true] {
         let mut node = TestNode::new(16);
         let mut connection = node.connect();
-        node.registry.subscribe(9, crate::engine::pubsub::Kind::Channel, b"news");
+        node.registry.subscribe(9, ringdove_core::pubsub::Kind::Channel, b"news");
         node.deferring = deferring;
         connection.receive(
             b"MULTI\r\nSET k v\r\nPUBLISH news k\r\nGET k\r\nPUBLISH other k\r\nEXEC\r\n",
@@ -554,7 +554,7 @@ fn no_message_comes_between_the_parts_of_a_reply() {
 fn messages_leave_in_order_whether_in_a_transaction_or_not() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
-    node.registry.subscribe(9, crate::engine::pubsub::Kind::Channel, b"news");
+    node.registry.subscribe(9, ringdove_core::pubsub::Kind::Channel, b"news");
     node.deferring = true;
     connection.receive(b"MULTI\r\nSET k v\r\nPUBLISH news 1\r\nEXEC\r\nPUBLISH news 2\r\n", &mut node);
     finish(&mut node, &mut connection);

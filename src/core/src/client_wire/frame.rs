@@ -18,10 +18,10 @@
 //! | 21 message | from node | `is_pattern u8, [length u32, pattern], length u32, channel, payload` |
 //! | 22 may have missed | from node | – |
 
-use crate::engine::dedup::RequestTag;
-use crate::engine::ids::{ClientId, MapId, PartitionId, TableVersion};
-use crate::engine::store::KeyRef;
-use crate::engine::table::MapDefaults;
+use crate::dedup::RequestTag;
+use crate::ids::{ClientId, MapId, PartitionId, TableVersion};
+use crate::key::KeyRef;
+use crate::table::MapDefaults;
 use smallvec::SmallVec;
 
 /// Bytes of a frame before its kind.

@@ -15,10 +15,10 @@
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
 
 use super::frame::{self, FromNode, Outcome, Refusal, Request, ToNode, WireError};
-use crate::engine::hashed_map::HashedMap;
-use crate::engine::ids::{MapId, PartitionId};
-use crate::engine::pubsub::Delivery;
-use crate::engine::table::MapDefaults;
+use crate::hashed_map::HashedMap;
+use crate::ids::{MapId, PartitionId};
+use crate::pubsub::Delivery;
+use crate::table::MapDefaults;
 use arrayvec::ArrayVec;
 use std::sync::Arc;
 
@@ -58,7 +58,7 @@ impl Default for SessionLimits {
 /// The node as a session sees it: it runs the client's requests.
 pub trait ClientHost {
     /// Announces keys that will probably be accessed next, so that the host can prefetch their memory. Each key is
-    /// given as its partition and its [`KeyRef::hash`](crate::engine::store::KeyRef::hash).
+    /// given as its partition and its [`KeyRef::hash`](crate::key::KeyRef::hash).
     fn prefetch(&mut self, _keys: &[(PartitionId, u64)], _writes: bool) {}
     /// Run a command. If it finishes at once, return its outcome, and append its reply to `reply` as
     /// [`ClientSession::complete`] takes it. Otherwise call `complete` with the ticket later. The arguments are only
@@ -331,7 +331,7 @@ impl ClientSession {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::client_wire::frame::{RequestHead, encode_request};
+    use crate::client_wire::frame::{RequestHead, encode_request};
     use proptest::prelude::*;
 
     #[derive(Default)]

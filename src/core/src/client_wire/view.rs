@@ -1,7 +1,7 @@
 //! The part of the partition table that clients need: the members, and the primary of each partition.
 
-use crate::engine::ids::{Incarnation, NodeId, PARTITION_COUNT_MAX, PartitionId, Slot, TableVersion};
-use crate::engine::table::{MemberStatus, Table};
+use crate::ids::{Incarnation, NodeId, PARTITION_COUNT_MAX, PartitionId, Slot, TableVersion};
+use crate::table::{MemberStatus, Table};
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
@@ -118,8 +118,8 @@ impl ClusterView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::ids::Epoch;
-    use crate::engine::table::{ClusterSettings, Member, Survival};
+    use crate::ids::Epoch;
+    use crate::table::{ClusterSettings, Member, Survival};
     use proptest::prelude::*;
     use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! Tracks the messages that this node has published, until the other nodes have reported their numbers of receivers.
 
-use crate::engine::ids::NodeId;
-use crate::engine::op::Ticket;
+use crate::ids::NodeId;
+use crate::outcome::Ticket;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 

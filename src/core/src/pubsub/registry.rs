@@ -1,13 +1,25 @@
 //! The subscriptions at this node.
 
 use super::{Delivery, Kind, NAME_BYTES_MAX, Publication, SUBSCRIPTIONS_MAX};
-use crate::engine::command::{Refusal, glob_matches};
+
+use crate::glob::glob_matches;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Why a subscription is refused. The text is the RESP error, without the leading `-`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum SubscribeError {
+    /// A channel or pattern is longer than [`NAME_BYTES_MAX`].
+    #[error("ERR a channel or pattern has at most {NAME_BYTES_MAX} bytes")]
+    NameTooLong,
+    /// The connection would have more than [`SUBSCRIPTIONS_MAX`] subscriptions.
+    #[error("ERR a connection has at most {SUBSCRIPTIONS_MAX} subscriptions")]
+    TooMany,
+}
+
 /// The subscriptions of this node's connections. A connection is identified by the number that its driver assigned to
-/// it ([`Ticket::sink`](crate::engine::op::Ticket::sink)).
+/// it ([`Ticket::sink`](crate::outcome::Ticket::sink)).
 #[derive(Debug, Default)]
 pub struct Registry {
     /// The connections that subscribe to a name, for each kind.
@@ -48,17 +60,13 @@ impl Registry {
     ///
     /// # Errors
     /// If a name is too long, or the connection would have too many subscriptions.
-    pub fn admit(&self, sink: u64, names: &[&[u8]]) -> Result<(), Refusal> {
+    pub fn admit(&self, sink: u64, names: &[&[u8]]) -> Result<(), SubscribeError> {
         if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
-            return Err(Refusal::err(format_args!(
-                "a channel or pattern has at most {NAME_BYTES_MAX} bytes"
-            )));
+            return Err(SubscribeError::NameTooLong);
         }
         let own = self.sinks.get(&sink).map_or(0, |own| own.iter().map(BTreeSet::len).sum());
         if own + names.len() > SUBSCRIPTIONS_MAX {
-            return Err(Refusal::err(format_args!(
-                "a connection has at most {SUBSCRIPTIONS_MAX} subscriptions"
-            )));
+            return Err(SubscribeError::TooMany);
         }
         Ok(())
     }

@@ -3,7 +3,7 @@
 
 use super::excess::{self, Excess, Limit, Rest};
 use super::inline;
-use crate::engine::store::LongValue;
+use crate::large::LongValue;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 use thiserror::Error;
@@ -179,7 +179,7 @@ impl<'a> Front<'a> {
 /// so a command that arrives in pieces is scanned only once.
 ///
 /// ```
-/// use ringdove::engine::resp::{Decoded, Decoder, DecoderLimits, Trust};
+/// use ringdove_core::resp::{Decoded, Decoder, DecoderLimits, Trust};
 /// let mut decoder = Decoder::new(DecoderLimits::default());
 /// let input = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\nPING\r\n";
 /// let Decoded::Command { consumed } = decoder.decode(input, Trust::Authenticated)? else { panic!() };
@@ -187,7 +187,7 @@ impl<'a> Front<'a> {
 /// let rest = &input[consumed..];
 /// decoder.decode(rest, Trust::Authenticated)?;
 /// assert_eq!(decoder.args(rest).as_slice(), [b"PING"]);
-/// # Ok::<(), ringdove::engine::resp::ProtocolError>(())
+/// # Ok::<(), ringdove_core::resp::ProtocolError>(())
 /// ```
 #[derive(Debug)]
 pub struct Decoder {

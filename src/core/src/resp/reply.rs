@@ -74,11 +74,11 @@ impl Reply {
     /// When the bytes are not RESP or go beyond the limits.
     ///
     /// ```
-    /// use ringdove::engine::resp::{Reply, ReplyLimits};
+    /// use ringdove_core::resp::{Reply, ReplyLimits};
     /// let (reply, taken) = Reply::parse(b"*2\r\n:1\r\n_\r\n", &ReplyLimits::default())?.unwrap();
     /// assert_eq!(reply, Reply::Array(vec![Reply::Integer(1), Reply::Null]));
     /// assert_eq!(taken, 11);
-    /// # Ok::<(), ringdove::engine::resp::ReplyError>(())
+    /// # Ok::<(), ringdove_core::resp::ReplyError>(())
     /// ```
     pub fn parse(buffer: &[u8], limits: &ReplyLimits) -> Result<Option<(Reply, usize)>, ReplyError> {
         let mut cursor = Cursor { buffer, position: 0, limits };

@@ -7,8 +7,8 @@ use super::{
     Assignment, COPIES_MAX, CopyCounts, Former, MEMBER_COUNT_MAX, MapDefinition, Member, MemberStatus,
     NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
 };
-use crate::engine::database::Places;
-use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
+use crate::database::Places;
+use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use std::sync::Arc;
 
 /// The result of applying one entry.
@@ -34,7 +34,7 @@ impl Table {
     }
 
     /// Applies one change without advancing the version. Returns whether it had an effect.
-    pub(crate) fn apply_change(&mut self, change: &TableChange) -> bool {
+    pub fn apply_change(&mut self, change: &TableChange) -> bool {
         match change {
             TableChange::PutMember(member) => {
                 let may_add = self.level < Level(3);
@@ -221,7 +221,7 @@ impl Table {
 
     /// Whether a cluster that once had three members is a small one now, and no member is down: the others left on
     /// purpose.
-    pub(crate) fn has_shrunk(&self) -> bool {
+    pub fn has_shrunk(&self) -> bool {
         let all_up = self.members.values().all(|member| member.status == MemberStatus::Up);
         self.ever_three && self.settings.survival == Survival::Auto && self.members.len() < 3 && all_up
     }

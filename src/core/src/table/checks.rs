@@ -6,8 +6,8 @@ use super::stores::VOTERS_MAX;
 use super::{
     COPIES_MAX, MAP_COUNT_MAX, MEMBER_COUNT_MAX, NAME_BYTES_MAX, RETIRED_COUNT_MAX, Survival, Table,
 };
-use crate::engine::ids::{Epoch, Level, PARTITION_COUNT_MAX, PartitionId};
-use crate::engine::message::NUMBER_MAX;
+use crate::ids::{Epoch, Level, PARTITION_COUNT_MAX, PartitionId};
+use crate::limits::NUMBER_MAX;
 
 impl Table {
     /// Checks what must be true of every table.

@@ -5,7 +5,7 @@
 //! that follow.
 
 use super::{Assignment, ClusterSettings, MapDefinition, Member, Stores, Table};
-use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion};
+use crate::ids::{Incarnation, Level, NodeId, TableVersion};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::ser::SerializeTuple;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -135,7 +135,7 @@ impl<'de> Visitor<'de> for TableVisitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::table::Survival;
+    use crate::table::Survival;
 
     fn table(level: Level) -> Table {
         let settings =

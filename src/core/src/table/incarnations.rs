@@ -2,7 +2,7 @@
 //! group can't continue.
 
 use super::{Assignment, Member, MemberStatus, Table, TableChange};
-use crate::engine::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
+use crate::ids::{Epoch, Incarnation, Level, NodeId, VoterId};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

@@ -3,7 +3,7 @@
 
 use super::apply::is_distinct;
 use super::{Member, MemberStatus, Table};
-use crate::engine::ids::{Level, NodeId, VoterId};
+use crate::ids::{Level, NodeId, VoterId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

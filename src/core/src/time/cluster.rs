@@ -12,7 +12,7 @@
 //! A member's time never goes back: a node that is ahead slows down until the others have caught up.
 
 use super::Now;
-use crate::engine::ids::{Incarnation, NodeId};
+use crate::ids::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// Clocks that differ by at most this many milliseconds are not adjusted, because network latency would add more error

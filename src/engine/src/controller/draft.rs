@@ -1,6 +1,6 @@
 //! Builds a Raft log entry from changes that are known to apply, and tracks the partition table that results.
 
-use crate::engine::table::{Table, TableChange, TableEntry};
+use ringdove_core::table::{Table, TableChange, TableEntry};
 
 /// Maximum changes per entry; the rest go into the next.
 const CHANGES_MAX: usize = 16_384;

@@ -4,15 +4,15 @@
 //! The partitions to seal follow from the partition table alone: the primary is `Down`, and an
 //! in-sync replica is live. A new leader asks again; to promise an epoch twice does no harm.
 
-use super::asking::{Asking, Unanswered};
 use super::draft::Draft;
 use super::goal::Goal;
 use super::message::{Order, Sealed};
+use super::resender::{Asking, Unanswered};
 use super::{ControllerConfig, ControllerOutput};
-use crate::engine::ids::{Epoch, NodeId, PartitionId, Sequence};
-use crate::engine::mutants::Mutant;
-use crate::engine::table::{Assignment, MemberStatus, Table, TableChange};
-use crate::engine::time::Now;
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
+use ringdove_core::time::Now;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,9 +1,9 @@
 //! The goal: the owners that each partition should have, as computed by `placement` for the current members.
 
 use super::draft::Draft;
-use crate::engine::controller::placement::{Candidate, candidates, desired};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::table::{Assignment, Table};
+use crate::controller::placement::{Candidate, candidates, desired};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::table::{Assignment, Table};
 use std::collections::BTreeMap;
 
 /// The desired owners of each partition. They are only recomputed when the members or the replica count change.

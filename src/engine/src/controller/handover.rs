@@ -5,9 +5,9 @@ use super::goal::Goal;
 use super::message::Order;
 use super::pace::Pace;
 use super::{ControllerConfig, ControllerOutput};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::table::{Assignment, MemberStatus, Table};
-use crate::engine::time::Now;
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::table::{Assignment, MemberStatus, Table};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// How long to wait before retrying a partition's handover that was cancelled or timed out.

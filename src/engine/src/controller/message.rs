@@ -1,8 +1,8 @@
 //! The controller's messages: reports from members, and orders to them.
 
-use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
-use crate::engine::notifications::Classes;
-use crate::engine::table::{CopyCounts, MapDefinition, Swap};
+use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
+use ringdove_core::notifications::Classes;
+use ringdove_core::table::{CopyCounts, MapDefinition, Swap};
 use serde::{Deserialize, Serialize};
 
 /// A member's report to the controller. The sender repeats it until the partition table shows the result.

@@ -9,19 +9,19 @@
 //! [`Controller::tick`] at the time that [`Controller::next_wake`] names. After each call, drain
 //! [`Controller::poll`].
 
-mod asking;
 mod draft;
 mod failover;
 mod goal;
 mod handover;
-mod leading;
+mod leader;
 mod message;
 mod observed;
 mod pace;
 pub mod placement;
 mod reconcile;
+mod recovery;
 mod requests;
-mod salvage;
+mod resender;
 mod swaps;
 #[cfg(test)]
 mod tests;
@@ -30,12 +30,12 @@ mod voters;
 pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
 pub use voters::{may_take_over, pending_voters, voters};
 
-use super::ids::{Level, NodeId, PartitionId, VoterId};
-use super::mutants::Mutation;
-use super::table::{Member, Table, TableEntry};
-use super::time::Now;
-use leading::Leading;
+use leader::Leading;
 use observed::Observed;
+use ringdove_core::ids::{Level, NodeId, PartitionId, VoterId};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::table::{Member, Table, TableEntry};
+use ringdove_core::time::Now;
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 

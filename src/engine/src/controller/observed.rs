@@ -1,8 +1,8 @@
 //! This node's own observations of other members: gossip's opinion, links, restarts and data directories. The
 //! controller uses them to decide whether a member is dead, is back, or has lost its data.
 
-use crate::engine::ids::{Level, NodeId, VoterId};
-use crate::engine::time::Now;
+use ringdove_core::ids::{Level, NodeId, VoterId};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A live link outweighs gossip's "down" after this long: gossip may be slow to notice that a member is back.

@@ -2,8 +2,8 @@
 //! resources.
 
 use super::ControllerConfig;
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
 
 /// Minimum moves per interval, however few partitions there are.
 const MOVES_MIN: usize = 4;

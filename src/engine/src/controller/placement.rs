@@ -15,9 +15,9 @@ mod share;
 #[cfg(test)]
 mod tests;
 
-use crate::engine::ids::NodeId;
-use crate::engine::table::Table;
 use ring::Ring;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::Table;
 use share::{apportion, shares};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

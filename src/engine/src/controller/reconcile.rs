@@ -5,8 +5,8 @@ use super::ControllerConfig;
 use super::draft::Draft;
 use super::goal::Goal;
 use super::requests::{Pauses, is_served};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::table::{Assignment, MemberStatus, Table, TableChange};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Assigns owners to partitions that have no data to lose: new ones, and those whose last holder left gracefully.

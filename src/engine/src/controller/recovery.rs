@@ -19,15 +19,15 @@
 //! write was acknowledged without that replica. A power cut may have lost its last seconds, though. Recovery therefore
 //! waits for the other in-sync replicas, and continues from the longest log.
 
-use super::asking::{Asking, Unanswered};
 use super::draft::Draft;
 use super::message::{Held, Order, Taken};
 use super::observed::Observed;
+use super::resender::{Asking, Unanswered};
 use super::{ControllerConfig, ControllerOutput};
-use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
-use crate::engine::mutants::Mutant;
-use crate::engine::table::{Assignment, Former, Table, TableChange};
-use crate::engine::time::Now;
+use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{Assignment, Former, Table, TableChange};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// An offline partition is logged as an error after this time. After a restart of all nodes, every partition is briefly
@@ -495,9 +495,9 @@ impl Salvage {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::controller::tests::cluster::{member, settings};
-    use crate::engine::ids::{Incarnation, TableVersion};
-    use crate::engine::table::MemberStatus;
+    use crate::controller::tests::cluster::{member, settings};
+    use ringdove_core::ids::{Incarnation, TableVersion};
+    use ringdove_core::table::MemberStatus;
 
     const P: PartitionId = PartitionId(0);
     const X: NodeId = NodeId(2);

@@ -5,13 +5,13 @@
 use super::draft::Draft;
 use super::goal::Goal;
 use super::message::Report;
-use crate::engine::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
-use crate::engine::notifications::Classes;
-use crate::engine::table::{
+use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, TableVersion, VoterId};
+use ringdove_core::notifications::Classes;
+use ringdove_core::table::{
     Assignment, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Member, MemberStatus, NAME_BYTES_MAX,
     Table, TableChange,
 };
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum nodes waiting to become members; more have to ask again.

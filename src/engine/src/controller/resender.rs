@@ -2,8 +2,8 @@
 
 use super::message::Order;
 use super::{ControllerConfig, ControllerOutput};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::time::Now;
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The unanswered orders, keyed by recipient and deposed primary. Each lists partitions with the epoch to promise.

@@ -5,13 +5,13 @@
 //! Members repeat their requests until the partition table shows the result, so a new leader simply starts over. If no
 //! swap follows the promises, the primaries ask for a new epoch (`partition/handover.rs`).
 
-use super::asking::{Asking, Unanswered};
 use super::draft::Draft;
 use super::message::{Order, Sealed};
+use super::resender::{Asking, Unanswered};
 use super::{ControllerConfig, ControllerOutput};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::table::{Swap, Table, TableChange};
-use crate::engine::time::Now;
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::table::{Swap, Table, TableChange};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, VecDeque};
 
 /// A request that isn't repeated for this time is dropped.

@@ -1,7 +1,7 @@
 //! The choice of Raft voters, and which node may continue without a majority of them.
 
-use crate::engine::ids::{Epoch, NodeId, VoterId};
-use crate::engine::table::{Assignment, Member, MemberStatus, Survival, Table};
+use ringdove_core::ids::{Epoch, NodeId, VoterId};
+use ringdove_core::table::{Assignment, Member, MemberStatus, Survival, Table};
 use std::collections::BTreeSet;
 
 /// The voters that Raft should have, given the `current` ones, the members that answer (`live`), and the absent voters that

@@ -2,10 +2,10 @@
 //! operation timeout, operations on the partition are refused at once instead of being parked.
 
 use super::Engine;
-use crate::engine::ids::{Epoch, PartitionId};
-use crate::engine::lane::Facts;
-use crate::engine::message::Unavailable;
-use crate::engine::mutants::Mutant;
+use crate::lane::Facts;
+use ringdove_core::ids::{Epoch, PartitionId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::Unavailable;
 
 impl Engine {
     /// Updates the record of partitions that this node cannot serve.

@@ -2,10 +2,10 @@
 //! the disk, and it restricts writes when the disk of this node or of a replica is full.
 
 use super::Engine;
-use crate::engine::ids::NodeId;
-use crate::engine::journal::rewriting::Turn;
-use crate::engine::journal::{Position, Rewriting};
-use crate::engine::message::Message;
+use crate::journal::compaction::Turn;
+use crate::journal::{Position, Rewriting};
+use crate::message::Message;
+use ringdove_core::ids::NodeId;
 
 /// The approximate number of journal bytes that a partition takes in addition to its entries.
 const PARTITION_BYTES: u64 = 128;

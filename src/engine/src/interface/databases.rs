@@ -2,11 +2,11 @@
 //! is the primary of, and learns the other figures from its peers.
 
 use super::Engine;
-use crate::engine::database::{DATABASES, Spread};
-use crate::engine::ids::{MapId, NodeId};
-use crate::engine::message::DatabaseLoad;
-use crate::engine::node::Led;
-use crate::engine::store::{Arena, Shard};
+use crate::message::DatabaseLoad;
+use crate::node::Led;
+use ringdove_core::database::{DATABASES, Spread};
+use ringdove_core::ids::{MapId, NodeId};
+use ringdove_store::{Arena, Shard};
 use std::collections::BTreeMap;
 
 /// The totals of one map over the partitions of this node.

@@ -1,7 +1,7 @@
 //! Tells the driver when this node discards its data, so that the driver can preserve the journal for an operator.
 
 use super::Engine;
-use crate::engine::ids::Incarnation;
+use ringdove_core::ids::Incarnation;
 
 /// A notice that this node discards its data, because another incarnation of the cluster replaces its own. It is
 /// possible that no other node has this data.

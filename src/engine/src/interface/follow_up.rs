@@ -2,9 +2,9 @@
 //! operations.
 
 use super::Engine;
-use crate::engine::controller::ControllerOutput;
-use crate::engine::message::Message;
-use crate::engine::mutants::Mutant;
+use crate::controller::ControllerOutput;
+use crate::message::Message;
+use ringdove_core::mutants::Mutant;
 
 impl Engine {
     /// Does the follow-up work of an input. It runs in several rounds, because each step can cause more work.

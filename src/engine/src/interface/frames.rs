@@ -2,11 +2,11 @@
 //! handled one at a time. Each batch of records gets one acknowledgement.
 
 use super::Engine;
-use crate::engine::ids::{Incarnation, NodeId, PartitionId};
-use crate::engine::message::{self, Message, Refusal};
-use crate::engine::time::Now;
+use crate::message::{self, Message, Refusal};
 use arrayvec::ArrayVec;
 use bytes::Bytes;
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::time::Now;
 
 /// The maximum number of messages that are decoded before the first of them is handled.
 pub(super) const AHEAD_MAX: usize = 64;

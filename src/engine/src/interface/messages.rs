@@ -1,13 +1,13 @@
 //! Dispatches each message from another node to the partition or to the part of the node that handles it.
 
 use super::Engine;
-use crate::engine::ids::NodeId;
-use crate::engine::lane::Lanes;
-use crate::engine::message::{Ack, Message};
-use crate::engine::op::EncodedOp;
-use crate::engine::partition::primary::ReplyTo;
-use crate::engine::peers::{AckFault, Arrival, Mark};
-use crate::engine::pubsub::Publication;
+use crate::lane::Lanes;
+use crate::message::{Ack, Message};
+use crate::partition::primary::ReplyTo;
+use crate::peers::{AckFault, Arrival, Mark};
+use ringdove_commands::op::EncodedOp;
+use ringdove_core::ids::NodeId;
+use ringdove_core::pubsub::Publication;
 
 impl Engine {
     pub(super) fn message(&mut self, from: NodeId, message: Message<'_>) {

@@ -2,12 +2,12 @@
 //! the node runs, the driver takes the items to write, drives compaction, and reports what has been synced.
 
 use super::Engine;
-use crate::engine::ids::{Level, PartitionId};
-use crate::engine::journal::{Buffer, Item, Position, ReplayError, Rewriting};
-use crate::engine::node::Marks;
-use crate::engine::partition::Partition;
-use crate::engine::store::PreparedBlock;
-use crate::engine::time::Now;
+use crate::journal::{Buffer, Item, Position, ReplayError, Rewriting};
+use crate::node::Marks;
+use crate::partition::Partition;
+use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::time::Now;
+use ringdove_store::PreparedBlock;
 
 /// The offset between the cluster's time and the wall clock is journaled again once it has changed by this many
 /// milliseconds.

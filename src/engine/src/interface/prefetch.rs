@@ -2,19 +2,18 @@
 
 use super::Engine;
 use super::frames::AHEAD_MAX;
-use crate::engine::ids::PartitionId;
-use crate::engine::message::{Message, Records};
-use crate::engine::op::{EncodedOp, Lookup};
-use crate::engine::partition::{Copy, Partition};
-use crate::engine::record;
-use crate::engine::store::elements::Elements;
-use crate::engine::store::prefetch_entry;
+use crate::message::{Message, Records};
+use crate::partition::{Copy, Partition};
 use arrayvec::ArrayVec;
+use ringdove_commands::op::{EncodedOp, Lookup};
+use ringdove_core::ids::PartitionId;
+use ringdove_store::elements::Elements;
+use ringdove_store::{prefetch_entry, record};
 use smallvec::SmallVec;
 
 impl Engine {
     /// Prefetches the memory that operations on these keys will read. Each key is given as its partition and its
-    /// [`KeyRef::hash`](crate::engine::store::KeyRef::hash). Pointers are followed one level at a time for all keys, so
+    /// [`KeyRef::hash`](ringdove_core::key::KeyRef::hash). Pointers are followed one level at a time for all keys, so
     /// that the cache misses overlap. No state changes.
     pub fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
         // Skip partitions with another primary: their operations are forwarded even if this node has a replica.

@@ -1,22 +1,22 @@
 //! Read-only queries of the engine's state, for drivers, status pages and the simulator.
 
 use super::Engine;
-use crate::engine::config::EngineConfig;
-use crate::engine::controller::ControllerStatus;
-use crate::engine::database::DATABASES;
-use crate::engine::ids::{Epoch, Incarnation, Level, MapId, NodeId, TableVersion, VoterId};
-use crate::engine::lane::Lanes;
-use crate::engine::membership::MembershipCounters;
-use crate::engine::message::Load;
-use crate::engine::node::forming::Reason;
-use crate::engine::node::{LevelObstacle, OnlyHere, only_here};
-use crate::engine::partition::Copy;
-use crate::engine::peers::Peers;
-use crate::engine::pubsub::Registry;
-use crate::engine::quorum::Voters;
-use crate::engine::stats::Stats;
-use crate::engine::table::{Assignment, ClusterSettings, Member, Table};
-use crate::engine::time::Now;
+use crate::config::EngineConfig;
+use crate::controller::ControllerStatus;
+use crate::lane::Lanes;
+use crate::membership::MembershipCounters;
+use crate::message::Load;
+use crate::node::bootstrap::Reason;
+use crate::node::{LevelObstacle, OnlyHere, only_here};
+use crate::partition::Copy;
+use crate::peers::Peers;
+use crate::stats::Stats;
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, TableVersion, VoterId};
+use ringdove_core::pubsub::Registry;
+use ringdove_core::quorum::Voters;
+use ringdove_core::table::{Assignment, ClusterSettings, Member, Table};
+use ringdove_core::time::Now;
 use std::sync::Arc;
 
 impl Engine {

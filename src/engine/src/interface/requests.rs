@@ -2,21 +2,19 @@
 //! the code that starts and stops the node.
 
 use super::Engine;
-use crate::engine::config::EngineConfig;
-#[cfg(test)]
-use crate::engine::ids::PartitionId;
-use crate::engine::ids::{Incarnation, Level, NodeId};
-#[cfg(test)]
-use crate::engine::lane::LaneState;
-use crate::engine::node::forming::Outlook;
-use crate::engine::node::{Loss, LossRefusal, Seeds, SwapRefusal};
-use crate::engine::notifications::Classes;
-use crate::engine::op::{Submitted, Ticket};
-#[cfg(test)]
-use crate::engine::partition::Partition;
-use crate::engine::pubsub::{Publication, Registry};
-use crate::engine::table::{ClusterSettings, CopyCounts, MapDefinition, Member};
-use crate::engine::time::Now;
+use crate::config::EngineConfig;
+use crate::lane::LaneState;
+use crate::node::bootstrap::Outlook;
+use crate::node::{Seeds, SwapRefusal};
+use crate::partition::Partition;
+use ringdove_commands::op::Submitted;
+use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::notifications::Classes;
+use ringdove_core::outcome::Ticket;
+use ringdove_core::pubsub::{Publication, Registry};
+use ringdove_core::table::{ClusterSettings, CopyCounts, MapDefinition, Member};
+use ringdove_core::time::Now;
 
 impl Engine {
     /// Changes limits and timeouts at run time.
@@ -72,7 +70,7 @@ impl Engine {
         self.node.hold_level(holds);
     }
 
-    /// Requests the definition of a named map, if the partition table [accepts](crate::engine::table::Table::takes_map)
+    /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::takes_map)
     /// it. The map appears in the table once it is defined.
     pub fn define_map(&mut self, now: Now, definition: MapDefinition) {
         self.node.facts.now = now;
@@ -229,8 +227,7 @@ impl Engine {
     }
 
     /// A partition and its lane's shared state, for tests that tamper with it.
-    #[cfg(test)]
-    pub(crate) fn partition_mut(&mut self, id: PartitionId) -> (&mut Partition, &mut LaneState) {
+    pub fn partition_mut(&mut self, id: PartitionId) -> (&mut Partition, &mut LaneState) {
         self.enter(id).expect("a partition")
     }
 }

@@ -2,14 +2,14 @@
 //! node's directory and those of its peers, by which a stale directory is recognized.
 
 use super::Engine;
-use crate::engine::ids::{Level, NodeId, VoterId};
-use crate::engine::journal::marks::{Mark, OwnNote, Standing};
-use crate::engine::journal::{Buffer, Condition, Item, Position, Replay, Rewriting};
-use crate::engine::node::directories::StoreNews;
-use crate::engine::node::recovery::{Home, StoredLog};
-use crate::engine::node::{GivingWay, Marks};
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+use crate::journal::marks::{Mark, OwnNote, Standing};
+use crate::journal::{Buffer, Condition, Item, Position, Replay, Rewriting};
+use crate::node::directories::StoreNews;
+use crate::node::recovery::{Home, StoredLog};
+use crate::node::{GivingWay, Marks};
+use ringdove_core::ids::{Level, NodeId, VoterId};
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -2,13 +2,14 @@
 //! run.
 
 use super::{Attempt, Engine, append_error};
-use crate::engine::ids::PartitionId;
-use crate::engine::lane::Parked;
-use crate::engine::message::{ForwardOutcome, Unavailable};
-use crate::engine::node::{MISDIRECTED, NO_LINK};
-use crate::engine::op::{EncodedOp, Fate, Op, OpenedOp, ReplyBytes};
-use crate::engine::partition::Partition;
-use crate::engine::partition::primary::{Executed, ReplyTo};
+use crate::lane::Parked;
+use crate::message::ForwardOutcome;
+use crate::node::{MISDIRECTED, NO_LINK};
+use crate::partition::Partition;
+use crate::partition::primary::{Executed, ReplyTo};
+use ringdove_commands::op::{EncodedOp, Op, OpenedOp, ReplyBytes};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::outcome::{Fate, Unavailable};
 
 /// The largest reply buffer that is kept for reuse, in bytes.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;

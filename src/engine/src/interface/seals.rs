@@ -3,12 +3,12 @@
 //! expired.
 
 use super::Engine;
-use crate::engine::controller::{Order, Report, Sealed, SealedPartition};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::lane::Facts;
-use crate::engine::message::Message;
-use crate::engine::mutants::Mutant;
-use crate::engine::node::PendingSeal;
+use crate::controller::{Order, Report, Sealed, SealedPartition};
+use crate::lane::Facts;
+use crate::message::Message;
+use crate::node::PendingSeal;
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
 
 impl Engine {
     pub(super) fn order(&mut self, from: NodeId, order: Order) {
@@ -114,10 +114,10 @@ impl Engine {
 #[cfg(test)]
 mod tests {
     use super::{Engine, NodeId, Order};
-    use crate::engine::config::EngineConfig;
-    use crate::engine::membership::MembershipConfig;
-    use crate::engine::table::Member;
-    use crate::engine::time::Now;
+    use crate::config::EngineConfig;
+    use crate::membership::MembershipConfig;
+    use ringdove_core::table::Member;
+    use ringdove_core::time::Now;
 
     #[test]
     fn a_promise_waits_for_the_leases_of_an_earlier_process() {
@@ -128,7 +128,7 @@ mod tests {
     #[cfg(feature = "mutants")]
     #[should_panic(expected = "µs")]
     fn a_promise_that_does_not_wait_is_noticed() {
-        use crate::engine::mutants::{Mutant, Mutation};
+        use ringdove_core::mutants::{Mutant, Mutation};
         promises_wait(EngineConfig {
             mutation: Mutation::of(Mutant::ForgetEarlierLeases),
             ..EngineConfig::default()

@@ -1,10 +1,10 @@
 //! Installing partition tables in the lanes, and leaving one cluster for another.
 
 use super::Engine;
-use crate::engine::ids::{Epoch, NodeId};
-use crate::engine::message::TableStep;
-use crate::engine::mutants::Mutant;
-use crate::engine::table::Table;
+use crate::message::TableStep;
+use ringdove_core::ids::{Epoch, NodeId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
 use std::sync::Arc;
 
 /// A partition table that some lanes don't have yet. Until all lanes have it, the node uses and announces the previous

@@ -1,12 +1,13 @@
 //! The slow tick: periodic work that runs a few times per second.
 
 use super::Engine;
-use crate::engine::lane::Survey;
-use crate::engine::message::Load;
-use crate::engine::partition::Partition;
-use crate::engine::store::Eviction;
-use crate::engine::time::Now;
-use crate::engine::{ids::NodeId, node::only_here};
+use crate::lane::Survey;
+use crate::message::Load;
+use crate::node::only_here;
+use crate::partition::Partition;
+use ringdove_core::ids::NodeId;
+use ringdove_core::time::Now;
+use ringdove_store::Eviction;
 
 impl Engine {
     pub(super) fn tick_slow(&mut self, now: Now) {

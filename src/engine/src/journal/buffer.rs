@@ -2,8 +2,8 @@
 
 use super::frame::{self, FRAME_HEAD_BYTES, Position, StoreId};
 use super::item::Item;
-use crate::engine::ids::{Epoch, PartitionId, Sequence};
-use crate::engine::partition::log::RecordLog;
+use ringdove_core::ids::{Epoch, PartitionId, Sequence};
+use ringdove_store::record::RecordLog;
 use smallvec::SmallVec;
 
 /// A frame ends with the item that takes it past this size. A single record may be larger.

@@ -2,11 +2,12 @@
 //! removed. The driver decides when to take a step.
 
 use super::{Buffer, Item, Position};
-use crate::engine::ids::{PartitionId, Sequence};
-use crate::engine::partition::Partition;
-use crate::engine::partition::saving::SharedKey;
-use crate::engine::partition::snapshot::source::Reader;
-use crate::engine::store::{Arena, EntryView, KeyRef};
+use crate::partition::Partition;
+use crate::partition::persistence::SharedKey;
+use crate::partition::snapshot::source::Reader;
+use ringdove_core::ids::{PartitionId, Sequence};
+use ringdove_core::key::KeyRef;
+use ringdove_store::{Arena, EntryView};
 
 /// The size of one entry in an `Item::Kept`: a key hash and a version.
 pub const KEPT_BYTES: usize = 16;
@@ -114,7 +115,7 @@ impl Rewriting {
     }
 
     /// Adds the large collections with these keys to the rewrite in progress.
-    pub(in crate::engine) fn add(&mut self, keys: impl Iterator<Item = SharedKey>) {
+    pub(crate) fn add(&mut self, keys: impl Iterator<Item = SharedKey>) {
         if let Some((reader, _)) = &mut self.reading {
             keys.for_each(|(map, key)| reader.add(map, key));
         }
@@ -122,7 +123,7 @@ impl Rewriting {
 
     /// Appends about `bytes_max` bytes of the current partition to `buffer`. `at` is a journal position at or before
     /// the appended items. Returns true if this step completed the partition.
-    pub(in crate::engine) fn step(
+    pub(crate) fn step(
         &mut self,
         partition: &Partition,
         arena: &Arena,

@@ -1,13 +1,13 @@
 //! Turns a journal into a backup file, without a node or a cluster.
 
 use super::{Position, Replay, ReplayError};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{MapId, NodeId, PartitionId};
-use crate::engine::lane::Lanes;
-use crate::engine::rdb::file::{FileWriter, NamedMap, push_entry};
-use crate::engine::store::{EntryView, ScanLimit, Shard};
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+use crate::config::EngineConfig;
+use crate::lane::Lanes;
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+use ringdove_store::rdb::file::{FileWriter, NamedMap, push_entry};
+use ringdove_store::{EntryView, ScanLimit, Shard};
 use std::collections::BTreeMap;
 use std::io::{self, Write};
 

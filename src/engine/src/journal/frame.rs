@@ -23,7 +23,7 @@
 //!
 //! The checksum covers the position, so that leftover data on the disk is never mistaken for a frame.
 
-use crate::engine::ids::Level;
+use ringdove_core::ids::Level;
 use std::fmt;
 
 /// The format that this build writes, and the newest that it reads.

@@ -29,8 +29,8 @@
 
 use super::Position;
 use super::marks::{OwnNote, PeerNote};
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
-use crate::engine::record::{take, take_slice};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
+use ringdove_store::record::{take, take_slice};
 
 const TABLE: u8 = 1;
 const RECORDS: u8 = 2;

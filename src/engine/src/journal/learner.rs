@@ -1,10 +1,10 @@
 //! Rebuilds, during replay, the records that a node received as a learner before its replica was complete.
 
-use crate::engine::ids::{Epoch, NodeId, Sequence, TableVersion};
-use crate::engine::lane::LaneState;
-use crate::engine::message::Records;
-use crate::engine::partition::learnt::Learnt;
-use crate::engine::partition::snapshot::Staging;
+use crate::lane::LaneState;
+use crate::message::Records;
+use crate::partition::learner_log::Learnt;
+use crate::partition::snapshot::Staging;
+use ringdove_core::ids::{Epoch, NodeId, Sequence, TableVersion};
 
 /// The records of one partition that a learner has received, as far as the journal has been read.
 #[derive(Default)]

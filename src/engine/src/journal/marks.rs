@@ -7,7 +7,7 @@
 //! replicas count.
 
 use super::Position;
-use crate::engine::ids::{NodeId, VoterId};
+use ringdove_core::ids::{NodeId, VoterId};
 use serde::{Deserialize, Serialize};
 
 /// A point in the history of a data directory. Later points compare as greater.

@@ -18,19 +18,19 @@
 //! - [`item`]: the contents of frames.
 //! - [`buffer`]: items that are waiting to be written.
 //! - [`marks`]: how far a directory's journal reaches, which lets other nodes detect a stale directory.
-//! - [`rewriting`]: compaction of the journal.
-//! - [`replay`]: rebuilds the partitions at startup. `learning` rebuilds the records that the node received as a
+//! - [`compaction`]: compaction of the journal.
+//! - [`replay`]: rebuilds the partitions at startup. `learner` rebuilds the records that the node received as a
 //!   learner.
 //! - [`export`]: turns a journal into a backup file.
 
 pub mod buffer;
+pub mod compaction;
 pub mod export;
 pub mod frame;
 pub mod item;
-mod learning;
+mod learner;
 pub mod marks;
 pub mod replay;
-pub mod rewriting;
 #[cfg(test)]
 mod tests;
 
@@ -47,7 +47,7 @@ pub enum Condition {
 }
 
 pub use buffer::Buffer;
+pub use compaction::Rewriting;
 pub use frame::{Frame, FrameFault, Position, SegmentHead, StoreId};
 pub use item::{Item, ItemError};
 pub use replay::{Replay, ReplayError};
-pub use rewriting::Rewriting;

@@ -1,20 +1,21 @@
 //! Rebuilds the partitions at startup by applying the journal's items in order.
 
 use super::Position;
+use super::compaction::KEPT_BYTES;
 use super::item::{Item, ItemError};
-use super::learning::Learning;
+use super::learner::Learning;
 use super::marks::{OwnNote, PeerNote};
-use super::rewriting::KEPT_BYTES;
-use crate::engine::dedup::{DedupLimits, DedupTable};
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
-use crate::engine::lane::Lanes;
-use crate::engine::message::Records;
-use crate::engine::partition::Copy;
-use crate::engine::partition::learnt::Learnt;
-use crate::engine::record::{self, RecordError};
-use crate::engine::store::{KeyRef, Shard};
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+use crate::lane::Lanes;
+use crate::message::Records;
+use crate::partition::Copy;
+use crate::partition::learner_log::Learnt;
+use ringdove_core::dedup::{DedupLimits, DedupTable};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
+use ringdove_core::key::KeyRef;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+use ringdove_store::Shard;
+use ringdove_store::record::{self, RecordError};
 use std::collections::BTreeMap;
 
 /// The state that has been rebuilt from the journal so far.
@@ -135,7 +136,7 @@ impl Replay {
     ///
     /// # Errors
     /// See [`ReplayError`]. The journal can't be used then.
-    pub(in crate::engine) fn apply(
+    pub(crate) fn apply(
         &mut self,
         lanes: &mut Lanes,
         now: Now,
@@ -437,7 +438,7 @@ impl Replay {
 
     /// Returns the rebuilt replicas, with all their records marked as committed. Each comes with a flag that is true if
     /// it has everything that the node had, and with what the node had received as a learner.
-    pub(in crate::engine) fn into_copies(
+    pub(crate) fn into_copies(
         self,
     ) -> impl Iterator<Item = (PartitionId, Copy, bool, (Option<Learnt>, Option<TableVersion>))> {
         let accepts_gaps = self.accepts_gaps;

@@ -1,22 +1,22 @@
 //! Tests a single node with an in-memory journal, which is truncated at arbitrary bytes before the node restarts.
 
 use super::{Buffer, Condition, Frame, Item, Position, Replay, Rewriting, StoreId};
-use crate::engine::command::resolve;
-use crate::engine::config::EngineConfig;
-use crate::engine::database::Spread;
-use crate::engine::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Version};
-use crate::engine::lane::Lanes;
-use crate::engine::membership::MembershipConfig;
-use crate::engine::node::Arrival;
-use crate::engine::node::{Engine, Output};
-use crate::engine::op::{Op, Submitted, Ticket};
-use crate::engine::partition::{Copy, Partition};
-use crate::engine::quorum::{Leadership, Voters};
-use crate::engine::record::{self, Effect};
-use crate::engine::resp::Proto;
-use crate::engine::store::{Arena, EntryKind};
-use crate::engine::table::{ClusterSettings, Member, Survival, Table};
-use crate::engine::time::Now;
+use crate::config::EngineConfig;
+use crate::lane::Lanes;
+use crate::membership::MembershipConfig;
+use crate::node::{Arrival, Engine, Output};
+use crate::partition::{Copy, Partition};
+use ringdove_commands::command::resolve;
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::outcome::Ticket;
+use ringdove_core::quorum::{Leadership, Voters};
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{ClusterSettings, Member, Survival, Table};
+use ringdove_core::time::Now;
+use ringdove_store::record::{self, Effect};
+use ringdove_store::{Arena, EntryKind};
 use std::sync::Arc;
 
 const STORE: StoreId = StoreId(0x5707_E000);
@@ -89,7 +89,7 @@ impl Lone {
     }
 
     fn random(&mut self, below: u64) -> u64 {
-        crate::engine::lane::next_random(&mut self.random) % below
+        ringdove_core::random::next_random(&mut self.random) % below
     }
 
     fn now(&mut self) -> Now {

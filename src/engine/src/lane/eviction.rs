@@ -2,7 +2,7 @@
 //! are freed first, and then other entries are evicted. Some memory is kept free for rebuilding a lost node's replicas.
 
 use super::Lane;
-use crate::engine::partition::Partition;
+use crate::partition::Partition;
 
 /// Entries that are freed or deleted between two checks of the free room.
 const FREED_AT_A_TIME: usize = 256;

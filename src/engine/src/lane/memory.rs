@@ -1,6 +1,6 @@
 //! A lane's part of the node's memory.
 
-use crate::engine::store::{Arena, Shard};
+use ringdove_store::{Arena, Shard};
 use std::collections::VecDeque;
 
 /// Memory of a lane's entries.

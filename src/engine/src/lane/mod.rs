@@ -9,32 +9,31 @@
 //! - `timers.rs`: housekeeping, in bounded steps.
 //! - `snapshots.rs`: rate limits and scheduling for outgoing snapshots.
 
-mod facts;
+mod eviction;
 mod memory;
+mod node_view;
 mod outbox;
-mod peer_facts;
-mod room;
+mod peer_view;
 mod snapshots;
 mod state;
 mod timers;
 
-pub use facts::Facts;
 pub use memory::Memory;
-pub(super) use outbox::forward_reply;
+pub use node_view::Facts;
+pub(crate) use outbox::forward_reply;
 pub use outbox::{ForNode, Outbox, Parked, ToPeer};
-pub use peer_facts::{PeerFact, PeerFacts, Returns};
+pub use peer_view::{PeerFact, PeerFacts, Returns};
 pub use snapshots::SnapshotPace;
 pub use state::LaneState;
-pub(super) use state::next_random;
 pub use timers::Survey;
 
-use super::config::EngineConfig;
-use super::ids::{Level, NodeId, PartitionId};
-use super::journal::Item;
-use super::notifications::Classes;
-use super::partition::{Partition, Role};
-use super::store::Arena;
-use super::table::Table;
+use crate::config::EngineConfig;
+use crate::journal::Item;
+use crate::partition::{Partition, Role};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::notifications::Classes;
+use ringdove_core::table::Table;
+use ringdove_store::Arena;
 use std::ops::Index;
 use std::sync::Arc;
 

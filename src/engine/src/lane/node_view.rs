@@ -1,14 +1,14 @@
 //! The node-wide state that lanes need: time, configuration, the partition table, and memory and disk pressure.
 
-use crate::engine::config::EngineConfig;
-use crate::engine::database::Spread;
-use crate::engine::ids::{Incarnation, MapId, NodeId, PartitionId};
-use crate::engine::message::Unavailable;
-use crate::engine::mutants::Mutant;
-use crate::engine::op::{Failure, Fate};
-use crate::engine::store::Eviction;
-use crate::engine::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
-use crate::engine::time::Now;
+use crate::config::EngineConfig;
+use ringdove_commands::op::Failure;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
+use ringdove_core::time::Now;
+use ringdove_store::Eviction;
 use smallvec::SmallVec;
 use std::fmt::Write as _;
 use std::sync::Arc;

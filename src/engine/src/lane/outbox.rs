@@ -1,14 +1,16 @@
 //! Outgoing messages of a lane's partitions: to peers, the controller and clients.
 
-use crate::engine::controller::Report;
-use crate::engine::frame::empty;
-use crate::engine::ids::{Incarnation, NodeId, PartitionId};
-use crate::engine::message::{self, ForwardOutcome, Message, Records, Unavailable};
-use crate::engine::notifications::Event;
-use crate::engine::op::{Failure, OwnedOp, ReplyBytes, Ticket};
-use crate::engine::partition::primary::ReplyTo;
-use crate::engine::peers::{BATCH_BYTES_MAX, Mark, OPERATION_BYTES_MAX};
+use crate::controller::Report;
+use crate::message::{self, ForwardOutcome, Message, Records};
+use crate::partition::primary::ReplyTo;
+use crate::peers::Mark;
 use bytes::Bytes;
+use ringdove_commands::op::{Failure, OwnedOp, ReplyBytes};
+use ringdove_core::frame::empty;
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::limits::{BATCH_BYTES_MAX, OPERATION_BYTES_MAX};
+use ringdove_core::notifications::Event;
+use ringdove_core::outcome::{Ticket, Unavailable};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Held-back replies shorter than this are not counted towards a peer's limit. Longer replies are rare.
@@ -236,7 +238,7 @@ impl Outbox {
 }
 
 /// The answer to an operation that another node sent.
-pub(in crate::engine) fn forward_reply(id: u64, outcome: ForwardOutcome, reply: &[u8]) -> Message<'_> {
+pub(crate) fn forward_reply(id: u64, outcome: ForwardOutcome, reply: &[u8]) -> Message<'_> {
     let reply = if reply.len() > OPERATION_BYTES_MAX { REPLY_TOO_LONG } else { reply };
     Message::ForwardReply { id, outcome, reply }
 }

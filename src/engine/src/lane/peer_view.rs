@@ -1,6 +1,6 @@
 //! A lane's knowledge of the other nodes.
 
-use crate::engine::ids::{NodeId, TableVersion};
+use ringdove_core::ids::{NodeId, TableVersion};
 
 /// Whether a node can come back with its replicas after its process has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,8 +4,8 @@
 //! Snapshots take turns, and send one chunk per turn.
 
 use super::Lane;
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{NodeId, PartitionId};
+use crate::config::EngineConfig;
+use ringdove_core::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The send windows, the rate budget, and the queues of snapshots that wait for a turn.

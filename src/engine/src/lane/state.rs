@@ -1,17 +1,18 @@
 //! State that the partitions of a lane share.
 
 use super::{Facts, Memory, Outbox, PeerFact, PeerFacts, Returns, SnapshotPace};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{NodeId, PartitionId};
-use crate::engine::journal::Buffer;
-use crate::engine::notifications::Notifications;
-use crate::engine::partition::partition_set::PartitionSet;
-use crate::engine::partition::primary::{Follower, Waiter};
-use crate::engine::partition::queues::Queues;
-use crate::engine::partition::saving::SharedKey;
-use crate::engine::record::RecordLog;
-use crate::engine::stats::Stats;
-use crate::engine::store::{Eviction, Shard};
+use crate::config::EngineConfig;
+use crate::journal::Buffer;
+use crate::partition::partition_set::PartitionSet;
+use crate::partition::persistence::SharedKey;
+use crate::partition::primary::{Follower, Waiter};
+use crate::partition::queues::Queues;
+use crate::stats::Stats;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::notifications::Notifications;
+use ringdove_core::random::next_random;
+use ringdove_store::record::RecordLog;
+use ringdove_store::{Eviction, Shard};
 use std::collections::VecDeque;
 
 /// The controller is expected to assign partitions to a restarted node within this time.
@@ -32,34 +33,34 @@ pub struct LaneState {
     /// Counters of this lane.
     pub stats: Stats,
     /// Replies that primaries here hold back, one queue per primary.
-    pub(in crate::engine) waiters: Queues<Waiter>,
+    pub(crate) waiters: Queues<Waiter>,
     /// The effects of the current operation, for a primary without followers.
-    pub(in crate::engine) lone_log: RecordLog,
+    pub(crate) lone_log: RecordLog,
     /// Items for the journal, if this node has one.
     pub journal: Option<Box<Buffer>>,
     /// The partition that journal compaction is currently rewriting.
-    pub(in crate::engine) rewritten: Option<PartitionId>,
+    pub(crate) rewritten: Option<PartitionId>,
     /// Keys that were given another key's collection during that rewrite. The journal may lack those collections.
-    pub(in crate::engine) shared: Vec<SharedKey>,
+    pub(crate) shared: Vec<SharedKey>,
     /// Partitions whose replicas were received from other nodes and still have to be written to the journal.
-    pub(in crate::engine) unsaved: VecDeque<PartitionId>,
+    pub(crate) unsaved: VecDeque<PartitionId>,
     /// The start of the current rate-limit period, and the number of entries returned to old replicas in it.
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
-    pub(in crate::engine) has_made_room: bool,
+    pub(crate) has_made_room: bool,
     /// Keyspace notifications waiting to be published; `None` if notifications are off.
     pub notifications: Option<Box<Notifications>>,
     /// True if this node skipped partition tables during which a replica may have been rebuilt without this node's
     /// learners being attached.
-    pub(in crate::engine) may_have_missed_rebuilds: bool,
+    pub(crate) may_have_missed_rebuilds: bool,
     /// The time of the last tick.
     pub(super) ticked_us: u64,
     /// Since when this process has run without a pause. Delays of other nodes before this time are not counted as lag.
-    pub(in crate::engine) runs_since_us: u64,
+    pub(crate) runs_since_us: u64,
     /// Partitions with effects to send.
     pub(super) dirty: Vec<PartitionId>,
     /// Partitions whose timers have to be checked.
-    pub(in crate::engine) needs_tick: PartitionSet,
+    pub(crate) needs_tick: PartitionSet,
     /// Decides when snapshots may send their chunks.
     pub snapshots: SnapshotPace,
     entropy: u64,
@@ -69,7 +70,7 @@ pub struct LaneState {
 impl LaneState {
     /// How many of `wanted` entries may be returned to old replicas now. The rate is limited so that clients are not
     /// delayed.
-    pub(in crate::engine) fn entries_to_restore(&mut self, wanted: usize) -> usize {
+    pub(crate) fn entries_to_restore(&mut self, wanted: usize) -> usize {
         const PERIOD_US: u64 = 100_000;
         const PER_PERIOD_MAX: usize = 50_000;
         let now_us = self.facts.now.mono_us;
@@ -238,14 +239,4 @@ impl LaneState {
             self.snapshots.landed(follower.node, sending.in_flight_bytes());
         }
     }
-}
-
-/// The next of a sequence of pseudo-random numbers (SplitMix64).
-#[inline]
-pub(in crate::engine) fn next_random(state: &mut u64) -> u64 {
-    *state = state.wrapping_add(0x9E37_79B9_7F4A_7C15);
-    let mut z = *state;
-    z = (z ^ (z >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-    z = (z ^ (z >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
-    z ^ (z >> 31)
 }

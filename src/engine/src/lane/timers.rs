@@ -2,9 +2,9 @@
 //! steps, because requests wait while it runs.
 
 use super::Lane;
-use crate::engine::ids::PartitionId;
-use crate::engine::mutants::Mutant;
-use crate::engine::partition::{Partition, Role};
+use crate::partition::{Partition, Role};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::mutants::Mutant;
 
 /// The maximum number of idle clients per partition whose exactly-once replies are dropped in one step.
 const FORGET_AT_A_TIME: usize = 64;

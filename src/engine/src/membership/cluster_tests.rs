@@ -1,12 +1,12 @@
 //! Whole clusters of [`Membership`] over a lossy network in virtual time.
 
 use super::*;
-use crate::engine::ids::{Incarnation, NodeId};
-use crate::engine::time::Now;
 use bytes::Bytes;
 use proptest::prelude::*;
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
+use ringdove_core::ids::{Incarnation, NodeId};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
 const MS: u64 = 1_000;

@@ -2,9 +2,9 @@
 
 use super::identity::GossipId;
 use super::wire;
-use crate::engine::ids::Incarnation;
 use bytes::Bytes;
 use foca::{Notification, Timer};
+use ringdove_core::ids::Incarnation;
 use std::time::Duration;
 
 /// An action that foca requests.

@@ -1,6 +1,6 @@
 //! A node's identity in gossip.
 
-use crate::engine::ids::NodeId;
+use ringdove_core::ids::NodeId;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 

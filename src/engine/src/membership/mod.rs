@@ -41,5 +41,5 @@ pub use identity::GossipId;
 pub use protocol::{Membership, MembershipOutput};
 pub use roster::{MemberState, MemberView};
 pub use wire::DATAGRAM_BYTES_MAX;
-#[cfg(test)]
-pub(crate) use wire::recode;
+#[doc(hidden)]
+pub use wire::recode;

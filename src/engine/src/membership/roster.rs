@@ -1,8 +1,8 @@
 //! A copy of foca's member list. Comparing the copy with foca's current state yields the membership changes.
 
 use super::identity::GossipId;
-use crate::engine::ids::NodeId;
 use foca::{Member, State};
+use ringdove_core::ids::NodeId;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

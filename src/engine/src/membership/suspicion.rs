@@ -94,8 +94,8 @@ mod tests {
     use super::super::identity::GossipId;
     use super::super::roster::Roster;
     use super::*;
-    use crate::engine::ids::NodeId;
     use foca::Member;
+    use ringdove_core::ids::NodeId;
 
     const SECOND_US: u64 = 1_000_000;
 

@@ -8,9 +8,9 @@
 //! | 10.. | SWIM: foca's message. Exchange: the sender's [`GossipId`], then members to the end |
 
 use super::identity::GossipId;
-use crate::engine::ids::Incarnation;
 use bytes::{BufMut, Bytes, BytesMut};
 use foca::{Header, Member, Message};
+use ringdove_core::ids::Incarnation;
 
 /// The size of the largest accepted datagram. The first released build sends datagrams of up to this size.
 pub const DATAGRAM_BYTES_MAX: usize = 1_200;
@@ -157,8 +157,7 @@ fn encoded<T: serde::Serialize>(value: &T) -> Vec<u8> {
 }
 
 /// Decodes a datagram and encodes it again, to test compatibility with sample datagrams from other builds.
-#[cfg(test)]
-pub(crate) fn recode(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
+pub fn recode(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
     let Datagram { incarnation, body } = Datagram::decode(bytes)?;
     let (bytes, said) = match &body {
         Body::Swim { bytes, header, updates, .. } => {
@@ -175,8 +174,8 @@ pub(crate) fn recode(bytes: &[u8]) -> Option<(Vec<u8>, String)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::ids::NodeId;
     use foca::State;
+    use ringdove_core::ids::NodeId;
 
     fn id(node: u64) -> GossipId {
         GossipId { node: NodeId(node), generation: 0, quic: ([127, 0, 0, 1], 7379).into() }

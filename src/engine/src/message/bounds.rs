@@ -2,13 +2,12 @@
 //! the clock, have a maximum that no cluster reaches. Beyond it, the next number would overflow.
 
 use super::{Ack, Batch, DatabaseLoad, Load, Message, Refusal};
-use crate::engine::controller::{Held, Order, Report, Sealed, Taken};
-use crate::engine::database::DATABASES;
-use crate::engine::ids::{Sequence, Version};
-use crate::engine::node::directories::PROCESSES_MAX;
+use crate::controller::{Held, Order, Report, Sealed, Taken};
+use crate::node::directories::PROCESSES_MAX;
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::{Sequence, Version};
+use ringdove_core::limits::NUMBER_MAX;
 
-/// No counter and no clock reaches this.
-pub const NUMBER_MAX: u64 = 1 << 62;
 /// No figure of a node's load reaches this; sums over all members must not overflow.
 const LOAD_MAX: u64 = 1 << 48;
 

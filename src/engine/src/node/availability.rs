@@ -1,12 +1,12 @@
 //! Availability: which members answer this node.
 
 use super::Node;
-use crate::engine::ids::NodeId;
-use crate::engine::table::MemberStatus;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::MemberStatus;
 
 impl Node {
     /// Whether every member is up and answers.
-    pub(in crate::engine) fn reaches_all(&self) -> bool {
+    pub(crate) fn reaches_all(&self) -> bool {
         let (me, now_us, peers) = (self.facts.me, self.facts.now.mono_us, &self.peers);
         self.facts.sees_majority()
             && self.facts.table.members.values().all(|member| {
@@ -19,7 +19,7 @@ impl Node {
 
     /// Whether operations can be sent to `node`: over a link or, unless that is known to fail, relayed by
     /// another member.
-    pub(in crate::engine) fn reaches(&self, node: NodeId) -> bool {
+    pub(crate) fn reaches(&self, node: NodeId) -> bool {
         let peers = &self.peers;
         peers.linked(node)
             || (self.membership.is_alive(node)

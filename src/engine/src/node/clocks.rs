@@ -2,11 +2,11 @@
 //! read leases after a clock has stood still.
 
 use super::Node;
-use crate::engine::ids::{Incarnation, Level, NodeId};
-use crate::engine::message::Message;
-use crate::engine::mutants::Mutant;
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+use crate::message::Message;
+use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
 
 /// How often another member is asked for its time, in microseconds.
 const COMPARE_US: u64 = 1_000_000;
@@ -48,7 +48,7 @@ impl Node {
     }
 
     /// Notes what `peer` reports in its hello: the newest level that it supports, and the cluster's time, 0 if it
-    /// has none. Call it before [`Engine::link_up`](crate::engine::node::Engine::link_up); without it the peer is
+    /// has none. Call it before [`Engine::link_up`](crate::node::Engine::link_up); without it the peer is
     /// sent only messages of the first level.
     pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
         self.peers.builds.met(peer, level);
@@ -71,7 +71,7 @@ impl Node {
         self.look_for_majority();
     }
 
-    pub(in crate::engine) fn ask_time(&mut self, node: NodeId) {
+    pub(crate) fn ask_time(&mut self, node: NodeId) {
         let now_us = self.facts.now.mono_us;
         if self.peers.level(node) >= Level::TIME && self.time.asks(now_us, node) {
             self.peers.send_control(node, &Message::TimePull { asked_us: now_us });
@@ -79,14 +79,14 @@ impl Node {
     }
 
     /// Answers a node that asks for the time.
-    pub(in crate::engine) fn tell_time(&mut self, to: NodeId, asked_us: u64) {
+    pub(crate) fn tell_time(&mut self, to: NodeId, asked_us: u64) {
         let incarnation = if self.time.is_settled() { self.facts.table.incarnation } else { Incarnation(0) };
         let wall_ms = self.facts.now.wall_ms;
         self.peers.send_control(to, &Message::Time { asked_us, incarnation, wall_ms });
     }
 
     /// Initializes the time of a cluster that this node forms.
-    pub(in crate::engine) fn begin_time(&mut self, incarnation: Incarnation) {
+    pub(crate) fn begin_time(&mut self, incarnation: Incarnation) {
         self.time.begin(self.facts.now, incarnation);
         self.went_over(
             "this machine's wall clock differs from those of most nodes; the new cluster uses their time",
@@ -96,7 +96,7 @@ impl Node {
     /// Adopts the cluster's time when `table` is the first from that cluster. `from` is the sender, or `None` if the
     /// table came from the Raft log. Returns false if the table can't be installed because the time is not known yet; a
     /// linked sender is then asked for both again.
-    pub(in crate::engine) fn takes_time_with(&mut self, from: Option<NodeId>, table: &Table) -> bool {
+    pub(crate) fn takes_time_with(&mut self, from: Option<NodeId>, table: &Table) -> bool {
         let mine = &self.facts.table;
         let enters = mine.incarnation.0 == 0 || self.is_foreign(table.incarnation);
         if self.is_survived_by(table) || self.facts.config.mutation.is(Mutant::KeepOwnTime) {
@@ -136,7 +136,7 @@ impl Node {
     }
 
     /// Compares the time with that of the other members, one after the other.
-    pub(in crate::engine) fn tick_time(&mut self) {
+    pub(crate) fn tick_time(&mut self) {
         let now = self.facts.now;
         if now.mono_us < self.time_asked_us + COMPARE_US {
             return;

@@ -5,13 +5,13 @@
 //! lost.
 
 use super::Node;
-use crate::engine::ids::{MapId, NodeId, PartitionId};
-use crate::engine::message::{DatabaseLoad, Load, Message};
-use crate::engine::store::Eviction;
+use crate::message::{DatabaseLoad, Load, Message};
+use ringdove_core::ids::{MapId, NodeId, PartitionId};
+use ringdove_store::Eviction;
 use smallvec::SmallVec;
 
 /// A database of which this node is the primary, or one of the primaries.
-pub(in crate::engine) struct Led {
+pub(crate) struct Led {
     pub map: MapId,
     pub load: DatabaseLoad,
     /// If the database is kept in one partition: that partition, and its size in bytes.
@@ -31,7 +31,7 @@ pub(super) struct Databases {
 
 impl Node {
     /// Whether the databases are to be measured now.
-    pub(in crate::engine) fn measures_databases(&mut self) -> bool {
+    pub(crate) fn measures_databases(&mut self) -> bool {
         const EVERY_US: u64 = 1_000_000;
         let now_us = self.facts.now.mono_us;
         let is_due = now_us >= self.databases.due_us;
@@ -43,7 +43,7 @@ impl Node {
 
     /// Records the sizes of the databases that this node leads, and reports them to its peers. Writes are refused for a
     /// database that no spare node has room for.
-    pub(in crate::engine) fn update_databases(&mut self, mut led: Vec<Led>) {
+    pub(crate) fn update_databases(&mut self, mut led: Vec<Led>) {
         let mut outgrown = SmallVec::new();
         for Led { map, load, together } in &mut led {
             let Some((partition, bytes)) = *together else { continue };
@@ -70,7 +70,7 @@ impl Node {
     }
 
     /// The sizes of the databases that this node leads, as last reported to its peers.
-    pub(in crate::engine) fn databases(&self) -> &[DatabaseLoad] {
+    pub(crate) fn databases(&self) -> &[DatabaseLoad] {
         &self.databases.told
     }
 

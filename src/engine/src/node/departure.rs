@@ -2,11 +2,11 @@
 //! another node to take them over, provided that one can be expected.
 
 use super::{Node, Output};
-use crate::engine::ids::NodeId;
-use crate::engine::lane::{Facts, Lanes};
-use crate::engine::mutants::Mutant;
-use crate::engine::table::MemberStatus;
-use crate::engine::time::Now;
+use crate::lane::{Facts, Lanes};
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::MemberStatus;
+use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 
 /// The data for which this node has the only in-sync replica.
@@ -35,7 +35,7 @@ const KEYS_SAID_US: u64 = 1_000_000;
 
 /// State of a node that leaves.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Departure {
+pub(crate) struct Departure {
     /// When this node was asked to leave.
     began_us: u64,
     /// The members that were leaving at the same time. They never return, even if the table lists them as down later.
@@ -62,7 +62,7 @@ impl Node {
     }
 
     /// Leaves once everything is handed over, or there is no other node to wait for.
-    pub(in crate::engine) fn tick_leaving(&mut self, now: Now, only_here: impl FnOnce(&Node) -> OnlyHere) {
+    pub(crate) fn tick_leaving(&mut self, now: Now, only_here: impl FnOnce(&Node) -> OnlyHere) {
         let (me, table) = (self.facts.me, self.facts.table.clone());
         if table.members.len() > 1 {
             self.departure.accompanied_us = Some(now.mono_us);
@@ -164,7 +164,7 @@ impl Node {
     }
 
     /// Begins to leave.
-    pub(in crate::engine) fn begin_leaving(&mut self) {
+    pub(crate) fn begin_leaving(&mut self) {
         if !std::mem::replace(&mut self.leaving, true) {
             self.departure.began_us = self.facts.now.mono_us;
         }
@@ -173,7 +173,7 @@ impl Node {
 }
 
 /// The data that would be lost with this node, because no other reachable, `Up` member has an in-sync replica.
-pub(in crate::engine) fn only_here(node: &Node, lanes: &Lanes) -> OnlyHere {
+pub(crate) fn only_here(node: &Node, lanes: &Lanes) -> OnlyHere {
     let Facts { me, ref table, ref config, .. } = node.facts;
     let relies = config.mutation.is(Mutant::RelyOnLeavers);
     let stays = |member: NodeId| match table.members.get(&member).map(|member| member.status) {

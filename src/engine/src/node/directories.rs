@@ -3,17 +3,17 @@
 //! On each new link, a node lists the earlier processes that have used its directory ([`Returned`]). From level 4 on,
 //! it also announces the directory's voter id and how far its journal reached at startup ([`Store`]). The peer compares
 //! that with the progress that it has recorded for the directory, and answers whether the directory is stale (see
-//! [`marks`](crate::engine::journal::marks)).
+//! [`marks`](crate::journal::marks)).
 
 use super::{Node, Output};
-use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
-use crate::engine::journal::marks::{Progress, Standing};
-use crate::engine::lane::Returns;
-use crate::engine::message::Message;
-use crate::engine::mutants::Mutant;
-use crate::engine::peers::Peer;
-use crate::engine::table::{Member, Table};
-use crate::engine::time::Now;
+use crate::journal::marks::{Progress, Standing};
+use crate::lane::Returns;
+use crate::message::Message;
+use crate::peers::Peer;
+use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{Member, Table};
+use ringdove_core::time::Now;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -204,12 +204,12 @@ impl Node {
     }
 
     /// The earlier processes that have used this node's data directory.
-    pub(in crate::engine) fn processes(&self) -> &[NodeId] {
+    pub(crate) fn processes(&self) -> &[NodeId] {
         self.directories.processes()
     }
 
     /// Until when other nodes may read on leases from an earlier process of this node.
-    pub(in crate::engine) fn earlier_leases_end_us(&self) -> u64 {
+    pub(crate) fn earlier_leases_end_us(&self) -> u64 {
         match self.processes() {
             [] => 0,
             _ if self.facts.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
@@ -218,7 +218,7 @@ impl Node {
     }
 
     /// Announces this node's directory to a peer, and records that the peer's answer is outstanding.
-    pub(in crate::engine) fn announce(&mut self, node: NodeId) {
+    pub(crate) fn announce(&mut self, node: NodeId) {
         self.marks.awaits_answer(node);
         self.tell_directory(node);
     }
@@ -240,7 +240,7 @@ impl Node {
     }
 
     /// Repeats the announcement where it may have been lost, and forgets the directories of nodes that are gone.
-    pub(in crate::engine) fn tick_directories(&mut self, now: Now) {
+    pub(crate) fn tick_directories(&mut self, now: Now) {
         let peers = &self.peers;
         self.directories.others.retain(|&node, _| peers.get(node).is_some());
         self.marks.retain_peers(|node| peers.linked(node));
@@ -263,7 +263,7 @@ impl Node {
     }
 
     /// Handles a peer's list of the earlier processes that have used its directory.
-    pub(in crate::engine) fn told_processes(&mut self, from: NodeId, returned: Returned) {
+    pub(crate) fn told_processes(&mut self, from: NodeId, returned: Returned) {
         let now = self.facts.now;
         tracing::debug!(%from, ?returned, "a node has a data directory");
         let other = self.directories.others.entry(from).or_default();
@@ -285,7 +285,7 @@ impl Node {
 
     /// Checks the directory that a peer announces against the progress recorded for it, and answers whether it is
     /// stale.
-    pub(in crate::engine) fn check_store(&mut self, from: NodeId, store: Store) {
+    pub(crate) fn check_store(&mut self, from: NodeId, store: Store) {
         let Some(other) = self.directories.others.get_mut(&from) else { return };
         let was_stale = other.is_stale;
         other.store = Some(store);
@@ -311,7 +311,7 @@ impl Node {
     }
 
     /// Records the journal progress that a peer reports. Returns whether there is a new note to write to the journal.
-    pub(in crate::engine) fn told_progress(&mut self, from: NodeId, progress: Progress) -> bool {
+    pub(crate) fn told_progress(&mut self, from: NodeId, progress: Progress) -> bool {
         let other = self.directories.of(from).filter(|other| !other.is_refused());
         let Some(store) = other.and_then(|other| other.store) else { return false };
         self.marks.note(from, store.voter, progress);
@@ -319,7 +319,7 @@ impl Node {
     }
 
     /// Tells the others whether this node's disk falls behind.
-    pub(in crate::engine) fn set_disk_late(&mut self, is_late: bool) {
+    pub(crate) fn set_disk_late(&mut self, is_late: bool) {
         if std::mem::replace(&mut self.directories.is_late, is_late) != is_late {
             for node in self.linked() {
                 self.peers.send_control(node, &Message::DiskLate(is_late));
@@ -328,7 +328,7 @@ impl Node {
     }
 
     /// Records whether a peer's disk falls behind with its journal.
-    pub(in crate::engine) fn told_disk_late(&mut self, from: NodeId, is_late: bool) {
+    pub(crate) fn told_disk_late(&mut self, from: NodeId, is_late: bool) {
         if let Some(other) = self.directories.others.get_mut(&from) {
             other.is_late = is_late;
         }
@@ -336,7 +336,7 @@ impl Node {
 
     /// Whether every partition for which this node is in sync has another in-sync replica that is linked and whose disk
     /// keeps up. Each write then soon reaches another node's disk.
-    pub(in crate::engine) fn others_keep_up(&self) -> bool {
+    pub(crate) fn others_keep_up(&self) -> bool {
         let me = self.facts.me;
         let keeps_up = |&node: &NodeId| {
             self.peers.linked(node) && self.directories.of(node).is_some_and(|other| !other.is_late)
@@ -399,7 +399,7 @@ impl Node {
     }
 
     /// Whether a member has a data directory with which it may return, or has already returned.
-    pub(in crate::engine) fn may_return(&self, node: NodeId) -> bool {
+    pub(crate) fn may_return(&self, node: NodeId) -> bool {
         // A directory may name a process that this node has never met.
         self.peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
             || self.processes().contains(&node)
@@ -415,12 +415,12 @@ impl Node {
     }
 
     /// Whether a member's process is known to have ended.
-    pub(in crate::engine) fn has_ended(&self, node: NodeId) -> bool {
+    pub(crate) fn has_ended(&self, node: NodeId) -> bool {
         self.replaced.contains(&node) || self.holder_of(node).is_some()
     }
 
     /// Whether a member is down, and is expected back with its data directory.
-    pub(in crate::engine) fn is_away(&self, node: NodeId) -> bool {
+    pub(crate) fn is_away(&self, node: NodeId) -> bool {
         let table = &self.facts.table;
         !table.is_live(node)
             && (table.has_store(node) || self.may_return(node))
@@ -430,7 +430,7 @@ impl Node {
     }
 
     /// Whether `node` has announced a directory that held a cluster's data when its process started.
-    pub(in crate::engine) fn has_home(&self, node: NodeId) -> bool {
+    pub(crate) fn has_home(&self, node: NodeId) -> bool {
         self.directories.of(node).is_some_and(|other| other.returned.incarnation.0 != 0)
     }
 }

@@ -4,16 +4,16 @@
 //! nodes are needed, it works with nodes of any build, and each subscriber receives each event once.
 
 use super::Node;
-use crate::engine::ids::NodeId;
-use crate::engine::pubsub::{Kind, Publication};
-use crate::engine::table::Table;
+use ringdove_core::ids::NodeId;
+use ringdove_core::pubsub::{Kind, Publication};
+use ringdove_core::table::Table;
 
 /// The channel.
 const CHANNEL: &[u8] = b"cluster.events";
 
 impl Node {
     /// Publishes the changes of this table, unless this node has only just entered the cluster.
-    pub(in crate::engine) fn tell_changes(&mut self, before: &Table, table: &Table) {
+    pub(crate) fn tell_changes(&mut self, before: &Table, table: &Table) {
         // Pattern subscribers don't receive these events, because they expect only messages from applications.
         let listeners = self.registry().listeners(Kind::Channel, CHANNEL);
         if listeners == 0 || before.incarnation != table.incarnation {
@@ -64,8 +64,8 @@ fn changes(before: &Table, table: &Table, me: NodeId) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::ids::{Epoch, Incarnation};
-    use crate::engine::table::{Assignment, ClusterSettings, Member, MemberStatus, Survival};
+    use ringdove_core::ids::{Epoch, Incarnation};
+    use ringdove_core::table::{Assignment, ClusterSettings, Member, MemberStatus, Survival};
     use std::net::SocketAddr;
     use std::sync::Arc;
 

@@ -7,12 +7,12 @@
 use super::directories::StoreNews;
 use super::recovery::Recovery;
 use super::{JOIN_REPEAT_US, Node, Output, PROVISIONAL_US};
-use crate::engine::ids::{Incarnation, NodeId, TableVersion};
-use crate::engine::message::Message;
-use crate::engine::mutants::Mutant;
-use crate::engine::node::forming::{Answer, Forming, Outlook, Reason, SeedAnswers};
-use crate::engine::table::{ClusterSettings, MemberStatus, Table, TableChange};
-use crate::engine::time::Now;
+use crate::message::Message;
+use crate::node::bootstrap::{Answer, Forming, Outlook, Reason, SeedAnswers};
+use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{ClusterSettings, MemberStatus, Table, TableChange};
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
@@ -61,7 +61,7 @@ pub struct Seeds {
 
 /// State of a node that belongs to no cluster.
 #[derive(Debug, Default)]
-pub(in crate::engine) struct Joining {
+pub(crate) struct Joining {
     forming: Forming,
     /// The seed addresses; `None` if the seeds name no other node. With seeds, this node only joins a cluster that
     /// contains one of them.
@@ -98,7 +98,7 @@ struct Seen {
 
 impl Joining {
     /// Notes the reason for waiting.
-    pub(in crate::engine) fn wait_for(&mut self, reason: Reason) {
+    pub(crate) fn wait_for(&mut self, reason: Reason) {
         self.waits_for = Some(reason);
     }
 }
@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// Whether the seeds name other nodes, so that this node may belong to a larger cluster.
-    pub(in crate::engine) fn is_given_seeds(&self) -> bool {
+    pub(crate) fn is_given_seeds(&self) -> bool {
         self.joining.seeds.is_some()
     }
 
@@ -191,7 +191,7 @@ impl Node {
 
     /// Handles the news that `node`, which has returned with its data directory, has this node as a seed. The operator
     /// intends both for the same cluster, so `node` counts as a seed of this node too.
-    pub(in crate::engine) fn is_seed_of(&mut self, node: NodeId) {
+    pub(crate) fn is_seed_of(&mut self, node: NodeId) {
         if self.facts.table.incarnation.0 == 0 && self.has_home(node) {
             self.joining.seed_nodes.insert(node);
         }
@@ -231,13 +231,13 @@ impl Node {
     }
 
     /// Records that this node is forming the cluster of `incarnation`.
-    pub(in crate::engine) fn founded(&mut self, incarnation: Incarnation) {
+    pub(crate) fn founded(&mut self, incarnation: Incarnation) {
         self.joining.founded = Some((incarnation, self.facts.now.mono_us));
         self.joining.asked = None;
     }
 
     /// Whether a node without a cluster may accept this table from its Raft log.
-    pub(in crate::engine) fn awaits_table(&self, table: &Table) -> bool {
+    pub(crate) fn awaits_table(&self, table: &Table) -> bool {
         let me = self.facts.me;
         let founded =
             self.has_founded(table.incarnation) || self.recovery.as_ref().is_some_and(Recovery::is_entering);
@@ -270,7 +270,7 @@ impl Node {
     }
 
     /// The linked nodes that are in a cluster, each with its incarnation.
-    pub(in crate::engine) fn linked_members(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
+    pub(crate) fn linked_members(&self) -> impl Iterator<Item = (NodeId, Incarnation)> {
         let linked = self.peers.iter().filter(|&(node, peer)| peer.linked && !self.directories.refuses(node));
         linked.filter_map(|(node, peer)| Some((node, peer.stated.filter(|stated| stated.0 != 0)?)))
     }
@@ -295,7 +295,7 @@ impl Node {
     }
 
     /// Asks to join, if a linked node is in a cluster.
-    pub(in crate::engine) fn tick_joining(&mut self, now: Now) {
+    pub(crate) fn tick_joining(&mut self, now: Now) {
         let now_us = now.mono_us;
         if self.facts.table.incarnation.0 != 0
             || self.leaving
@@ -343,13 +343,13 @@ impl Node {
     }
 
     /// The incarnation and table version that this node has seen of another node's cluster.
-    pub(in crate::engine) fn has_seen(&self, of: NodeId) -> (Incarnation, TableVersion) {
+    pub(crate) fn has_seen(&self, of: NodeId) -> (Incarnation, TableVersion) {
         let stated = self.peers.get(of).and_then(|peer| peer.stated).unwrap_or_default();
         self.joining.seen.get(&stated).map_or_else(Default::default, |seen| (stated, seen.version))
     }
 
     /// A node without a cluster has received a table. Returns whether it is to be installed.
-    pub(in crate::engine) fn takes_first_table(&mut self, table: &Table) -> bool {
+    pub(crate) fn takes_first_table(&mut self, table: &Table) -> bool {
         if self.leaving || self.shuns(table.incarnation) || !self.is_confirmed(table.incarnation) {
             return false;
         }
@@ -378,7 +378,7 @@ impl Node {
 
     /// Whether this node would abandon its cluster for another: its cluster doesn't serve yet, or this node has
     /// just formed it for itself alone.
-    pub(in crate::engine) fn is_provisional(&self) -> bool {
+    pub(crate) fn is_provisional(&self) -> bool {
         let now_us = self.facts.now.mono_us;
         self.facts.table.incarnation.0 == 0 || !self.has_begun || now_us < self.alone_until_us
     }
@@ -386,7 +386,7 @@ impl Node {
     /// Whether this node may switch to the cluster `other`, whose table `from` has sent. A node that joined a cluster
     /// which is still forming stays until the founder has switched, because the founder relies on it. A member of this
     /// cluster can't pass on another cluster's table unless it has itself switched.
-    pub(in crate::engine) fn may_turn_to(&self, from: NodeId, other: Incarnation) -> bool {
+    pub(crate) fn may_turn_to(&self, from: NodeId, other: Incarnation) -> bool {
         if self.facts.table.members.contains_key(&from) && !self.strays(from) {
             return false;
         }
@@ -402,7 +402,7 @@ impl Node {
     }
 
     /// Sets `lone_founder` from the first table that this node installs in a cluster.
-    pub(in crate::engine) fn note_first_table(&mut self, table: &Table) {
+    pub(crate) fn note_first_table(&mut self, table: &Table) {
         let me = self.facts.me;
         let mut others = table.members.values().filter(|member| member.node != me);
         self.joining.lone_founder = match (others.next(), others.next()) {
@@ -430,7 +430,7 @@ impl Node {
 
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer
     /// in this one.
-    pub(in crate::engine) fn tell_of_strays(&mut self, now: Now) {
+    pub(crate) fn tell_of_strays(&mut self, now: Now) {
         let strays: Vec<(NodeId, bool)> = self
             .facts
             .table
@@ -460,7 +460,7 @@ impl Node {
 
     /// Checks whether the cluster that this node is in can still begin to serve. If not, returns the reason
     /// for leaving it.
-    pub(in crate::engine) fn tick_provisional(&mut self, now: Now) -> Option<&'static str> {
+    pub(crate) fn tick_provisional(&mut self, now: Now) -> Option<&'static str> {
         let table = self.facts.table.clone();
         if table.incarnation.0 == 0 {
             return None;
@@ -517,7 +517,7 @@ impl Node {
 
     /// This node leaves its cluster, and looks for one as after its start. Returns the empty table of a node without
     /// a cluster.
-    pub(in crate::engine) fn forgets_cluster(&mut self, reason: &str) -> Table {
+    pub(crate) fn forgets_cluster(&mut self, reason: &str) -> Table {
         let former = self.facts.table.clone();
         tracing::warn!(incarnation = %former.incarnation, reason, "leaving the cluster; looking for another one");
         if self.has_founded(former.incarnation) {

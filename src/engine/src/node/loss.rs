@@ -2,82 +2,14 @@
 //! that the rest of the cluster can continue.
 
 use super::{Node, Output};
-use crate::engine::controller::Report;
-use crate::engine::ids::NodeId;
-use crate::engine::peers::Peer;
-use crate::engine::table::Table;
-use std::net::SocketAddr;
-
-/// The kind of loss.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Loss {
-    /// The data of offline partitions.
-    Partitions,
-    /// The members that don't answer, when the cluster has lost its majority with them.
-    Members,
-}
-
-impl Loss {
-    /// The loss that the arguments of `RD.ACCEPTLOSS` name; `None` if they are invalid.
-    pub fn of(args: &[&[u8]]) -> Option<Loss> {
-        match args {
-            [_] => Some(Loss::Partitions),
-            [_, what] if what.eq_ignore_ascii_case(b"MEMBERS") => Some(Loss::Members),
-            _ => None,
-        }
-    }
-}
-
-/// Why a loss can't be accepted.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LossRefusal {
-    /// Too many members are gone for a leader to commit the decision.
-    NoMajority,
-    /// There is a working leader, which replaces dead members without an operator.
-    Majority,
-    /// The situation hasn't settled: for example, a silent member answered a moment ago, or another survivor has a
-    /// newer partition table.
-    TooEarly,
-    /// This node is not a member, and has no link to one.
-    NoMember,
-    /// The operator must ask the member at these addresses. Only one member may decide, so that the survivors don't
-    /// start several incarnations.
-    Another {
-        /// Its address for Redis clients, if this node knows it.
-        resp: Option<SocketAddr>,
-        /// Its address for QUIC clients.
-        quic: SocketAddr,
-    },
-}
-
-impl LossRefusal {
-    /// The RESP error, without the leading `-`.
-    pub fn resp_error(self) -> String {
-        let text = match self {
-            LossRefusal::NoMajority => {
-                "CLUSTERDOWN Too many members are gone for the others to decide it. If they are gone for good, accept \
-                 that first: RD.ACCEPTLOSS MEMBERS, or `ringdove accept-loss --of-members`"
-            }
-            LossRefusal::Majority => {
-                "ERR Enough members of the cluster are there: it replaces those that are not by itself"
-            }
-            LossRefusal::TooEarly => "TRYAGAIN The others were there a moment ago; retry in a few seconds",
-            LossRefusal::NoMember => {
-                "ERR This node is no member of a cluster, and is linked with none: ask one of the others"
-            }
-            LossRefusal::Another { resp: Some(resp), quic } => {
-                return format!("ERR One survivor decides for all: ask the one at {resp} (QUIC: {quic})");
-            }
-            LossRefusal::Another { resp: None, quic } => {
-                return format!("ERR This node is no member of the cluster: ask the one at (QUIC: {quic})");
-            }
-        };
-        text.to_owned()
-    }
-}
+use crate::controller::Report;
+use crate::peers::Peer;
+use ringdove_core::ids::NodeId;
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::table::Table;
 
 /// The members of a cluster that has lost its quorum, by whether they answer.
-pub(in crate::engine) struct Remaining {
+pub(crate) struct Remaining {
     /// The members that answer.
     pub there: Vec<NodeId>,
     /// The members that don't answer, although the table lists them as live.
@@ -139,7 +71,7 @@ impl Node {
     ///
     /// # Errors
     /// It is too early, or another member must decide.
-    pub(in crate::engine) fn carry_on(&mut self) -> Result<usize, LossRefusal> {
+    pub(crate) fn carry_on(&mut self) -> Result<usize, LossRefusal> {
         let Remaining { there, gone } = self.remaining()?;
         // A member that gossip still considers alive would rejoin at once.
         if gone.iter().any(|&node| self.membership.is_alive(node) && !self.has_ended(node)) {
@@ -160,7 +92,7 @@ impl Node {
     ///
     /// # Errors
     /// It is too early, or another member must decide.
-    pub(in crate::engine) fn remaining(&self) -> Result<Remaining, LossRefusal> {
+    pub(crate) fn remaining(&self) -> Result<Remaining, LossRefusal> {
         let (me, table, peers) = (self.facts.me, &self.facts.table, &self.peers);
         let now_us = self.facts.now.mono_us;
         // Go by recent answers, because the link to a dead node stays up for a while.
@@ -187,7 +119,7 @@ impl Node {
     }
 
     /// Starts a new incarnation with `table`, which is derived from the current table.
-    pub(in crate::engine) fn begin_incarnation(&mut self, table: Table) {
+    pub(crate) fn begin_incarnation(&mut self, table: Table) {
         /// Longer than forming takes. If it fails, the node follows its cluster again.
         const FORMED_WITHIN_US: u64 = 2_000_000;
         self.begins_until_us = self.facts.now.mono_us + FORMED_WITHIN_US;
@@ -195,15 +127,15 @@ impl Node {
     }
 
     /// Whether `table` must be ignored because this node is starting a new incarnation from its current table.
-    pub(in crate::engine) fn is_too_late(&self, table: &Table) -> bool {
+    pub(crate) fn is_too_late(&self, table: &Table) -> bool {
         self.facts.now.mono_us < self.begins_until_us && table.incarnation == self.facts.table.incarnation
     }
 
-    /// An operator accepts a loss; see [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss).
+    /// An operator accepts a loss; see [`Engine::accept_loss`](crate::node::Engine::accept_loss).
     ///
     /// # Errors
     /// [`LossRefusal`]: nothing has changed.
-    pub(in crate::engine) fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal> {
+    pub(crate) fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal> {
         match loss {
             Loss::Partitions => self.accept_loss_of_partitions(),
             Loss::Members => self.accept_loss_of_members(),

@@ -1,11 +1,11 @@
 //! Checks the claims in other nodes' messages: which node is the Raft leader, and on whose behalf a message is sent.
 
 use super::Node;
-use crate::engine::controller::Report;
-use crate::engine::ids::NodeId;
+use crate::controller::Report;
+use ringdove_core::ids::NodeId;
 
 impl Node {
-    pub(in crate::engine) fn learn_leader(&mut self, term: u64, leader: Option<NodeId>) {
+    pub(crate) fn learn_leader(&mut self, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
         if leader.is_some()
             && (term > peers.term || (term > 0 && term == peers.term && peers.leader.is_none()))
@@ -17,7 +17,7 @@ impl Node {
 
     /// Forgets that `from` is the Raft leader if `from` itself is in an earlier term and doesn't claim to lead. The
     /// earlier information was wrong.
-    pub(in crate::engine) fn doubt_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
+    pub(crate) fn doubt_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
         if peers.leader == Some(from) && leader != Some(from) && term < peers.term {
             peers.term = term;
@@ -26,12 +26,12 @@ impl Node {
     }
 
     /// Whether `from` may speak for `node`: it is that node, or a member that relays.
-    pub(in crate::engine) fn speaks(&self, from: NodeId, node: NodeId, relayed: bool) -> bool {
+    pub(crate) fn speaks(&self, from: NodeId, node: NodeId, relayed: bool) -> bool {
         if relayed { self.facts.table.is_live(from) } else { from == node }
     }
 
     /// Counts a report that the controller can't use: its epoch is over, or its sender isn't the primary.
-    pub(in crate::engine) fn count_report(&mut self, reporter: NodeId, report: &Report) {
+    pub(crate) fn count_report(&mut self, reporter: NodeId, report: &Report) {
         let (Report::Completed { partition, epoch, .. }
         | Report::HandoverReady { partition, epoch, .. }
         | Report::HandoverCancel { partition, epoch }

@@ -1,10 +1,10 @@
 //! Delivers keyspace notifications from this node's partitions to the subscribers on all nodes.
 
 use super::Node;
-use crate::engine::ids::NodeId;
-use crate::engine::notifications::{Classes, Event, Told};
-use crate::engine::peers::Arrival;
-use crate::engine::pubsub::{NAME_BYTES_MAX, Publication};
+use crate::peers::Arrival;
+use ringdove_core::ids::NodeId;
+use ringdove_core::notifications::{Classes, Event, Told};
+use ringdove_core::pubsub::{NAME_BYTES_MAX, Publication};
 
 /// A message is sent once it holds this many bytes of events.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
@@ -32,7 +32,7 @@ impl Node {
     }
 
     /// Publishes the keyspace events that another node has sent.
-    pub(in crate::engine) fn notified(&mut self, from: NodeId, number: u64, missed: bool, mut events: &[u8]) {
+    pub(crate) fn notified(&mut self, from: NodeId, number: u64, missed: bool, mut events: &[u8]) {
         if self.peers.arrived(from, number) == Arrival::Again {
             self.stats.refused.sequence += 1;
             return;

@@ -1,14 +1,14 @@
 //! Sends this node's reports to the controller on the Raft leader, directly or through other members.
 
 use super::Node;
-use crate::engine::ids::NodeId;
-use crate::engine::message::Message;
+use crate::message::Message;
+use ringdove_core::ids::NodeId;
 
 /// Number of members that are asked to relay a message to the Raft leader if this node has no link to it.
 const RELAYS_MAX: usize = 3;
 
 impl Node {
-    pub(in crate::engine) fn send_reports(&mut self) {
+    pub(crate) fn send_reports(&mut self) {
         let me = self.facts.me;
         for report in std::mem::take(&mut self.reports) {
             if self.leading {
@@ -23,7 +23,7 @@ impl Node {
     }
 
     /// The nodes to send a message for the leader to: the leader itself if it is linked, otherwise a few relays.
-    pub(in crate::engine) fn towards_leader(&mut self) -> Vec<NodeId> {
+    pub(crate) fn towards_leader(&mut self) -> Vec<NodeId> {
         if let Some(leader) = self.peers.leader
             && self.peers.linked(leader)
         {
@@ -34,7 +34,7 @@ impl Node {
     }
 
     /// Some of these nodes, chosen at random, to relay a message to the leader.
-    pub(in crate::engine) fn relays_among(&mut self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    pub(crate) fn relays_among(&mut self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         for chosen in 0..nodes.len().min(RELAYS_MAX) {
             let rest = nodes.len() - chosen;
             nodes.swap(chosen, chosen + self.random() as usize % rest);

@@ -3,8 +3,8 @@
 //! The timeout applies to the partition, not to each request: once the partition has not been served for
 //! that time, further requests are refused at once instead of waiting in vain.
 
-use crate::engine::ids::PartitionId;
-use crate::engine::message::Unavailable;
+use ringdove_core::ids::PartitionId;
+use ringdove_core::outcome::Unavailable;
 use std::collections::BTreeMap;
 
 /// The maximum time counted between two checks, so that a pause of this process doesn't count as an outage.

@@ -1,13 +1,13 @@
-//! Exchanges journal [marks](crate::engine::journal::marks) between running nodes. This node reports how far its
+//! Exchanges journal [marks](crate::journal::marks) between running nodes. This node reports how far its
 //! journal reaches, and keeps a note of each peer's latest report. The notes later reveal a directory that was set
 //! back.
 
 use super::directories::{Store, StoreNews};
-use crate::engine::ids::{NodeId, VoterId};
-use crate::engine::journal::marks::{Mark, OwnNote, PeerNote, Progress};
-use crate::engine::journal::{Buffer, Item, Position};
-use crate::engine::message::Message;
-use crate::engine::peers::Peers;
+use crate::journal::marks::{Mark, OwnNote, PeerNote, Progress};
+use crate::journal::{Buffer, Item, Position};
+use crate::message::Message;
+use crate::peers::Peers;
+use ringdove_core::ids::{NodeId, VoterId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A peer that gets no records or acknowledgements is sent a report at most this often.

@@ -2,14 +2,16 @@
 //! subscribers.
 
 use super::{Node, Output};
-use crate::engine::ids::NodeId;
-use crate::engine::interface::append_error;
-use crate::engine::message::{Message, Unavailable};
-use crate::engine::op::{Fate, Submitted, Ticket};
-use crate::engine::peers::{Arrival, OPERATION_BYTES_MAX};
-use crate::engine::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, Waiting};
-use crate::engine::resp::{Proto, ReplyWriter};
-use crate::engine::time::Now;
+use crate::interface::append_error;
+use crate::message::Message;
+use crate::peers::Arrival;
+use ringdove_commands::op::Submitted;
+use ringdove_core::ids::NodeId;
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, Waiting};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
 /// A member that has been silent for this long is still sent publications, but its answer is not awaited. Healthy
@@ -118,13 +120,13 @@ impl Node {
     }
 
     /// Tells all local subscribers that they may have missed messages, for example while a member was unreachable.
-    pub(in crate::engine) fn may_have_missed(&mut self) {
+    pub(crate) fn may_have_missed(&mut self) {
         let Node { registry, outputs, .. } = self;
         outputs.extend(registry.sinks().map(Output::MayHaveMissed));
     }
 
     /// Delivers a message that was published on another member, and answers with the number of receivers.
-    pub(in crate::engine) fn published(&mut self, from: NodeId, number: u64, publication: &Publication<'_>) {
+    pub(crate) fn published(&mut self, from: NodeId, number: u64, publication: &Publication<'_>) {
         if publication.channel.len() > NAME_BYTES_MAX {
             self.stats.refused.oversize += 1;
         } else if self.peers.arrived(from, number) == Arrival::Again {
@@ -136,7 +138,7 @@ impl Node {
     }
 
     /// Another member has handed a publication to `receivers` subscribers.
-    pub(in crate::engine) fn publication_answered(&mut self, from: NodeId, number: u64, receivers: u64) {
+    pub(crate) fn publication_answered(&mut self, from: NodeId, number: u64, receivers: u64) {
         match self.publications.answered(from, number, receivers) {
             Ok(Some(ended)) => self.publication_ended(&ended),
             Ok(None) => {}
@@ -145,7 +147,7 @@ impl Node {
     }
 
     /// Stops waiting for members that are gone or silent, or whose time is up.
-    pub(in crate::engine) fn tick_publications(&mut self) {
+    pub(crate) fn tick_publications(&mut self) {
         if self.publications.is_empty() {
             return;
         }

@@ -2,16 +2,16 @@
 //! because only a few members are voters.
 
 use super::Node;
-use crate::engine::ids::NodeId;
-use crate::engine::mutants::Mutant;
-use crate::engine::time::Now;
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::time::Now;
 
 /// How long the cluster may be without a leader before `can_decide` returns false. Longer than two elections take.
 const UNDECIDED_US: u64 = 5_000_000;
 
 impl Node {
     /// Whether `node` has answered within the time of a lease.
-    pub(in crate::engine) fn answers(&self, node: NodeId) -> bool {
+    pub(crate) fn answers(&self, node: NodeId) -> bool {
         let (peers, lease_us) = (&self.peers, self.facts.config.peers.lease_us);
         node == self.facts.me
             || (peers.linked(node)
@@ -19,7 +19,7 @@ impl Node {
     }
 
     /// Whether there is a reachable Raft leader that is in contact with a quorum.
-    pub(in crate::engine) fn is_led(&self) -> bool {
+    pub(crate) fn is_led(&self) -> bool {
         match self.leading {
             true => self.peers.is_quorate,
             false => self.peers.leader.is_some_and(|leader| match self.peers.linked(leader) {
@@ -31,7 +31,7 @@ impl Node {
     }
 
     /// Checks whether there is a Raft leader that can commit entries.
-    pub(in crate::engine) fn tick_deciding(&mut self, now: Now) {
+    pub(crate) fn tick_deciding(&mut self, now: Now) {
         self.peers.is_quorate =
             !self.leading || self.voting.voters.have_majority(|voter| self.answers(voter));
         self.undecided_us = match self.is_led() {

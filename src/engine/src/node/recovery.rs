@@ -20,21 +20,21 @@
 //! A cluster's only voter therefore doesn't resume its log until every member that its table lists as live has
 //! answered.
 
-mod entering;
+mod entry;
 mod reunion;
 mod roll_call;
-mod starting;
+mod startup;
 
 pub(super) use reunion::Reunion;
-pub use starting::{Home, StoredLog};
+pub use startup::{Home, StoredLog};
 
+use super::bootstrap::Reason;
 use super::directories::Entry;
-use super::forming::Reason;
 use super::{Node, Output};
-use crate::engine::ids::{Incarnation, Level, NodeId};
-use crate::engine::mutants::Mutant;
-use crate::engine::table::{Member, Table};
-use crate::engine::time::Now;
+use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{Member, Table};
+use ringdove_core::time::Now;
 use roll_call::RollCall;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -119,17 +119,17 @@ impl Node {
 
     /// Whether this node may enter `incarnation`. A returning node may only enter the cluster of its data directory;
     /// other nodes may enter any.
-    pub(in crate::engine) fn may_return_to(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn may_return_to(&self, incarnation: Incarnation) -> bool {
         self.recovery.as_ref().is_none_or(|recovery| recovery.home.compare(incarnation).is_some())
     }
 
     /// The current incarnation or, while this node is returning, the one in its directory.
-    pub(in crate::engine) fn former_incarnation(&self) -> Incarnation {
+    pub(crate) fn former_incarnation(&self) -> Incarnation {
         self.recovery.as_ref().map_or(&self.facts.table, |recovery| &recovery.home.table).incarnation
     }
 
     /// Takes the next step, if the node is not in its cluster yet.
-    pub(in crate::engine) fn tick_recovery(&mut self, now: Now) {
+    pub(crate) fn tick_recovery(&mut self, now: Now) {
         let Some(recovery) = self.recovery.as_mut().filter(|_| !self.leaving) else { return };
         if std::mem::replace(&mut recovery.looked_us, now.mono_us) + PAUSE_US < now.mono_us {
             recovery.since_us = now.mono_us;
@@ -267,7 +267,7 @@ impl Node {
 
     /// A peer has checked this node's directory. Returns whether the directory has just turned out to be stale, which the
     /// journal has to record.
-    pub(in crate::engine) fn was_checked(&mut self, by: NodeId, is_stale: bool) -> bool {
+    pub(crate) fn was_checked(&mut self, by: NodeId, is_stale: bool) -> bool {
         self.marks.answered(by);
         let Some((own, store)) = self.directories.own().filter(|_| is_stale) else { return false };
         let by = self.peers.get(by).and_then(|peer| peer.quic).map(|quic| quic.to_string());
@@ -313,13 +313,13 @@ impl Node {
     }
 
     /// Whether this node entered the current incarnation within the last 15 s.
-    pub(in crate::engine) fn has_just_entered(&self) -> bool {
+    pub(crate) fn has_just_entered(&self) -> bool {
         const MOMENT_US: u64 = 15_000_000;
         self.facts.now.mono_us < self.entered_us + MOMENT_US
     }
 
     /// Whether this node waits for members of its cluster that may never return.
-    pub(in crate::engine) fn waits_for_members(&self) -> bool {
+    pub(crate) fn waits_for_members(&self) -> bool {
         self.recovery.as_ref().is_some_and(|recovery| recovery.has_lasted(self.facts.now, PATIENCE_US))
             && matches!(self.waits_for(), Some(Reason::Members { .. }))
     }
@@ -334,7 +334,7 @@ impl Node {
 
     /// How far the cluster's time is ahead of the machine's wall clock, in milliseconds. While the node is returning,
     /// this is the value stored in its directory.
-    pub(in crate::engine) fn time_ahead_ms(&self, now: Now) -> i64 {
+    pub(crate) fn time_ahead_ms(&self, now: Now) -> i64 {
         self.recovery.as_ref().map_or_else(|| self.time.ahead_ms(now), |recovery| recovery.home.ahead_ms)
     }
 }

@@ -2,19 +2,20 @@
 //! other member relays the operation.
 
 use super::Node;
-use crate::engine::ids::{Epoch, NodeId, PartitionId, TableVersion};
-use crate::engine::interface::{Attempt, append_error};
-use crate::engine::lane::Parked;
-use crate::engine::message::{ForwardOutcome, Message, Unavailable};
-use crate::engine::mutants::Mutant;
-use crate::engine::op::{EncodedOp, Failure, Fate, Op, OwnedOp, Ticket};
-use crate::engine::partition::primary::{IN_DOUBT, ReplyBytes, ReplyTo};
-use crate::engine::peers::OPERATION_BYTES_MAX;
-use crate::engine::router::Forwarded;
-use crate::engine::table::Assignment;
+use crate::interface::{Attempt, append_error};
+use crate::lane::Parked;
+use crate::message::{ForwardOutcome, Message};
+use crate::partition::primary::{IN_DOUBT, ReplyBytes, ReplyTo};
+use crate::router::Forwarded;
+use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::table::Assignment;
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
-pub(in crate::engine) const MISDIRECTED: &[u8] =
+pub(crate) const MISDIRECTED: &[u8] =
     b"-ERR the operation was sent to a partition that its keys don't belong to\r\n";
 
 const COMMAND_TOO_LONG: &str =
@@ -24,12 +25,12 @@ const COMMAND_TOO_LONG: &str =
 const ANSWERED_LATELY_US: u64 = 1_000_000;
 
 /// The table version that a relay puts in a `Stale` reply to say that it has no link to the primary.
-pub(in crate::engine) const NO_LINK: TableVersion = TableVersion(0);
+pub(crate) const NO_LINK: TableVersion = TableVersion(0);
 
 impl Node {
     /// Sends an operation of a local client to its primary.
     #[inline(never)]
-    pub(in crate::engine) fn forward(
+    pub(crate) fn forward(
         &mut self,
         op: &Op<'_>,
         reply_to: ReplyTo,
@@ -88,7 +89,7 @@ impl Node {
 
     /// Relays an operation to its primary, for a node without a link to it. Returns the reason if
     /// that isn't possible.
-    pub(in crate::engine) fn relay(
+    pub(crate) fn relay(
         &mut self,
         op: EncodedOp<'_>,
         reply_to: ReplyTo,
@@ -113,13 +114,7 @@ impl Node {
     }
 
     /// Holds an operation of `node` back until earlier replies have arrived there.
-    pub(in crate::engine) fn hold(
-        &mut self,
-        node: NodeId,
-        reply_to: ReplyTo,
-        op: EncodedOp<'_>,
-        deadline_us: u64,
-    ) {
+    pub(crate) fn hold(&mut self, node: NodeId, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
         let reason = Unavailable::ChangingHands;
         if self.router.len() >= self.facts.config.waiting_max {
             return self.expire(reply_to, op, reason);
@@ -130,7 +125,7 @@ impl Node {
 
     /// Cancels the blocking operations whose clients are gone, both here and on the primaries that they were forwarded
     /// to.
-    pub(in crate::engine) fn unblock(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) {
+    pub(crate) fn unblock(&mut self, is_gone: &dyn Fn(ReplyTo) -> bool) {
         for (to, id) in self.router.cancel_waiting(is_gone) {
             self.peers.send(to, &Message::Cancel { id });
         }
@@ -140,7 +135,7 @@ impl Node {
     }
 
     /// `from` asks whether the client of a forwarded operation still waits. A relay asks the client's node.
-    pub(in crate::engine) fn wake(&mut self, from: NodeId, id: u64) {
+    pub(crate) fn wake(&mut self, from: NodeId, id: u64) {
         let Some(forwarded) = self.router.awaited(from, id) else { return };
         let partition = forwarded.op.encoded().partition();
         match forwarded.reply_to {
@@ -151,14 +146,14 @@ impl Node {
     }
 
     /// Passes a `Claim` from `from` on to the primary, if this node relayed the operation.
-    pub(in crate::engine) fn relay_claim(&mut self, from: NodeId, id: u64) {
+    pub(crate) fn relay_claim(&mut self, from: NodeId, id: u64) {
         if let Some((id, forwarded)) = self.router.forwarded_for(ReplyTo::Node(from, id)) {
             let partition = forwarded.op.encoded().partition();
             self.peers.send(forwarded.to, &Message::Claim { partition, id });
         }
     }
 
-    pub(in crate::engine) fn answer(&mut self, reply_to: ReplyTo, outcome: ForwardOutcome, reply: &[u8]) {
+    pub(crate) fn answer(&mut self, reply_to: ReplyTo, outcome: ForwardOutcome, reply: &[u8]) {
         match reply_to {
             ReplyTo::Local(ticket) => self.complete(ticket, ReplyBytes::from_slice(reply)),
             ReplyTo::Node(node, id) => self.peers.reply(node, id, outcome, reply),
@@ -166,7 +161,7 @@ impl Node {
         }
     }
 
-    pub(in crate::engine) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: Unavailable) {
+    pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: Unavailable) {
         self.stats.expired_patience += 1;
         match reply_to {
             ReplyTo::Local(ticket) => self.refuse(ticket, op, reason),
@@ -181,12 +176,7 @@ impl Node {
     }
 
     /// As [`Node::refuse`], for an operation that has only just arrived.
-    pub(in crate::engine) fn refuse_at_once(
-        &mut self,
-        op: &Op<'_>,
-        reason: Unavailable,
-        out: &mut Vec<u8>,
-    ) -> Fate {
+    pub(crate) fn refuse_at_once(&mut self, op: &Op<'_>, reason: Unavailable, out: &mut Vec<u8>) -> Fate {
         self.stats.expired_patience += 1;
         let Failure { fate, error } = self.refusal(op.partition, op.may_have_run, reason);
         append_error(out, error);
@@ -200,7 +190,7 @@ impl Node {
 
     /// Ends the operations that were sent to `node` and not answered: reads and exactly-once writes
     /// run again, other writes are in doubt.
-    pub(in crate::engine) fn unanswered(&mut self, node: NodeId) {
+    pub(crate) fn unanswered(&mut self, node: NodeId) {
         for forwarded in self.router.lost(node) {
             self.give_up(forwarded);
         }
@@ -229,13 +219,7 @@ impl Node {
         }
     }
 
-    pub(in crate::engine) fn forward_reply(
-        &mut self,
-        from: NodeId,
-        id: u64,
-        outcome: ForwardOutcome,
-        reply: &[u8],
-    ) {
+    pub(crate) fn forward_reply(&mut self, from: NodeId, id: u64, outcome: ForwardOutcome, reply: &[u8]) {
         let Some(forwarded) = self.router.answered(from, id) else {
             self.stats.refused.unasked += 1;
             return;

@@ -2,10 +2,10 @@
 //! keyspace notifications.
 
 use super::Node;
-use crate::engine::controller::Report;
-use crate::engine::ids::{Level, NodeId};
-use crate::engine::notifications::Classes;
-use crate::engine::table::{ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Swap};
+use crate::controller::Report;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::notifications::Classes;
+use ringdove_core::table::{ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Swap};
 
 /// Why a node can't ask for databases to be swapped now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -18,7 +18,7 @@ pub enum SwapRefusal {
 
 impl Node {
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
-    pub(in crate::engine) fn define_map(&mut self, definition: MapDefinition) {
+    pub(crate) fn define_map(&mut self, definition: MapDefinition) {
         let is_wanted = self.map_wanted.iter().any(|wanted| wanted.name == definition.name);
         if is_wanted && definition.defaults == MapDefaults::default() {
             // Keep the earlier request, which may have defaults.
@@ -32,7 +32,7 @@ impl Node {
     }
 
     /// The cluster's settings, with the replica counts that this node has requested if that request is still pending.
-    pub(in crate::engine) fn settings(&self) -> ClusterSettings {
+    pub(crate) fn settings(&self) -> ClusterSettings {
         let settings = self.facts.table.settings;
         let CopyCounts { replicas, min_copies } = self.copies_wanted.unwrap_or(settings.copies());
         ClusterSettings { replicas, min_copies, ..settings }
@@ -40,7 +40,7 @@ impl Node {
 
     /// Requests new replica counts. Returns false if the cluster is below level 3, or there is no leader with a
     /// majority.
-    pub(in crate::engine) fn set_copies(&mut self, copies: CopyCounts) -> bool {
+    pub(crate) fn set_copies(&mut self, copies: CopyCounts) -> bool {
         let can = self.facts.table.level >= Level(3) && self.is_led() && self.facts.sees_majority();
         if can && copies != self.settings().copies() {
             self.copies_wanted = Some(copies);
@@ -50,7 +50,7 @@ impl Node {
     }
 
     /// Asks for two databases to be swapped, one pair at a time. Returns the number of the request.
-    pub(in crate::engine) fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapRefusal> {
+    pub(crate) fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapRefusal> {
         if self.swap_wanted.is_some() {
             return Err(SwapRefusal::Busy);
         }
@@ -65,13 +65,13 @@ impl Node {
     }
 
     /// Stops repeating the swap request with this number.
-    pub(in crate::engine) fn drop_swap(&mut self, number: u64) {
+    pub(crate) fn drop_swap(&mut self, number: u64) {
         self.swap_wanted = self.swap_wanted.filter(|wanted| wanted.number != number);
     }
 
     /// Whether this node's notification setting has been committed, and all linked live members have this node's table.
     /// Sends a heartbeat to members that are behind.
-    pub(in crate::engine) fn is_agreed_everywhere(&mut self) -> bool {
+    pub(crate) fn is_agreed_everywhere(&mut self) -> bool {
         let Node { facts, peers, .. } = self;
         let outdated = peers.iter().filter(|(node, peer)| {
             peer.linked && facts.table.is_live(*node) && peer.table_version < facts.table.version
@@ -82,12 +82,12 @@ impl Node {
     }
 
     /// The classes of keyspace notifications: this node's pending request, or else the table's setting.
-    pub(in crate::engine) fn notifications(&self) -> Classes {
+    pub(crate) fn notifications(&self) -> Classes {
         self.notifications_wanted.unwrap_or(self.facts.table.notifications)
     }
 
     /// Requests new classes of keyspace notifications. Returns false in the same cases as [`Node::set_copies`].
-    pub(in crate::engine) fn set_notifications(&mut self, classes: Classes) -> bool {
+    pub(crate) fn set_notifications(&mut self, classes: Classes) -> bool {
         let can = self.facts.table.level >= Level(3) && self.is_led() && self.facts.sees_majority();
         if can && classes != self.notifications() {
             self.notifications_wanted = Some(classes);

@@ -7,8 +7,8 @@
 //!    node serves no more reads, so that their writes don't wait for its leases to expire.
 
 use super::Node;
-use crate::engine::controller::Report;
-use crate::engine::ids::{NodeId, TableVersion};
+use crate::controller::Report;
+use ringdove_core::ids::{NodeId, TableVersion};
 
 /// How often the report is repeated. The interval is short because a stopping leader is replaced, and its successor
 /// needs the report.
@@ -27,7 +27,7 @@ pub(super) struct Stop {
 
 impl Node {
     /// See [`Engine::prepare_stop`](super::Engine::prepare_stop).
-    pub(in crate::engine) fn prepare_stop(&mut self) -> usize {
+    pub(crate) fn prepare_stop(&mut self) -> usize {
         let (me, now_us, table) = (self.facts.me, self.facts.now.mono_us, self.facts.table.clone());
         let others = table.live_members().map(|member| member.node);
         let mut others: Vec<NodeId> = others.filter(|&node| node != me && self.peers.linked(node)).collect();
@@ -59,7 +59,7 @@ impl Node {
 
     /// Records that the controller on `from` has confirmed the stop. A confirmation from this node's own controller is
     /// ignored, because another node has to become leader first.
-    pub(in crate::engine) fn stop_confirmed(&mut self, from: NodeId, version: TableVersion) {
+    pub(crate) fn stop_confirmed(&mut self, from: NodeId, version: TableVersion) {
         if let Some(stop) = self.stop.as_mut().filter(|_| from != self.facts.me) {
             stop.confirmed = Some((self.peers.term, version));
         }

@@ -2,10 +2,10 @@
 //! members.
 
 use super::{Node, Output};
-use crate::engine::ids::{Epoch, Incarnation, NodeId, TableVersion};
-use crate::engine::membership::GossipId;
-use crate::engine::message::{Message, TableStep};
-use crate::engine::table::{Assignment, MemberStatus, Table};
+use crate::membership::GossipId;
+use crate::message::{Message, TableStep};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
+use ringdove_core::table::{Assignment, MemberStatus, Table};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -26,15 +26,15 @@ fn taken_over(table: &Table, mine: &Table) -> Result<(), String> {
 }
 
 impl Node {
-    pub(in crate::engine) fn is_foreign(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_foreign(&self, incarnation: Incarnation) -> bool {
         let mine = self.facts.table.incarnation;
         mine.0 != 0 && !mine.same_lineage(incarnation)
     }
 
     /// Whether `table` belongs to an incarnation that a survivor started after the majority was permanently lost (see
-    /// [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss)), and lists this node. This node may have been
+    /// [`Engine::accept_loss`](crate::node::Engine::accept_loss)), and lists this node. This node may have been
     /// away at the time.
-    pub(in crate::engine) fn is_survived_by(&self, table: &Table) -> bool {
+    pub(crate) fn is_survived_by(&self, table: &Table) -> bool {
         let (me, mine) = (self.facts.me, &self.facts.table);
         mine.incarnation.0 != 0
             && table.version > mine.version
@@ -79,7 +79,7 @@ impl Node {
     /// A peer in another cluster may get the table too, and abandon its cluster. If both clusters are provisional, the
     /// one with the lower incarnation is abandoned. Only members send tables, and nodes that return with a member's
     /// directory.
-    pub(in crate::engine) fn newer_table_than(
+    pub(crate) fn newer_table_than(
         &self,
         incarnation: Incarnation,
         version: TableVersion,
@@ -99,13 +99,13 @@ impl Node {
     }
 
     /// Whether `version` is implausibly far ahead of this node's table in the same incarnation.
-    pub(in crate::engine) fn is_unheard_of(&self, version: TableVersion) -> bool {
+    pub(crate) fn is_unheard_of(&self, version: TableVersion) -> bool {
         let mine = &self.facts.table;
         mine.incarnation.0 != 0 && version.0 > mine.version.0.saturating_add(VERSIONS_AHEAD_MAX)
     }
 
     /// Keeps a link to another node at this address.
-    pub(in crate::engine) fn maintain(&mut self, node: NodeId, quic: SocketAddr) {
+    pub(crate) fn maintain(&mut self, node: NodeId, quic: SocketAddr) {
         if node != self.facts.me && self.maintained.get(&node) != Some(&quic) {
             self.maintained.insert(node, quic);
             self.outputs.push_back(Output::Maintain(node, quic));
@@ -114,7 +114,7 @@ impl Node {
 
     /// Sends the current table to all members that are not down, as a delta from `before` if a delta can express all
     /// changes. Members that were just removed get it too, because a leaving node waits for that table before it stops.
-    pub(in crate::engine) fn push_table(&mut self, before: Option<&Table>, table: &Table) {
+    pub(crate) fn push_table(&mut self, before: Option<&Table>, table: &Table) {
         let me = self.facts.me;
         let step = before.and_then(|before| TableStep::between(before, table));
         let message = match step {
@@ -132,7 +132,7 @@ impl Node {
 
     /// Decides whether to consider a table that `from` has sent. Returns `None` to reject it, and `Some(true)` if it is
     /// from another cluster for which this node abandons its own.
-    pub(in crate::engine) fn wants_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
+    pub(crate) fn wants_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
         let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
         if table.incarnation.0 == 0 || (is_foreign && !self.may_turn_to(from, table.incarnation)) {
             self.stats.refused.incarnation += 1;
@@ -155,7 +155,7 @@ impl Node {
     }
 
     /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
-    pub(in crate::engine) fn takes_table(&mut self, table: &Table) -> bool {
+    pub(crate) fn takes_table(&mut self, table: &Table) -> bool {
         let is_first = self.facts.table.incarnation.0 == 0;
         (!is_first || self.takes_first_table(table))
             && (self.is_foreign(table.incarnation) || table.supersedes(&self.facts.table))
@@ -163,7 +163,7 @@ impl Node {
 
     /// Applies the delta `step` to a clone of the current table. Requests the whole table instead if earlier deltas are
     /// missing.
-    pub(in crate::engine) fn step_of(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
+    pub(crate) fn step_of(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
         let mine = &self.facts.table;
         if step.version <= mine.version {
             return None;
@@ -187,7 +187,7 @@ impl Node {
     }
 
     /// Whether a newer table from a member is valid.
-    pub(in crate::engine) fn checks_table(&mut self, from: NodeId, table: &Table) -> bool {
+    pub(crate) fn checks_table(&mut self, from: NodeId, table: &Table) -> bool {
         let mine = &self.facts.table;
         let same = table.incarnation == mine.incarnation;
         if same && self.is_unheard_of(table.version) {
@@ -209,7 +209,7 @@ impl Node {
 
     /// Whether to install a table from the Raft log. The log may still deliver tables of a cluster that this node has
     /// just abandoned.
-    pub(in crate::engine) fn takes_committed(&mut self, table: &Arc<Table>) -> bool {
+    pub(crate) fn takes_committed(&mut self, table: &Arc<Table>) -> bool {
         if let Some(recovery) = &mut self.recovery {
             recovery.applied(table);
         }
@@ -220,7 +220,7 @@ impl Node {
     }
 
     /// Prepares for `table`, which is about to be installed.
-    pub(in crate::engine) fn prepares_for(&mut self, table: &Table) {
+    pub(crate) fn prepares_for(&mut self, table: &Table) {
         self.has_begun = table.has_begun();
         if self.facts.table.incarnation.0 == 0 {
             self.note_first_table(table);
@@ -234,7 +234,7 @@ impl Node {
 
     /// Makes `table` the node's current table, after all lanes have installed it. Returns whether the set of live
     /// members has changed.
-    pub(in crate::engine) fn goes_by(&mut self, before: &Table, table: Arc<Table>) -> bool {
+    pub(crate) fn goes_by(&mut self, before: &Table, table: Arc<Table>) -> bool {
         self.peers.table_version = table.version;
         self.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
         self.facts.set_table(table.clone());
@@ -295,7 +295,7 @@ impl Node {
 
     /// Leaves the current incarnation for that of `table`. Returns whether this node keeps its replicas. Survivors of a
     /// takeover keep them, while a node that was left behind starts without data.
-    pub(in crate::engine) fn turns_to(&mut self, table: &Table) -> bool {
+    pub(crate) fn turns_to(&mut self, table: &Table) -> bool {
         let former = self.facts.table.incarnation;
         let begins = table.carried_by == Some(self.facts.me);
         let keeps_copies =
@@ -318,7 +318,7 @@ impl Node {
     }
 
     /// Enters the incarnation of `table`.
-    pub(in crate::engine) fn enter_incarnation(&mut self, table: &Table, keeps_copies: bool) {
+    pub(crate) fn enter_incarnation(&mut self, table: &Table, keeps_copies: bool) {
         self.begins_until_us = 0;
         self.undecided_us = None;
         self.pending_seals.clear();

@@ -5,11 +5,11 @@
 //! memory with it. Silence proves nothing: the member may be paused or cut off.
 
 use super::Node;
-use super::loss::LossRefusal;
-use crate::engine::ids::NodeId;
-use crate::engine::mutants::Mutant;
-use crate::engine::table::{MemberStatus, Survival};
-use crate::engine::time::Now;
+use ringdove_core::ids::NodeId;
+use ringdove_core::loss::LossRefusal;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{MemberStatus, Survival};
+use ringdove_core::time::Now;
 
 /// A member that answered at most this long before its replacement started had no time to continue without this node:
 /// it would first have had to find its link dead, and to have this node's copies removed from the in-sync set.
@@ -29,9 +29,9 @@ impl Node {
     }
 
     /// If the quorum is lost and all missing members are proven dead, the survivors continue as after
-    /// [`Engine::accept_loss`](crate::engine::node::Engine::accept_loss). They only do so if their replicas are certain
+    /// [`Engine::accept_loss`](crate::node::Engine::accept_loss). They only do so if their replicas are certain
     /// to be current, or they have none.
-    pub(in crate::engine) fn tick_survival(&mut self, now: Now) {
+    pub(crate) fn tick_survival(&mut self, now: Now) {
         let table = self.facts.table.clone();
         self.replaced.retain(|node| table.members.contains_key(node));
         if (self.replaced.is_empty() && !self.facts.config.mutation.is(Mutant::TakeSilenceForDeath))
@@ -92,7 +92,7 @@ impl Node {
 
     /// With [`Survival::Takeover`], the survivors continue with their replicas, without a majority or an operator. If
     /// the other members are in fact alive, the cluster splits in two.
-    pub(in crate::engine) fn tick_availability(&mut self, now: Now) {
+    pub(crate) fn tick_availability(&mut self, now: Now) {
         let table = &self.facts.table;
         if table.settings.survival != Survival::Takeover
             || self.leaving
@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// Another process was found at the address of a peer. Returns whether that proves a member's death.
-    pub(in crate::engine) fn is_replaced(&mut self, now: Now, peer: NodeId) -> bool {
+    pub(crate) fn is_replaced(&mut self, now: Now, peer: NodeId) -> bool {
         if !self.facts.table.members.contains_key(&peer) || self.peers.linked(peer) {
             return false;
         }

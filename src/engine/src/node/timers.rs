@@ -2,21 +2,22 @@
 //! small cluster.
 
 use super::{JOIN_REPEAT_US, Node};
-use crate::engine::controller::{self, Report};
-use crate::engine::ids::{Level, NodeId};
-use crate::engine::lane::Survey;
-use crate::engine::message::{self, Message, Unavailable};
-use crate::engine::partition::primary::{IN_DOUBT, ReplyTo};
-use crate::engine::stats::Stats;
-use crate::engine::store::Eviction;
-use crate::engine::table::MemberStatus;
-use crate::engine::time::Now;
+use crate::controller::{self, Report};
+use crate::lane::Survey;
+use crate::message::{self, Message};
+use crate::partition::primary::{IN_DOUBT, ReplyTo};
+use crate::stats::Stats;
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::outcome::Unavailable;
+use ringdove_core::table::MemberStatus;
+use ringdove_core::time::Now;
+use ringdove_store::Eviction;
 use smallvec::SmallVec;
 
 impl Node {
     /// Schedules a retry of parked operations whose primary is reachable, because it may only have lacked the newest
     /// partition table.
-    pub(in crate::engine) fn tick_parked(&mut self) {
+    pub(crate) fn tick_parked(&mut self) {
         for id in self.router.parked_partitions() {
             let Some(assignment) = self.facts.table.assignment(id) else { continue };
             let primary = assignment.primary;
@@ -27,7 +28,7 @@ impl Node {
     }
 
     /// Repeats joining and reporting until the table shows the result.
-    pub(in crate::engine) fn tick_wishes(&mut self, now: Now) {
+    pub(crate) fn tick_wishes(&mut self, now: Now) {
         let now_us = now.mono_us;
         let me = self.facts.me;
         let table = self.facts.table.clone();
@@ -72,7 +73,7 @@ impl Node {
     }
 
     /// Reports to the controller when each node last answered, and sends a heartbeat to those that haven't lately.
-    pub(in crate::engine) fn ask_who_answers(&mut self, now: Now) {
+    pub(crate) fn ask_who_answers(&mut self, now: Now) {
         const LATELY_US: u64 = 100_000;
         let peers = &mut self.peers;
         let linked = peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
@@ -86,7 +87,7 @@ impl Node {
     }
 
     /// Logs when this node loses the majority that it needs, and when it has one again.
-    pub(in crate::engine) fn tell_of_majority(&mut self) {
+    pub(crate) fn tell_of_majority(&mut self) {
         let Node { facts, peers, .. } = self;
         if !facts.table.members.contains_key(&facts.me) {
             self.has_majority = None;
@@ -117,7 +118,7 @@ impl Node {
 
     /// Lets the survivor of a small cluster take over as a new incarnation. Returns whether a takeover has begun or is
     /// pending.
-    pub(in crate::engine) fn tick_takeover(&mut self, now: Now) -> bool {
+    pub(crate) fn tick_takeover(&mut self, now: Now) -> bool {
         let me = self.facts.me;
         let table = self.facts.table.clone();
         // Never take over after asking to stop or leave, because the other node may then write alone.
@@ -156,7 +157,7 @@ impl Node {
     }
 
     /// Gives up forwarded operations whose answer is overdue.
-    pub(in crate::engine) fn tick_forwarded(&mut self, now: Now) {
+    pub(crate) fn tick_forwarded(&mut self, now: Now) {
         for forwarded in self.router.expired(now.mono_us) {
             let ReplyTo::Local(ticket) = forwarded.reply_to else { continue };
             self.stats.expired_patience += 1;
@@ -173,7 +174,7 @@ impl Node {
 
     /// Updates the load that this node reports: the totals of its partitions, the bytes of its entries, and its
     /// counters.
-    pub(in crate::engine) fn update_load(&mut self, survey: &Survey, bytes: u64, stats: &Stats) {
+    pub(crate) fn update_load(&mut self, survey: &Survey, bytes: u64, stats: &Stats) {
         let status = self.controller.status();
         let moves = status.learners + status.migrations_wanted + status.handovers_wanted + status.surplus;
         let load = &mut self.peers.load;
@@ -190,7 +191,7 @@ impl Node {
 
     /// Updates the list of peers whose memory is too full for writes. Partitions with a replica on such a peer count as
     /// full too.
-    pub(in crate::engine) fn look_for_full(&mut self) {
+    pub(crate) fn look_for_full(&mut self) {
         let Node { facts, peers, .. } = self;
         let is_full = |bytes: u64, bytes_max: u64| {
             // Writes that were in flight when the node reached its bound may take it a little beyond.

@@ -1,12 +1,12 @@
-//! Raises the cluster's [level](crate::engine::level) once all members support the next one, and reports what prevents
+//! Raises the cluster's [level](ringdove_core::level) once all members support the next one, and reports what prevents
 //! that.
 
 use super::Node;
-use crate::engine::ids::{Incarnation, Level, NodeId};
-use crate::engine::message::Message;
-use crate::engine::mutants::Mutant;
-use crate::engine::table::MemberStatus;
-use crate::engine::time::Now;
+use crate::message::Message;
+use ringdove_core::ids::{Incarnation, Level, NodeId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::MemberStatus;
+use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 
 /// This program's version.
@@ -33,7 +33,7 @@ impl Node {
         }
     }
 
-    pub(in crate::engine) fn tell_build(&mut self, node: NodeId) {
+    pub(crate) fn tell_build(&mut self, node: NodeId) {
         let holds_level = self.facts.config.holds_level;
         self.peers.send_control(node, &Message::Build { version: VERSION, holds_level });
     }
@@ -87,7 +87,7 @@ impl Node {
     }
 
     /// The initial level of a new cluster of this node and its linked peers.
-    pub(in crate::engine) fn first_level(&self) -> Level {
+    pub(crate) fn first_level(&self) -> Level {
         if self.facts.config.holds_level {
             return Level::FIRST;
         }
@@ -96,7 +96,7 @@ impl Node {
     }
 
     /// Raises the level once all members have supported the next one for long enough.
-    pub(in crate::engine) fn tick_level(&mut self, now: Now) {
+    pub(crate) fn tick_level(&mut self, now: Now) {
         let table = &self.facts.table;
         let next = table.level.next();
         // Raise the level without delay if a node has already resumed its Raft log, because it found an earlier
@@ -128,14 +128,14 @@ impl Node {
     }
 
     /// Whether a node is known to run a program that can't be in this cluster.
-    pub(in crate::engine) fn is_outdated(&self, node: NodeId) -> bool {
+    pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
         let level = self.facts.table.level.max(self.controller.level());
         self.peers.builds.get(node).is_some_and(|build| build.level_max < level)
     }
 
     /// When the level rises, drops the pending join requests of nodes that aren't known to support it. A node whose
     /// build is merely unknown will ask again.
-    pub(in crate::engine) fn drop_outdated_joins(&mut self, from: Level, to: Level) {
+    pub(crate) fn drop_outdated_joins(&mut self, from: Level, to: Level) {
         if to > from {
             let (me, builds) = (self.facts.me, &self.peers.builds);
             self.controller.drop_joins(|node| node != me && builds.level(node) < to);

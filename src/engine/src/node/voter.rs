@@ -2,12 +2,12 @@
 //! the voters while this node leads.
 
 use super::{Node, Output};
-use crate::engine::controller;
-use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
-use crate::engine::mutants::Mutant;
-use crate::engine::quorum::{Leadership, Voters};
-use crate::engine::table::MemberStatus;
-use crate::engine::time::Now;
+use crate::controller;
+use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::quorum::{Leadership, Voters};
+use ringdove_core::table::MemberStatus;
+use ringdove_core::time::Now;
 use std::collections::BTreeMap;
 
 /// An order to change the voters is repeated after this time.
@@ -85,13 +85,13 @@ impl Node {
     }
 
     /// This node's Raft instance reports the leader and the voters.
-    pub(in crate::engine) fn leadership(&mut self, now: Now, told: Leadership) {
+    pub(crate) fn leadership(&mut self, now: Now, told: Leadership) {
         self.voting.told = told;
         self.follow_leader(now);
     }
 
     /// Acts on the leader and the voters that Raft has reported, if they belong to the current incarnation.
-    pub(in crate::engine) fn follow_leader(&mut self, now: Now) {
+    pub(crate) fn follow_leader(&mut self, now: Now) {
         self.map_voters(now);
         let (me, Leadership { incarnation, term, leader, .. }) = (self.facts.me, &self.voting.told);
         let (term, is_current) = (*term, *incarnation == self.facts.table.incarnation);
@@ -152,7 +152,7 @@ impl Node {
     }
 
     /// Orders changes of the voters, if this node is the Raft leader.
-    pub(in crate::engine) fn tick_voters(&mut self, now: Now) {
+    pub(crate) fn tick_voters(&mut self, now: Now) {
         let (now_us, me) = (now.mono_us, self.facts.me);
         let table = self.facts.table.clone();
         if !self.leading || self.controller.holds_back() || table.voter_of(me) != self.voting.me {

@@ -4,9 +4,9 @@
 //! keys before they are dropped.
 
 use super::{Copy, Partition, Role};
-use crate::engine::ids::{NodeId, Sequence, Version};
-use crate::engine::lane::LaneState;
-use crate::engine::record;
+use crate::lane::LaneState;
+use ringdove_core::ids::{NodeId, Sequence, Version};
+use ringdove_store::record;
 
 /// The point in the log up to which another replica is known to have every record.
 #[derive(Clone, Copy, Debug)]

@@ -3,11 +3,12 @@
 
 use super::log::Group;
 use super::{Partition, Role, check_records};
-use crate::engine::ids::{Epoch, NodeId, Sequence};
-use crate::engine::lane::LaneState;
-use crate::engine::message::{NUMBER_MAX, Records, Refusal};
-use crate::engine::mutants::Mutant;
+use crate::lane::LaneState;
+use crate::message::{Records, Refusal};
 use bytes::Bytes;
+use ringdove_core::ids::{Epoch, NodeId, Sequence};
+use ringdove_core::limits::NUMBER_MAX;
+use ringdove_core::mutants::Mutant;
 
 /// Returns `records` in a buffer that can outlive the frame. Records that are a small part of the frame are copied, so
 /// that they do not keep a large frame in memory.

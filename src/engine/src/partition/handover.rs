@@ -5,10 +5,10 @@
 //! knows that its own epoch is over.
 
 use super::{Partition, Role};
-use crate::engine::controller::Report;
-use crate::engine::ids::{Epoch, NodeId, Sequence};
-use crate::engine::lane::LaneState;
-use crate::engine::mutants::Mutant;
+use crate::controller::Report;
+use crate::lane::LaneState;
+use ringdove_core::ids::{Epoch, NodeId, Sequence};
+use ringdove_core::mutants::Mutant;
 
 /// A handover in progress.
 #[derive(Clone, Copy, Debug)]

@@ -5,10 +5,10 @@
 
 use super::snapshot::Staging;
 use super::{Partition, Role};
-use crate::engine::controller::Taken;
-use crate::engine::ids::{Sequence, TableVersion};
-use crate::engine::lane::LaneState;
-use crate::engine::table::Assignment;
+use crate::controller::Taken;
+use crate::lane::LaneState;
+use ringdove_core::ids::{Sequence, TableVersion};
+use ringdove_core::table::Assignment;
 
 /// The state of a learner at the time its process ended.
 pub enum Learnt {
@@ -74,20 +74,20 @@ impl Partition {
     }
 
     /// The records that this learner has received or, without a staging replica, those of an earlier process.
-    pub(in crate::engine) fn received(&self) -> Option<&Staging> {
+    pub(crate) fn received(&self) -> Option<&Staging> {
         reported(&self.staging, &self.learnt, self.staging.is_none())
     }
 
     /// Whether old journal segments contain data that compaction does not rewrite: records that this learner has
     /// received, or an old replica whose entries a learner has reused.
-    pub(in crate::engine) fn needs_segments(&self) -> bool {
+    pub(crate) fn needs_segments(&self) -> bool {
         self.received().is_some_and(|staging| staging.is_journaled)
             || self.copy.as_ref().is_some_and(|copy| copy.is_used_up)
     }
 
     /// Stops keeping the learner's records in the journal, because the journal has grown too long. The records would no
     /// longer survive a restart, so the learner asks for its snapshot.
-    pub(in crate::engine) fn let_segments_go(&mut self, lane: &mut LaneState) {
+    pub(crate) fn let_segments_go(&mut self, lane: &mut LaneState) {
         let learnt = match &mut self.learnt {
             Some(Learnt::Records(staging)) => Some(staging),
             _ => None,
@@ -105,7 +105,7 @@ impl Partition {
     }
 
     /// Whether this node is listed as a learner, and has never been attached.
-    pub(in crate::engine) fn is_unattached(&self) -> bool {
+    pub(crate) fn is_unattached(&self) -> bool {
         let learns = matches!(self.role, Role::Follower { in_sync: false, .. });
         matches!(self.learnt, Some(Learnt::Nothing)) || (learns && !self.took)
     }

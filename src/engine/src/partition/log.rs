@@ -3,15 +3,13 @@
 //! A primary appends the effects of writes to a `RecordLog`. When it sends them, it splits them into groups. Each
 //! replica keeps these groups in its `Tail` until they are committed, because they may have to be sent again.
 
-use crate::engine::frame::empty;
-use crate::engine::ids::{Epoch, PartitionId, Sequence};
-use crate::engine::message::Records;
-use crate::engine::peers::Mark as AckMark;
-use crate::engine::record::{Effect, encode};
+use crate::message::Records;
+use crate::peers::Mark as AckMark;
 use bytes::Bytes;
+use ringdove_core::ids::{Epoch, PartitionId, Sequence};
+use ringdove_store::record::RecordLog;
 use smallvec::SmallVec;
 use std::collections::VecDeque;
-use std::ops::Range;
 
 /// Limits for splitting the log into groups.
 #[derive(Clone, Copy, Debug)]
@@ -26,174 +24,43 @@ pub struct GroupLimits {
     pub spans: bool,
 }
 
-/// The records of a batch of commands, encoded once, in the order of execution.
-#[derive(Debug, Default)]
-pub struct RecordLog {
-    bytes: Vec<u8>,
-    marks: SmallVec<[Mark; 1]>,
-    /// Whether effects are counted and not encoded.
-    counts_only: bool,
-    /// Whether all receivers can apply [`Effect::Share`].
-    may_share: bool,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct Mark {
-    /// The hash of the record's key; `None` if the record affects all keys of a map.
-    hash: Option<u64>,
-    /// True if the record belongs to the same operation as the previous record. An operation must never be applied
-    /// partially.
-    is_joined: bool,
-    end: usize,
-}
-
-impl RecordLog {
-    /// An empty log.
-    pub fn new() -> RecordLog {
-        RecordLog::default()
-    }
-
-    /// Creates an empty log for a primary without followers. It counts effects without encoding them.
-    pub fn counting() -> RecordLog {
-        RecordLog { counts_only: true, ..RecordLog::default() }
-    }
-
-    /// Whether effects are only counted.
-    pub fn counts_only(&self) -> bool {
-        self.counts_only
-    }
-
-    /// Whether a record may refer to the key that holds a collection, instead of repeating the collection's elements.
-    pub fn may_share(&self) -> bool {
-        self.may_share
-    }
-
-    /// Sets whether [`Effect::Share`] may be appended from now on. The default is false.
-    #[inline]
-    pub fn set_sharing(&mut self, may_share: bool) {
-        self.may_share = may_share;
-    }
-
-    /// Appends one effect.
-    pub fn push(&mut self, effect: &Effect<'_>) {
-        self.push_hashed(effect, effect.key_ref().map(|key| key.hash));
-    }
-
-    /// Appends one effect on a key whose hash is known (`None` if it concerns all keys of a map).
-    #[inline]
-    pub fn push_hashed(&mut self, effect: &Effect<'_>, hash: Option<u64>) {
-        if !self.counts_only {
-            encode(effect, &mut self.bytes);
+/// Splits the records of `log` into groups, and leaves the log empty. `first` is the sequence of the first record.
+///
+/// [Joined](RecordLog::join_last) records stay in one group, as does a write with its exactly-once reply. The
+/// exception is an operation that is too large for one group. Its groups are marked to [continue](Group::goes_on)
+/// in the next group, if all receivers support that.
+pub fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
+    let rest = Bytes::from(log.take_bytes());
+    let boundaries = log.boundaries();
+    let mut cutter = Cutter { rest, first, start: 0, count: 0, groups: SmallVec::new() };
+    let part_bytes = limits.bytes.min(limits.together_bytes);
+    // The record index and the byte offset at which the next operation begins.
+    let (mut index, mut begin) = (0, 0);
+    while index < boundaries.len() {
+        let joined = boundaries[index + 1..].iter().take_while(|boundary| boundary.is_joined).count();
+        let (inner, last) = (&boundaries[index..index + joined], boundaries[index + joined]);
+        if last.end - cutter.start > limits.together_bytes {
+            cutter.cut(begin, false);
         }
-        let is_joined = matches!(effect, Effect::Remember(_));
-        self.marks.push(Mark { hash, is_joined, end: self.bytes.len() });
-    }
-
-    /// Appends the records of another log.
-    pub fn append(&mut self, other: &RecordLog) {
-        let start = self.bytes.len();
-        if !self.counts_only {
-            self.bytes.extend_from_slice(&other.bytes);
-        }
-        let end = |end| if self.counts_only { start } else { start + end };
-        self.marks.extend(other.marks.iter().map(|mark| Mark { end: end(mark.end), ..*mark }));
-    }
-
-    /// All records, encoded one after the other.
-    pub fn records(&self) -> &[u8] {
-        &self.bytes
-    }
-
-    /// The encoded records from index `from` on.
-    #[inline]
-    pub fn records_since(&self, from: usize) -> &[u8] {
-        let start = from.checked_sub(1).and_then(|last| self.marks.get(last)).map_or(0, |mark| mark.end);
-        &self.bytes[start..]
-    }
-
-    /// How many records there are.
-    pub fn count(&self) -> usize {
-        self.marks.len()
-    }
-
-    /// Whether there is no record.
-    pub fn is_empty(&self) -> bool {
-        self.marks.is_empty()
-    }
-
-    /// The [`KeyRef::hash`](crate::engine::store::KeyRef::hash) of each record, and its range in
-    /// [`records`](Self::records). The hash is `None` for a record that concerns all keys of a map.
-    pub fn iter(&self) -> impl Iterator<Item = (Option<u64>, Range<usize>)> + '_ {
-        let mut start = 0;
-        self.marks.iter().map(move |mark| {
-            let range = start..mark.end;
-            start = mark.end;
-            (mark.hash, range)
-        })
-    }
-
-    /// Removes all records. The memory is kept unless it is large.
-    #[inline]
-    pub fn clear(&mut self) {
-        empty(&mut self.bytes);
-        self.marks.clear();
-    }
-
-    /// The key hashes of the records from index `from` on; `None` for a record that has no single key.
-    pub fn hashes_since(&self, from: usize) -> impl Iterator<Item = Option<u64>> + '_ {
-        self.marks[from..].iter().map(|mark| mark.hash)
-    }
-
-    /// Marks the last `count` records as one operation: replicas apply all of them or none.
-    #[cold]
-    pub fn join_last(&mut self, count: usize) {
-        let first = self.marks.len().saturating_sub(count);
-        self.marks.iter_mut().skip(first + 1).for_each(|mark| mark.is_joined = true);
-    }
-
-    /// Splits the records into groups and leaves the log empty. `first` is the sequence of the first record.
-    ///
-    /// [Joined](RecordLog::join_last) records stay in one group, as does a write with its exactly-once reply. The
-    /// exception is an operation that is too large for one group. Its groups are marked to [continue](Group::goes_on)
-    /// in the next group, if all receivers support that.
-    pub fn take_groups(&mut self, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
-        let rest = Bytes::from(std::mem::take(&mut self.bytes));
-        let mut cutter = Cutter { rest, first, start: 0, count: 0, groups: SmallVec::new() };
-        let part_bytes = limits.bytes.min(limits.together_bytes);
-        // The record index and the byte offset at which the next operation begins.
-        let (mut index, mut begin) = (0, 0);
-        while index < self.marks.len() {
-            let joined = self.marks[index + 1..].iter().take_while(|mark| mark.is_joined).count();
-            let (inner, last) = (&self.marks[index..index + joined], self.marks[index + joined]);
-            if last.end - cutter.start > limits.together_bytes {
-                cutter.cut(begin, false);
-            }
-            if last.end - begin > limits.together_bytes {
-                for mark in inner {
-                    cutter.count += 1;
-                    if mark.end - cutter.start >= part_bytes {
-                        cutter.cut(mark.end, limits.spans);
-                    }
-                }
+        if last.end - begin > limits.together_bytes {
+            for boundary in inner {
                 cutter.count += 1;
-            } else {
-                cutter.count += joined as u32 + 1;
+                if boundary.end - cutter.start >= part_bytes {
+                    cutter.cut(boundary.end, limits.spans);
+                }
             }
-            (index, begin) = (index + joined + 1, last.end);
-            if cutter.count as usize >= limits.count || begin - cutter.start >= limits.bytes {
-                cutter.cut(begin, false);
-            }
+            cutter.count += 1;
+        } else {
+            cutter.count += joined as u32 + 1;
         }
-        cutter.cut(begin, false);
-        self.marks.clear();
-        cutter.groups
+        (index, begin) = (index + joined + 1, last.end);
+        if cutter.count as usize >= limits.count || begin - cutter.start >= limits.bytes {
+            cutter.cut(begin, false);
+        }
     }
-
-    /// Takes the encoded records out and leaves the log empty.
-    pub fn take(&mut self) -> Vec<u8> {
-        self.marks.clear();
-        std::mem::take(&mut self.bytes)
-    }
+    cutter.cut(begin, false);
+    log.clear();
+    cutter.groups
 }
 
 /// Splits records into groups.
@@ -346,8 +213,9 @@ impl Tail {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::dedup::DedupUpdate;
-    use crate::engine::ids::{ClientId, MapId, Version};
+    use ringdove_core::dedup::DedupUpdate;
+    use ringdove_core::ids::{ClientId, MapId, Version};
+    use ringdove_store::record::Effect;
 
     const LIMITS: GroupLimits =
         GroupLimits { count: usize::MAX, bytes: usize::MAX, together_bytes: usize::MAX, spans: true };
@@ -371,7 +239,7 @@ mod tests {
             log.push(effect);
         }
         let limits = GroupLimits { count: 2, ..LIMITS };
-        assert_eq!(counts(&log.take_groups(Sequence(1), limits)), [3, 2]);
+        assert_eq!(counts(&take_groups(&mut log, Sequence(1), limits)), [3, 2]);
     }
 
     /// Regression: RENAME's new key arrived without the delete of the old one if a group was full between them.
@@ -385,9 +253,9 @@ mod tests {
         }
         let bytes = log.records().len();
         let limits = GroupLimits { count: 2, bytes, ..LIMITS };
-        assert_eq!(counts(&log.take_groups(Sequence(1), limits)), [4, 2, 2]);
+        assert_eq!(counts(&take_groups(&mut log, Sequence(1), limits)), [4, 2, 2]);
         log.join_last(2);
-        assert!(log.take_groups(Sequence(1), limits).is_empty());
+        assert!(take_groups(&mut log, Sequence(1), limits).is_empty());
     }
 
     /// Regression: after a failover, only half of an MSET was there if it was too large for one message.
@@ -400,7 +268,7 @@ mod tests {
                 (0..operation).for_each(|_| log.push(&delete));
                 log.join_last(operation);
             }
-            log.take_groups(Sequence(5), limits)
+            take_groups(&mut log, Sequence(5), limits)
         };
         let limits = GroupLimits { count: 1, together_bytes: 1, ..LIMITS };
         let groups = take(limits);
@@ -432,7 +300,7 @@ mod tests {
             log.join_last(operation);
         }
         let each = log.records().len() / 6;
-        let groups = log.take_groups(Sequence(1), GroupLimits { together_bytes: each * 4, ..LIMITS });
+        let groups = take_groups(&mut log, Sequence(1), GroupLimits { together_bytes: each * 4, ..LIMITS });
         assert_eq!(counts(&groups), [2, 4]);
         assert!(groups.iter().all(|group| !group.goes_on));
     }

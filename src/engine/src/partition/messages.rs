@@ -1,11 +1,11 @@
 //! Dispatches messages about one partition that arrive from its other replicas.
 
 use super::Partition;
-use super::salvage::OverlayPart;
-use crate::engine::controller::Report;
-use crate::engine::ids::NodeId;
-use crate::engine::lane::LaneState;
-use crate::engine::message::Message;
+use super::recovery::OverlayPart;
+use crate::controller::Report;
+use crate::lane::LaneState;
+use crate::message::Message;
+use ringdove_core::ids::NodeId;
 
 impl Partition {
     /// Handles a message addressed to this partition. Other kinds of message are ignored.

@@ -7,9 +7,9 @@
 //! - [`follower`]: how in-sync replicas and learners accept records, and how an epoch is sealed.
 //! - [`snapshot`]: sending a snapshot to a learner, and building a replica from it.
 //! - [`handover`]: making another in-sync replica the primary.
-//! - [`salvage`]: recovery from an eligible replica when no in-sync replica is left.
+//! - [`recovery`]: recovery from an eligible replica when no in-sync replica is left.
 //! - `stand_in`: learners that receive new writes while a member is away, and how they keep those writes.
-//! - `saving`: writing the partition's changes to the journal, if the node has one.
+//! - `persistence`: writing the partition's changes to the journal, if the node has one.
 //! - [`divergence`]: writes that a primary accepted after the cluster had continued without it.
 //!
 //! The protocol is primary/backup replication as in PacificA (Lin et al., 2008), with leases for reads.
@@ -17,32 +17,33 @@
 pub mod divergence;
 pub mod follower;
 pub mod handover;
-pub(in crate::engine) mod learnt;
+pub(crate) mod learner_log;
 pub mod log;
 mod messages;
-pub(super) mod partition_set;
+mod mutant;
+pub(crate) mod partition_set;
+pub(crate) mod persistence;
 pub mod primary;
-pub(super) mod queues;
-pub mod salvage;
-pub(in crate::engine) mod saving;
+pub(crate) mod queues;
+pub mod recovery;
 pub mod snapshot;
 mod stand_in;
 mod unfinished;
 
-use super::dedup::{DedupLimits, DedupTable};
-use super::hlc::Hlc;
-use super::ids::{Epoch, NodeId, PartitionId, Sequence, TableVersion, Version};
-use super::lane::LaneState;
-use super::message::Refusal;
-use super::record::{self, Effect};
-use super::store::{Arena, Shard};
-use super::table::Assignment;
-use super::time::Now;
+use crate::lane::LaneState;
+use crate::message::Refusal;
 use divergence::{Led, Parted};
-use learnt::Learnt;
+use learner_log::Learnt;
 use log::Tail;
 use primary::{OldLease, Primary};
-use salvage::{EarlyPart, Merging, Passing};
+use recovery::{EarlyPart, Merging, Passing};
+use ringdove_core::dedup::{DedupLimits, DedupTable};
+use ringdove_core::hlc::Hlc;
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::table::Assignment;
+use ringdove_core::time::Now;
+use ringdove_store::record::{self, Effect};
+use ringdove_store::{Arena, Shard};
 use snapshot::Staging;
 use stand_in::{Absences, Attachment};
 use std::collections::BTreeMap;
@@ -232,7 +233,7 @@ impl Copy {
     ///
     /// # Errors
     /// Fails if a record cannot be decoded. The records before it remain applied.
-    pub(in crate::engine) fn replay(
+    pub(crate) fn replay(
         &mut self,
         arena: &mut Arena,
         now: Now,

@@ -1,13 +1,13 @@
 //! A set of partitions, one bit per partition.
 
-use crate::engine::ids::PartitionId;
+use ringdove_core::ids::PartitionId;
 
 /// A bitmap of partition ids.
 #[derive(Clone, Debug, Default)]
-pub(in crate::engine) struct PartitionSet(Vec<u64>);
+pub(crate) struct PartitionSet(Vec<u64>);
 
 impl PartitionSet {
-    pub(in crate::engine) fn insert(&mut self, partition: PartitionId) {
+    pub(crate) fn insert(&mut self, partition: PartitionId) {
         let (word, bit) = (partition.index() / 64, partition.index() % 64);
         if word >= self.0.len() {
             self.0.resize(word + 1, 0);
@@ -15,12 +15,12 @@ impl PartitionSet {
         self.0[word] |= 1 << bit;
     }
 
-    pub(in crate::engine) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.iter().all(|&word| word == 0)
     }
 
     /// Empties the set and returns its partitions in ascending order.
-    pub(in crate::engine) fn take(&mut self) -> impl Iterator<Item = PartitionId> + use<> {
+    pub(crate) fn take(&mut self) -> impl Iterator<Item = PartitionId> + use<> {
         let set = |(at, word): (usize, u64)| {
             let bits = (0..64).filter(move |bit| word >> bit & 1 == 1);
             bits.map(move |bit| PartitionId((at * 64 + bit) as u16))

@@ -5,11 +5,11 @@
 //! allows other replicas to be dropped.
 
 use super::{Copy, Partition};
-use crate::engine::ids::{MapId, PartitionId, Sequence};
-use crate::engine::journal::Item;
-use crate::engine::lane::LaneState;
-use crate::engine::message::Records;
-use crate::engine::record::{self, Effect};
+use crate::journal::Item;
+use crate::lane::LaneState;
+use crate::message::Records;
+use ringdove_core::ids::{MapId, PartitionId, Sequence};
+use ringdove_store::record::{self, Effect};
 
 /// A key that was given another key's collection while the journal was being compacted. The collection must be written
 /// under this key too, because the journal may lack the source key.

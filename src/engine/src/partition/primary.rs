@@ -13,30 +13,33 @@ mod follower;
 mod pending;
 mod promotion;
 mod replies;
-mod sending;
+mod sender;
 mod sharing;
 
-pub use crate::engine::op::{IN_DOUBT, ReplyBytes};
 pub use follower::{Follower, Stage};
 pub use replies::Waiter;
+pub use ringdove_commands::op::{IN_DOUBT, ReplyBytes};
 
 use super::handover::Handover;
-use super::saving::note_shared;
+use super::persistence::note_shared;
 use super::{Copy, Partition, Role};
-use crate::engine::command::{self, CollectionRead, Flags, KeySpec, Request, Sources};
-use crate::engine::dedup::{DedupUpdate, RequestTag, Verdict};
-use crate::engine::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
-use crate::engine::lane::LaneState;
-use crate::engine::message::Unavailable;
-use crate::engine::mutants::Mutant;
-use crate::engine::op::{FORGOTTEN, Fate, Op, Ticket};
-use crate::engine::partition::queues::Queue;
-use crate::engine::record::{Effect, RecordLog};
-use crate::engine::resp::ReplyWriter;
-use crate::engine::store::{FencingToken, KeyRef, Keyspace, KeyspaceContext};
+use crate::lane::LaneState;
+use crate::partition::queues::Queue;
 use blocked::{Blocked, LookAgain};
 use pending::Pending;
 use replies::{Release, ReleaseCondition};
+use ringdove_commands::command::{self, CollectionRead, Flags, Request, Sources};
+use ringdove_commands::op::{FORGOTTEN, Op};
+use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
+use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersion};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::token::FencingToken;
+use ringdove_store::record::{Effect, RecordLog};
+use ringdove_store::{Keyspace, KeyspaceContext};
 use smallvec::SmallVec;
 
 /// The receiver of the reply to an operation executed here.
@@ -224,7 +227,7 @@ impl Partition {
     }
 
     /// Loads the fields that an operation needs into the CPU cache, except for the replica's index. Used by
-    /// [`Engine::prefetch`](crate::engine::node::Engine::prefetch).
+    /// [`Engine::prefetch`](crate::node::Engine::prefetch).
     #[inline]
     pub fn prefetch_role(&self) -> u64 {
         let Role::Primary(primary) = &self.role else { return 0 };

@@ -3,7 +3,7 @@
 /// FIFO queues that share one array of slots. The most recently freed slot is reused first, so memory use depends on
 /// the number of queued elements, not on the number of queues.
 #[derive(Debug)]
-pub(in crate::engine) struct Queues<T> {
+pub(crate) struct Queues<T> {
     places: Vec<Place<T>>,
     /// The head of the free list, which is the most recently freed slot. [`Place::next`] links the other free slots.
     free: u32,
@@ -12,7 +12,7 @@ pub(in crate::engine) struct Queues<T> {
 
 /// One queue of [`Queues`]. It must be empty when it is dropped: elements left in it are never freed.
 #[derive(Debug)]
-pub(in crate::engine) struct Queue {
+pub(crate) struct Queue {
     first: u32,
     last: u32,
 }
@@ -35,7 +35,7 @@ impl Default for Queue {
 
 impl Queue {
     #[inline]
-    pub(in crate::engine) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.first == NONE
     }
 }
@@ -48,7 +48,7 @@ impl<T> Default for Queues<T> {
 
 impl<T> Queues<T> {
     /// Appends an element, and returns a mutable reference to it.
-    pub(in crate::engine) fn push_back(&mut self, queue: &mut Queue, value: T) -> &mut T {
+    pub(crate) fn push_back(&mut self, queue: &mut Queue, value: T) -> &mut T {
         let at = match self.places.get(self.free as usize) {
             Some(place) => std::mem::replace(&mut self.free, place.next),
             None => {
@@ -69,24 +69,24 @@ impl<T> Queues<T> {
 
     /// The first element.
     #[inline]
-    pub(in crate::engine) fn front(&self, queue: &Queue) -> Option<&T> {
+    pub(crate) fn front(&self, queue: &Queue) -> Option<&T> {
         self.places.get(queue.first as usize)?.value.as_ref()
     }
 
     /// The last element.
     #[inline]
-    pub(in crate::engine) fn back(&self, queue: &Queue) -> Option<&T> {
+    pub(crate) fn back(&self, queue: &Queue) -> Option<&T> {
         self.places.get(queue.last as usize)?.value.as_ref()
     }
 
     /// All elements, in order.
-    pub(in crate::engine) fn iter(&self, queue: &Queue) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self, queue: &Queue) -> impl Iterator<Item = &T> {
         let at = |at: u32| self.places.get(at as usize);
         std::iter::successors(at(queue.first), move |place| at(place.next)).filter_map(|it| it.value.as_ref())
     }
 
     /// Takes the first element.
-    pub(in crate::engine) fn pop_front(&mut self, queue: &mut Queue) -> Option<T> {
+    pub(crate) fn pop_front(&mut self, queue: &mut Queue) -> Option<T> {
         let at = queue.first;
         let place = self.places.get_mut(at as usize)?;
         let value = place.value.take();

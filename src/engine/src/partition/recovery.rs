@@ -6,16 +6,16 @@
 //! keys of the eligible replica newer, and no client reads that replica before the partition table makes it the
 //! primary.
 
-use super::learnt::{Learnt, counts_instead, reported};
+use super::learner_log::{Learnt, counts_instead, reported};
 use super::snapshot::Reader;
 use super::{Copy, Partition, Role, apply_effect};
-use crate::engine::controller::{Held, Report, Taken};
-use crate::engine::dedup::{DedupLimits, DedupTable};
-use crate::engine::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
-use crate::engine::journal::Item;
-use crate::engine::lane::LaneState;
-use crate::engine::message::{Message, OverlayEnd};
-use crate::engine::record;
+use crate::controller::{Held, Report, Taken};
+use crate::journal::Item;
+use crate::lane::LaneState;
+use crate::message::{Message, OverlayEnd};
+use ringdove_core::dedup::{DedupLimits, DedupTable};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
+use ringdove_store::record;
 use std::collections::{BTreeMap, VecDeque};
 
 /// An overlay being received.
@@ -345,9 +345,9 @@ fn decodes(records: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::config::EngineConfig;
-    use crate::engine::dedup::{DedupUpdate, RequestTag, Verdict};
-    use crate::engine::ids::ClientId;
+    use crate::config::EngineConfig;
+    use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
+    use ringdove_core::ids::ClientId;
 
     fn tag(client: u64) -> RequestTag {
         RequestTag { client: ClientId(client), request: 0, acknowledged_below: 0, age_ms: 0 }
@@ -415,7 +415,7 @@ mod tests {
     /// it saw.
     #[test]
     fn a_recovery_from_the_disk_of_a_learner_is_counted() {
-        use crate::engine::table::Assignment;
+        use ringdove_core::table::Assignment;
         let (me, other) = (NodeId(1), NodeId(2));
         let (mut lane, mut partition) =
             (LaneState::new(me, EngineConfig::default(), 1), Partition::new(PartitionId(0)));

@@ -11,15 +11,15 @@
 //!
 //! - [`source`]: reads a replica as records.
 //! - [`base`]: incremental snapshots for learners that have an old replica.
-//! - [`sending`]: the primary's side, for each learner.
+//! - [`sender`]: the primary's side, for each learner.
 //! - [`staging`]: the learner's side.
 
 pub mod base;
 mod overridden;
-pub mod sending;
+pub mod sender;
 pub mod source;
 pub mod staging;
 
-pub use sending::Sending;
+pub use sender::Sending;
 pub(super) use source::Reader;
 pub use staging::Staging;

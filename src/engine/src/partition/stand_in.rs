@@ -14,9 +14,9 @@
 //!    level 4 drop their records silently, so below that level the primary defers only the first attempt.
 
 use super::{Copy, Partition};
-use crate::engine::ids::{NodeId, Sequence, TableVersion};
-use crate::engine::lane::LaneState;
-use crate::engine::table::Assignment;
+use crate::lane::LaneState;
+use ringdove_core::ids::{NodeId, Sequence, TableVersion};
+use ringdove_core::table::Assignment;
 
 /// What a learner knows about the records that it has received since the partition table made it a learner.
 #[derive(Debug, Default)]
@@ -152,7 +152,7 @@ impl Partition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::table::Former;
+    use ringdove_core::table::Former;
 
     fn without(nodes: &[u64]) -> Assignment {
         let former = nodes.iter().map(|&node| Former { node: NodeId(node), shared_until: Sequence::MAX });

@@ -1,7 +1,7 @@
 //! Buffers the parts of an operation that spans several messages, until the last part arrives.
 
 use super::log::Group;
-use crate::engine::ids::Sequence;
+use ringdove_core::ids::Sequence;
 
 /// The parts received so far, in order.
 #[derive(Debug, Default)]

@@ -1,6 +1,6 @@
 //! The builds that other nodes run.
 
-use crate::engine::ids::{Level, NodeId};
+use ringdove_core::ids::{Level, NodeId};
 use std::collections::BTreeMap;
 
 /// Maximum bytes of a build's version.

@@ -4,8 +4,8 @@
 //! out.
 
 use super::{Peer, Peers};
-use crate::engine::ids::{Epoch, NodeId, PartitionId, TableVersion};
-use crate::engine::message::{self, Ack, Batch, Message, Refusal};
+use crate::message::{self, Ack, Batch, Message, Refusal};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 
 impl Peer {
     /// Whether it gets no lease because this node has promised a later epoch of the partition.
@@ -94,8 +94,8 @@ impl Peers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::ids::Incarnation;
-    use crate::engine::peers::PeerConfig;
+    use crate::peers::PeerConfig;
+    use ringdove_core::ids::Incarnation;
 
     /// Reads failed permanently at a node that had been sealed a moment before both nodes changed to an incarnation
     /// that had begun from an older table.

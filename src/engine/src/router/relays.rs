@@ -3,7 +3,7 @@
 //! A node finds out by trying which members have a link: an operation that is sent to one without a link comes back,
 //! and goes to the next.
 
-use crate::engine::ids::NodeId;
+use ringdove_core::ids::NodeId;
 use std::collections::BTreeMap;
 
 /// A member that had no link to another is asked again after this.

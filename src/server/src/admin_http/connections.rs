@@ -1,6 +1,6 @@
 //! Connections to the admin server: their number is limited, and idle ones are closed.
 
-use crate::drivers::process;
+use crate::process;
 use std::io;
 use std::net::SocketAddr;
 use std::pin::Pin;

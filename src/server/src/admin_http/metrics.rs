@@ -19,7 +19,7 @@ pub enum Kind {
 /// A set of metrics being written.
 ///
 /// ```
-/// use ringdove::drivers::admin_http::Metrics;
+/// use ringdove_server::admin_http::Metrics;
 /// let mut metrics = Metrics::default();
 /// metrics.gauge("ringdove_clients", "Clients connected.").sample(&[("listener", "resp")], 3.0);
 /// let text = metrics.into_text();

@@ -3,7 +3,7 @@
 //! The server is read-only, requires no password and exposes no secrets. It sends [`AdminRequest`]s to the node over a
 //! bounded channel, and replies with status 503 if the node doesn't answer in time.
 
-mod guests;
+mod connections;
 mod metrics;
 mod status;
 
@@ -22,7 +22,7 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Json, Response};
 use axum::routing::get;
-use guests::Guests;
+use connections::Guests;
 use std::future::Future;
 use std::io;
 use std::time::Duration;

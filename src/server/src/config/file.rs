@@ -3,8 +3,8 @@
 
 use super::names::{known, misspelt, place_of_secret, spelled, unknown};
 use super::sources::Origin;
-use super::text::{cleaned, utf8};
 use super::{ConfigError, Settings};
+use ringdove_core::text::{cleaned, utf8};
 use std::collections::BTreeMap;
 use std::path::Path;
 use toml::de::{DeTable, DeValue};

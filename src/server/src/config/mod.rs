@@ -10,8 +10,7 @@
 //! - `variables` and `file`: the parsers for the environment and the configuration file;
 //! - `names`: the names of settings, and suggestions for misspelt names;
 //! - `log_filter`: aliases of log levels;
-//! - `changes`: how each setting can be changed in a running cluster;
-//! - `text`: trimming of input values, and quoting of values in messages.
+//! - `changes`: how each setting can be changed in a running cluster.
 
 mod changes;
 mod credentials;
@@ -20,7 +19,6 @@ pub(crate) mod log_filter;
 mod names;
 mod settings;
 mod sources;
-pub(crate) mod text;
 mod values;
 mod variables;
 
@@ -32,21 +30,24 @@ pub use values::{
     PartitionCount, Switch,
 };
 
+#[cfg(any(test, feature = "clap"))]
+#[doc(hidden)]
+pub use settings::path;
+
 /// Internal items that the command line uses.
 #[doc(hidden)]
 pub use self::{
     changes::{Change, change_of},
     names::place_of_secret,
-    settings::path,
-    text::visible,
     variables::{client_credentials, ignored_variables},
 };
 
-pub use crate::drivers::journal::SyncPolicy;
-use crate::drivers::process;
-use crate::engine::record::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
-use crate::engine::store::ARENA_BYTES_MAX;
-use crate::engine::table::{ClusterSettings, Survival};
+pub use crate::journal::SyncPolicy;
+use crate::process;
+use ringdove_core::limits::{KEY_BYTES_MAX, VALUE_BYTES_MAX};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_core::text;
+use ringdove_store::ARENA_BYTES_MAX;
 use sources::Sources;
 use std::ffi::OsString;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -184,7 +185,7 @@ impl Default for NodeConfig {
             name: None,
             zone: None,
             cluster: ClusterSettings {
-                partitions: crate::engine::ids::PARTITION_COUNT_DEFAULT,
+                partitions: ringdove_core::ids::PARTITION_COUNT_DEFAULT,
                 replicas: 2,
                 min_copies: 2,
                 survival: Survival::Auto,
@@ -372,7 +373,7 @@ impl NodeConfig {
     /// The first [`Conflict`] found.
     pub fn check(&self) -> Result<(), Conflict> {
         let ClusterSettings { partitions, replicas, min_copies, .. } = self.cluster;
-        if !partitions.is_power_of_two() || partitions > crate::engine::ids::PARTITION_COUNT_MAX {
+        if !partitions.is_power_of_two() || partitions > ringdove_core::ids::PARTITION_COUNT_MAX {
             return conflict("partitions", "must be a power of two from 1 to 16384");
         }
         if replicas == 0 || min_copies == 0 || min_copies > replicas {

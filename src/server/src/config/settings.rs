@@ -1,14 +1,13 @@
 //! `Settings` holds the values that one source provides: the flags, the environment or the configuration file. Every
 //! field is optional, so that the sources can be merged as layers.
 
-use super::text::{cleaned, cleaned_path};
 use super::values::{
     Bounded, ByteSize, Eviction, HostPort, Label, LineFormat, ListenAddress, LogFilter, LogFormat, Millis,
     PartitionCount, SpreadDatabase, Switch,
 };
-use crate::drivers::journal::SyncPolicy;
-use crate::engine::table::Survival;
-use clap::builder::{PathBufValueParser, TypedValueParser};
+use crate::journal::SyncPolicy;
+use ringdove_core::table::Survival;
+use ringdove_core::text::cleaned;
 use std::path::PathBuf;
 
 /// Declares [`Settings`] from a list of fields, and generates the code that merges two layers and sets a field by key.
@@ -16,18 +15,27 @@ use std::path::PathBuf;
 /// by `"key" =>`.
 macro_rules! settings {
     (
-        lists { $($(#[$list_attribute:meta])* $list:ident: $item:ty,)* }
-        scalars { $($(#[$attribute:meta])* $($key:literal =>)? $field:ident: $type:ty,)* }
+        lists { $($(#[doc = $list_doc:literal])* #[arg $list_arg:tt] $list:ident: $item:ty,)* }
+        scalars { $($(#[doc = $doc:literal])* #[arg $arg:tt] $($key:literal =>)? $field:ident: $type:ty,)* }
     ) => {
         /// One layer of settings. Keys are the field names with `-` for `_`: the flag is
         /// `--max-memory`, the variable `RINGDOVE_MAX_MEMORY`, the line of the file
         /// `max-memory = "512mb"` (`max_memory` is understood as well).
-        #[derive(Clone, Debug, Default, clap::Args)]
+        #[derive(Clone, Debug, Default)]
+        #[cfg_attr(any(test, feature = "clap"), derive(clap::Args))]
         pub struct Settings {
-            $($(#[$list_attribute])* pub $list: Option<Vec<$item>>,)*
-            $($(#[$attribute])* pub $field: Option<$type>,)*
+            $(
+                $(#[doc = $list_doc])*
+                #[cfg_attr(any(test, feature = "clap"), arg $list_arg)]
+                pub $list: Option<Vec<$item>>,
+            )*
+            $(
+                $(#[doc = $doc])*
+                #[cfg_attr(any(test, feature = "clap"), arg $arg)]
+                pub $field: Option<$type>,
+            )*
             /// `log_lines` as programs for version 0.1.0 know it. It counts where `log_lines` is `None`.
-            #[arg(skip)]
+            #[cfg_attr(any(test, feature = "clap"), arg(skip))]
             pub log_format: Option<LogFormat>,
         }
 
@@ -116,8 +124,10 @@ impl Settings {
 }
 
 /// A clap parser for paths. It strips the quotes and whitespace that scripts may leave around a value.
-pub fn path() -> impl TypedValueParser<Value = PathBuf> {
-    PathBufValueParser::new().map(cleaned_path)
+#[cfg(any(test, feature = "clap"))]
+pub fn path() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
+    use clap::builder::{PathBufValueParser, TypedValueParser};
+    PathBufValueParser::new().map(ringdove_core::text::cleaned_path)
 }
 
 settings! {

@@ -2,9 +2,9 @@
 //! sources are flags, environment variables, the configuration file and the defaults.
 
 use super::names::{spelled, variable_of};
-use super::text::cleaned_path;
 use super::variables::{SECRET_VARIABLE, Variables};
 use super::{ConfigError, Settings, file};
+use ringdove_core::text::cleaned_path;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;

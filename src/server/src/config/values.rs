@@ -1,10 +1,9 @@
 //! The value types of individual settings. Each type has one parser, which is shared by flags, environment variables
 //! and the configuration file.
 
-use super::text::{Quoted, cleaned};
-use crate::drivers::journal::SyncPolicy;
-pub use crate::engine::store::Eviction;
-use crate::engine::table::Survival;
+use crate::journal::SyncPolicy;
+use ringdove_core::text::{Quoted, cleaned};
+pub use ringdove_store::Eviction;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -15,7 +14,7 @@ use std::str::FromStr;
 /// and `kib`, `mib`, `gib`, `tib` are powers of 1,024, as are `Ki`, `Mi`, `Gi`, `Ti` of Kubernetes. Case doesn't matter.
 ///
 /// ```
-/// use ringdove::config::ByteSize;
+/// use ringdove_server::config::ByteSize;
 /// assert_eq!("512mb".parse::<ByteSize>().unwrap().0, 512 << 20);
 /// assert_eq!("1.5k".parse::<ByteSize>().unwrap().0, 1_500);
 /// ```
@@ -76,7 +75,7 @@ impl fmt::Display for ByteSize {
 /// A duration in whole milliseconds, parsed from a number and a unit: `250ms`, `5s`, `2m`, `1h`.
 ///
 /// ```
-/// use ringdove::config::Millis;
+/// use ringdove_server::config::Millis;
 /// assert_eq!("1.5s".parse::<Millis>().unwrap(), Millis(1_500));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -229,7 +228,7 @@ impl FromStr for PartitionCount {
         let text = cleaned(text);
         let shown = Quoted(text);
         match text.parse::<u16>() {
-            Ok(count) if count.is_power_of_two() && count <= crate::engine::ids::PARTITION_COUNT_MAX => {
+            Ok(count) if count.is_power_of_two() && count <= ringdove_core::ids::PARTITION_COUNT_MAX => {
                 Ok(PartitionCount(count))
             }
             _ => Err(format!("{shown} is not a power of two from 1 to 16384")),
@@ -290,19 +289,6 @@ impl FromStr for Switch {
     }
 }
 
-impl FromStr for Eviction {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Eviction, String> {
-        let text = cleaned(text);
-        let shown = Quoted(text);
-        Eviction::ALL
-            .into_iter()
-            .find(|policy| policy.as_str().eq_ignore_ascii_case(text))
-            .ok_or_else(|| format!("{shown} is not one of noeviction, allkeys-lru, volatile-ttl"))
-    }
-}
-
 impl FromStr for SyncPolicy {
     type Err = String;
 
@@ -314,21 +300,6 @@ impl FromStr for SyncPolicy {
             "everysec" => Ok(SyncPolicy::EverySecond),
             "no" => Ok(SyncPolicy::Never),
             _ => Err(format!("{shown} is not one of always, everysec, no")),
-        }
-    }
-}
-
-impl FromStr for Survival {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Survival, String> {
-        let text = cleaned(text);
-        let shown = Quoted(text);
-        match text.to_ascii_lowercase().as_str() {
-            "auto" => Ok(Survival::Auto),
-            "majority" => Ok(Survival::Majority),
-            "takeover" => Ok(Survival::Takeover),
-            _ => Err(format!("{shown} is not one of auto, majority, takeover")),
         }
     }
 }
@@ -415,6 +386,7 @@ impl FromStr for LogFilter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use ringdove_core::table::Survival;
 
     #[test]
     fn sizes() {

@@ -3,8 +3,8 @@
 //! An empty variable, such as a template's default, counts as unset.
 
 use super::names::{PREFIX, known, misspelt, place_of_secret, unknown, variable_of};
-use super::text::{cleaned, cleaned_path, items};
 use super::{ConfigError, Credentials, Settings};
+use ringdove_core::text::{cleaned, cleaned_path, items};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 

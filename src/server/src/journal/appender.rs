@@ -4,16 +4,16 @@
 //! another program fills the disk. A write that exceeds the reservation first extends it. If that fails, nothing is
 //! written.
 
+use super::directory::{Folder, FolderError, failed};
 use super::disk;
-use super::folder::{Folder, FolderError, failed};
-use super::reading::Found;
+use super::reader::Found;
 use super::segment_file::SegmentFile;
 use super::segments::{self, SEGMENT_BYTES, Segment};
 use super::synced_mark::SyncedMark;
-use super::syncing::{Chore, Progress, Syncer};
-use crate::engine::ids::Level;
-use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
-use crate::engine::journal::{Buffer, Position, SegmentHead, StoreId};
+use super::syncer::{Chore, Progress, Syncer};
+use ringdove_core::ids::Level;
+use ringdove_engine::journal::frame::SEGMENT_HEAD_BYTES;
+use ringdove_engine::journal::{Buffer, Position, SegmentHead, StoreId};
 use std::collections::VecDeque;
 use std::io;
 use std::path::{Path, PathBuf};

@@ -9,11 +9,11 @@
 //! The description is written last and removed first, so a directory without one was left by a crash. A set has no
 //! `store` file, so that no node can start on it and modify the files that it shares with the journal.
 
-use super::folder::{FolderError, JOURNAL, failed};
-use super::reading::Source;
+use super::directory::{FolderError, JOURNAL, failed};
+use super::reader::Source;
 use super::segments::{self, Segment};
-use crate::engine::journal::{Position, StoreId};
-use crate::engine::node::GivingWay;
+use ringdove_engine::journal::{Position, StoreId};
+use ringdove_engine::node::GivingWay;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};

@@ -9,9 +9,9 @@
 
 use super::Journal;
 use super::budget::{Budget, HEADROOM_BYTES_MIN, Sizes, Stage};
-use crate::engine::journal::Position;
-use crate::engine::node::Engine;
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
+use ringdove_engine::journal::Position;
+use ringdove_engine::node::Engine;
 use std::time::{Duration, Instant};
 
 /// The size of one compaction step. Requests wait while a step runs.

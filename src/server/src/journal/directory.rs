@@ -1,9 +1,9 @@
 //! Creates, opens and locks a data directory, and reads its id.
 
-use super::place::Past;
-use crate::config::text::{cleaned, visible_path};
-use crate::engine::journal::StoreId;
-use crate::engine::journal::frame::SegmentFault;
+use super::fingerprint::Past;
+use ringdove_core::text::{cleaned, visible_path};
+use ringdove_engine::journal::StoreId;
+use ringdove_engine::journal::frame::SegmentFault;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -98,7 +98,7 @@ pub enum FolderError {
 }
 
 /// The remedy for a damaged directory.
-pub(in crate::drivers) const RESTORE: &str = "If other nodes have the data, start this one with an empty directory: it copies everything from them. If not, \
+pub(crate) const RESTORE: &str = "If other nodes have the data, start this one with an empty directory: it copies everything from them. If not, \
                        restore the directory from a backup";
 
 /// An alternative remedy, which continues the last sentence of `RESTORE`.

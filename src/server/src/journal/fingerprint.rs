@@ -1,8 +1,8 @@
 //! Detects whether a data directory was copied, or the machine rebooted, since the directory was last used.
 
-use super::folder::Folder;
+use super::directory::Folder;
 use super::segment_file::simulates_power_cuts;
-use crate::config::text::cleaned;
+use ringdove_core::text::cleaned;
 use std::fs::{self, File};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;

@@ -1,9 +1,9 @@
 //! Opens the data directory of a stopped node, or data that was set aside, without changing anything in it.
 
 use super::aside::Set;
-use super::folder::{self, FolderError, LOCK, STORE, failed};
-use super::place::Past;
-use super::reading::Source;
+use super::directory::{self, FolderError, LOCK, STORE, failed};
+use super::fingerprint::Past;
+use super::reader::Source;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
@@ -35,7 +35,7 @@ impl Inspected {
             return Ok(None);
         }
         let lock = lock_shared(path)?;
-        let source = Source::of(path, folder::read(path, &store_path)?, &Past::read(path))?;
+        let source = Source::of(path, directory::read(path, &store_path)?, &Past::read(path))?;
         Ok(Some(Inspected { source, set: None, _lock: lock }))
     }
 }
@@ -49,7 +49,7 @@ fn lock_shared(path: &Path) -> Result<Option<File>, FolderError> {
     };
     match file.try_lock_shared() {
         Ok(()) => Ok(Some(file)),
-        Err(TryLockError::WouldBlock) => Err(folder::in_use(path, &mut file)),
+        Err(TryLockError::WouldBlock) => Err(directory::in_use(path, &mut file)),
         Err(TryLockError::Error(error)) => Err(failed(&lock_path, "lock")(error)),
     }
 }

@@ -1,7 +1,7 @@
 //! Preallocates memory for the replay of a large journal. A thread maps the memory ahead of the replay, which would
 //! otherwise spend up to half of its time in page faults.
 
-use crate::engine::store::PreparedBlock;
+use ringdove_store::PreparedBlock;
 use std::sync::mpsc::{Receiver, sync_channel};
 
 /// Preallocation starts once this much data is loaded. Less data replays quickly anyway, and a small node may have no

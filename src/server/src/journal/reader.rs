@@ -1,13 +1,13 @@
 //! Reads a journal: at the start of a node, or for a backup.
 
-use super::folder::{Folder, FolderError, JOURNAL, failed};
-use super::place::Past;
+use super::directory::{Folder, FolderError, JOURNAL, failed};
+use super::fingerprint::Past;
 use super::segment_reader::{SegmentReader, WINDOW_BYTES};
 use super::segments::{self, Segment};
 use super::synced_mark::SyncedMark;
-use crate::engine::journal::frame::{SEGMENT_HEAD_BYTES, SegmentFault};
-use crate::engine::journal::{Position, SegmentHead, StoreId};
 use bytes::Bytes;
+use ringdove_engine::journal::frame::{SEGMENT_HEAD_BYTES, SegmentFault};
+use ringdove_engine::journal::{Position, SegmentHead, StoreId};
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;

@@ -1,8 +1,8 @@
 //! Tracks the progress of the journal's replay at startup.
 
-use super::folder::{Folder, FolderError, failed};
+use super::directory::{Folder, FolderError, failed};
 use super::segments;
-use crate::engine::journal::Position;
+use ringdove_engine::journal::Position;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};

@@ -1,10 +1,10 @@
 //! Sets the journal [aside](super::aside) when the node drops its data to join another incarnation, and deletes old
 //! sets when they exceed their limits.
 
-use super::syncing::Chore;
+use super::syncer::Chore;
 use super::{Journal, disk};
-use crate::config::text::visible_path;
-use crate::engine::node::GivingWay;
+use ringdove_core::text::visible_path;
+use ringdove_engine::node::GivingWay;
 use std::fs;
 
 impl Journal {

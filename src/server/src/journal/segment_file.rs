@@ -1,29 +1,29 @@
 //! Reserves space in a segment's file, writes to the file and syncs it.
 //!
-//! Tests can't cut the power, so they simulate it. With the `sim` feature and `UNSYNCED_IN_PROCESS` set, writes stay in
+//! Tests can't cut the power, so they simulate it. With the `testing` feature and `UNSYNCED_IN_PROCESS` set, writes stay in
 //! the process's memory until the next sync. Killing the process then loses all unsynced data, as a power cut may.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::sync::atomic::{AtomicU64, Ordering};
-#[cfg(feature = "sim")]
+#[cfg(feature = "testing")]
 use std::sync::{Mutex, PoisonError};
 
 /// The environment variable that makes a killed process lose what a power cut would.
-#[cfg(feature = "sim")]
+#[cfg(feature = "testing")]
 pub const UNSYNCED_IN_PROCESS: &str = "UNSYNCED_IN_PROCESS";
 
 /// True if the end of a process is treated as a power cut followed by a reboot.
 pub(super) fn simulates_power_cuts() -> bool {
-    #[cfg(feature = "sim")]
+    #[cfg(feature = "testing")]
     return std::env::var_os(UNSYNCED_IN_PROCESS).is_some();
-    #[cfg(not(feature = "sim"))]
+    #[cfg(not(feature = "testing"))]
     false
 }
 
 /// An offset, and the bytes to be written there.
-#[cfg(feature = "sim")]
+#[cfg(feature = "testing")]
 type Write = (u64, Vec<u8>);
 
 /// The file of a segment.
@@ -33,7 +33,7 @@ pub struct SegmentFile {
     /// Space is reserved up to this offset. Only one thread at a time changes it.
     reserved_bytes: AtomicU64,
     /// Writes that are held back until the next sync, to simulate power cuts.
-    #[cfg(feature = "sim")]
+    #[cfg(feature = "testing")]
     held: Option<Mutex<Vec<Write>>>,
 }
 
@@ -43,7 +43,7 @@ impl SegmentFile {
         SegmentFile {
             file,
             reserved_bytes: AtomicU64::new(0),
-            #[cfg(feature = "sim")]
+            #[cfg(feature = "testing")]
             held: std::env::var_os(UNSYNCED_IN_PROCESS).map(|_| Mutex::default()),
         }
     }
@@ -89,7 +89,7 @@ impl SegmentFile {
     /// Any I/O error.
     pub fn write(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
         debug_assert!(offset + bytes.len() as u64 <= self.reserved_bytes(), "the space is reserved");
-        #[cfg(feature = "sim")]
+        #[cfg(feature = "testing")]
         if let Some(held) = &self.held {
             held.lock().unwrap_or_else(PoisonError::into_inner).push((offset, bytes.to_vec()));
             return Ok(());
@@ -107,7 +107,7 @@ impl SegmentFile {
     /// # Errors
     /// Any I/O error, after which it is unknown which writes are on disk.
     pub fn sync(&self) -> io::Result<()> {
-        #[cfg(feature = "sim")]
+        #[cfg(feature = "testing")]
         if let Some(held) = &self.held {
             let held = std::mem::take(&mut *held.lock().unwrap_or_else(PoisonError::into_inner));
             held.iter().try_for_each(|(offset, bytes)| self.file.write_all_at(bytes, *offset))?;

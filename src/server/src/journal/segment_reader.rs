@@ -1,9 +1,9 @@
 //! Reads a segment file through a small buffer, so that replay needs little memory in addition to the entries.
 
-use super::folder::{FolderError, failed};
-use crate::engine::journal::frame::FRAME_HEAD_BYTES;
-use crate::engine::journal::{Frame, Position, StoreId};
+use super::directory::{FolderError, failed};
 use bytes::Bytes;
+use ringdove_engine::journal::frame::FRAME_HEAD_BYTES;
+use ringdove_engine::journal::{Frame, Position, StoreId};
 use std::fs::File;
 use std::io::{Read, Seek, SeekFrom};
 use std::path::PathBuf;

@@ -1,9 +1,9 @@
 //! Names, lists and creates segment files, and reserves disk space for them.
 
+use super::directory::{FolderError, failed};
 use super::disk;
-use super::folder::{FolderError, failed};
 use super::segment_file::SegmentFile;
-use crate::engine::journal::Position;
+use ringdove_engine::journal::Position;
 use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::OpenOptionsExt;

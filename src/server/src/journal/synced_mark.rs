@@ -5,8 +5,8 @@
 //! mark detects these cases. It is written after a sync, so it is never ahead of the disk, but it may be behind or
 //! missing.
 
-use super::folder::Folder;
-use crate::engine::journal::{Position, StoreId};
+use super::directory::Folder;
+use ringdove_engine::journal::{Position, StoreId};
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};

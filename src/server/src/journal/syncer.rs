@@ -4,14 +4,13 @@
 use super::segment_file::SegmentFile;
 use super::synced_mark::SyncedMark;
 use super::{aside, disk, segments};
-use crate::engine::journal::Position;
+use ringdove_engine::journal::Position;
 use std::collections::VecDeque;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
+use std::{fs, io};
 use tokio::sync::watch;
 
 /// The longest time for which a caller blocks on the syncer, because the disk may hang.

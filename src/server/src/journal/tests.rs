@@ -1,20 +1,19 @@
 //! Tests data directories in the states that power cuts, full disks and broken disks leave behind.
 
 use super::aside::{self, Aside, SETS_MAX, Set};
-use super::folder::{Folder, FolderError};
-use super::reading::{Found, read};
+use super::directory::{Folder, FolderError};
+use super::reader::{Found, read};
 use super::segments::path_of;
 use super::synced_mark::SyncedMark;
 use super::{Journal, SyncPolicy};
-use crate::engine::ids::{Incarnation, Level};
-use crate::engine::journal::frame::SEGMENT_HEAD_BYTES;
-use crate::engine::journal::{Buffer, Item, Position, SegmentHead};
-use crate::engine::node::GivingWay;
-use std::fs;
-use std::io;
+use ringdove_core::ids::{Incarnation, Level};
+use ringdove_engine::journal::frame::SEGMENT_HEAD_BYTES;
+use ringdove_engine::journal::{Buffer, Item, Position, SegmentHead};
+use ringdove_engine::node::GivingWay;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
+use std::{fs, io};
 
 const WHY: GivingWay =
     GivingWay { former: Incarnation(1), next: Incarnation(2), keys: 7, reason: "a test says so" };
@@ -356,7 +355,7 @@ fn frames_of_any_length_are_read_through_the_small_buffer() {
     let lengths = [100_000, 200_000, 1, 700_000, 262_144, 3];
     for len in lengths {
         let mut buffer = Buffer::default();
-        buffer.push(&Item::Replies { partition: crate::engine::ids::PartitionId(0), state: &vec![0; len] });
+        buffer.push(&Item::Replies { partition: ringdove_core::ids::PartitionId(0), state: &vec![0; len] });
         let bytes = buffer.seal(store, written.end, written.end);
         written.segment.extend_from_slice(bytes);
         written.end = written.end.after(bytes.len());
@@ -408,7 +407,7 @@ fn data_that_is_set_aside_outlasts_its_segments_with_and_without_hard_links() {
         let aside = written.aside();
         let (folder, level) = (written.folder.as_ref().expect("open"), Level::FIRST);
         let found = written.read().expect("a sound journal").1;
-        let mut appender = super::appending::Appender::start(folder, found, level).expect("a segment");
+        let mut appender = super::appender::Appender::start(folder, found, level).expect("a segment");
         appender.remove_before(appender.last_base(), |number| aside.lacking(number));
         let mut progress = appender.progress().clone();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");

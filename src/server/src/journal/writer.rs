@@ -2,18 +2,18 @@
 //! wait for a sync.
 
 use super::SyncPolicy;
-use super::appending::Appender;
+use super::appender::Appender;
 use super::aside::{Aside, Set};
-use super::compacting::Pacing;
 use super::compaction::{Compaction, CompactionStatus};
+use super::compactor::Pacing;
+use super::directory::{Folder, FolderError};
 use super::disk::{self, DiskRoom};
-use super::folder::{Folder, FolderError};
-use super::reading::Found;
-use super::syncing::Progress;
-use crate::engine::ids::{Incarnation, Level};
-use crate::engine::journal::Position;
-use crate::engine::node::Engine;
-use crate::engine::time::Now;
+use super::reader::Found;
+use super::syncer::Progress;
+use ringdove_core::ids::{Incarnation, Level};
+use ringdove_core::time::Now;
+use ringdove_engine::journal::Position;
+use ringdove_engine::node::Engine;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -1,22 +1,21 @@
 //! Answers the requests of the admin HTTP server (`admin_http`) with status, readiness and metrics read from the
 //! engine.
 
-use super::NodeCore;
 use super::certificates::Certificates;
-use super::data_folder;
 use super::resp::RespFront;
-use crate::drivers::admin_http::{
+use super::{NodeCore, data_directory};
+use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, DatabaseView, MemberView, Metrics, MigrationStatus,
     PartitionView, PartitionsStatus, Readiness, SettingsStatus, Standing, describe,
 };
-use crate::drivers::process;
-use crate::engine::controller::pending_voters;
-use crate::engine::ids::{Incarnation, NodeId, PartitionId};
-use crate::engine::message::DatabaseLoad;
-use crate::engine::node::{Engine, LevelObstacle};
-use crate::engine::partition::Role;
-use crate::engine::table::{ClusterSettings, MemberStatus, Survival};
-use crate::engine::time::Now;
+use crate::process;
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
+use ringdove_core::time::Now;
+use ringdove_engine::controller::pending_voters;
+use ringdove_engine::message::DatabaseLoad;
+use ringdove_engine::node::{Engine, LevelObstacle};
+use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -52,7 +51,7 @@ pub async fn answer(
     let mut was_ready = Incarnation(0);
     let status_now = |rates: &Rates| {
         let status = core.look(|engine, _| cluster(engine, started_with, rates));
-        ClusterStatus { data_folder: data_folder::view(&core), ..status }
+        ClusterStatus { data_folder: data_directory::view(&core), ..status }
     };
     let mut timer = tokio::time::interval(RATE_PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -73,7 +72,7 @@ pub async fn answer(
                         let _ = reply.send(core.look(|engine, _| partitions(engine)));
                     }
                     AdminRequest::Readiness(reply) => {
-                        let _ = reply.send(match data_folder::reading(&core) {
+                        let _ = reply.send(match data_directory::reading(&core) {
                             Some(reason) => Readiness { ready: false, reasons: vec![reason], voters: None },
                             None => core.look(|engine, _| readiness(engine, &mut was_ready)),
                         });
@@ -441,7 +440,7 @@ fn database_metrics(databases: &[DatabaseLoad], metrics: &mut Metrics) {
     }
 }
 
-fn mesh_metrics(counters: &crate::drivers::quic::MeshCounters, metrics: &mut Metrics) {
+fn mesh_metrics(counters: &crate::quic::MeshCounters, metrics: &mut Metrics) {
     let mut family =
         metrics.counter("ringdove_mesh_total", "Counts of the QUIC mesh since the node's start, by kind.");
     for (name, count) in counters.named() {

@@ -4,10 +4,10 @@
 use super::password::PasswordFile;
 use super::resp::RespFront;
 use super::serve::StartError;
+use crate::admin_http::Metrics;
 use crate::config::{Credentials, CredentialsError, NodeConfig, Password, RespTls};
-use crate::drivers::admin_http::Metrics;
-use crate::drivers::pki::{self, Daily, Expiry, Reminder, Role, Watch, files};
-use crate::drivers::quic::Mesh;
+use crate::quic::Mesh;
+use ringdove_client::pki::{self, Daily, Expiry, Reminder, Role, Watch, files};
 use std::cell::RefCell;
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -5,17 +5,17 @@ use super::NodeCore;
 use super::farewell::Farewell;
 use super::offline::Offline;
 use super::reply_queue::ReplyQueue;
-use crate::drivers::quic::ClientConnection;
-use crate::engine::client_wire::frame::OFFLINE;
-use crate::engine::client_wire::{
+use ringdove_client::quic::ClientConnection;
+use ringdove_commands::session::{Call, Calls};
+use ringdove_core::client_wire::frame::OFFLINE;
+use ringdove_core::client_wire::{
     ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits, Ticket,
 };
-use crate::engine::ids::{Level, PartitionId};
-use crate::engine::message::Unavailable;
-use crate::engine::op::Fate;
-use crate::engine::pubsub::Kind;
-use crate::engine::session::{Call, Calls, EngineSink};
-use crate::engine::table::{MapDefaults, MapDefinition, Table};
+use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::pubsub::Kind;
+use ringdove_core::table::{MapDefaults, MapDefinition, Table};
+use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -270,10 +270,10 @@ impl ClientHost for Host<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::client_wire::ToNode;
-    use crate::engine::client_wire::frame::{self, FromNode};
-    use crate::engine::ids::Incarnation;
-    use crate::engine::table::{ClusterSettings, MAP_COUNT_MAX, Survival, TableChange};
+    use ringdove_core::client_wire::ToNode;
+    use ringdove_core::client_wire::frame::{self, FromNode};
+    use ringdove_core::ids::Incarnation;
+    use ringdove_core::table::{ClusterSettings, MAP_COUNT_MAX, Survival, TableChange};
 
     impl ClientHost for AwaitedMaps {
         fn prefetch(&mut self, _keys: &[(PartitionId, u64)], _writes: bool) {}

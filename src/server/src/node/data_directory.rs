@@ -1,13 +1,13 @@
 //! Collects statistics about the node's data directory for the admin server and `INFO`.
 
 use super::NodeCore;
+use crate::admin_http::{AsideView, DataFolderView, ReplayView};
 use crate::config::ByteSize;
-use crate::drivers::admin_http::{AsideView, DataFolderView, ReplayView};
-use crate::drivers::journal::aside::Set;
-use crate::drivers::journal::disk;
-use crate::drivers::journal::replaying::Replaying;
-use crate::drivers::journal::writing::JournalStatus;
-use crate::engine::session::JournalStats;
+use crate::journal::aside::Set;
+use crate::journal::disk;
+use crate::journal::replay_progress::Replaying;
+use crate::journal::writer::JournalStatus;
+use ringdove_commands::session::JournalStats;
 use std::time::UNIX_EPOCH;
 
 /// The statistics for the admin server; `None` without a data directory.

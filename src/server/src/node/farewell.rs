@@ -3,9 +3,9 @@
 //! answering may have crashed.
 
 use super::NodeCore;
-use crate::engine::client_wire::{ClientSession, Outcome, Ticket};
-use crate::engine::ids::NodeId;
-use crate::engine::table::Table;
+use ringdove_core::client_wire::{ClientSession, Outcome, Ticket};
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::Table;
 use std::time::Duration;
 use tokio::sync::watch;
 

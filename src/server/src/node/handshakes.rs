@@ -1,6 +1,6 @@
 //! TLS handshakes of Redis clients.
 
-use crate::drivers::tally::Tally;
+use crate::tally::Tally;
 use std::cell::Cell;
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;

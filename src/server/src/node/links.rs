@@ -2,11 +2,12 @@
 //! `clients`.
 
 use super::NodeCore;
-use crate::drivers::quic::{ClientConnection, DialError, DownReason, Hello, Links, LocalFuture, Refusal};
-use crate::drivers::raft::{AgreedLog, Route};
-use crate::engine::frame::Class;
-use crate::engine::ids::{Level, NodeId};
+use crate::quic::{Links, LocalFuture, Refusal};
+use crate::raft::{AgreedLog, Route};
 use bytes::Bytes;
+use ringdove_client::quic::{ClientConnection, DialError, DownReason, Hello};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Level, NodeId};
 use std::net::SocketAddr;
 use tokio::sync::mpsc;
 

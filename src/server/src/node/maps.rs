@@ -1,9 +1,9 @@
 //! Creates named maps on first use.
 
 use super::NodeCore;
-use crate::engine::ids::MapId;
-use crate::engine::table::{MapDefaults, MapDefinition};
-use crate::error::Error;
+use ringdove_client::error::Error;
+use ringdove_core::ids::MapId;
+use ringdove_core::table::{MapDefaults, MapDefinition};
 use std::time::Duration;
 
 /// Maximum time to wait for the cluster to create a map.

@@ -1,6 +1,6 @@
 //! The bounded queue of pub/sub messages that have not yet been sent to a connection.
 
-use crate::engine::pubsub::Delivery;
+use ringdove_core::pubsub::Delivery;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -57,8 +57,8 @@ impl Messages {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::pubsub::Kind;
     use bytes::Bytes;
+    use ringdove_core::pubsub::Kind;
 
     #[test]
     fn who_lets_too_much_lie_loses_it() {

@@ -11,51 +11,51 @@
 //!   `offline` to report partitions that stay offline.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
 //! - [`maps`]: creates named maps.
-//! - [`admin`]: answers the admin server's requests. `data_folder` supplies the data directory's statistics.
-//! - [`agreed`]: connects the engine to the Raft log.
-//! - `journaling`: replays and writes the journal. `resuming` classifies the data directory at startup.
-//! - `freeing`: frees the memory of deleted data.
+//! - [`admin`]: answers the admin server's requests. `data_directory` supplies the data directory's statistics.
+//! - [`raft_tasks`]: connects the engine to the Raft log.
+//! - `persistence`: replays and writes the journal. `restart` classifies the data directory at startup.
+//! - `reclamation`: frees the memory of deleted data.
 //!
 //! Task order provides batching. The first connection that gives the engine input wakes the flusher, but the flusher
 //! only runs after the other ready connections, and then sends all their output at once.
 
 pub mod admin;
 mod advertise;
-pub mod agreed;
 pub mod certificates;
 pub mod clients;
-mod data_folder;
+mod data_directory;
 pub mod farewell;
-mod freeing;
 mod handshakes;
-pub mod journaling;
 pub mod links;
 pub mod maps;
 mod messages;
 mod offline;
 mod parameters;
 mod password;
+pub mod persistence;
+pub mod raft_tasks;
+mod reclamation;
 pub mod reply_queue;
 mod requests;
 pub mod resp;
-mod resuming;
+mod restart;
 mod seeds;
 pub mod serve;
 
-use crate::drivers::clock::Clock;
-use crate::drivers::journal::Journal;
-use crate::drivers::journal::replaying::Replaying;
-use crate::drivers::quic::Mesh;
-use crate::drivers::raft::Loaded;
-use crate::drivers::turn::Turn;
-use crate::drivers::wake::Wake;
-use crate::engine::ids::{Incarnation, VoterId};
-use crate::engine::journal::Position;
-use crate::engine::node::{Engine, Output};
-use crate::engine::partition::primary::ReplyBytes;
-use crate::engine::pubsub::Delivery;
-use crate::engine::table::{Table, TableEntry};
-use crate::engine::time::Now;
+use crate::clock::Clock;
+use crate::journal::Journal;
+use crate::journal::replay_progress::Replaying;
+use crate::quic::Mesh;
+use crate::raft::Loaded;
+use crate::turn::Turn;
+use crate::wake::Wake;
+use ringdove_core::ids::{Incarnation, VoterId};
+use ringdove_core::pubsub::Delivery;
+use ringdove_core::table::{Table, TableEntry};
+use ringdove_core::time::Now;
+use ringdove_engine::journal::Position;
+use ringdove_engine::node::{Engine, Output};
+use ringdove_engine::partition::primary::ReplyBytes;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -117,7 +117,7 @@ struct Shared {
 
 /// When to write the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Journaling {
+pub(crate) enum Journaling {
     /// At once.
     Now,
     /// Before the caller sends any output, when it calls [`NodeCore::commit`]. Until then, other connections can add
@@ -141,7 +141,7 @@ pub enum LogOrder {
 }
 
 impl NodeCore {
-    /// Wraps an engine. The receiver is for [`agreed::run`].
+    /// Wraps an engine. The receiver is for [`raft_tasks::run`].
     pub fn new(engine: Engine, clock: Clock) -> (NodeCore, mpsc::UnboundedReceiver<LogOrder>) {
         // The queue stays short: the controller has one proposal in flight, and other orders are rare.
         let (log_orders, receiver) = mpsc::unbounded_channel();
@@ -178,7 +178,7 @@ impl NodeCore {
     }
 
     /// Like [`NodeCore::with`], but `journaling` determines when the input's changes are written to the journal.
-    pub(super) fn with_journal<R>(
+    pub(crate) fn with_journal<R>(
         &self,
         journaling: Journaling,
         input: impl FnOnce(&mut Engine, Now) -> R,
@@ -264,7 +264,7 @@ impl NodeCore {
         self.0.end.subscribe()
     }
 
-    /// Registers a sink. Its number is [`Ticket::sink`](crate::engine::op::Ticket::sink).
+    /// Registers a sink. Its number is [`Ticket::sink`](ringdove_core::outcome::Ticket::sink).
     pub fn open_sink(&self, sink: impl FnOnce(u64) -> Rc<dyn ReplySink>) -> u64 {
         let number = self.0.next_sink.get();
         self.0.next_sink.set(number + 1);
@@ -313,7 +313,7 @@ impl NodeCore {
         loop {
             let wake_us = self.look(|engine, _| engine.next_wake_us());
             let wait_us = || self.look(|_, now| wake_us.saturating_sub(now.mono_us));
-            freeing::free_until(&self, self.mono_us() + wait_us()).await;
+            reclamation::free_until(&self, self.mono_us() + wait_us()).await;
             tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
             self.with(|engine, now| {
                 self.sample_memory(engine.bytes_used());

@@ -3,7 +3,7 @@
 //! Partitions often go offline briefly after a failure, or for as long as nodes with data directories take to restart.
 //! In those cases, clients should keep retrying until their deadlines.
 
-use crate::engine::table::Table;
+use ringdove_core::table::Table;
 
 /// Prefix of the error reply for an offline partition.
 const REFUSAL: &[u8] = b"CLUSTERDOWN This key's partition is offline";

@@ -1,8 +1,8 @@
 //! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup.
 
 use crate::config::{Bounded, ByteSize, Conflict, NodeConfig, Password, Switch};
-use crate::engine::session::ConfigRefusal;
-use crate::engine::table::REPLICAS_MAX;
+use ringdove_commands::session::ConfigRefusal;
+use ringdove_core::table::REPLICAS_MAX;
 
 /// Changes parameters, named as in Redis, and checks the resulting configuration.
 ///

@@ -3,7 +3,7 @@
 
 use super::resp::RespFront;
 use crate::config::Password;
-use crate::drivers::pki::{Daily, Watch};
+use ringdove_client::pki::{Daily, Watch};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::SystemTime;

@@ -2,15 +2,15 @@
 //! and compaction in the background, and lets connections wait for the disk before they send replies.
 
 use super::NodeCore;
-use super::resuming::Findings;
-use crate::drivers::journal::folder::{FolderError, RESTORE};
-use crate::drivers::journal::reading::{self, Found, PlacedItems};
-use crate::drivers::journal::replaying::Replaying;
-use crate::drivers::journal::writing::JournalStatus;
-use crate::drivers::journal::{Folder, Journal, SyncPolicy, preparing};
-use crate::engine::journal::{ItemError, Position, ReplayError};
-use crate::engine::node::Engine;
-use crate::engine::time::Now;
+use super::restart::Findings;
+use crate::journal::directory::{FolderError, RESTORE};
+use crate::journal::reader::{self, Found, PlacedItems};
+use crate::journal::replay_progress::Replaying;
+use crate::journal::writer::JournalStatus;
+use crate::journal::{Folder, Journal, SyncPolicy, preallocation};
+use ringdove_core::time::Now;
+use ringdove_engine::journal::{ItemError, Position, ReplayError};
+use ringdove_engine::node::Engine;
 use std::cell::RefCell;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -49,7 +49,7 @@ pub(super) struct LoadOptions {
 
 /// Reads the whole journal to check for damage. Returns the directory, and true if the journal is damaged.
 async fn look_for_damage(folder: Folder) -> Result<(Folder, bool), String> {
-    let look = move || match reading::read(&folder, false, drop) {
+    let look = move || match reader::read(&folder, false, drop) {
         Ok(_) => Ok((folder, false)),
         Err(FolderError::Journal { .. }) => Ok((folder, true)),
         Err(error) => Err(error.to_string()),
@@ -81,7 +81,7 @@ impl NodeCore {
         let (batches, mut read_ahead) = mpsc::channel::<Vec<PlacedItems>>(AHEAD_MAX);
         let (done, read): (_, Read) = oneshot::channel();
         let read_all = move || {
-            let found = reading::read(&folder, is_damaged, |batch| {
+            let found = reader::read(&folder, is_damaged, |batch| {
                 // Without a receiver, the node is stopping.
                 let _stopping = batches.blocking_send(batch);
             });
@@ -94,8 +94,8 @@ impl NodeCore {
         let mut reported = Instant::now();
         let mut blocks = None;
         while let Some(batch) = read_ahead.recv().await {
-            if self.look(|engine, _| engine.bytes_used()) >= preparing::LOADED_BYTES_MIN {
-                let blocks = blocks.get_or_insert_with(preparing::blocks);
+            if self.look(|engine, _| engine.bytes_used()) >= preallocation::LOADED_BYTES_MIN {
+                let blocks = blocks.get_or_insert_with(preallocation::blocks);
                 self.with(|engine, _| engine.stock(|| blocks.try_recv().ok()));
             }
             for (at, frame) in batch {

@@ -2,9 +2,9 @@
 //! and leader changes back to the engine, and send Raft's requests over the QUIC mesh.
 
 use super::{LogOrder, NodeCore};
-use crate::drivers::quic::RequestError;
-use crate::drivers::raft::{AgreedLog, FILE_NAME, OutgoingRpc, ProposeError, RpcFailure, Synced};
-use crate::engine::node::SwapRefusal;
+use crate::quic::RequestError;
+use crate::raft::{AgreedLog, FILE_NAME, OutgoingRpc, ProposeError, RpcFailure, Synced};
+use ringdove_engine::node::SwapRefusal;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};

@@ -1,7 +1,7 @@
 //! Frees the memory of deleted data between requests.
 
 use super::NodeCore;
-use crate::drivers::turn::Turn;
+use crate::turn::Turn;
 use std::time::Duration;
 
 /// A mostly idle node pauses after freeing memory for this long. If it used a whole core, the kernel would preempt it

@@ -3,9 +3,9 @@
 
 use super::ReplySink;
 use super::messages::Messages;
-use crate::drivers::wake::Wake;
-use crate::engine::partition::primary::ReplyBytes;
-use crate::engine::pubsub::Delivery;
+use crate::wake::Wake;
+use ringdove_core::pubsub::Delivery;
+use ringdove_engine::partition::primary::ReplyBytes;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;

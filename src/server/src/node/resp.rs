@@ -10,19 +10,18 @@ use super::handshakes::Handshakes;
 use super::messages::Messages;
 use super::requests::{Requests, Share, UNTAKEN_BYTES_MAX};
 use super::{Journaling, NodeCore, ReplySink};
+use crate::buffers::SpareBuffer;
 use crate::config::{NodeConfig, Password};
-use crate::drivers::buffers::SpareBuffer;
-use crate::drivers::process;
-use crate::drivers::tally::Tally;
-use crate::drivers::wake::Wake;
-use crate::engine::partition::primary::ReplyBytes;
-use crate::engine::pubsub::{Delivery, Registry};
-use crate::engine::resp::{DecoderLimits, LONG_BYTES_MIN, ProtocolError};
-use crate::engine::session::{
-    Connection, ConnectionId, ConnectionLimits, EngineSink, Host, Telemetry, Ticket,
-};
+use crate::process;
+use crate::tally::Tally;
+use crate::wake::Wake;
 use bytes::BufMut;
 use host::RespHost;
+use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits, Host, Telemetry, Ticket};
+use ringdove_core::pubsub::{Delivery, Registry};
+use ringdove_core::resp::{DecoderLimits, LONG_BYTES_MIN, ProtocolError};
+use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_engine::sink::EngineSink;
 use socket2::{SockRef, TcpKeepalive};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

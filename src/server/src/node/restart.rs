@@ -1,10 +1,10 @@
 //! Runs after the journal replay: determines the `Condition` of the data directory, and loads its Raft log.
 
 use super::{LogOrder, NodeCore};
-use crate::drivers::journal::Folder;
-use crate::drivers::raft::{FILE_NAME, Loaded};
-use crate::engine::journal::{Condition, Position};
-use crate::engine::node::Arrival;
+use crate::journal::Folder;
+use crate::raft::{FILE_NAME, Loaded};
+use ringdove_engine::journal::{Condition, Position};
+use ringdove_engine::node::Arrival;
 
 /// The results of reading the journal, and the operator's `--data-moved` flag.
 #[derive(Clone, Copy, Debug)]

@@ -3,10 +3,11 @@
 
 use super::NodeCore;
 use crate::config::{HostPort, NodeConfig};
-use crate::drivers::quic::{DialError, Mesh};
-use crate::engine::node::forming::{Outlook, Reason};
-use crate::engine::node::{Dialled, Seeds};
+use crate::quic::Mesh;
 use futures_util::future::join_all;
+use ringdove_client::quic::DialError;
+use ringdove_engine::node::bootstrap::{Outlook, Reason};
+use ringdove_engine::node::{Dialled, Seeds};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};

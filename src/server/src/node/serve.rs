@@ -1,29 +1,28 @@
 //! Starts a node, keeps it running, and shuts it down gracefully.
 
 use super::certificates::Certificates;
-use super::journaling::LoadOptions;
 use super::links::NodeLinks;
+use super::persistence::LoadOptions;
 use super::resp::RespFront;
-use super::{NodeCore, admin, advertise, agreed, clients, farewell, seeds};
+use super::{NodeCore, admin, advertise, clients, farewell, raft_tasks, seeds};
+use crate::admin_http;
+use crate::clock::Clock;
 use crate::config::{CredentialsError, NodeConfig};
-use crate::drivers::admin_http;
-use crate::drivers::clock::Clock;
-use crate::drivers::clock::deadline_after;
-use crate::drivers::journal::{Folder, FolderError};
-use crate::drivers::pki::Role;
-use crate::drivers::quic::{
-    ClientConnection, DownReason, Hello, Links, LocalFuture, Mesh, MeshConfig, Refusal,
-};
-use crate::drivers::raft::{self, AgreedLog, LogConfig};
-use crate::engine::client_wire::{SessionLimits, frame};
-use crate::engine::config::EngineConfig;
-use crate::engine::frame::Class;
-use crate::engine::ids::NodeId;
-use crate::engine::membership::MembershipConfig;
-use crate::engine::node::{Engine, OnlyHere};
-use crate::engine::record;
-use crate::engine::table::{Member, MemberStatus};
+use crate::journal::{Folder, FolderError};
+use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Refusal};
+use crate::raft::{self, AgreedLog, LogConfig};
 use bytes::Bytes;
+use ringdove_client::deadline::deadline_after;
+use ringdove_client::pki::Role;
+use ringdove_client::quic::{ClientConnection, DownReason, Hello};
+use ringdove_core::client_wire::{SessionLimits, frame};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::{Member, MemberStatus};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::membership::MembershipConfig;
+use ringdove_engine::node::{Engine, OnlyHere};
+use ringdove_store::record;
 use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
@@ -168,9 +167,9 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
         tokio::task::spawn_local(core.clone().run_flusher()),
         tokio::task::spawn_local(core.clone().run_ticker()),
         tokio::task::spawn_local(core.clone().run_chunks()),
-        tokio::task::spawn_local(agreed::run(core.clone(), log.clone(), orders)),
-        tokio::task::spawn_local(agreed::watch(core.clone(), log.clone())),
-        tokio::task::spawn_local(agreed::carry(core.clone(), requests)),
+        tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders)),
+        tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
+        tokio::task::spawn_local(raft_tasks::carry(core.clone(), requests)),
     ];
     let front = RespFront::new(core.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);

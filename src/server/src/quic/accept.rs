@@ -1,13 +1,13 @@
 //! Accepts incoming connections of peers and clients, and refuses unauthenticated ones.
 
 use super::admission::{Dialler, Verdict};
-use super::client::ClientConnection;
-use super::handshake::{self, CloseCode, DownReason, Opened};
-use super::hello::Introduction;
 use super::mesh::{Refusal, Shared};
 use super::refusals::RefusalKind;
-use crate::drivers::pki::Role;
 use quinn::{Connection, Incoming, VarInt};
+use ringdove_client::pki::Role;
+use ringdove_client::quic::dialer::ClientConnection;
+use ringdove_client::quic::handshake::{self, CloseCode, DownReason, Opened};
+use ringdove_client::quic::hello::Introduction;
 use std::cell::Cell;
 use std::rc::Rc;
 use tokio::task::spawn_local;

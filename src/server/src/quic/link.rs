@@ -1,13 +1,13 @@
 //! One connection between two nodes, and the tasks that read and write it.
 
-use super::handshake::{self, CloseCode, DownReason};
-use super::hello::Hello;
 use super::mesh::{Refusal, RequestError, Shared};
-use crate::drivers::turn::Turn;
-use crate::drivers::wake::Wake;
-use crate::engine::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, encode_frames};
+use crate::turn::Turn;
+use crate::wake::Wake;
 use bytes::Bytes;
 use quinn::{Connection, RecvStream, SendStream, WriteError};
+use ringdove_client::quic::handshake::{self, CloseCode, DownReason};
+use ringdove_client::quic::hello::Hello;
+use ringdove_core::frame::{Class, FRAME_PREFIX_BYTES, FrameDecoder, encode_frames};
 use std::array;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
 //! Keeps a link to a member, and dials it again with increasing delays.
 
-use super::handshake::DialError;
 use super::mesh::Shared;
-use crate::engine::ids::NodeId;
+use ringdove_client::quic::handshake::DialError;
+use ringdove_core::ids::NodeId;
 use std::cell::{Cell, OnceCell};
 use std::net::SocketAddr;
 use std::rc::Rc;

@@ -2,20 +2,20 @@
 
 use super::accept;
 use super::admission::Admission;
-use super::client::{ClientConnection, SILENCE_MAX};
 use super::counters::{Counters, MeshCounters};
-use super::handshake::{self, CloseCode, DialError, DownReason, Opened};
-use super::hello::{CLUSTER_BYTES_MAX, Hello, Introduction, NAME_BYTES_MAX};
 use super::link::{self, Link};
 use super::maintain::{self, Maintained};
 use super::refusals::{RefusalKind, Refusals};
-use super::transport::{self, Timeouts};
-use crate::drivers::clock::Clock;
-use crate::drivers::pki::{Role, TlsError, Trust};
-use crate::engine::frame::Class;
-use crate::engine::ids::{Incarnation, Level, NodeId};
+use crate::clock::Clock;
 use bytes::Bytes;
 use quinn::Endpoint;
+use ringdove_client::pki::{Role, TlsError, Trust};
+use ringdove_client::quic::dialer::{ClientConnection, SILENCE_MAX};
+use ringdove_client::quic::handshake::{self, CloseCode, DialError, DownReason, Opened};
+use ringdove_client::quic::hello::{CLUSTER_BYTES_MAX, Hello, Introduction, NAME_BYTES_MAX};
+use ringdove_client::quic::transport::{self, Timeouts};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Incarnation, Level, NodeId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::io;

@@ -1,8 +1,8 @@
 //! QUIC with the settings of the links and nothing on top: the baseline for benchmarks of the
 //! links.
 
-use super::transport::{self, Timeouts};
-use crate::drivers::pki::{Role, Trust};
+use ringdove_client::pki::{Role, Trust};
+use ringdove_client::quic::transport::{self, Timeouts};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Logs refused connections. Each kind of refusal is logged at most once a minute, with a count.
 
-use crate::drivers::tally::Tally;
+use crate::tally::Tally;
 use std::fmt::Display;
 use std::net::SocketAddr;
 

@@ -1,15 +1,17 @@
 //! Meshes on loopback: every test waits for events of the handlers, with one deadline for the whole
 //! test.
 
-use super::handshake;
-use super::hello::{Hello, Introduction};
-use super::transport::{self, Timeouts};
 use super::*;
-use crate::drivers::clock::Clock;
-use crate::drivers::pki::{Role, Secret, Trust};
-use crate::engine::frame::Class;
-use crate::engine::ids::{Incarnation, Level, NodeId};
+use crate::clock::Clock;
 use bytes::Bytes;
+use ringdove_client::pki::{Role, Secret, Trust};
+use ringdove_client::quic::hello::{Hello, Introduction};
+use ringdove_client::quic::transport::{self, Timeouts};
+use ringdove_client::quic::{
+    ClientConnection, ClientDialer, CloseCode, DialError, DownReason, Whose, connect_client, handshake,
+};
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{Incarnation, Level, NodeId};
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -176,7 +178,7 @@ fn trust(secret: &str) -> Trust {
 
 /// Runs a test as the node runs: on one thread.
 fn run<F: Future<Output = ()>>(test: F) {
-    crate::drivers::runtime().unwrap().block_on(async {
+    crate::runtime().unwrap().block_on(async {
         tokio::time::timeout(DEADLINE, test).await.expect("the test takes too long");
     });
 }
@@ -318,7 +320,7 @@ fn doomed_node(node: NodeId, listen: SocketAddr) -> (SocketAddr, impl FnOnce()) 
     let (kill, killed) = oneshot::channel::<()>();
     let (report, reported) = std::sync::mpsc::channel();
     let thread = std::thread::spawn(move || {
-        let runtime = crate::drivers::runtime().unwrap();
+        let runtime = crate::runtime().unwrap();
         let doomed = runtime.block_on(async {
             let doomed = TestNode::with(node, |config| config.listen = listen);
             report.send(doomed.addr).unwrap();

@@ -1,8 +1,8 @@
 //! The entries of the Raft log, and the types openraft is instantiated with.
 
-use crate::engine::ids::{TableVersion, VoterId};
+use ringdove_core::ids::{TableVersion, VoterId};
 
-use crate::engine::table::{Applied, Table, TableEntry};
+use ringdove_core::table::{Applied, Table, TableEntry};
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};

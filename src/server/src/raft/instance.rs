@@ -1,17 +1,17 @@
 //! One instance of openraft: this node's membership in one Raft group, under one voter id.
 
-use super::agreed_log::StartError;
 use super::command::Raft;
 use super::config::LogConfig;
 use super::disk::{Change, Disk, Saved};
 use super::log_store::LogStore;
 use super::network::{Network, RpcSender};
+use super::raft_log::StartError;
 use super::state_machine::{TableMachine, TableWatch, voters_of};
 use super::wire::GroupId;
-use crate::engine::ids::VoterId;
-use crate::engine::quorum::Leadership;
 use openraft::ServerState;
 use openraft::async_runtime::watch::WatchReceiver;
+use ringdove_core::ids::VoterId;
+use ringdove_core::quorum::Leadership;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::watch;

@@ -2,8 +2,8 @@
 
 use super::disk::{Disk, FILE_NAME, Saved};
 use super::state_machine::TableMachine;
-use crate::drivers::journal::disk::is_full;
-use crate::engine::node::recovery::StoredLog;
+use crate::journal::disk::is_full;
+use ringdove_engine::node::recovery::StoredLog;
 use std::io;
 use std::path::Path;
 

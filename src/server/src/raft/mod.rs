@@ -6,34 +6,34 @@
 //!   the voters.
 //! - [`RpcSender`] sends Raft messages to other nodes as opaque bytes. [`channel`] implements it for links that are
 //!   bound to one thread. Incoming messages go to [`AgreedLog::handle`].
-//! - `command` defines the log entries, `log_store` stores them, and `state_machine` applies them. `seat` runs one
+//! - `command` defines the log entries, `log_store` stores them, and `state_machine` applies them. `instance` runs one
 //!   openraft instance on that store and state machine.
-//! - `disk` persists the log in the data directory, in a `reserved_file`. `loading` reads the log at startup.
+//! - `disk` persists the log in the data directory, in a `reserved_file`. `loader` reads the log at startup.
 //! - `wire` defines the message format, and `network` adapts [`RpcSender`] to openraft.
 //! - `voters` is the only task that changes the membership.
 //!
 //! A voter never restarts under the same id without remembering its vote. A node with a data directory syncs votes and
-//! entries before it answers, and keeps its [`VoterId`](crate::engine::ids::VoterId) across restarts. A node without a
+//! entries before it answers, and keeps its [`VoterId`](ringdove_core::ids::VoterId) across restarts. A node without a
 //! data directory gets a new id at every start.
 
-mod agreed_log;
 mod command;
 mod config;
 mod disk;
-mod loading;
+mod instance;
+mod loader;
 mod log_store;
 mod network;
+mod raft_log;
 mod reserved_file;
-mod seat;
 mod state_machine;
 #[cfg(test)]
 mod tests;
 mod voters;
 mod wire;
 
-pub use agreed_log::{AgreedLog, FormError, LogStatus, ProposeError, Proposed, ReadError, Role, StartError};
 pub use config::{ENTRY_BYTES_MAX, LogConfig, RPC_BODY_BYTES_MAX, TABLE_BYTES_MAX};
 pub use disk::{Disk, FILE_NAME, Synced};
-pub use loading::Loaded;
+pub use loader::Loaded;
 pub use network::{OutgoingRpc, RpcFailure, RpcSender, channel};
+pub use raft_log::{AgreedLog, FormError, LogStatus, ProposeError, Proposed, ReadError, Role, StartError};
 pub use wire::{GroupId, Refusal, Route, recode};

@@ -5,7 +5,6 @@ use super::config::RPC_BODY_BYTES_MAX;
 use super::wire::{
     Appended, GroupId, Installed, Request, Route, Transferred, Voted, decode_response, encode_append,
 };
-use crate::engine::ids::VoterId;
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
@@ -13,6 +12,7 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::RPCOption;
 use openraft::raft::{AppendEntriesRequest, TransferLeaderRequest, VoteRequest};
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
+use ringdove_core::ids::VoterId;
 use serde::de::DeserializeOwned;
 use std::future::Future;
 use std::sync::{Arc, OnceLock};
@@ -257,10 +257,10 @@ mod tests {
     use super::super::config::ENTRY_BYTES_MAX;
     use super::super::wire::{Refusal, encode_response};
     use super::*;
-    use crate::engine::ids::Incarnation;
-    use crate::engine::table::{MapDefaults, MapDefinition, TableChange};
     use openraft::EntryPayload;
     use openraft::impls::leader_id_adv::LeaderId;
+    use ringdove_core::ids::Incarnation;
+    use ringdove_core::table::{MapDefaults, MapDefinition, TableChange};
     use std::sync::Mutex;
 
     const ME: VoterId = VoterId(1);

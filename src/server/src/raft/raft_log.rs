@@ -3,18 +3,18 @@
 use super::command::{Address, LogCommand, LogTypes, Reply};
 use super::config::{ENTRY_BYTES_MAX, LogConfig, TABLE_BYTES_MAX};
 use super::disk::{Change, Saved};
-use super::loading::Loaded;
+use super::instance::{Seat, Surroundings};
+use super::loader::Loaded;
 use super::network::RpcSender;
-use super::seat::{Seat, Surroundings};
 use super::voters::{self, DesiredVoters};
 use super::wire::{GroupId, Refusal, Request, Route, encode_response};
-use crate::engine::ids::{Incarnation, TableVersion, VoterId};
-use crate::engine::quorum::Leadership;
-use crate::engine::table::{Applied, Table, TableEntry};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
 use openraft::{ReadPolicy, ServerState};
+use ringdove_core::ids::{Incarnation, TableVersion, VoterId};
+use ringdove_core::quorum::Leadership;
+use ringdove_core::table::{Applied, Table, TableEntry};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -195,7 +195,7 @@ impl AgreedLog {
     /// A node that is in a group already leaves it for good. This is how a survivor takes over
     /// without a majority, with [`TableChange::NewIncarnation`] in `first`.
     ///
-    /// [`TableChange::NewIncarnation`]: crate::engine::table::TableChange::NewIncarnation
+    /// [`TableChange::NewIncarnation`]: ringdove_core::table::TableChange::NewIncarnation
     ///
     /// # Errors
     ///

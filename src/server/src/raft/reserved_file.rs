@@ -1,7 +1,7 @@
 //! The file that holds the Raft log. It reserves disk space in advance, so that a full disk does not stop elections and
 //! failovers.
 
-use crate::drivers::journal::disk::is_full;
+use crate::journal::disk::is_full;
 use redb::{BackendError, StorageBackend};
 use std::fs::File;
 use std::io;

@@ -5,13 +5,13 @@ use super::command::{
 };
 
 use super::disk::{Change, Disk};
-use crate::engine::ids::{TableVersion, VoterId};
-use crate::engine::quorum::Voters;
-use crate::engine::table::Table;
 use futures_util::{Stream, StreamExt};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use ringdove_core::ids::{TableVersion, VoterId};
+use ringdove_core::quorum::Voters;
+use ringdove_core::table::Table;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::{oneshot, watch};

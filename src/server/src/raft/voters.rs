@@ -1,12 +1,12 @@
 //! The task that changes the voters to those that the controller wants.
 
-use super::agreed_log::AgreedLog;
 use super::command::{Address, LogTypes, Raft};
-use crate::engine::ids::VoterId;
+use super::raft_log::AgreedLog;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
 use openraft::metrics::WaitError;
+use ringdove_core::ids::VoterId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::sync::watch;

@@ -8,14 +8,14 @@ use super::command::{
     Address, LogCommand, LogEntry, LogId, LogTypes, Snapshot, SnapshotMeta, SnapshotTable, Vote,
 };
 use super::config::{ENTRIES_PER_RPC_MAX, RPC_BODY_BYTES_MAX};
-use crate::engine::ids::{Incarnation, NodeId, VoterId};
-use crate::engine::table::Table;
 use bytes::{Buf, Bytes};
 use openraft::raft::{
     AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{EntryPayload, Membership};
+use ringdove_core::ids::{Incarnation, NodeId, VoterId};
+use ringdove_core::table::Table;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Checks that no engine raises one of its internal alarms, because every alarm indicates a bug.
 
 use super::Finding;
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
 
 pub(super) fn silent(cluster: &Cluster) -> Finding {
     for (node, sim) in &cluster.nodes {

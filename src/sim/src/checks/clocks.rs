@@ -3,7 +3,7 @@
 //! The `commits` module checks that a partition's clock does not go back when another replica becomes primary.
 
 use super::{Finding, Seen};
-use crate::engine::ids::{Incarnation, NodeId, PartitionId, Version};
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Version};
 use std::collections::BTreeMap;
 
 /// The latest reading of each replica's clock.

@@ -2,11 +2,11 @@
 //! primary has every committed write.
 
 use super::{Finding, Seen};
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
-use crate::engine::partition::primary::Primary;
-use crate::engine::partition::{Copy, Role};
-use crate::engine::table::Table;
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::table::Table;
+use ringdove_engine::partition::primary::Primary;
+use ringdove_engine::partition::{Copy, Role};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 

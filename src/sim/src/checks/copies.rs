@@ -2,9 +2,9 @@
 
 use super::commits::Commits;
 use super::{Finding, Seen};
-use crate::engine::ids::{Incarnation, NodeId, PartitionId};
-use crate::engine::node::Engine;
-use crate::engine::table::Table;
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::table::Table;
+use ringdove_engine::node::Engine;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The nodes that were seen with a complete replica.

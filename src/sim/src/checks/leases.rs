@@ -4,8 +4,8 @@
 //! leases themselves.
 
 use super::{Finding, Seen};
-use crate::engine::ids::{Epoch, Incarnation, PartitionId, Sequence};
-use crate::engine::partition::Role;
+use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
+use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
 
 /// The latest epoch of each partition, and the sequence at which it began.

@@ -1,14 +1,14 @@
 //! Checks for clusters whose members run different builds.
 
 use super::Finding;
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
 
 /// No member is in a cluster whose level its build doesn't support.
 pub(super) fn supported(cluster: &Cluster) -> Finding {
     let live = cluster.live();
     for &node in &live {
         let table = cluster.engine(node).table();
-        let knows = |other: &&crate::engine::ids::NodeId| {
+        let knows = |other: &&ringdove_core::ids::NodeId| {
             table.is_live(**other) && cluster.engine(**other).level_max() < table.level
         };
         if let Some(outdated) = live.iter().find(knows) {

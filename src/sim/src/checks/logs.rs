@@ -2,9 +2,9 @@
 //! number have the same digest.
 
 use super::Finding;
-use crate::engine::ids::{NodeId, PartitionId};
-use crate::engine::partition::Copy;
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_engine::partition::Copy;
 use smallvec::SmallVec;
 
 /// The in-sync replicas of each partition in its current epoch, with the primary's replica first.

@@ -15,16 +15,16 @@ mod levels;
 mod logs;
 mod primaries;
 mod promises;
-pub(super) mod settled;
+pub(crate) mod settled;
 mod stand_ins;
 
 pub use settled::{lost, unsettled};
 
-use super::cluster::Cluster;
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};
-use crate::engine::node::Engine;
-use crate::engine::partition::Partition;
-use crate::engine::table::Table;
+use crate::cluster::Cluster;
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::table::Table;
+use ringdove_engine::node::Engine;
+use ringdove_engine::partition::Partition;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
@@ -48,19 +48,19 @@ impl fmt::Display for Violation {
 }
 
 /// The result of a checker: what violates the invariant, if anything.
-pub(super) type Finding = Result<(), String>;
+pub(crate) type Finding = Result<(), String>;
 
 /// A partition at a node, to be checked because it has changed.
 #[derive(Clone, Copy)]
-pub(super) struct Seen<'c> {
-    pub(super) cluster: &'c Cluster,
-    pub(super) node: NodeId,
-    pub(super) engine: &'c Engine,
-    pub(super) incarnation: Incarnation,
-    pub(super) partition: &'c Partition,
+pub(crate) struct Seen<'c> {
+    pub(crate) cluster: &'c Cluster,
+    pub(crate) node: NodeId,
+    pub(crate) engine: &'c Engine,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) partition: &'c Partition,
     /// The partition tables that the node has had since the last check. At least some of its lanes
     /// already use the latest.
-    pub(super) tables: &'c [Arc<Table>],
+    pub(crate) tables: &'c [Arc<Table>],
 }
 
 /// The state of a node at the last check.

@@ -1,7 +1,7 @@
 //! Invariant (a): each partition has at most one active primary per epoch.
 
 use super::{Finding, Seen};
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use std::collections::BTreeMap;
 
 /// The first node that was seen as primary in each epoch.

@@ -3,8 +3,8 @@
 //! reads rely on this.
 
 use super::{Finding, Seen};
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId};
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use std::collections::BTreeMap;
 
 /// The latest promise of each node for each partition.

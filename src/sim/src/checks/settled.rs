@@ -1,9 +1,9 @@
 //! Liveness: once faults have stopped, all partitions are complete and served again.
 
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::partition::Role;
-use crate::engine::table::{Assignment, MemberStatus};
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::table::{Assignment, MemberStatus};
+use ringdove_engine::partition::Role;
 use std::sync::Arc;
 
 const UNFORMED: &str = "no cluster has formed";

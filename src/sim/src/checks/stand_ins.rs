@@ -2,8 +2,8 @@
 //! stand-in still has all committed records that it received. Those records are the second copy of the writes.
 
 use super::{Finding, Seen};
-use crate::engine::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
-use crate::engine::partition::Role;
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
+use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
 
 /// A learner's attachment, and the eligible replica for which it stands in.

@@ -1,11 +1,11 @@
 //! A simulated cluster forms and serves.
 
 use super::*;
-use crate::engine::command;
-use crate::engine::ids::{MapId, Slot};
-use crate::engine::op::{Op, Submitted};
-use crate::engine::resp::Proto;
-use crate::engine::table::Survival;
+use ringdove_commands::command;
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::resp::Proto;
+use ringdove_core::table::Survival;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };

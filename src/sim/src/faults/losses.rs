@@ -3,9 +3,9 @@
 //! partition must be reported as offline. Partitions with a live in-sync replica must stay available.
 
 use super::{Faults, NODES_MAX, NOTICED_US, has_majority_without, is_writable_without};
-use crate::engine::ids::NodeId;
-use crate::engine::table::MemberStatus;
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::MemberStatus;
 
 /// The interval at which to look for a primary that is the only in-sync replica.
 const LURK_US: u64 = 100_000;

@@ -5,11 +5,11 @@ mod losses;
 mod outages;
 mod pair;
 
-use super::cluster::{Cluster, Seat};
-use super::counts::counts;
-use super::terms::{Clocks, Course, JUMP_MS_MAX, Terms};
-use crate::engine::ids::NodeId;
-use crate::engine::table::{MemberStatus, Table};
+use crate::cluster::{Cluster, Seat};
+use crate::counts::counts;
+use crate::terms::{Clocks, Course, JUMP_MS_MAX, Terms};
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::{MemberStatus, Table};
 
 /// The maximum number of nodes that are alive at once.
 const NODES_MAX: usize = 7;
@@ -360,7 +360,7 @@ impl Faults {
 }
 
 /// Cuts all links between two groups of nodes.
-pub(super) fn sever(cluster: &mut Cluster, left: &[NodeId], right: &[NodeId]) {
+pub fn sever(cluster: &mut Cluster, left: &[NodeId], right: &[NodeId]) {
     for &a in left {
         for &b in right {
             cluster.network.cut(a, b);

@@ -6,12 +6,12 @@
 //! be lost, and the cluster must recover by itself.
 
 use super::Faults;
-use crate::engine::controller::pending_voters;
-use crate::engine::ids::{NodeId, Sequence};
-use crate::engine::table::Former;
-use crate::sim::checks::settled::uncopied;
-use crate::sim::cluster::{Cluster, Seat};
-use crate::sim::disk::Disk;
+use crate::checks::settled::uncopied;
+use crate::cluster::{Cluster, Seat};
+use crate::disk::Disk;
+use ringdove_core::ids::{NodeId, Sequence};
+use ringdove_core::table::Former;
+use ringdove_engine::controller::pending_voters;
 use std::collections::BTreeMap;
 
 const SECOND_US: u64 = 1_000_000;

@@ -2,9 +2,9 @@
 //! kill takes over alone. When two such clusters meet again, one of them starts over.
 
 use super::{Faults, may_lose};
-use crate::engine::ids::NodeId;
-use crate::engine::table::MemberStatus;
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::MemberStatus;
 
 impl Faults {
     pub(super) fn act_on_pair(&mut self, cluster: &mut Cluster) -> u64 {
@@ -13,7 +13,7 @@ impl Faults {
         let left_us = self.end_us.saturating_sub(now_us);
         let calm = now_us >= self.calm_from_us && is_one(cluster, &live);
         // After a split, a side may not have declared the other down: a new node would be its third member.
-        let up = |table: &crate::engine::table::Table| {
+        let up = |table: &ringdove_core::table::Table| {
             table.members.values().filter(|member| member.status != MemberStatus::Down).count()
         };
         let room = cluster.agreed().is_some_and(|table| up(table) < 2) && live.len() < 3;

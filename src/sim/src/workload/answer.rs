@@ -1,8 +1,7 @@
 //! Decodes and classifies the replies that simulated clients receive.
 
-use crate::engine::message::Unavailable;
-use crate::engine::op::Fate;
 use bytes::Bytes;
+use ringdove_core::outcome::{Fate, Unavailable};
 
 /// A reply, decoded as far as clients need it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,8 @@
 //! value, which represents the hash in the linearizability history.
 
 use super::answer::Reply;
-use crate::engine::ids::Slot;
 use bytes::Bytes;
+use ringdove_core::ids::Slot;
 
 /// Enough fields that `COPY` shares the elements between both hashes.
 const FIELDS: usize = 24;

@@ -2,11 +2,11 @@
 
 use super::built::{self, Built};
 use super::{Intent, Pending, Shape, WINDOW_US, Workload, pairs, several, some_of};
-use crate::engine::dedup::RequestTag;
-use crate::engine::ids::{ClientId, Level, NodeId, Slot};
-use crate::sim::cluster::Cluster;
-use crate::sim::linearizability as lin;
+use crate::cluster::Cluster;
+use crate::linearizability as lin;
 use bytes::Bytes;
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::ids::{ClientId, Level, NodeId, Slot};
 use std::collections::BTreeMap;
 
 /// The percentage of commands with several keys.

@@ -1,7 +1,7 @@
 //! Counters: every acknowledged increment counts once, and every increment in doubt at most once.
 
-use crate::engine::ids::Incarnation;
-use crate::sim::branches::Mark;
+use crate::branches::Mark;
+use ringdove_core::ids::Incarnation;
 use std::collections::BTreeSet;
 
 /// A counter's increments.

@@ -1,6 +1,6 @@
 //! Checks that a value with a time to live exists until it expires, and is never seen afterwards.
 
-use crate::sim::branches::Mark;
+use crate::branches::Mark;
 
 /// A value that was stored with a time to live. Times are true wall time.
 #[derive(Clone, Debug)]

@@ -8,10 +8,12 @@ use super::redis::RedisConnection;
 use super::tickets::Tickets;
 use super::watched::Watched;
 use super::{Intent, Pending};
-use crate::engine::ids::{MapId, NodeId};
-use crate::engine::op::{ReplyBytes, Ticket};
-use crate::engine::session::{Call, Calls, EngineSink};
-use crate::sim::cluster::Cluster;
+use crate::cluster::Cluster;
+use ringdove_commands::op::ReplyBytes;
+use ringdove_commands::session::{Call, Calls};
+use ringdove_core::ids::{MapId, NodeId};
+use ringdove_core::outcome::Ticket;
+use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 
 /// How a command is sent.

@@ -1,6 +1,6 @@
 //! Invariant (h): fencing tokens only grow, and no client gets a lock that another client still holds.
 
-use crate::engine::ids::{Incarnation, NodeId};
+use ringdove_core::ids::{Incarnation, NodeId};
 use std::collections::BTreeMap;
 
 /// A fencing token: incarnation, epoch, sequence.

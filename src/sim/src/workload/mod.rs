@@ -11,27 +11,26 @@
 
 mod answer;
 mod built;
-mod choosing;
+mod choice;
 mod counters;
 mod expiring_keys;
 mod front_ends;
-mod judging;
 mod locks;
 mod pairs;
 mod redis;
 mod several;
 mod tickets;
 mod uniques;
+mod verdicts;
 mod watched;
 
-use super::branches::{Branches, Mark};
-use super::checks::Violation;
-use super::cluster::Cluster;
-use super::counts::counts;
-use super::linearizability::{self as lin, History};
-use super::random::Random;
-use crate::engine::dedup::RequestTag;
-use crate::engine::ids::{Incarnation, NodeId, PartitionId, Slot};
+use crate::branches::{Branches, Mark};
+use crate::checks::Violation;
+use crate::cluster::Cluster;
+use crate::counts::counts;
+use crate::linearizability as lin;
+use crate::linearizability::History;
+use crate::random::Random;
 use answer::Reply;
 use built::Built;
 use bytes::Bytes;
@@ -39,6 +38,8 @@ use counters::Counter;
 use expiring_keys::Mortal;
 use front_ends::{FrontEnds, Way};
 use locks::{Locks, Token};
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Slot};
 use std::collections::{BTreeMap, BTreeSet};
 use uniques::Uniques;
 

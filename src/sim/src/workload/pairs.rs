@@ -2,7 +2,7 @@
 //! different values.
 
 use super::answer::Reply;
-use crate::engine::ids::Slot;
+use ringdove_core::ids::Slot;
 
 /// The arguments that give both keys with this tag the same value.
 pub(super) fn store(tag: &str, value: &str) -> Vec<Vec<u8>> {

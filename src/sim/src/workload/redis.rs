@@ -2,16 +2,16 @@
 
 use super::answer::Reply;
 use super::watched::Watched;
-use crate::engine::ids::{NodeId, PartitionId};
-use crate::engine::op::ReplyBytes;
-use crate::engine::pubsub::Registry;
-use crate::engine::resp::{self, ReplyLimits};
-use crate::engine::session::{
+use ringdove_commands::op::ReplyBytes;
+use ringdove_commands::session::{
     Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, ConnectionLimits, Facts, Host, Stats,
     Ticket,
 };
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::pubsub::Registry;
+use ringdove_core::resp::{self, ReplyLimits};
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 

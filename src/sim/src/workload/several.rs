@@ -2,7 +2,7 @@
 
 use super::answer::Reply;
 use super::{Intent, Pending};
-use crate::engine::ids::NodeId;
+use ringdove_core::ids::NodeId;
 use std::collections::BTreeMap;
 
 /// Builds the command `name` for these keys, with their values if it writes. Returns `None` if there are no keys.

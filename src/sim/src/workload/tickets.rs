@@ -1,7 +1,7 @@
 //! Every operation is answered exactly once, as long as its node lives.
 
-use crate::engine::ids::NodeId;
-use crate::engine::op::Ticket;
+use ringdove_core::ids::NodeId;
+use ringdove_core::outcome::Ticket;
 use std::collections::BTreeSet;
 
 /// Operations that nodes have not answered yet, including those that clients have abandoned.

@@ -8,8 +8,8 @@ use super::{
     Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, built, has_recovered, lin, pairs,
     several,
 };
-use crate::sim::clock::Clock;
-use crate::sim::cluster::Cluster;
+use crate::clock::Clock;
+use crate::cluster::Cluster;
 
 const LOST: &str = "acknowledged writes are kept";
 const BACK: &str = "deleted keys stay deleted";

@@ -1,12 +1,12 @@
 //! The backend of simulated commands: an engine whose pending operations are recorded.
 
 use super::tickets::Tickets;
-use crate::engine::ids::{Level, PartitionId};
-use crate::engine::mutants::Mutation;
-use crate::engine::node::{Loss, LossRefusal};
-use crate::engine::op;
-use crate::engine::pubsub::Publication;
-use crate::engine::session::{Backend, EngineSink, Op, Submitted, Ticket};
+use ringdove_commands::session::{Backend, Op, Submitted, Ticket};
+use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::pubsub::Publication;
+use ringdove_engine::sink::EngineSink;
 
 /// An engine, and the operations that it has not answered yet.
 pub(super) struct Watched<'a> {
@@ -17,7 +17,7 @@ pub(super) struct Watched<'a> {
 impl Watched<'_> {
     fn note(&mut self, ticket: Ticket, submitted: Submitted) -> Submitted {
         if submitted.fate().is_none() {
-            let ticket = op::Ticket { sink: self.sink.sink, number: ticket.0 };
+            let ticket = ringdove_core::outcome::Ticket { sink: self.sink.sink, number: ticket.0 };
             self.operations.open(self.sink.engine.me(), ticket);
         }
         submitted

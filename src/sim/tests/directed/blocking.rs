@@ -1,10 +1,10 @@
 //! Commands that wait for a key, at the primary, in the order of their arrival.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, arrived, call, formed, formed_with, reply, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{Level, NodeId};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, formed_with, reply, submit, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };

@@ -1,14 +1,14 @@
 //! Nodes that form clusters of their own where one cluster was meant.
 
-use super::checks::unsettled;
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat};
-use super::network::NetworkConfig;
-use super::testing::{SECOND_US, call, formed, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::node::Loss;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::loss::Loss;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::checks::unsettled;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };

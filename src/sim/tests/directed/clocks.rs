@@ -1,12 +1,12 @@
 //! Machines whose clocks are an hour apart, and one that was frozen.
 
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat};
-use super::network::NetworkConfig;
-use super::testing::{SECOND_US, call, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{NodeId, Slot};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::{NodeId, Slot};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, submit, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -124,7 +124,7 @@ fn times_to_live_are_right_whatever_the_clocks_say() {
 #[cfg(feature = "mutants")]
 #[test]
 fn a_node_that_keeps_its_own_time_is_noticed() {
-    use crate::engine::mutants::{Mutant, Mutation};
+    use ringdove_core::mutants::{Mutant, Mutation};
     let config = EngineConfig { mutation: Mutation::of(Mutant::KeepOwnTime), ..EngineConfig::default() };
     for (seed, ahead_ms) in (0..).zip(APART_MS) {
         assert_ne!(survive(seed, config, &ahead_ms), None, "{ahead_ms:?}");

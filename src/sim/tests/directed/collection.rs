@@ -1,12 +1,12 @@
 //! Collections are changed while copies of them are made, and survive the nodes that had them.
 
-use super::cluster::Cluster;
-use super::random::Random;
-use super::testing::{SECOND_US, call, formed_with, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::resp::{Reply, ReplyLimits};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::random::Random;
+use ringdove_sim::testing::{SECOND_US, call, formed_with, whole};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =

@@ -1,14 +1,15 @@
 //! Databases that are kept together, and what single nodes have room for.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, arrived, formed_with, reply, whole};
-use crate::engine::command;
-use crate::engine::config::EngineConfig;
-use crate::engine::database::Spread;
-use crate::engine::ids::{MapId, NodeId};
-use crate::engine::op::{Op, Submitted, Ticket};
-use crate::engine::resp::Proto;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_commands::command;
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, NodeId};
+use ringdove_core::outcome::Ticket;
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, reply, whole};
 use std::collections::BTreeMap;
 
 /// Submits a command in a database. Returns the reply if it came at once.

@@ -1,15 +1,15 @@
 //! Clusters whose nodes have data directories: all of them are killed, and return in any order.
 
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat};
-use super::disk::Disk;
-use super::faults::sever;
-use super::network::NetworkConfig;
-use super::testing::{SECOND_US, call, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::mutants::Mutation;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutation;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::disk::Disk;
+use ringdove_sim::faults::sever;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, submit, whole};
 use std::collections::BTreeMap;
 
 pub(super) const KEYS: u64 = 60;
@@ -331,7 +331,7 @@ fn a_node_that_fetches_what_it_missed_still_has_its_old_copies() {
 
 /// The disks of [`three_disks`] in the first build that wrote items of kind 19. It stays as it is: later builds read what earlier
 /// ones wrote.
-const DISKS: &[u8] = include_bytes!("tests/three-nodes.disks");
+const DISKS: &[u8] = include_bytes!("three-nodes.disks");
 
 /// Three nodes that were killed after restarts. Two of their disks have everything only together.
 fn three_disks() -> Cluster {
@@ -632,7 +632,7 @@ fn the_data_of_a_dead_node_is_copied_only_after_rebuild_after() {
 #[test]
 #[cfg(feature = "mutants")]
 fn the_mutants_lose_writes() {
-    use crate::engine::mutants::Mutant;
+    use ringdove_core::mutants::Mutant;
     let loses =
         |test: fn(u64, Mutation) -> usize, mutant| (0..5).any(|seed| test(seed, Mutation::of(mutant)) > 0);
     assert!(loses(the_first_to_die_returns_first, Mutant::ReturnAlone));

@@ -1,14 +1,15 @@
 //! Eviction that makes room for writes.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, arrived, call, formed_with, submit};
-use crate::engine::command;
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{MapId, NodeId, PartitionId, Slot};
-use crate::engine::op::{Op, Ticket};
-use crate::engine::resp::Proto;
-use crate::engine::store::Eviction;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_commands::command;
+use ringdove_commands::op::Op;
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
+use ringdove_core::outcome::Ticket;
+use ringdove_core::resp::Proto;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit};
+use ringdove_store::Eviction;
 
 /// A cluster with one node per copy, 8 MiB of memory each, after `keys` SETs of 1,000 bytes.
 fn filled(seed: u64, copies: u8, keys: u64) -> (Cluster, Vec<NodeId>) {

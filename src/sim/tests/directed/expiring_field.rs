@@ -1,13 +1,13 @@
 //! Fields of hashes that expire while nodes join, leave and crash, and whose machines disagree about the time.
 
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat};
-use super::network::NetworkConfig;
-use super::random::Random;
-use super::testing::{SECOND_US, call, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::resp::{Reply, ReplyLimits};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::random::Random;
+use ringdove_sim::testing::{SECOND_US, call, whole};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =

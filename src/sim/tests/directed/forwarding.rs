@@ -1,8 +1,8 @@
 //! Commands that arrive at a node that isn't the primary of their partition.
 
-use super::testing::{call, formed};
-use crate::engine::command::{self, CommandSpec, Flags, Route};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_commands::command::{self, CommandSpec, Flags, Route};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::testing::{call, formed};
 
 /// A command with the fewest arguments that it takes, all of them numbers.
 fn example(spec: &CommandSpec) -> Vec<&[u8]> {

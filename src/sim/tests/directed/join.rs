@@ -1,15 +1,15 @@
 //! Nodes that find each other by their seeds: they form one cluster, or none yet.
 
-use super::checks::unsettled;
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat, SimSeeds};
-use super::network::NetworkConfig;
-use super::operations::{self, OperationCounts};
-use super::testing::{SECOND_US, call, formed, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::mutants::Mutation;
-use crate::engine::table::{ClusterSettings, MemberStatus, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutation;
+use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::checks::unsettled;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat, SimSeeds};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::operations::{self, OperationCounts};
+use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };

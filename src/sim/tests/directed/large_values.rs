@@ -1,11 +1,12 @@
 //! Long values on all replicas: as records, and in snapshots.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, arrived, call, formed, op_of, submit_long, whole};
-use crate::engine::ids::NodeId;
-use crate::engine::op::{Long, Submitted, Ticket};
-use crate::engine::store::{LongInput, LongValue};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_commands::op::{Long, Submitted};
+use ringdove_core::ids::NodeId;
+use ringdove_core::large::{LongInput, LongValue};
+use ringdove_core::outcome::Ticket;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, op_of, submit_long, whole};
 
 fn long_value(byte: u8, bytes: usize) -> LongValue {
     let mut input = LongInput::new(bytes).expect("room");

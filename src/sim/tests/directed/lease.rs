@@ -1,11 +1,11 @@
 //! Read leases while the primary of a partition changes more than once.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, call, formed, submit};
-use crate::engine::controller::Order;
-use crate::engine::ids::{NodeId, PartitionId, Slot};
-use crate::engine::message::{self, Message};
-use crate::engine::table::{Assignment, ClusterSettings, Survival, TableChange};
+use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::table::{Assignment, ClusterSettings, Survival, TableChange};
+use ringdove_engine::controller::Order;
+use ringdove_engine::message::{self, Message};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, call, formed, submit};
 
 /// Four nodes and a partition: its primary, which isn't a voter; its backup, which isn't the Raft leader; a node
 /// without a copy of it; and the Raft leader.

@@ -1,9 +1,9 @@
 //! Leaving a cluster in which there may be no node that can take the copies over.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, call, formed};
-use crate::engine::ids::NodeId;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, call, formed};
 
 const KEYS: u64 = 40;
 

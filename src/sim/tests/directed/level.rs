@@ -1,13 +1,13 @@
 //! Clusters of two builds, and the rise of the level once the last earlier build is gone.
 
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat};
-use super::random::Random;
-use super::testing::{SECOND_US, call, formed_with, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{Level, NodeId};
-use crate::engine::node::LevelObstacle;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::{Level, NodeId};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::node::LevelObstacle;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::random::Random;
+use ringdove_sim::testing::{SECOND_US, call, formed_with, whole};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };

@@ -1,10 +1,10 @@
 //! Most members die at once, and an operator allows the others to continue.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, call, formed, whole};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::node::{Loss, LossRefusal};
-use crate::engine::table::{ClusterSettings, Survival, TableChange};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::table::{ClusterSettings, Survival, TableChange};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 use std::sync::Arc;
 
 const KEYS: u64 = 200;
@@ -67,7 +67,7 @@ fn the_survivors_of_most_members_go_on_with_all_that_any_of_them_holds() {
         let (left, lost) = nodes.split_at(survivors);
         let table = cluster.agreed().expect("a table").clone();
         let held = |number: u64| {
-            let slot = crate::engine::ids::Slot::of(format!("key:{number}").as_bytes());
+            let slot = ringdove_core::ids::Slot::of(format!("key:{number}").as_bytes());
             let assignment = table.assignment(table.partition_of(slot)).expect("assigned");
             assignment.isr.iter().any(|node| left.contains(node))
         };
@@ -164,7 +164,7 @@ fn the_loss_of_most_voters_can_be_accepted_where_most_members_are_left() {
                 && cluster.live().iter().all(|&node| cluster.agreed().is_some_and(|t| t.is_live(node)))
         };
         let recovered = cluster.run_until(60 * SECOND_US, |cluster| all(cluster) && whole(cluster));
-        assert!(recovered, "seed {seed}: {:?}", super::checks::unsettled(&cluster, &[]));
+        assert!(recovered, "seed {seed}: {:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
         let [kept, gone, refused] = counts(&mut cluster, away);
         assert!(refused == 0 && gone < KEYS as usize / 3, "seed {seed}: {kept} kept, {gone} lost");
     }
@@ -181,7 +181,7 @@ fn with_availability_first_the_survivors_continue_by_themselves_and_nobody_befor
         let (left, lost) = nodes.split_at(survivors);
         let table = cluster.agreed().expect("a table").clone();
         let held = (0..KEYS).filter(|number| {
-            let slot = crate::engine::ids::Slot::of(format!("key:{number}").as_bytes());
+            let slot = ringdove_core::ids::Slot::of(format!("key:{number}").as_bytes());
             let assignment = table.assignment(table.partition_of(slot)).expect("assigned");
             assignment.isr.iter().any(|node| left.contains(node))
         });

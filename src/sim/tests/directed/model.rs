@@ -1,16 +1,16 @@
 //! Random commands on hashes, lists, sets and sorted sets have the replies of a simple model, while nodes crash, leave and
 //! join.
 
-use super::cluster::Cluster;
-use super::disk_tests::{empty_cluster, seat};
-use super::random::Random;
-use super::testing::{SECOND_US, arrived, formed_with, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::mutants::Mutation;
-use crate::engine::resp::{Reply, ReplyLimits};
-use crate::engine::store::EntryKind::{self, Hash, List, Set, SortedSet};
-use crate::engine::table::{ClusterSettings, Survival};
+use crate::disks::{empty_cluster, seat};
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutation;
+use ringdove_core::resp::{Reply, ReplyLimits};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::random::Random;
+use ringdove_sim::testing::{SECOND_US, arrived, formed_with, submit, whole};
+use ringdove_store::EntryKind::{self, Hash, List, Set, SortedSet};
 use std::collections::BTreeSet;
 
 const SETTINGS: ClusterSettings =

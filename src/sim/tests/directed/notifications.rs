@@ -1,13 +1,13 @@
 //! Keyspace notifications of a cluster whose nodes die, and on links that lose and repeat frames.
 
-use super::cluster::Cluster;
-use super::network::NetworkConfig;
-use super::testing::{SECOND_US, reply, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::notifications::Classes;
-use crate::engine::pubsub::Kind;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::notifications::Classes;
+use ringdove_core::pubsub::Kind;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, reply, submit, whole};
 use std::collections::{BTreeMap, BTreeSet};
 
 const SETTINGS: ClusterSettings =

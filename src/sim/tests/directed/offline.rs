@@ -1,13 +1,13 @@
 //! How soon requests are refused if their partition has not been served for a while.
 
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat};
-use super::network::NetworkConfig;
-use super::partial::{answers, keys};
-use super::testing::{SECOND_US, call, formed};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::Slot;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::Slot;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::partial::{answers, keys};
+use ringdove_sim::testing::{SECOND_US, call, formed};
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
@@ -71,7 +71,7 @@ fn writes_that_lack_a_copy_are_refused_at_once_and_reads_served() {
     let mut cluster = Cluster::new(3, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
     let seat = |machine, weight| Seat { machine, weight, clock: Clock::TRUE };
     let nodes = [(0, 100), (1, 100), (2, 0)].map(|(machine, weight)| cluster.start_on(seat(machine, weight)));
-    assert!(cluster.run_until(30 * SECOND_US, super::testing::whole), "{:?}", cluster.agreed());
+    assert!(cluster.run_until(30 * SECOND_US, ringdove_sim::testing::whole), "{:?}", cluster.agreed());
     cluster.run(5 * SECOND_US);
     let keys = keys(&cluster);
     for (number, key) in (0..).zip(&keys) {

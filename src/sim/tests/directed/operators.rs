@@ -1,14 +1,15 @@
 //! Many or large operations and replies in flight between nodes.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, arrived, call, formed, op_of, submit};
-use crate::engine::database::Places;
-use crate::engine::dedup::RequestTag;
-use crate::engine::frame::Class;
-use crate::engine::ids::{ClientId, NodeId};
-use crate::engine::message::{self, Message};
-use crate::engine::op::{Op, OwnedOp, Submitted, Ticket};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_commands::op::{Op, OwnedOp, Submitted};
+use ringdove_core::database::Places;
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::frame::Class;
+use ringdove_core::ids::{ClientId, NodeId};
+use ringdove_core::outcome::Ticket;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::message::{self, Message};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, op_of, submit};
 
 const VALUE_BYTES: usize = 1 << 20;
 

@@ -1,10 +1,10 @@
 //! Clusters in which one node may acknowledge writes alone: those of two nodes, and those with one copy.
 
-use super::cluster::Cluster;
-use super::disk_tests::{audit, cluster, cluster_with, empty_cluster, seat, write};
-use super::testing::{SECOND_US, whole};
-use crate::engine::ids::NodeId;
-use crate::engine::mutants::Mutation;
+use crate::disks::{audit, cluster, cluster_with, empty_cluster, seat, write};
+use ringdove_core::ids::NodeId;
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, whole};
 
 /// The index of the Raft leader.
 fn leader(cluster: &Cluster, nodes: &[NodeId]) -> usize {

@@ -1,11 +1,11 @@
 //! How long operations wait during handovers.
 
-use super::cluster::Cluster;
-use super::network::NetworkConfig;
-use super::testing::{SECOND_US, arrived, call, formed, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::table::{ClusterSettings, CopyCounts, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, submit, whole};
 use std::collections::BTreeMap;
 
 /// Writes at all nodes, one per millisecond, and how long each took.
@@ -83,7 +83,7 @@ fn a_partition_under_constant_writes_moves() {
             return;
         }
     }
-    panic!("{:?}", super::checks::unsettled(&cluster, &[]));
+    panic!("{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
 }
 
 /// Regression: after a handover, the first write waited 400 ms for a backup that didn't know the new epoch

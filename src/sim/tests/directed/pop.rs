@@ -1,11 +1,11 @@
 //! Blocking pops: who gets which element, also while nodes die and leave.
 
-use super::cluster::Cluster;
-use super::random::Random;
-use super::testing::{SECOND_US, arrived, formed, op_of, reply, submit, whole};
-use crate::engine::ids::NodeId;
-use crate::engine::op::Ticket;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::outcome::Ticket;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::random::Random;
+use ringdove_sim::testing::{SECOND_US, arrived, formed, op_of, reply, submit, whole};
 use std::collections::BTreeSet;
 
 const SETTINGS: ClusterSettings =

@@ -1,14 +1,15 @@
 //! Publishing among nodes of which one dies, or is cut off.
 
-use super::cluster::Cluster;
-use super::network::NetworkConfig;
-use super::testing::{SECOND_US, formed, reply, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::message::{self, Message};
-use crate::engine::op::{Submitted, Ticket};
-use crate::engine::pubsub::{Kind, NAME_BYTES_MAX, Publication};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_commands::op::Submitted;
+use ringdove_core::ids::NodeId;
+use ringdove_core::outcome::Ticket;
+use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, Publication};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::message::{self, Message};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, formed, reply, whole};
 use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =

@@ -1,14 +1,14 @@
 //! A primary dies while its only other replica is removed from the in-sync set: acknowledged writes are recovered
 //! from that replica, or the partition isn't served.
 
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat};
-use super::network::NetworkConfig;
-use super::testing::{SECOND_US, call, formed, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{NodeId, PartitionId};
-use crate::engine::node::Loss;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::loss::Loss;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::testing::{SECOND_US, call, formed, submit, whole};
 use std::collections::BTreeMap;
 
 const KEYS: u64 = 800;

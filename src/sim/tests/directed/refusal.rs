@@ -1,21 +1,21 @@
 //! Wrong messages of a member are refused and counted, and change nothing; copies that differ are found
 //! and repaired.
 
-use super::clock::Clock;
-use super::cluster::{Cluster, Seat, SimSeeds};
-use super::network::NetworkConfig;
-use super::scenario::Scenario;
-use super::testing::{SECOND_US, call, formed, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::controller::Order;
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};
-use crate::engine::message::{self, Ack, Batch, Message, Records, SnapshotVerdict, TableStep};
-use crate::engine::node::Output;
-use crate::engine::partition::Role;
-use crate::engine::record::{self, Effect};
-use crate::engine::stats::Refused;
-use crate::engine::store::EntryKind;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::controller::Order;
+use ringdove_engine::message::{self, Ack, Batch, Message, Records, SnapshotVerdict, TableStep};
+use ringdove_engine::node::Output;
+use ringdove_engine::partition::Role;
+use ringdove_engine::stats::Refused;
+use ringdove_sim::clock::Clock;
+use ringdove_sim::cluster::{Cluster, Seat, SimSeeds};
+use ringdove_sim::network::NetworkConfig;
+use ringdove_sim::scenario::Scenario;
+use ringdove_sim::testing::{SECOND_US, call, formed, whole};
+use ringdove_store::EntryKind;
+use ringdove_store::record::{self, Effect};
 use std::sync::Arc;
 
 fn cluster(seed: u64, nodes: usize, survival: Survival) -> (Cluster, Vec<NodeId>) {
@@ -188,7 +188,7 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
     forge(&mut cluster, primary, third, None, &[Message::Order { term: 0, order }]);
 
     cluster.run(5 * SECOND_US);
-    assert!(whole(&cluster), "{:?}", super::checks::unsettled(&cluster, &[]));
+    assert!(whole(&cluster), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
     for i in 0..64u64 {
         let key = format!("k{i}");
         assert_eq!(call(&mut cluster, third, 1_000 + i, &[b"GET", key.as_bytes()]), b"$1\r\nv\r\n");
@@ -222,7 +222,7 @@ fn a_verdict_on_a_snapshot_that_has_not_ended_is_refused() {
     let counted = forge(&mut cluster, learner, primary, None, &[verdict]);
     assert_eq!(counted, [("unasked", 1)]);
     assert_eq!(cluster.engine(primary).stats().snapshots_sent, sent);
-    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", super::checks::unsettled(&cluster, &[]));
+    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn a_promise_is_given_for_the_next_epoch_and_to_the_leader_only() {
         }
     }
     assert_eq!(promised(&cluster), epoch);
-    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", super::checks::unsettled(&cluster, &[]));
+    assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
 }
 
 #[test]
@@ -288,7 +288,7 @@ fn digests_find_a_corrupted_copy_and_it_is_rebuilt() {
         call(&mut cluster, primary, 10_000 + i, &[b"SET", key.as_bytes(), b"w"]);
         cluster.run(10_000);
     }
-    assert!(cluster.run_until(10 * SECOND_US, whole), "{:?}", super::checks::unsettled(&cluster, &[]));
+    assert!(cluster.run_until(10 * SECOND_US, whole), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
     assert_eq!(cluster.engine(backup).stats().digest_mismatches, 1);
     assert_eq!(cluster.engine(primary).stats().digest_mismatches, 1);
     let equal: u64 = nodes.iter().map(|&node| cluster.engine(node).stats().digests_equal).sum();
@@ -303,19 +303,19 @@ fn a_fenced_read_waits_for_the_copies_and_an_ordinary_one_does_not() {
     let table = cluster.agreed().expect("a table").clone();
     let key = (0..64u64)
         .map(|i| format!("k{i}"))
-        .find(|key| table.partition_of(crate::engine::ids::Slot::of(key.as_bytes())) == partition)
+        .find(|key| table.partition_of(ringdove_core::ids::Slot::of(key.as_bytes())) == partition)
         .expect("a key of this partition");
     assert_eq!(call(&mut cluster, primary, 100, &[b"RD.GETFENCED", key.as_bytes()]), b"$1\r\nv\r\n");
     assert_eq!(call(&mut cluster, backup, 101, &[b"RD.GETFENCED", key.as_bytes()]), b"$1\r\nv\r\n");
     // The backup is paused: its leases stay valid for a while, but it confirms no epoch.
     cluster.pause(backup, SECOND_US);
-    let submit = super::testing::submit;
+    let submit = ringdove_sim::testing::submit;
     assert!(submit(&mut cluster, primary, 102, &[b"GET", key.as_bytes()]).is_some());
     assert!(submit(&mut cluster, primary, 103, &[b"RD.GETFENCED", key.as_bytes()]).is_none());
     cluster.run(900_000);
-    assert!(super::testing::reply(&mut cluster, 103).is_none());
+    assert!(ringdove_sim::testing::reply(&mut cluster, 103).is_none());
     cluster.run(SECOND_US);
-    assert_eq!(super::testing::reply(&mut cluster, 103).as_deref(), Some(&b"$1\r\nv\r\n"[..]));
+    assert_eq!(ringdove_sim::testing::reply(&mut cluster, 103).as_deref(), Some(&b"$1\r\nv\r\n"[..]));
 }
 
 #[test]
@@ -341,7 +341,7 @@ fn writes_apart_from_the_cluster_are_counted_and_dropped() {
         assert_eq!(call(&mut cluster, other, 600 + i, &[b"SET", key.as_bytes(), b"kept"]), b"+OK\r\n");
     }
     cluster.network.heal();
-    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", super::checks::unsettled(&cluster, &[]));
+    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
     assert_eq!(cluster.engine(leader).stats().divergent, 20);
     assert_eq!(cluster.engine(other).stats().divergent, 0);
     for i in 0..20u64 {
@@ -363,7 +363,7 @@ fn large_values_fit_the_frames_that_copy_them() {
         assert_eq!(call(&mut cluster, first, i, &[b"SET", key.as_bytes(), &value]), b"+OK\r\n");
     }
     cluster.start();
-    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", super::checks::unsettled(&cluster, &[]));
+    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
     assert!(cluster.largest_frame_bytes < 5 << 20, "{} bytes", cluster.largest_frame_bytes);
 }
 
@@ -431,6 +431,6 @@ fn writes_apart_are_counted_from_the_first_of_several_takeovers() {
     let took_over = |cluster: &Cluster| cluster.engine(last).table().incarnation > incarnation;
     assert!(cluster.run_until(60 * SECOND_US, took_over), "it goes on alone");
     cluster.network.heal();
-    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", super::checks::unsettled(&cluster, &[]));
+    assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", ringdove_sim::checks::unsettled(&cluster, &[]));
     assert_eq!(cluster.engine(leader).stats().divergent, 20);
 }

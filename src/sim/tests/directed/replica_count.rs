@@ -1,8 +1,8 @@
 //! Changes of the number of copies in a running cluster.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, call, formed, whole};
-use crate::engine::table::{ClusterSettings, CopyCounts, Survival};
+use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 
 /// Regression: the number of copies could not be changed after the cluster had formed.
 #[test]

@@ -1,10 +1,10 @@
 //! Renamed, copied and cut collections, whose records don't have the elements, while replicas come and go.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::NodeId;
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
 
 const FIELDS: usize = 200;
 

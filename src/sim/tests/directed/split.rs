@@ -1,11 +1,11 @@
 //! The replies of both sides of a split, and how soon they come.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, call, formed, reply, submit, whole};
-use crate::engine::controller::Order;
-use crate::engine::ids::{NodeId, PartitionId, Slot};
-use crate::engine::message::{self, Message};
-use crate::engine::table::{ClusterSettings, MemberStatus, Survival};
+use ringdove_core::ids::{NodeId, PartitionId, Slot};
+use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
+use ringdove_engine::controller::Order;
+use ringdove_engine::message::{self, Message};
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, call, formed, reply, submit, whole};
 
 /// Longer than it takes to notice a lost link and to fail over, and longer than the timeout of a
 /// minority.

@@ -1,14 +1,14 @@
 //! Acknowledged writes keep their copies while a member with a data directory is away and learners stand in for it.
 
-use super::cluster::Cluster;
-use super::disk_tests::{KEYS, audit, empty_cluster, seat, write};
-use super::testing::{SECOND_US, submit, whole};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{Level, NodeId, PartitionId};
-use crate::engine::journal::Position;
-use crate::engine::mutants::Mutation;
-use crate::engine::partition::Partition;
-use crate::engine::table::{Assignment, TableChange};
+use crate::disks::{KEYS, audit, empty_cluster, seat, write};
+use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::table::{Assignment, TableChange};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::journal::Position;
+use ringdove_engine::partition::Partition;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, submit, whole};
 use std::sync::Arc;
 
 const SEEDS: u64 = 3;

@@ -1,9 +1,9 @@
 //! Nodes with data directories that stop on purpose, and return.
 
-use super::cluster::Cluster;
-use super::disk_tests::{cluster, seat};
-use super::testing::{SECOND_US, submit, whole};
-use crate::engine::ids::NodeId;
+use crate::disks::{cluster, seat};
+use ringdove_core::ids::NodeId;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, submit, whole};
 
 const STEP_US: u64 = 2_000;
 

@@ -1,12 +1,12 @@
 //! Which nodes continue a cluster after an outage of all or most of them.
 
-use super::cluster::{Cluster, Seat};
-use super::disk_tests::{KEYS, audit, cluster, empty_cluster, missing, seat, write};
-use super::faults::sever;
-use super::testing::{SECOND_US, call, whole};
-use crate::engine::ids::NodeId;
-use crate::engine::mutants::Mutation;
-use crate::engine::node::Loss;
+use crate::disks::{KEYS, audit, cluster, empty_cluster, missing, seat, write};
+use ringdove_core::ids::NodeId;
+use ringdove_core::loss::Loss;
+use ringdove_core::mutants::Mutation;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::faults::sever;
+use ringdove_sim::testing::{SECOND_US, call, whole};
 use std::ops::Range;
 
 /// A cluster of three nodes with data directories and some keys, all of which were killed.

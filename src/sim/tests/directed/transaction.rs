@@ -1,15 +1,16 @@
 //! The changes that one operation makes to several keys are all present or all absent, whichever node dies.
 
-use super::cluster::Cluster;
-use super::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
-use crate::engine::command::{self, CommandList};
-use crate::engine::config::EngineConfig;
-use crate::engine::ids::{MapId, NodeId, PartitionId, Slot};
-use crate::engine::mutants::Mutation;
-use crate::engine::op::{Op, Submitted, Ticket};
-use crate::engine::peers::PeerConfig;
-use crate::engine::resp::{Proto, Reply, ReplyLimits};
-use crate::engine::table::{ClusterSettings, Survival};
+use ringdove_commands::command::{self, CommandList};
+use ringdove_commands::op::{Op, Submitted};
+use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::outcome::Ticket;
+use ringdove_core::resp::{Proto, Reply, ReplyLimits};
+use ringdove_core::table::{ClusterSettings, Survival};
+use ringdove_engine::config::EngineConfig;
+use ringdove_engine::peers::PeerConfig;
+use ringdove_sim::cluster::Cluster;
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
 
 /// Three nodes and one partition. Groups are full after one record, and often travel in a frame each: a primary that
 /// dies has mostly sent only a part of an operation's records.
@@ -192,6 +193,6 @@ fn who_lacks_copies_reads_in_transactions_what_is_alive() {
 #[cfg(feature = "mutants")]
 #[test]
 fn groups_that_are_split_in_an_operation_are_noticed() {
-    use crate::engine::mutants::Mutant;
+    use ringdove_core::mutants::Mutant;
     assert!((0..20).any(|seed| are_seen_apart(seed, Mutation::of(Mutant::SplitOperations))));
 }

@@ -1,12 +1,12 @@
 //! Voters with data directories: restarts keep them, majorities continue, and directories that were set back don't count.
 
-use super::cluster::{Cluster, Seat};
-use super::disk_tests::{audit, cluster, empty_cluster, missing, seat, write};
-use super::faults::sever;
-use super::testing::{SECOND_US, call, whole};
-use crate::engine::controller::pending_voters;
-use crate::engine::ids::{Level, NodeId, VoterId};
-use crate::engine::mutants::Mutation;
+use crate::disks::{audit, cluster, empty_cluster, missing, seat, write};
+use ringdove_core::ids::{Level, NodeId, VoterId};
+use ringdove_core::mutants::Mutation;
+use ringdove_engine::controller::pending_voters;
+use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::faults::sever;
+use ringdove_sim::testing::{SECOND_US, call, whole};
 use std::collections::BTreeSet;
 
 fn voters(cluster: &Cluster) -> BTreeSet<VoterId> {

@@ -5,7 +5,7 @@ use super::{Arena, BLOCK_BYTES, CLASS_COUNT, EntryId, PAGE_SLOT_BYTES_MAX, entry
 
 impl Arena {
     /// Whether the entry lies in a page that is being drained.
-    pub(in crate::engine::store) fn is_draining(&self, id: EntryId) -> bool {
+    pub(crate) fn is_draining(&self, id: EntryId) -> bool {
         self.pages[id.page()].draining
     }
 
@@ -15,7 +15,7 @@ impl Arena {
     }
 
     /// Moves an entry to another page of its class.
-    pub(in crate::engine::store) fn relocate(&mut self, id: EntryId) -> EntryId {
+    pub(crate) fn relocate(&mut self, id: EntryId) -> EntryId {
         let copy = self.bytes(id).to_vec();
         let moved = self.insert(&entry::read(&copy), entry::value_hash(&copy));
         self.remove(id);
@@ -25,7 +25,7 @@ impl Arena {
     /// Searches for blocks to drain if more than an eighth of the memory is free.
     ///
     /// The emptiest blocks are drained, as long as the others have room for their entries.
-    pub(in crate::engine::store) fn plan_draining(&mut self) {
+    pub(crate) fn plan_draining(&mut self) {
         const SLACK_BYTES: u64 = 2 * BLOCK_BYTES as u64;
         let free_bytes = self.free_bytes();
         if free_bytes < self.free_bytes_at_plan / 2 {

@@ -8,13 +8,13 @@
 
 use super::packed::{self, Change, Element};
 use super::{Changed, Order, PIECE_BYTES_MAX, Place};
-use crate::engine::store::ScanLimit;
-use crate::engine::store::due::NEVER_S;
+use crate::ScanLimit;
+use crate::due::NEVER_S;
 use arrayvec::ArrayVec;
 use bound::{Bound, Sought};
 use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
-use piece::Piece;
+use leaf::Piece;
 use sizes::PIECE_BYTES_MIN;
 use smallvec::SmallVec;
 use std::cell::Cell;
@@ -22,24 +22,24 @@ use std::sync::Arc;
 
 mod bound;
 mod buffer;
-mod building;
-mod cut;
-#[cfg(test)]
-mod cut_tests;
+mod bulk_load;
 mod ends;
 mod expiry;
 mod iter;
-mod piece;
-mod prefetching;
+mod leaf;
+mod prefetch;
+mod range_delete;
+#[cfg(test)]
+mod range_delete_tests;
 mod search;
 mod sizes;
 #[cfg(test)]
 mod tests;
 
-pub use building::BUILT_BYTES_MIN;
+pub use bulk_load::BUILT_BYTES_MIN;
 pub use iter::Iter;
-use prefetching::HINTS_MAX;
-pub use prefetching::Hint;
+use prefetch::HINTS_MAX;
+pub use prefetch::Hint;
 
 /// Pieces of lists are larger, to offset the ten bytes that each item's name adds.
 const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;

@@ -2,8 +2,8 @@
 //! stall other clients.
 
 use super::Dumped;
-use crate::engine::store::EntryKind;
-use crate::engine::store::value::sorted_set::Score;
+use crate::EntryKind;
+use crate::value::sorted_set::Score;
 use std::borrow::Cow;
 
 /// Elements are added to a command until they total this many bytes.

@@ -7,11 +7,11 @@
 
 use super::reader::{Length, Reader};
 use super::{CHECKSUM, Items, Layout, VERSION, VERSION_MAX, encode_value, push_len, push_string, types};
-use crate::engine::database::DATABASES;
-use crate::engine::ids::MapId;
-use crate::engine::store::EntryView;
-use crate::engine::table::{MapDefaults, MapDefinition};
+use crate::EntryView;
 use crc::{Digest, Table};
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::MapId;
+use ringdove_core::table::{MapDefaults, MapDefinition};
 use std::io::{self, Read, Write};
 use thiserror::Error;
 

@@ -2,9 +2,9 @@
 
 use super::file::{Entry, FileError, FileReader, FileWriter, NamedMap, Part};
 use super::{push_string, types};
-use crate::engine::ids::MapId;
-use crate::engine::table::{MapDefaults, MapDefinition};
 use proptest::prelude::*;
+use ringdove_core::ids::MapId;
+use ringdove_core::table::{MapDefaults, MapDefinition};
 
 fn read(file: &[u8]) -> Result<Vec<Part>, FileError> {
     let (mut reader, mut parts) = (FileReader::new(file)?, Vec::new());

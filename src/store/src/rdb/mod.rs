@@ -7,18 +7,19 @@
 //! 2.8 to 8.8. [`encode`] writes only plain types, which Redis 4.0 and later can read, except that hashes with expiring
 //! fields need Redis 7.4.
 
+mod batches;
 pub mod file;
 #[cfg(test)]
 mod file_tests;
 mod packs;
-mod pieces;
 mod reader;
 #[cfg(test)]
 mod tests;
 
-use super::store::elements::{Element, packed::EXPIRY_MS_MAX};
-use super::store::value::sorted_set::Score;
-use super::store::{EntryKind, Value};
+use crate::elements::Element;
+use crate::elements::packed::EXPIRY_MS_MAX;
+use crate::value::sorted_set::Score;
+use crate::{EntryKind, Value};
 use crc::{CRC_64_REDIS, Crc, Table};
 use reader::Reader;
 use thiserror::Error;

@@ -2,7 +2,7 @@
 
 use super::reader::Reader;
 use super::{DumpError, Items};
-use crate::engine::command::parse_integer;
+use ringdove_core::number::parse_integer;
 
 /// An encoding.
 #[derive(Clone, Copy, Debug)]

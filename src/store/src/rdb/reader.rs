@@ -3,7 +3,7 @@
 
 use super::packs::{self, Pack};
 use super::{DumpError, Dumped, Items, types};
-use crate::engine::store::EntryKind;
+use crate::EntryKind;
 use std::borrow::Cow;
 
 /// A length, or how a string is encoded.

@@ -1,7 +1,7 @@
 //! Tests of cuts on a primary and a replica, which free the memory at different times.
 
 use super::*;
-use crate::engine::store::elements::{Change, Element, packed};
+use crate::elements::{Change, Element, packed};
 
 /// Value and name of each element, in their order.
 type Model = Vec<([u8; 8], [u8; 8])>;

@@ -2,7 +2,7 @@
 //! on a replica, which receives only a reference to the source key.
 
 use super::*;
-use crate::engine::store::elements::{Change, Element, packed};
+use crate::elements::{Change, Element, packed};
 
 /// Value and expiry by name.
 type Fields = BTreeMap<Vec<u8>, (Vec<u8>, u64)>;

@@ -1,7 +1,7 @@
 //! Read access to hashes, sets, lists and sorted sets, whether they are stored in the small or the large format.
 
 use super::{EntryKind, Value};
-use crate::engine::store::elements::{Element, Elements, Iter, packed};
+use crate::elements::{Element, Elements, Iter, packed};
 
 /// The longest element that Redis stores in a list pack.
 const LISTED_BYTES_MAX: usize = 64;

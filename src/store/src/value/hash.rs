@@ -1,8 +1,8 @@
-//! Hashes: fields with values. See [`elements`](crate::engine::store::elements).
+//! Hashes: fields with values. See [`elements`](crate::elements).
 
 use super::collection::encoding;
 use super::{Traits, Value};
-use crate::engine::store::elements::Order;
+use crate::elements::Order;
 
 pub(super) const TRAITS: Traits = Traits {
     name: "hash",

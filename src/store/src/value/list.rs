@@ -2,7 +2,7 @@
 //! for insertions.
 
 use super::Traits;
-use crate::engine::store::elements::Order;
+use crate::elements::Order;
 
 pub(super) const TRAITS: Traits =
     Traits { name: "list", is_guarded: false, order: Some(Order::Name), encoding: |_| "quicklist" };

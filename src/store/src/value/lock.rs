@@ -2,8 +2,8 @@
 //! little-endian), then the owner. The lease is the entry's expiry.
 
 use super::{EntryKind, Traits, Value, ValueBuf};
-use crate::engine::ids::{Epoch, Incarnation, Sequence};
-use crate::engine::store::FencingToken;
+use ringdove_core::ids::{Epoch, Incarnation, Sequence};
+use ringdove_core::token::FencingToken;
 
 const TOKEN_BYTES: usize = 24;
 

@@ -1,8 +1,8 @@
-//! Sets: elements without values. See [`elements`](crate::engine::store::elements).
+//! Sets: elements without values. See [`elements`](crate::elements).
 
 use super::{Traits, Value};
-use crate::engine::command::parse_integer;
-use crate::engine::store::elements::Order;
+use crate::elements::Order;
+use ringdove_core::number::parse_integer;
 
 /// The most integers that Redis stores as a sorted array.
 const INTEGERS_MAX: usize = 512;

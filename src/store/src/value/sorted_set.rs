@@ -2,7 +2,7 @@
 
 use super::collection::{Collection, Stored};
 use super::{Traits, Value};
-use crate::engine::store::elements::{Element, Order, packed};
+use crate::elements::{Element, Order, packed};
 
 pub(super) const TRAITS: Traits = Traits {
     name: "zset",

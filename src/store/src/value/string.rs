@@ -1,8 +1,8 @@
 //! Strings: any bytes. Long ones are reference-counted.
 
 use super::{EntryKind, Traits, Value};
-use crate::engine::command::parse_integer;
-use crate::engine::store::LongValue;
+use ringdove_core::large::LongValue;
+use ringdove_core::number::parse_integer;
 
 /// The longest string that Redis stores with the encoding `embstr`.
 const EMBEDDED_BYTES_MAX: usize = 44;

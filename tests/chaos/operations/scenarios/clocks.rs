@@ -6,7 +6,7 @@ use crate::operations::allowance::allowance;
 use crate::operations::keys::Keys;
 use crate::operations::trial::{Done, Trial};
 use crate::rig::fake_clock;
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 

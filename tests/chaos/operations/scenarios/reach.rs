@@ -6,7 +6,7 @@ use crate::operations::allowance::allowance;
 use crate::operations::clients::{Outcome, Request};
 use crate::operations::keys::Keys;
 use crate::operations::trial::{Done, Trial};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use std::time::{Duration, Instant};
 
 pub static SCENARIOS: &[Scenario] = &[

@@ -4,7 +4,7 @@ use super::{PLAIN, Scenario, ms, secs};
 use crate::operations::trial::{Done, RECOVERY, Trial};
 use rand::rngs::StdRng;
 use rand::{RngExt, SeedableRng};
-use ringdove::drivers::admin_http::Health;
+use ringdove_server::admin_http::Health;
 use std::time::{Duration, Instant};
 
 pub static SCENARIOS: &[Scenario] = &[

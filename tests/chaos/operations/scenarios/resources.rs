@@ -5,7 +5,7 @@ use crate::harness::resp::Resp;
 use crate::operations::allowance::allowance;
 use crate::operations::keys::Keys;
 use crate::operations::trial::{Done, Trial};
-use ringdove::engine::resp::Reply;
+use ringdove_core::resp::Reply;
 use rustix::process::Signal;
 use std::io::Write;
 use std::time::{Duration, Instant};

@@ -1,11 +1,10 @@
 //! Measures rows: alternating runs of both sides. Each row is printed as soon as it is complete.
 
-use super::Failure;
 use super::cost::{Cost, Costly, Side};
 use super::redis::Folder;
 use super::rows::{Bar, Pair, Row, Samples, Section, Unit};
-use super::table;
-use crate::cli::progress::Progress;
+use super::{Failure, table};
+use crate::progress::Progress;
 use std::io::Write;
 
 /// Number of clients of the loads that keep a server busy.

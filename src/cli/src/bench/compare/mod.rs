@@ -24,8 +24,8 @@ mod rows;
 mod servers;
 mod table;
 
-use super::super::signals::Signals;
-use super::super::{Failure, Outcome, block_on, http, ready};
+use crate::signals::Signals;
+use crate::{Failure, Outcome, block_on, http, ready};
 use measure::{Comparison, KEYS};
 use rows::{Report, Row, Section};
 use std::io;

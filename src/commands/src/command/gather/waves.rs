@@ -2,9 +2,9 @@
 //! This module holds the state of a wave, and combines the replies for SCAN.
 
 use super::number_of;
-use crate::engine::command::refusal::REPLY_BYTES_MAX;
-use crate::engine::ids::PARTITION_COUNT_MAX;
-use crate::engine::resp::{Reply, ReplyLimits};
+use crate::command::error::REPLY_BYTES_MAX;
+use ringdove_core::ids::PARTITION_COUNT_MAX;
+use ringdove_core::resp::{Reply, ReplyLimits};
 
 /// The maximum number of partitions that SCAN and RANDOMKEY ask at once.
 pub(super) const WAVE_MAX: usize = 64;

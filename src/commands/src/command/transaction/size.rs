@@ -5,15 +5,16 @@
 //! Instead, their replies are [measured](Part::is_measured) after they have run.
 
 use super::Part;
-use crate::engine::command::key_spec::{Access, Changes};
-use crate::engine::command::number::parse_integer;
-use crate::engine::command::refusal::Refusal;
-use crate::engine::command::spec::{CommandSpec, Flags, Group};
-use crate::engine::hashed_map::HashedMap;
-use crate::engine::ids::MapId;
-use crate::engine::peers::OPERATION_BYTES_MAX;
-use crate::engine::record::TOGETHER_BYTES_MAX;
-use crate::engine::store::{KeyRef, Keyspace, ShownLen};
+use crate::command::error::Refusal;
+use crate::command::spec::{CommandSpec, Flags, Group};
+use ringdove_core::hashed_map::HashedMap;
+use ringdove_core::ids::MapId;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Access, Changes};
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+use ringdove_store::record::TOGETHER_BYTES_MAX;
+use ringdove_store::{Keyspace, ShownLen};
 
 /// An upper bound on the overhead of a record, a lock or a reply, excluding keys and values. It also bounds the length
 /// of an error.
@@ -130,7 +131,7 @@ fn note_stored<'k>(
 }
 
 /// The maximum bytes of records that a command writes, if the longest value at its keys has `stored` bytes.
-pub(in crate::engine::command) fn written(spec: &CommandSpec, args: &[&[u8]], stored: usize) -> usize {
+pub(in crate::command) fn written(spec: &CommandSpec, args: &[&[u8]], stored: usize) -> usize {
     let bytes: usize = args.iter().map(|arg| arg.len()).sum();
     let puts = (spec.size)(args, 1) > 0;
     let around =

@@ -1,14 +1,14 @@
 //! Calls that are answered in the order of completion: those of QUIC clients and embedding programs.
 
 use super::{Begun, Command, FanOut};
-use crate::engine::command::{Refusal, SessionOp, resolve};
-use crate::engine::dedup::RequestTag;
-use crate::engine::hashed_map::HashedMap;
-use crate::engine::ids::MapId;
-use crate::engine::op::{Op, ReplyBytes, Submitted};
-use crate::engine::resp::{Proto, ReplyWriter};
-use crate::engine::session::backend::Backend;
-use crate::engine::session::facts::Ticket;
+use crate::command::{Refusal, SessionOp, resolve};
+use crate::op::{Op, ReplyBytes, Submitted};
+use crate::session::backend::Backend;
+use crate::session::host::Ticket;
+use ringdove_core::dedup::RequestTag;
+use ringdove_core::hashed_map::HashedMap;
+use ringdove_core::ids::MapId;
+use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// How replies are encoded.
 const PROTO: Proto = Proto::Resp3;

@@ -2,15 +2,16 @@
 //! partitions and combines the replies.
 
 use super::{Begun, Command};
-use crate::engine::command::{AtOnce, Gather, Gathering, Step};
-use crate::engine::database::Spread;
-use crate::engine::ids::MapId;
-use crate::engine::mutants::Mutant;
-use crate::engine::op::{Fate, Op, Submitted};
-use crate::engine::resp::Proto;
-use crate::engine::session::backend::Backend;
-use crate::engine::session::batch::{Key, locate};
-use crate::engine::session::facts::Ticket;
+use crate::command::{AtOnce, Gather, Gathering, Step};
+use crate::op::{Op, Submitted};
+use crate::session::backend::Backend;
+use crate::session::batch::{Key, locate};
+use crate::session::host::Ticket;
+use ringdove_core::database::Spread;
+use ringdove_core::ids::MapId;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::outcome::Fate;
+use ringdove_core::resp::Proto;
 use smallvec::SmallVec;
 
 /// Number of keys that are prefetched together, so that their cache misses overlap.
@@ -21,7 +22,7 @@ const IN_PART: &[u8] = b"-INDOUBT Not done for all keys: ";
 
 /// A command that is split into parts, some of which have not replied yet.
 #[derive(Debug)]
-pub(in crate::engine::session) struct FanOut {
+pub(in crate::session) struct FanOut {
     gather: Box<Gather>,
     /// The ticket of its first part. Those of the other parts follow.
     first: Ticket,
@@ -104,13 +105,13 @@ impl FanOut {
     }
 
     /// Whether parts remain that can run only after others have replied.
-    pub(in crate::engine::session) fn has_more(&self) -> bool {
+    pub(in crate::session) fn has_more(&self) -> bool {
         self.gather.has_more()
     }
 
     /// Takes the reply of a part, and submits the parts that can be submitted now. When all have replied, appends the
     /// whole reply to `out` and returns its fate.
-    pub(in crate::engine::session) fn take(
+    pub(in crate::session) fn take(
         &mut self,
         part: Ticket,
         fate: Fate,

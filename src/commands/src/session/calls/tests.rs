@@ -1,10 +1,10 @@
 //! Commands that are answered in any order, at a node whose partitions answer when the test says.
 
 use super::{Call, Calls};
-use crate::engine::ids::MapId;
-use crate::engine::message::Unavailable;
-use crate::engine::op::{Failure, Fate, IN_DOUBT, ReplyBytes, Submitted};
-use crate::engine::session::testing::TestNode;
+use crate::op::{Failure, IN_DOUBT, ReplyBytes, Submitted};
+use crate::session::testing::TestNode;
+use ringdove_core::ids::MapId;
+use ringdove_core::outcome::{Fate, Unavailable};
 
 const REFUSED: Failure = Failure {
     fate: Fate::NotRun(Unavailable::NoPrimary),

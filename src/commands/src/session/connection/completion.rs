@@ -2,10 +2,10 @@
 //! have done so.
 
 use super::{Fate, PART_BITS, Pending, Pipeline, Progress, State, Ticket};
-use crate::engine::command::{Flags, lookup};
-use crate::engine::mutants::Mutant;
-use crate::engine::session::{Backend, Host};
-use crate::engine::time::Now;
+use crate::command::{Flags, lookup};
+use crate::session::{Backend, Host};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
 impl Pending {

@@ -1,6 +1,6 @@
 //! Large values (256 KiB or more) of replies, which are kept outside the output buffer.
 
-use crate::engine::op::Splice;
+use crate::op::Splice;
 
 /// Large values of replies, each with its offset in the output.
 #[derive(Debug, Default)]

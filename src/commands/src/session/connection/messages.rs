@@ -2,10 +2,10 @@
 //! the replies.
 
 use super::{Connection, Pipeline, State, ticket};
-use crate::engine::op::{Splice, Submitted};
-use crate::engine::pubsub::{Delivery, Kind};
-use crate::engine::resp::{LONG_BYTES_MIN, ReplyWriter};
-use crate::engine::session::{Backend, Host, calls};
+use crate::op::{Splice, Submitted};
+use crate::session::{Backend, Host, calls};
+use ringdove_core::pubsub::{Delivery, Kind};
+use ringdove_core::resp::{LONG_BYTES_MIN, ReplyWriter};
 
 /// Maximum bytes of unsent output. Above this, further messages wait outside the connection.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;

@@ -2,13 +2,13 @@
 //! defines.
 
 use super::{Connection, Pending, Pipeline, State, ticket};
-use crate::engine::command::{DMapOp, Refusal};
-use crate::engine::ids::MapId;
-use crate::engine::op::Fate;
-use crate::engine::resp::{Proto, ReplyWriter};
-use crate::engine::session::backend::Backend;
-use crate::engine::session::olric::{Progress, Translation, map_name};
-use crate::engine::session::{Host, Ticket};
+use crate::command::{DMapOp, Refusal};
+use crate::session::backend::Backend;
+use crate::session::olric::{Progress, Translation, map_name};
+use crate::session::{Host, Ticket};
+use ringdove_core::ids::MapId;
+use ringdove_core::outcome::Fate;
+use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// A command that waits for a partition, or for its map to exist.
 #[derive(Debug)]

@@ -1,11 +1,11 @@
 //! Measures the time from commands to their replies, and selects the commands for the slow log.
 
 use super::Pipeline;
-use crate::engine::command::{CommandSpec, Flags, Refusal};
-use crate::engine::session::Host;
-use crate::engine::session::batch::Batch;
-use crate::engine::session::telemetry::{SlowCommand, shown, shown_of_resp};
-use crate::engine::time::Now;
+use crate::command::{CommandSpec, Flags, Refusal};
+use crate::session::Host;
+use crate::session::batch::Batch;
+use crate::session::telemetry::{SlowCommand, shown, shown_of_resp};
+use ringdove_core::time::Now;
 
 /// The maximum number of bytes of a pending command that are kept for the slow log.
 const KEPT_BYTES_MAX: usize = 256;

@@ -1,17 +1,14 @@
 //! EXEC and WATCH: the part of transactions that involves partitions.
 
 use super::{Pipeline, State, ticket};
-use crate::engine::command::{
-    CommandList, CommandSpec, Flags, Place, Refusal, Route, SessionOp, place_of, resolve,
-};
-use crate::engine::database::Spread;
-use crate::engine::ids::Level;
-use crate::engine::op::{Op, Submitted};
-use crate::engine::resp::{Reply, ReplyLimits, ReplyWriter};
-use crate::engine::session::cluster;
-use crate::engine::session::state::Session;
-use crate::engine::session::transaction::{self, Transaction, Whereabouts};
-use crate::engine::session::{Backend, Host, Ticket, calls};
+use crate::command::{CommandList, CommandSpec, Flags, Place, Refusal, Route, SessionOp, place_of, resolve};
+use crate::op::{Op, Submitted};
+use crate::session::state::Session;
+use crate::session::transaction::{self, Transaction, Whereabouts};
+use crate::session::{Backend, Host, Ticket, calls, cluster};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::Level;
+use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 
 /// The error for keys in several slots, with the alternatives.
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, \

@@ -1,7 +1,7 @@
 //! Arguments as Olric parses them: numbers with signs and leading zeros, seconds with fractions, options in any
 //! order.
 
-use crate::engine::command::Refusal;
+use crate::command::Refusal;
 
 /// The longest key, in bytes: its length is one byte of the binary entry.
 pub(super) const KEY_BYTES_MAX: usize = 255;

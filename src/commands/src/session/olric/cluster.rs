@@ -6,11 +6,11 @@
 //!
 //! During an upgrade, nodes of earlier builds are not listed, because they don't know Olric's commands.
 
-use crate::engine::command::Refusal;
-use crate::engine::ids::NodeId;
-use crate::engine::resp::ReplyWriter;
-use crate::engine::session::facts::Facts;
-use crate::engine::table::{Assignment, Member};
+use crate::command::Refusal;
+use crate::session::host::Facts;
+use ringdove_core::ids::NodeId;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_core::table::{Assignment, Member};
 
 /// How many low bits of a member's start time (in nanoseconds) are taken from its node id. These bits span 18 minutes.
 /// Clients use the start time as the member's id and may ask a different node each time, so all nodes must report the
@@ -46,7 +46,7 @@ pub(super) fn coordinator(facts: &impl Facts) -> Option<NodeId> {
 }
 
 /// CLUSTER.MEMBERS.
-pub(in crate::engine::session) fn members(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
+pub(in crate::session) fn members(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
     let (members, coordinator) = (by_birth(facts), coordinator(facts));
     reply.array(members.len());
     for (member, birth_ns) in members {
@@ -76,7 +76,7 @@ fn owner<'f>(facts: &'f impl Facts, assignment: &Assignment) -> Option<&'f Membe
 ///
 /// # Errors
 /// If the node is in no cluster yet: the number of partitions is not known then, and clients ask for it only once.
-pub(in crate::engine::session) fn routing_table(
+pub(in crate::session) fn routing_table(
     facts: &impl Facts,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<(), Refusal> {

@@ -1,6 +1,6 @@
 //! Errors in Olric's form. Its clients identify them by the first word.
 
-use crate::engine::resp::ReplyWriter;
+use ringdove_core::resp::ReplyWriter;
 
 pub(super) const KEY_NOT_FOUND: &str = "KEYNOTFOUND key not found";
 pub(super) const KEY_FOUND: &str = "KEYFOUND key found";
@@ -25,7 +25,7 @@ pub(super) fn write(error: &str, reply: &mut ReplyWriter<'_>) {
 }
 
 /// A ringdove error in Olric's form. The text after the first word stays the same.
-pub(in crate::engine::session) fn translate(error: &str) -> String {
+pub(in crate::session) fn translate(error: &str) -> String {
     let (word, text) = error.split_once(' ').unwrap_or((error, ""));
     let word = match word {
         // TRYAGAIN would make the client retry by itself, but this command has already waited for the maximum time.

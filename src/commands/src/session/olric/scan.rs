@@ -3,10 +3,10 @@
 use super::arguments::invalid;
 use super::words::Words;
 use super::work::Next;
-use crate::engine::command::Refusal;
-use crate::engine::ids::PartitionId;
-use crate::engine::resp::{Reply, ReplyWriter};
+use crate::command::Refusal;
 use regex::bytes::{Regex, RegexBuilder};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::resp::{Reply, ReplyWriter};
 
 /// Number of entries visited for a reply: default and maximum.
 const COUNT_DEFAULT: usize = 10;

@@ -5,10 +5,10 @@
 
 use super::arguments::invalid;
 use super::cluster::{birth_ns, by_birth, coordinator, name};
-use crate::engine::command::Refusal;
-use crate::engine::ids::NodeId;
-use crate::engine::resp::ReplyWriter;
-use crate::engine::session::facts::{Facts, Holding};
+use crate::command::Refusal;
+use crate::session::host::{Facts, Holding};
+use ringdove_core::ids::NodeId;
+use ringdove_core::resp::ReplyWriter;
 use serde_json::{Map, Value, json};
 
 /// The lengths of maps are shown per partition, up to this many in total: a thousand maps in as many partitions would
@@ -19,7 +19,7 @@ const MAPS_SHOWN_MAX: usize = 4_096;
 ///
 /// # Errors
 /// If an argument is unknown.
-pub(in crate::engine::session) fn stats(
+pub(in crate::session) fn stats(
     args: &[&[u8]],
     facts: &impl Facts,
     reply: &mut ReplyWriter<'_>,

@@ -1,9 +1,9 @@
 //! Olric's commands over a connection to a test node.
 
-use crate::engine::resp::{DecoderLimits, Reply, ReplyLimits};
-use crate::engine::session::testing::{START_MS, TestNode, command, script_on, sent};
-use crate::engine::session::{Connection, ConnectionLimits};
-use crate::engine::table::{MapDefaults, MapDefinition};
+use crate::session::testing::{START_MS, TestNode, command, script_on, sent};
+use crate::session::{Connection, ConnectionLimits};
+use ringdove_core::resp::{DecoderLimits, Reply, ReplyLimits};
+use ringdove_core::table::{MapDefaults, MapDefinition};
 
 /// A node with the maps `m` and `brief`. The entries of `brief` live for 5 s by default.
 fn node() -> (TestNode, Connection) {
@@ -399,7 +399,7 @@ fn the_cluster_as_clients_see_it() {
     assert_eq!(stats["member"]["name"], "127.0.0.1:6379");
     assert_eq!(stats["runtime"]["mem_stats"]["Alloc"], 1_536);
     script_on(&mut node, &mut connection, "STATS cr => -INVALIDARGUMENT invalid argument: cr");
-    node.table.incarnation = crate::engine::ids::Incarnation(0);
+    node.table.incarnation = ringdove_core::ids::Incarnation(0);
     script_on(
         &mut node,
         &mut connection,

@@ -3,14 +3,15 @@
 use super::errors::{self, CONTENDED};
 use super::words::Words;
 use super::work::{Next, Work};
-use crate::engine::command::{DMapOp, Refusal, resolve};
-use crate::engine::ids::MapId;
-use crate::engine::op::{Fate, Long, Op, Submitted};
-use crate::engine::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
-use crate::engine::session::backend::Backend;
-use crate::engine::session::calls::{self, Begun, Command, FanOut};
-use crate::engine::session::facts::Ticket;
-use crate::engine::table::{NAME_BYTES_MAX, Table};
+use crate::command::{DMapOp, Refusal, resolve};
+use crate::op::{Long, Op, Submitted};
+use crate::session::backend::Backend;
+use crate::session::calls::{self, Begun, Command, FanOut};
+use crate::session::host::Ticket;
+use ringdove_core::ids::MapId;
+use ringdove_core::outcome::Fate;
+use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
+use ringdove_core::table::{NAME_BYTES_MAX, Table};
 
 /// The maximum number of consecutive requests for one command. A command starts again only if another client has
 /// changed the key, so each retry means that some other command has succeeded.
@@ -20,7 +21,7 @@ const ASKED: Proto = Proto::Resp2;
 
 /// A command in progress.
 #[derive(Debug)]
-pub(in crate::engine::session) struct Translation {
+pub(in crate::session) struct Translation {
     work: Work,
     /// How to encode the reply.
     proto: Proto,
@@ -32,7 +33,7 @@ pub(in crate::engine::session) struct Translation {
 
 /// The state of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::engine::session) enum Progress {
+pub(in crate::session) enum Progress {
     /// The reply has been appended to the output.
     Done,
     /// A partition has to reply. The node already holds this many bytes of the reply.
@@ -45,7 +46,7 @@ pub(in crate::engine::session) enum Progress {
 ///
 /// # Errors
 /// If the name is invalid, or the map doesn't exist and the maximum number of maps is reached.
-pub(in crate::engine::session) fn map_name<'a>(
+pub(in crate::session) fn map_name<'a>(
     op: DMapOp,
     args: &[&'a [u8]],
     table: &Table,

@@ -1,7 +1,7 @@
 //! A builder for the commands that an Olric command is translated into. Each word (argument) is either borrowed from
 //! the client's command or created here.
 
-use crate::engine::ids::Slot;
+use ringdove_core::ids::Slot;
 use smallvec::SmallVec;
 use std::borrow::Cow;
 use std::fmt::Display;

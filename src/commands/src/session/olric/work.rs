@@ -5,9 +5,9 @@ use super::entry::Entry;
 use super::errors::{self, KEY_FOUND, KEY_NOT_FOUND, KEY_TOO_LARGE, LOCK_NOT_ACQUIRED, NO_SUCH_LOCK};
 use super::scan::Scan;
 use super::words::Words;
-use crate::engine::command::{DMapOp, Refusal};
-use crate::engine::ids::PartitionId;
-use crate::engine::resp::{Reply, ReplyWriter};
+use crate::command::{DMapOp, Refusal};
+use ringdove_core::ids::PartitionId;
+use ringdove_core::resp::{Reply, ReplyWriter};
 
 /// The lease of a lock that never expires, in milliseconds. Every lock needs a lease, and no process runs for this
 /// long.

@@ -15,7 +15,7 @@ use rate::Rate;
 pub use slow_log::{SlowCommand, SlowLog};
 pub(super) use slow_log::{shown, shown_of_resp};
 
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
 use std::cell::{Cell, Ref, RefCell};
 
 /// Figures about the commands of a node's Redis clients.

@@ -1,25 +1,25 @@
 //! A fake cluster around one controller. Its members answer orders, its replicas only count writes, and its log commits
 //! after a delay. All invariants are checked after every entry.
 
-use crate::engine::controller::{
+use crate::controller::{
     Controller, ControllerConfig, ControllerOutput, Held, Order, Report, Sealed, SealedPartition, Taken,
 };
-use crate::engine::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence};
-use crate::engine::table::{
+use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence};
+use ringdove_core::table::{
     Assignment, ClusterSettings, Member, MemberStatus, Survival, Table, TableChange, TableEntry,
 };
-use crate::engine::time::Now;
+use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 pub(super) const MS: u64 = 1_000;
 
-pub(in crate::engine::controller) fn settings(partitions: u16, replicas: u8) -> ClusterSettings {
+pub(in crate::controller) fn settings(partitions: u16, replicas: u8) -> ClusterSettings {
     ClusterSettings { partitions, replicas, min_copies: replicas, survival: Survival::Auto }
 }
 
-pub(in crate::engine::controller) fn member(id: u64) -> Member {
+pub(in crate::controller) fn member(id: u64) -> Member {
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, id as u16));
     Member::up(NodeId(id), format!("n{id}"), address)
 }

@@ -2,9 +2,9 @@
 //! cluster checks every entry; in the end the table must be at its goal and stay there.
 
 use super::cluster::{Cluster, member, settings};
-use crate::engine::controller::Report;
-use crate::engine::ids::NodeId;
-use crate::engine::table::MemberStatus;
+use crate::controller::Report;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::MemberStatus;
 
 fn alive(cluster: &Cluster) -> Vec<u64> {
     let up = |id: &u64| cluster.status(*id) == Some(MemberStatus::Up);

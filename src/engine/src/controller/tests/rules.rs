@@ -1,7 +1,7 @@
 use super::cluster::{Cluster, member, settings};
-use crate::engine::controller::{Order, Report};
-use crate::engine::ids::{Epoch, NodeId, PartitionId};
-use crate::engine::table::{MapDefaults, MapDefinition, MemberStatus, TableChange};
+use crate::controller::{Order, Report};
+use ringdove_core::ids::{Epoch, NodeId, PartitionId};
+use ringdove_core::table::{MapDefaults, MapDefinition, MemberStatus, TableChange};
 use std::collections::BTreeSet;
 
 fn ids(ids: impl IntoIterator<Item = u64>) -> BTreeSet<NodeId> {
@@ -70,7 +70,7 @@ fn gossip_alone_or_the_link_alone_buries_nobody() {
 #[test]
 fn a_member_nobody_ever_heard_of_is_buried_at_last() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
-    cluster.controller = crate::engine::controller::Controller::new(cluster.config);
+    cluster.controller = crate::controller::Controller::new(cluster.config);
     for id in [1, 2] {
         cluster.controller.link(cluster.now, NodeId(id), true);
     }

@@ -1,9 +1,9 @@
 //! Voters, and the small-cluster rule.
 
 use super::cluster::{member, settings};
-use crate::engine::controller::{may_take_over, voters};
-use crate::engine::ids::{Incarnation, NodeId, PartitionId};
-use crate::engine::table::{MemberStatus, Survival, Table, TableChange};
+use crate::controller::{may_take_over, voters};
+use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
+use ringdove_core::table::{MemberStatus, Survival, Table, TableChange};
 
 fn table(count: u64) -> Table {
     let mut table = Table::new(Incarnation(1), settings(4, 2));

@@ -3,11 +3,11 @@
 
 use super::roll_call::RollCall;
 use super::{Phase, Recovery};
-use crate::engine::ids::{Epoch, Incarnation, Level, NodeId};
-use crate::engine::node::directories::Entry;
-use crate::engine::node::{Node, Output};
-use crate::engine::table::{Assignment, MemberStatus, Table, TableChange};
-use crate::engine::time::Now;
+use crate::node::directories::Entry;
+use crate::node::{Node, Output};
+use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
+use ringdove_core::table::{Assignment, MemberStatus, Table, TableChange};
+use ringdove_core::time::Now;
 use std::sync::Arc;
 
 /// The entry that admits a leader is proposed again after this time.
@@ -61,7 +61,7 @@ impl Node {
 
     /// Ends recovery, just before the cluster's first table is installed. If the cluster may lack writes that this
     /// node's directory has, returns the directory's incarnation and the reason.
-    pub(in crate::engine) fn has_entered(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
+    pub(crate) fn has_entered(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
         let recovery = self.recovery.take();
         self.reunion = Default::default();
         let is_alone = recovery.as_ref().is_some_and(|recovery| recovery.is_alone);
@@ -92,7 +92,7 @@ impl Node {
 
     /// After recovery, finds the members at whose address another process answers. The driver reported them before this
     /// node was in the cluster, and doesn't report them again.
-    pub(in crate::engine) fn look_for_replaced(&mut self, now: Now) {
+    pub(crate) fn look_for_replaced(&mut self, now: Now) {
         if self.directories.own().is_none_or(|(own, _)| own.incarnation.0 == 0) {
             return;
         }

@@ -12,14 +12,15 @@
 
 use super::roll_call::RollCall;
 use super::{ASKING_US, PATIENCE_US, Phase, Recovery};
-use crate::engine::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
-use crate::engine::message::Message;
-use crate::engine::mutants::Mutant;
-use crate::engine::node::directories::Returned;
-use crate::engine::node::loss::{LossRefusal, Remaining};
-use crate::engine::node::{Node, Output};
-use crate::engine::table::Table;
-use crate::engine::time::Now;
+use crate::message::Message;
+use crate::node::directories::Returned;
+use crate::node::loss::Remaining;
+use crate::node::{Node, Output};
+use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
+use ringdove_core::loss::LossRefusal;
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -141,7 +142,7 @@ impl Node {
 
     /// An operator accepts that the missing members never return. Returns how many there are; `None` if this node is not
     /// returning.
-    pub(in crate::engine) fn continue_without_missing(&mut self) -> Option<Result<usize, LossRefusal>> {
+    pub(crate) fn continue_without_missing(&mut self) -> Option<Result<usize, LossRefusal>> {
         let (now, recovery) = (self.facts.now, self.recovery.as_ref()?);
         // A member that kept running has replicas in memory. That member must decide, so that those replicas are kept.
         let running = self.linked_members().find(|&(_, stated)| recovery.home.is_in(stated));
@@ -172,7 +173,7 @@ impl Node {
     /// Below level 4, handles the case that too few members kept running to elect a leader and all others have
     /// returned. A running member starts the next incarnation and admits them. Returns whether such a reunion has begun
     /// or is pending.
-    pub(in crate::engine) fn tick_reunion(&mut self, now: Now) -> bool {
+    pub(crate) fn tick_reunion(&mut self, now: Now) -> bool {
         let table = self.facts.table.clone();
         if !self.lacks_leader() || self.is_durable(&table) {
             return false;
@@ -225,11 +226,7 @@ impl Node {
 
     /// The table in this returning node's directory, if a member at `incarnation` and `version` lacks it. Always `None`
     /// from level 4 on, where the table may contain uncommitted entries and only Raft distributes tables.
-    pub(in crate::engine) fn table_lacked(
-        &self,
-        incarnation: Incarnation,
-        version: TableVersion,
-    ) -> Option<Arc<Table>> {
+    pub(crate) fn table_lacked(&self, incarnation: Incarnation, version: TableVersion) -> Option<Arc<Table>> {
         let table = &self.recovery.as_ref()?.home.table;
         let is_newer = (table.incarnation, table.version) > (incarnation, version);
         (table.incarnation.same_lineage(incarnation) && is_newer && !self.is_durable(table))
@@ -260,12 +257,7 @@ impl Node {
     }
 
     /// Records a returned node's consent to this node starting `incarnation`.
-    pub(in crate::engine) fn agreed_to_unite(
-        &mut self,
-        from: NodeId,
-        asked_us: u64,
-        incarnation: Incarnation,
-    ) {
+    pub(crate) fn agreed_to_unite(&mut self, from: NodeId, asked_us: u64, incarnation: Incarnation) {
         if asked_us <= self.facts.now.mono_us {
             self.reunion.agreed.insert(from, (asked_us, incarnation));
         }
@@ -273,12 +265,7 @@ impl Node {
 
     /// Handles another node's request for consent to start `incarnation`. Returns whether this node consents. The
     /// consent must be in the journal before the answer is sent.
-    pub(in crate::engine) fn asked_to_unite(
-        &mut self,
-        from: NodeId,
-        asked_us: u64,
-        incarnation: Incarnation,
-    ) -> bool {
+    pub(crate) fn asked_to_unite(&mut self, from: NodeId, asked_us: u64, incarnation: Incarnation) -> bool {
         let Some(stated) = self.peers.get(from).and_then(|peer| peer.stated) else { return false };
         let is_founder = match &self.recovery {
             // A new node's consent doesn't matter, but version 0.1.1 asks for it anyway.

@@ -2,12 +2,12 @@
 //! directories, never by their addresses.
 
 use super::Recovery;
-use crate::engine::ids::{Incarnation, NodeId};
-use crate::engine::mutants::Mutant;
-use crate::engine::node::Node;
-use crate::engine::node::directories::{Returned, Store};
-use crate::engine::table::{Member, Table};
-use crate::engine::time::Now;
+use crate::node::Node;
+use crate::node::directories::{Returned, Store};
+use ringdove_core::ids::{Incarnation, NodeId};
+use ringdove_core::mutants::Mutant;
+use ringdove_core::table::{Member, Table};
+use ringdove_core::time::Now;
 
 /// When a new, empty directory appears at a member's address, wait this long for the member's real directory to return
 /// elsewhere.

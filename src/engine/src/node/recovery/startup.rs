@@ -1,12 +1,12 @@
 //! What a node finds in its data directory, and the identity that it starts with.
 
 use super::{Phase, Recovery};
-use crate::engine::ids::{Incarnation, Level, NodeId, VoterId};
-use crate::engine::journal::marks::Standing;
-use crate::engine::node::Node;
-use crate::engine::node::directories::{Entry, PROCESSES_MAX, Returned, Store};
-use crate::engine::quorum::Voters;
-use crate::engine::table::Table;
+use crate::journal::marks::Standing;
+use crate::node::Node;
+use crate::node::directories::{Entry, PROCESSES_MAX, Returned, Store};
+use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
+use ringdove_core::quorum::Voters;
+use ringdove_core::table::Table;
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -92,7 +92,7 @@ fn bounded(mut processes: Vec<NodeId>, table: Option<&Table>) -> Vec<NodeId> {
 
 impl Node {
     /// Starts recovery from a data directory that holds a cluster. `processes` are the directory's earlier processes.
-    pub(in crate::engine) fn returns(&mut self, home: Home, mut processes: Vec<NodeId>) {
+    pub(crate) fn returns(&mut self, home: Home, mut processes: Vec<NodeId>) {
         let (table, quic) = (home.table.clone(), self.member.quic);
         if home.is_copy {
             tracing::warn!(
@@ -143,7 +143,7 @@ impl Node {
     }
 
     /// Starts with a data directory that holds no cluster. `processes` are the directory's earlier processes.
-    pub(in crate::engine) fn begins_folder(&mut self, processes: Vec<NodeId>, standing: Standing) {
+    pub(crate) fn begins_folder(&mut self, processes: Vec<NodeId>, standing: Standing) {
         let returned =
             Returned { is_whole: true, processes: bounded(processes, None), ..Returned::default() };
         let store = Store {
@@ -162,7 +162,7 @@ impl Node {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::table::{ClusterSettings, Member, Survival, TableChange};
+    use ringdove_core::table::{ClusterSettings, Member, Survival, TableChange};
 
     #[test]
     fn a_crash_loop_does_not_push_out_the_process_that_the_table_lists() {

@@ -2,13 +2,13 @@
 //! commit.
 
 use super::{Context, Follower, Primary};
-use crate::engine::controller::Report;
-use crate::engine::ids::{NodeId, Sequence};
-use crate::engine::lane::LaneState;
-use crate::engine::message::Refusal;
-use crate::engine::mutants::Mutant;
-use crate::engine::partition::{Partition, Role};
-use crate::engine::peers::Mark;
+use crate::controller::Report;
+use crate::lane::LaneState;
+use crate::message::Refusal;
+use crate::partition::{Partition, Role};
+use crate::peers::Mark;
+use ringdove_core::ids::{NodeId, Sequence};
+use ringdove_core::mutants::Mutant;
 
 impl Partition {
     /// Handles the acknowledgement by `node` of the records that `mark` describes.
@@ -122,7 +122,7 @@ impl Partition {
     }
 
     /// Commits the records that the whole ack set has, and releases the replies that waited for them.
-    pub(in crate::engine::partition) fn advance_commit(&mut self, lane: &mut LaneState) {
+    pub(in crate::partition) fn advance_commit(&mut self, lane: &mut LaneState) {
         if self.promised > self.epoch {
             return;
         }
@@ -136,7 +136,7 @@ impl Partition {
 
 impl Primary {
     /// The index of a replica among the followers.
-    pub(in crate::engine::partition) fn place_of(&self, node: NodeId) -> Option<usize> {
+    pub(in crate::partition) fn place_of(&self, node: NodeId) -> Option<usize> {
         self.followers.iter().position(|follower| follower.node == node)
     }
 

@@ -5,22 +5,23 @@
 //! delay other operations.
 
 mod queue;
-mod waking;
+mod wakeup;
 
 pub(super) use queue::Blocked;
 
 use super::replies::{ReleaseCondition, refuse_waiter};
 use super::{Context, Executed, Primary, ReplyTo};
-use crate::engine::command::{self, Sources};
-use crate::engine::ids::NodeId;
-use crate::engine::lane::{LaneState, Parked};
-use crate::engine::message::{ForwardOutcome, Unavailable};
-use crate::engine::op::{Op, OwnedOp, ReplyBytes};
-use crate::engine::partition::{Partition, Role};
-use crate::engine::store::KeyRef;
+use crate::lane::{LaneState, Parked};
+use crate::message::ForwardOutcome;
+use crate::partition::{Partition, Role};
 use queue::{BlockedOp, Position};
+use ringdove_commands::command::{self, Sources};
+use ringdove_commands::op::{Op, OwnedOp, ReplyBytes};
+use ringdove_core::ids::NodeId;
+use ringdove_core::key::KeyRef;
+use ringdove_core::outcome::Unavailable;
 use smallvec::SmallVec;
-use waking::Presence;
+use wakeup::Presence;
 
 /// The maximum number of blocked operations that are retried in one step. The rest follow with the next tick.
 const SERVED_AT_ONCE_MAX: usize = 256;
@@ -238,7 +239,7 @@ impl Partition {
 impl Primary {
     /// Sends the blocked operations back to be retried at the next primary, in the same order. Called when this node
     /// stops serving as primary.
-    pub(in crate::engine::partition) fn hand_over_blocked(&mut self, lane: &mut LaneState) {
+    pub(in crate::partition) fn hand_over_blocked(&mut self, lane: &mut LaneState) {
         let Some(blocked) = self.blocked.take() else { return };
         for BlockedOp { reply_to, op, deadline_us, .. } in blocked.ops.into_values() {
             match reply_to {

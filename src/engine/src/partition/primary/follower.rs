@@ -1,8 +1,8 @@
 //! A primary's view of another replica of its partition.
 
-use crate::engine::ids::{NodeId, Sequence, TableVersion};
-use crate::engine::lane::LaneState;
-use crate::engine::partition::snapshot::Sending;
+use crate::lane::LaneState;
+use crate::partition::snapshot::Sending;
+use ringdove_core::ids::{NodeId, Sequence, TableVersion};
 
 /// Another replica of the partition, as its primary sees it.
 #[derive(Debug)]
@@ -12,7 +12,7 @@ pub struct Follower {
     /// The follower's progress towards being in sync.
     pub stage: Stage,
     /// The table version that made the node a learner. It identifies the attachment.
-    pub(in crate::engine::partition) since: TableVersion,
+    pub(in crate::partition) since: TableVersion,
     /// The attach attempt that built the follower's replica; 0 if the follower was in sync from the start. Acks for an
     /// earlier attempt are ignored, because the follower may have dropped those records.
     pub attempt: u64,
@@ -52,7 +52,7 @@ pub enum Stage {
 
 impl Stage {
     /// Moves a learner to the next stage, up to `Complete`.
-    pub(in crate::engine::partition) fn advance(&mut self) {
+    pub(in crate::partition) fn advance(&mut self) {
         *self = match std::mem::replace(self, Stage::InSync) {
             Stage::Attaching(sending) => Stage::Copying(sending),
             Stage::Copying(sending) | Stage::Complete(sending) => Stage::Complete(sending),
@@ -123,7 +123,7 @@ impl Follower {
     }
 
     /// The state of the follower's snapshot, if the follower is in the `Copying` stage.
-    pub(in crate::engine::partition) fn copying(&mut self) -> Option<&mut Sending> {
+    pub(in crate::partition) fn copying(&mut self) -> Option<&mut Sending> {
         if let Stage::Copying(sending) = &mut self.stage { Some(sending) } else { None }
     }
 

@@ -1,8 +1,8 @@
 //! Keys with uncommitted writes.
 
-use crate::engine::hashed_map::HashedMap;
-use crate::engine::ids::Sequence;
 use arrayvec::ArrayVec;
+use ringdove_core::hashed_map::HashedMap;
+use ringdove_core::ids::Sequence;
 
 /// The number of keys stored inline. Most partitions have no more pending keys than this at a time.
 const FEW: usize = 2;

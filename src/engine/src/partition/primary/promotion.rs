@@ -4,15 +4,16 @@
 use super::replies::{ReleaseCondition, next_waiter, refuse_waiter};
 use super::sharing::Shared;
 use super::{Context, Follower, Primary, ReplyTo, Stage, WHOLE_PARTITION};
-use crate::engine::ids::{NodeId, Sequence};
-use crate::engine::lane::{LaneState, Parked};
-use crate::engine::message::{ForwardOutcome, Unavailable};
-use crate::engine::partition::{Partition, Role};
-use crate::engine::table::Assignment;
+use crate::lane::{LaneState, Parked};
+use crate::message::ForwardOutcome;
+use crate::partition::{Partition, Role};
+use ringdove_core::ids::{NodeId, Sequence};
+use ringdove_core::outcome::Unavailable;
+use ringdove_core::table::Assignment;
 
 impl Partition {
     /// Makes this node the primary, with the data of its replica.
-    pub(in crate::engine::partition) fn promote(&mut self, lane: &mut LaneState, assignment: &Assignment) {
+    pub(in crate::partition) fn promote(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         let Some(copy) = &mut self.copy else { return };
         copy.lead_from_here();
         let mut primary = Primary::default();
@@ -25,7 +26,7 @@ impl Partition {
         for group in copy.tail.groups() {
             let mut rest = &group.records[..];
             while !rest.is_empty() {
-                let Ok(effect) = crate::engine::record::decode(&mut rest) else {
+                let Ok(effect) = ringdove_store::record::decode(&mut rest) else {
                     break;
                 };
                 let hash = effect.key_ref().map_or(WHOLE_PARTITION, |key| key.hash);
@@ -45,7 +46,7 @@ impl Partition {
     }
 
     /// Stays primary under a later epoch: held-back replies continue to wait, uncommitted records are sent again.
-    pub(in crate::engine::partition) fn renew(&mut self, lane: &mut LaneState, assignment: &Assignment) {
+    pub(in crate::partition) fn renew(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         tracing::debug!(partition = %cx.id, epoch = %cx.epoch, "still primary, in a new epoch");
         primary.handover = None;
@@ -60,7 +61,7 @@ impl Partition {
     }
 
     /// Updates the followers to the replicas that the table lists.
-    pub(in crate::engine::partition) fn update_ack_set(
+    pub(in crate::partition) fn update_ack_set(
         &mut self,
         lane: &mut LaneState,
         assignment: &Assignment,
@@ -101,7 +102,7 @@ impl Partition {
 
     /// Ends this node's term as primary. The outcome of uncommitted writes is unknown, and waiting reads are retried at
     /// the next primary.
-    pub(in crate::engine) fn step_down(&mut self, lane: &mut LaneState) {
+    pub(crate) fn step_down(&mut self, lane: &mut LaneState) {
         let role = std::mem::replace(&mut self.role, Role::Unassigned);
         let Role::Primary(mut primary) = role else {
             self.role = role;

@@ -2,12 +2,13 @@
 
 use super::blocked::deliver;
 use super::{Context, Executed, Primary, ReplyTo};
-use crate::engine::ids::{PartitionId, Sequence};
-use crate::engine::lane::LaneState;
-use crate::engine::message::{ForwardOutcome, Unavailable};
-use crate::engine::op::{IN_DOUBT, Long, Op, OwnedOp, ReplyBytes, Splice};
-use crate::engine::partition::Partition;
-use crate::engine::partition::queues::Queue;
+use crate::lane::LaneState;
+use crate::message::ForwardOutcome;
+use crate::partition::Partition;
+use crate::partition::queues::Queue;
+use ringdove_commands::op::{IN_DOUBT, Long, Op, OwnedOp, ReplyBytes, Splice};
+use ringdove_core::ids::{PartitionId, Sequence};
+use ringdove_core::outcome::Unavailable;
 
 /// When a held-back reply may be released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,19 +1,19 @@
 //! Messages of a primary to the other replicas: records, probes, digests, snapshots.
 
 use super::{Context, Primary};
-use crate::engine::ids::{Level, NodeId, Sequence};
-use crate::engine::lane::LaneState;
-use crate::engine::message::{Message, Records};
-use crate::engine::partition::log::GroupLimits;
-use crate::engine::partition::{Copy, Partition, Role};
-use crate::engine::peers::Mark;
+use crate::lane::LaneState;
+use crate::message::{Message, Records};
+use crate::partition::log::{GroupLimits, take_groups};
+use crate::partition::{Copy, Partition, Role};
+use crate::peers::Mark;
+use ringdove_core::ids::{Level, NodeId, Sequence};
 
 /// Number of records after which a group ends.
 const GROUP_RECORDS_MAX: usize = 256;
 
 impl Primary {
     /// The sequence of the last record that was sent, or that the replica already had when this node became primary.
-    pub(in crate::engine::partition) fn sent_last(&self, copy: &Copy) -> Sequence {
+    pub(in crate::partition) fn sent_last(&self, copy: &Copy) -> Sequence {
         Sequence(copy.last.0 - self.log.count() as u64)
     }
 
@@ -28,7 +28,7 @@ impl Primary {
             spans: lane.facts.table.level >= Level(3),
         };
         let mut first = self.sent_last(copy).next();
-        for group in self.log.take_groups(first, limits) {
+        for group in take_groups(&mut self.log, first, limits) {
             let last = group.last();
             lane.outbox.encode_records(&group.message(*id, *epoch, copy.commit));
             for follower in self.followers.iter_mut().filter(|follower| follower.is_attached()) {
@@ -49,7 +49,7 @@ impl Primary {
     }
 
     /// Sends a follower the records that it lacks, if the tail has them; otherwise sends a probe.
-    pub(in crate::engine::partition) fn resend(&mut self, cx: &mut Context<'_>, index: usize) {
+    pub(in crate::partition) fn resend(&mut self, cx: &mut Context<'_>, index: usize) {
         let sendable = self.sent_last(cx.copy);
         let follower = &mut self.followers[index];
         let next = follower.sent.next();
@@ -71,7 +71,7 @@ impl Primary {
     }
 
     /// Sends a follower an empty `Records` message, which checks its last sequence and tells it the commit.
-    pub(in crate::engine::partition) fn probe(&mut self, cx: &mut Context<'_>, index: usize) {
+    pub(in crate::partition) fn probe(&mut self, cx: &mut Context<'_>, index: usize) {
         let &mut Context { ref mut lane, ref copy, id: partition, epoch } = cx;
         let (follower, fence) = (&self.followers[index], self.fence_round);
         let last = self.sent_last(copy);

@@ -9,12 +9,12 @@
 //! of it is committed before the learner has it.
 
 use super::{Context, Follower, Primary};
-use crate::engine::ids::{MapId, Sequence};
-use crate::engine::lane::LaneState;
-use crate::engine::mutants::Mutant;
-use crate::engine::partition::Copy;
-use crate::engine::record::{self, Effect};
-use crate::engine::store::KeyRef;
+use crate::lane::LaneState;
+use crate::partition::Copy;
+use ringdove_core::ids::{MapId, Sequence};
+use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
+use ringdove_store::record::{self, Effect};
 use std::collections::BTreeSet;
 
 /// The collections that uncommitted records share.

@@ -7,11 +7,12 @@
 
 use super::source::Reader;
 use super::staging::Staging;
-use crate::engine::ids::{Level, NodeId, PartitionId, Sequence, Version};
-use crate::engine::lane::LaneState;
-use crate::engine::message::Message;
-use crate::engine::partition::{Copy, Partition};
-use crate::engine::store::{Arena, KeyRef, ScanLimit, Shard};
+use crate::lane::LaneState;
+use crate::message::Message;
+use crate::partition::{Copy, Partition};
+use ringdove_core::ids::{Level, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_store::{Arena, ScanLimit, Shard};
 use std::collections::VecDeque;
 
 /// The size of one entry in an outline: a key hash and a version, 8 bytes each.
@@ -78,7 +79,7 @@ impl Partition {
     ///
     /// If some entries cannot be returned, the partition cannot be recovered from the old replica until the next
     /// restart, which restores the whole replica from the journal. A learner can still reuse the remaining entries.
-    pub(in crate::engine::partition) fn save_base(&mut self, lane: &mut LaneState) {
+    pub(in crate::partition) fn save_base(&mut self, lane: &mut LaneState) {
         let Some(base) = self.copy.as_mut().filter(|base| base.is_used_up) else { return };
         let Some(staging) = self.staging.as_mut().filter(|_| !base.is_spoilt) else { return };
         let adopted = std::mem::take(&mut staging.adopted);
@@ -94,7 +95,7 @@ impl Partition {
     /// entries to it, and then applies the changes that this learner has received since.
     ///
     /// Each call moves a limited number of entries. Returns false if another call is needed.
-    pub(in crate::engine::partition) fn restore_base(&mut self, lane: &mut LaneState) -> bool {
+    pub(in crate::partition) fn restore_base(&mut self, lane: &mut LaneState) -> bool {
         let can_be_whole = |base: &&mut Copy| base.is_used_up && !base.is_spoilt && !base.has_lost;
         let Some(base) = self.copy.as_mut().filter(can_be_whole) else { return true };
         let Some(staging) = &mut self.staging else { return true };
@@ -124,12 +125,7 @@ impl Partition {
 
     /// Asks the primary for outlines, which the primary never defers. A learner asks if it already has entries, from an
     /// old replica or an earlier attempt, or if it cannot wait for its snapshot.
-    pub(in crate::engine::partition) fn offer_base(
-        &self,
-        lane: &mut LaneState,
-        primary: NodeId,
-        attempt: u64,
-    ) {
+    pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         let has_entries = self.copy.as_ref().is_some_and(Copy::is_base)
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
             || self.has_completed();

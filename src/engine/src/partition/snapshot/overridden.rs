@@ -1,11 +1,11 @@
 //! Tracks the elements of one collection that a learner's records have removed or overridden. An older state of these
 //! elements must not reappear, either from a late chunk or from the eligible replica to which an overlay is applied.
 
-use crate::engine::ids::{MapId, Version};
-use crate::engine::record::Effect;
-use crate::engine::store::EntryKind;
-use crate::engine::store::elements::{Change, Element, Place, packed};
-use crate::engine::store::value::collection::Collection;
+use ringdove_core::ids::{MapId, Version};
+use ringdove_store::EntryKind;
+use ringdove_store::elements::{Change, Element, Place, packed};
+use ringdove_store::record::Effect;
+use ringdove_store::value::collection::Collection;
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Bound::{Included, Unbounded};
 use std::ops::Range;
@@ -122,18 +122,19 @@ impl Overridden {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::config::EngineConfig;
-    use crate::engine::ids::{Epoch, NodeId, PartitionId, Sequence};
-    use crate::engine::lane::{LaneState, next_random};
-    use crate::engine::message::Records;
-    use crate::engine::partition::Copy;
-    use crate::engine::partition::snapshot::source::Reader;
-    use crate::engine::partition::snapshot::staging::Staging;
-    use crate::engine::record;
-    use crate::engine::store::{Arena, KeyRef, Shard};
-    use crate::engine::time::Now;
+    use crate::config::EngineConfig;
+    use crate::lane::LaneState;
+    use crate::message::Records;
+    use crate::partition::Copy;
+    use crate::partition::snapshot::source::Reader;
+    use crate::partition::snapshot::staging::Staging;
     use proptest::collection::vec;
     use proptest::prelude::*;
+    use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence};
+    use ringdove_core::key::KeyRef;
+    use ringdove_core::random::next_random;
+    use ringdove_core::time::Now;
+    use ringdove_store::{Arena, Shard, record};
     use std::collections::VecDeque;
 
     proptest! {

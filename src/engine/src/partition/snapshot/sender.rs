@@ -2,12 +2,12 @@
 //! The unacknowledged bytes per node are limited.
 
 use super::source::{Chunk, Source};
-use crate::engine::controller::Report;
-use crate::engine::ids::{Level, NodeId, Sequence, TableVersion};
-use crate::engine::lane::LaneState;
-use crate::engine::message::{Message, SnapshotVerdict};
-use crate::engine::partition::primary::{Context, Follower, Primary, Stage};
-use crate::engine::partition::{Copy, Partition};
+use crate::controller::Report;
+use crate::lane::LaneState;
+use crate::message::{Message, SnapshotVerdict};
+use crate::partition::primary::{Context, Follower, Primary, Stage};
+use crate::partition::{Copy, Partition};
+use ringdove_core::ids::{Level, NodeId, Sequence, TableVersion};
 use std::collections::BTreeMap;
 
 const ATTACH_REPEAT_US: u64 = 200_000;
@@ -60,14 +60,14 @@ impl Sending {
 
 impl Primary {
     /// Starts the snapshot for the learner at `index` from the beginning, under a new attempt.
-    pub(in crate::engine::partition) fn restart_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
+    pub(in crate::partition) fn restart_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
         let follower = &self.followers[index];
         self.begin_attempt(cx, index, follower.is_attached() || follower.is_reattaching());
     }
 
     /// Begins an attempt to attach the learner at `index`. The attempt `is_repeated` if the learner may have acknowledged
     /// records in an earlier one.
-    pub(in crate::engine::partition) fn begin_attempt(
+    pub(in crate::partition) fn begin_attempt(
         &mut self,
         cx: &mut Context<'_>,
         index: usize,
@@ -115,7 +115,7 @@ impl Primary {
     }
 
     /// Runs the timers of one learner's snapshot.
-    pub(in crate::engine::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
+    pub(in crate::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
         let now_us = cx.lane.facts.now.mono_us;
         let Follower { node, since, ref mut stage, .. } = self.followers[index];
         match stage {
@@ -149,7 +149,7 @@ impl Primary {
 
     /// Sends a chunk if this snapshot has a turn to send, and otherwise queues for a turn. After the last chunk, sends
     /// `SnapshotEnd`.
-    pub(in crate::engine::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
+    pub(in crate::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
         let (unsent, has_old_leases) = (self.unsent(), self.has_old_leases(cx.lane));
         // No replica may complete while a learner is reattaching. A learner that has missed tables relies on this.
         let awaits_learner = self.followers.iter().any(Follower::is_reattaching);
@@ -211,13 +211,13 @@ impl Primary {
 impl Follower {
     /// Whether commits wait for this learner to attach.
     #[inline]
-    pub(in crate::engine::partition) fn holds_commits(&self, now_us: u64) -> bool {
+    pub(in crate::partition) fn holds_commits(&self, now_us: u64) -> bool {
         matches!(&self.stage, Stage::Attaching(sending) if now_us < sending.holds_commits_until_us)
     }
 
     /// Whether this learner is not attached now, but may have acknowledged records in an earlier attempt.
     #[inline]
-    pub(in crate::engine::partition) fn is_reattaching(&self) -> bool {
+    pub(in crate::partition) fn is_reattaching(&self) -> bool {
         matches!(&self.stage, Stage::Attaching(sending) if sending.is_repeated)
     }
 
@@ -364,10 +364,10 @@ impl Partition {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::config::EngineConfig;
-    use crate::engine::ids::{Epoch, PartitionId};
-    use crate::engine::lane::PeerFact;
-    use crate::engine::table::Assignment;
+    use crate::config::EngineConfig;
+    use crate::lane::PeerFact;
+    use ringdove_core::ids::{Epoch, PartitionId};
+    use ringdove_core::table::Assignment;
 
     /// Regression: a node that had been paused completed its replica under an outdated attachment, and then dropped the
     /// replica when it installed the partition tables that it had missed.

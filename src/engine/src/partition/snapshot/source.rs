@@ -1,11 +1,12 @@
 //! Reads a replica as records, one chunk at a time, while writes to it continue.
 
 use super::base::Outlining;
-use crate::engine::ids::MapId;
-use crate::engine::partition::Copy;
-use crate::engine::record::{self, Effect};
-use crate::engine::store::elements::Place;
-use crate::engine::store::{Arena, EntryView, KeyRef, ScanLimit, Shard};
+use crate::partition::Copy;
+use ringdove_core::ids::MapId;
+use ringdove_core::key::KeyRef;
+use ringdove_store::elements::Place;
+use ringdove_store::record::{self, Effect};
+use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 
 /// A chunk ends after the piece (leaf) that brings it to this many elements of large collections. The learner applies a
 /// chunk in one step, and an element takes as long to apply as an entry.
@@ -242,10 +243,10 @@ impl Source {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::ids::{Epoch, Version};
-    use crate::engine::store::EntryKind;
-    use crate::engine::store::elements::{Change, Element, packed};
-    use crate::engine::time::Now;
+    use ringdove_core::ids::{Epoch, Version};
+    use ringdove_core::time::Now;
+    use ringdove_store::EntryKind;
+    use ringdove_store::elements::{Change, Element, packed};
 
     #[test]
     fn chunks_of_a_large_collection_have_few_elements() {

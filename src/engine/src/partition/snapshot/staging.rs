@@ -3,15 +3,16 @@
 
 use super::overridden::Overridden;
 use super::source::Reader;
-use crate::engine::dedup::{DedupLimits, DedupTable};
-use crate::engine::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};
-use crate::engine::lane::LaneState;
-use crate::engine::message::{Message, Records, Refusal, SnapshotVerdict};
-use crate::engine::mutants::Mutant;
-use crate::engine::partition::{Copy, Kept, Partition, Role, apply_effect, check_records};
-use crate::engine::record::{self, Effect};
-use crate::engine::store::elements::{Change, Element, packed};
-use crate::engine::store::{Arena, EntryKind, KeyRef};
+use crate::lane::LaneState;
+use crate::message::{Message, Records, Refusal, SnapshotVerdict};
+use crate::partition::{Copy, Kept, Partition, Role, apply_effect, check_records};
+use ringdove_core::dedup::{DedupLimits, DedupTable};
+use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};
+use ringdove_core::key::KeyRef;
+use ringdove_core::mutants::Mutant;
+use ringdove_store::elements::{Change, Element, packed};
+use ringdove_store::record::{self, Effect};
+use ringdove_store::{Arena, EntryKind};
 use std::collections::{HashMap, VecDeque};
 
 /// A staging replica: the replica that a learner is still building.
@@ -42,7 +43,7 @@ pub struct Staging {
     /// True if some entries could not be returned to the old replica, because they had been changed or deleted.
     pub(super) has_lost: bool,
     /// Whether the journal has the records received.
-    pub(in crate::engine) is_journaled: bool,
+    pub(crate) is_journaled: bool,
 }
 
 /// A chunk that arrived before the records of the writes that it contains.
@@ -254,7 +255,7 @@ impl Copy {
 
 impl Staging {
     /// Creates an empty staging replica, which receives the records after `after`.
-    pub(in crate::engine) fn new(epoch: Epoch, primary: NodeId, attempt: u64, after: Sequence) -> Staging {
+    pub(crate) fn new(epoch: Epoch, primary: NodeId, attempt: u64, after: Sequence) -> Staging {
         let mut copy = Copy::empty(epoch);
         // The primary will send the commit.
         copy.last = after;
@@ -288,7 +289,7 @@ impl Staging {
     }
 
     /// The primary that sends the snapshot.
-    pub(in crate::engine::partition) fn primary(&self) -> NodeId {
+    pub(in crate::partition) fn primary(&self) -> NodeId {
         self.primary
     }
 
@@ -355,7 +356,7 @@ impl Staging {
     }
 
     /// Applies the chunks that waited for records which have arrived.
-    pub(in crate::engine::partition) fn take_early_chunks(
+    pub(in crate::partition) fn take_early_chunks(
         &mut self,
         lane: &mut LaneState,
         mut base: Option<&mut Copy>,
@@ -371,11 +372,7 @@ impl Staging {
     }
 
     /// Applies records to the staging replica, and remembers the changes that later chunks must not undo.
-    pub(in crate::engine) fn records(
-        &mut self,
-        lane: &mut LaneState,
-        message: &Records<'_>,
-    ) -> Result<(), Refusal> {
+    pub(crate) fn records(&mut self, lane: &mut LaneState, message: &Records<'_>) -> Result<(), Refusal> {
         let copy = &mut self.copy;
         if message.first > copy.last.next() {
             return Err(Refusal::Gap(copy.last.next()));
@@ -476,7 +473,7 @@ impl Staging {
     /// Encodes the changes since attaching that the entries do not show: clears, deletes, expiry changes and removed
     /// elements. Returns parts of about `part_bytes`, which must be applied in order and before
     /// [`Staging::overlay_entries`].
-    pub(in crate::engine::partition) fn overlay_changes(
+    pub(in crate::partition) fn overlay_changes(
         &self,
         arena: &Arena,
         part_bytes: usize,
@@ -517,7 +514,7 @@ impl Staging {
     }
 
     /// Appends about `part_bytes` of the entries that were written since the learner attached.
-    pub(in crate::engine::partition) fn overlay_entries(
+    pub(in crate::partition) fn overlay_entries(
         &self,
         arena: &Arena,
         reader: &mut Reader,
@@ -601,11 +598,12 @@ impl Staging {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::config::EngineConfig;
-    use crate::engine::dedup::{DedupUpdate, RequestTag, Verdict};
-    use crate::engine::ids::ClientId;
-    use crate::engine::record::{Limits, RecordLog, VALUE_BYTES_MAX};
+    use crate::config::EngineConfig;
     use bytes::Bytes;
+    use ringdove_core::dedup::{DedupUpdate, RequestTag, Verdict};
+    use ringdove_core::ids::ClientId;
+    use ringdove_core::limits::VALUE_BYTES_MAX;
+    use ringdove_store::record::{Limits, RecordLog};
 
     /// Creates a partition that `primary` has attached as a learner, and its lane.
     fn learner(primary: NodeId, epoch: Epoch, attempt: u64, config: EngineConfig) -> (LaneState, Partition) {

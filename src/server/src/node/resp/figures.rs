@@ -1,7 +1,7 @@
 //! Metrics of Redis clients for Prometheus.
 
 use super::RespFront;
-use crate::drivers::admin_http::Metrics;
+use crate::admin_http::Metrics;
 
 impl RespFront {
     /// Writes the counters of this listener. `CONFIG RESETSTAT` resets the command and error counters to zero, which

@@ -3,20 +3,21 @@
 
 use super::{RespFront, RespSink};
 use crate::config::Password;
-use crate::drivers::node::{ReplySink, agreed, data_folder, maps, parameters};
-use crate::drivers::process;
-use crate::engine::database::DATABASES;
-use crate::engine::ids::{Level, NodeId, PartitionId};
-use crate::engine::notifications::Classes;
-use crate::engine::partition::primary::ReplyBytes;
-use crate::engine::pubsub::{Kind, Registry};
-use crate::engine::session::{
-    Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, EVENTS, EngineSink, Facts, Holding, Host,
-    LinkInfo, Stats, Ticket,
+use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
+use crate::process;
+use ringdove_client::error::Error;
+use ringdove_commands::session::{
+    Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, EVENTS, Facts, Holding, Host, LinkInfo,
+    Stats, Ticket,
 };
-use crate::engine::table::{ClusterSettings, MapDefaults, Table};
-use crate::engine::time::Now;
-use crate::error::Error;
+use ringdove_core::database::DATABASES;
+use ringdove_core::ids::{Level, NodeId, PartitionId};
+use ringdove_core::notifications::Classes;
+use ringdove_core::pubsub::{Kind, Registry};
+use ringdove_core::table::{ClusterSettings, MapDefaults, Table};
+use ringdove_core::time::Now;
+use ringdove_engine::partition::primary::ReplyBytes;
+use ringdove_engine::sink::EngineSink;
 use std::cell::Ref;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -107,7 +108,7 @@ impl Facts for RespHost<'_> {
         let databases = self.sink.engine.keys_of_databases();
         Stats {
             is_loading: self.sink.engine.is_loading(),
-            journal: data_folder::stats(&self.front.core),
+            journal: data_directory::stats(&self.front.core),
             process_id: std::process::id(),
             tcp_port: self.front.local.port(),
             uptime_s: (self.sink.now.mono_us - self.front.started_us) / 1_000_000,
@@ -321,7 +322,7 @@ impl Host for RespHost<'_> {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
-            agreed::everywhere(&core).await;
+            raft_tasks::everywhere(&core).await;
             sink.complete(ticket.0, ReplyBytes::from_slice(b"+OK\r\n"));
         });
     }
@@ -330,7 +331,7 @@ impl Host for RespHost<'_> {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
-            let reply = agreed::swap(&core, databases).await;
+            let reply = raft_tasks::swap(&core, databases).await;
             sink.complete(ticket.0, ReplyBytes::from_slice(reply.as_bytes()));
         });
     }

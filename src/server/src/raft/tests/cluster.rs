@@ -1,16 +1,16 @@
 //! The in-process network, and helpers for the tests.
 
 use super::super::*;
-use crate::engine::ids::{Incarnation, NodeId, VoterId};
-use crate::engine::node::recovery::StoredLog;
-use crate::engine::quorum::Leadership;
-use crate::engine::table::{
-    ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table, TableChange,
-    TableEntry,
-};
 use bytes::Bytes;
 use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
+use ringdove_core::ids::{Incarnation, NodeId, VoterId};
+use ringdove_core::quorum::Leadership;
+use ringdove_core::table::{
+    ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table, TableChange,
+    TableEntry,
+};
+use ringdove_engine::node::recovery::StoredLog;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;

@@ -6,10 +6,10 @@ use super::super::log_store::LogStore;
 use super::super::state_machine::TableMachine;
 use super::super::*;
 use super::cluster::{Cluster, entry};
-use crate::engine::ids::{Incarnation, NodeId, VoterId};
 use bytes::Bytes;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
+use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use tempfile::TempDir;
 
 struct OnDisk;

@@ -6,10 +6,10 @@ mod cluster;
 mod durability;
 
 use super::*;
-use crate::engine::ids::{Incarnation, NodeId, TableVersion, VoterId};
-use crate::engine::table::TableChange;
 use bytes::Bytes;
 use cluster::{Cluster, PATIENCE, entry, member, table};
+use ringdove_core::ids::{Incarnation, NodeId, TableVersion, VoterId};
+use ringdove_core::table::TableChange;
 use std::time::Duration;
 
 const ROUTE: Route = Route { from: VoterId(1), to: VoterId(7) };
@@ -349,13 +349,13 @@ async fn the_channel_bridges_to_one_thread() {
 fn the_largest_real_entries_fit() {
     // Every partition of the largest cluster failing over at once, with three copies left.
     let nodes: Vec<NodeId> = (0..3).map(|n| NodeId(u64::MAX - n)).collect();
-    let all: Vec<TableChange> = (0..crate::engine::ids::PARTITION_COUNT_MAX)
+    let all: Vec<TableChange> = (0..ringdove_core::ids::PARTITION_COUNT_MAX)
         .map(|partition| TableChange::Failover {
-            partition: crate::engine::ids::PartitionId(partition),
-            epoch: crate::engine::ids::Epoch(u64::from(u32::MAX)),
+            partition: ringdove_core::ids::PartitionId(partition),
+            epoch: ringdove_core::ids::Epoch(u64::from(u32::MAX)),
             primary: nodes[0],
             isr: nodes.clone(),
-            last: crate::engine::ids::Sequence(0),
+            last: ringdove_core::ids::Sequence(0),
         })
         .collect();
     assert!(postcard::to_allocvec(&all).unwrap().len() <= ENTRY_BYTES_MAX);

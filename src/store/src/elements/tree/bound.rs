@@ -1,6 +1,6 @@
 //! The lower bounds of pieces. Their first 8 bytes are stored inline, so that most comparisons are of integers.
 
-use crate::engine::store::elements::Place;
+use crate::elements::Place;
 use std::ops::Deref;
 
 /// The *head* of a place: its first 8 bytes, padded with zeros. Places with different heads sort like their heads.

@@ -1,6 +1,6 @@
 //! The copy-on-write buffer of a piece. It is changed in place unless a clone of the collection shares it.
 
-use crate::engine::store::arena::heap_bytes;
+use crate::arena::heap_bytes;
 use std::ops::{Deref, Range};
 use std::sync::Arc;
 

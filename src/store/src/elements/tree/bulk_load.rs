@@ -1,9 +1,9 @@
 //! Bulk loading: builds a large collection by sorting its elements first, so that each piece is written only once.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, Group, OVERHEAD_BYTES, Piece, hashed, ranked};
-use crate::engine::store::due::NEVER_S;
-use crate::engine::store::elements::packed::{self, Change, Element};
-use crate::engine::store::elements::{Order, PIECE_BYTES_MAX, Place};
+use crate::due::NEVER_S;
+use crate::elements::packed::{self, Change, Element};
+use crate::elements::{Order, PIECE_BYTES_MAX, Place};
 
 /// From this many bytes of elements on, bulk loading is faster than inserting one by one.
 pub const BUILT_BYTES_MIN: usize = 8 * PIECE_BYTES_MAX;

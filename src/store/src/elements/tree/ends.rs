@@ -1,7 +1,7 @@
 //! Fast paths for adding elements at either end of a collection that is ordered by name, as list pushes do.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, Piece};
-use crate::engine::store::elements::packed::{self, Element};
+use crate::elements::packed::{self, Element};
 use std::sync::Arc;
 
 /// The number of pieces that are split off into a new group at an end. It is small, because their elements are hashed

@@ -3,8 +3,8 @@
 //! expire at once.
 
 use super::{Elements, Group, Piece};
-use crate::engine::store::due::{NEVER_S, due_s};
-use crate::engine::store::elements::packed::{self, Change};
+use crate::due::{NEVER_S, due_s};
+use crate::elements::packed::{self, Change};
 use std::sync::Arc;
 
 /// A summary of the expiries of the elements in a group.

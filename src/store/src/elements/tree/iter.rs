@@ -1,7 +1,7 @@
 //! Iteration over the elements of a collection.
 
 use super::{Group, Index, Piece};
-use crate::engine::store::elements::packed::{self, Element};
+use crate::elements::packed::{self, Element};
 use std::slice;
 
 /// The elements of a small or a large collection, from a position on.

@@ -3,8 +3,8 @@
 use super::bound::Bound;
 use super::buffer::Buffer;
 use super::hashed;
-use crate::engine::store::elements::packed::{self, Change, Element};
-use crate::engine::store::elements::{Order, PIECE_BYTES_MAX};
+use crate::elements::packed::{self, Change, Element};
+use crate::elements::{Order, PIECE_BYTES_MAX};
 use std::ops::Range;
 
 #[derive(Clone, Debug)]

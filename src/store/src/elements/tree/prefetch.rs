@@ -6,7 +6,7 @@
 //! is prefetched while the previous command runs.
 
 use super::{Elements, Group, Piece, Sought};
-use crate::engine::store::elements::{Order, packed};
+use crate::elements::{Order, packed};
 use arrayvec::ArrayVec;
 use prefetch_index::prefetch_index;
 

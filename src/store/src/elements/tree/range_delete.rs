@@ -5,9 +5,9 @@
 //! has it, too.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Piece, member_of, ranked};
-use crate::engine::store::due::NEVER_S;
-use crate::engine::store::elements::packed::{self, Change, Element};
-use crate::engine::store::elements::{Changed, Order, Place};
+use crate::due::NEVER_S;
+use crate::elements::packed::{self, Change, Element};
+use crate::elements::{Changed, Order, Place};
 use std::ops::Range;
 use std::sync::Arc;
 

@@ -2,7 +2,7 @@
 
 use super::tests::{Model, check};
 use super::*;
-use crate::engine::store::keyspace::mix;
+use crate::keyspace::mix;
 
 /// The places of the elements for cuts, in order, with their names.
 fn places(order: Order, model: &Model) -> Vec<(Place, Vec<u8>)> {

@@ -4,7 +4,7 @@
 //! at an interpolated guess.
 
 use super::{Elements, GROUP_LEN_MAX, Group, Sought};
-use crate::engine::store::elements::Order;
+use crate::elements::Order;
 use std::ops::Range;
 
 /// Estimates which of a group's `len` pieces covers `head`, assuming that they divide the range `heads` evenly.

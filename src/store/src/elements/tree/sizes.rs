@@ -1,7 +1,7 @@
 //! Pieces and groups are split and merged as they grow and shrink.
 
 use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Piece};
-use crate::engine::store::elements::PIECE_BYTES_MAX;
+use crate::elements::PIECE_BYTES_MAX;
 use std::sync::Arc;
 
 /// A piece that gets smaller than this is merged with a neighbour.

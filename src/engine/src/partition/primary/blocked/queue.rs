@@ -1,10 +1,10 @@
 //! The queues of a partition's blocked operations, by key and in order of arrival.
 
-use super::waking::Presence;
-use crate::engine::ids::NodeId;
-use crate::engine::op::OwnedOp;
-use crate::engine::partition::primary::ReplyTo;
-use crate::engine::store::EntryKind;
+use super::wakeup::Presence;
+use crate::partition::primary::ReplyTo;
+use ringdove_commands::op::OwnedOp;
+use ringdove_core::ids::NodeId;
+use ringdove_store::EntryKind;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -46,7 +46,7 @@ fn line(key: u64, pops: Option<EntryKind>) -> Line {
 
 /// The operations of a partition that wait for keys.
 #[derive(Debug, Default)]
-pub(in crate::engine::partition::primary) struct Blocked {
+pub(in crate::partition::primary) struct Blocked {
     pub(super) ops: BTreeMap<Position, BlockedOp>,
     next_number: u64,
     /// Each key has one queue per kind, so that an operation never delays operations that wait for a different kind.
@@ -98,7 +98,7 @@ impl Blocked {
     }
 
     /// Notes that a key was written; `None` stands for all keys.
-    pub(in crate::engine::partition::primary) fn note_written(&mut self, key: Option<u64>) {
+    pub(in crate::partition::primary) fn note_written(&mut self, key: Option<u64>) {
         let Some(key) = key else {
             return self.written.extend(self.lines.iter().map(|&((key, _), _)| key));
         };

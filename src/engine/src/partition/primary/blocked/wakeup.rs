@@ -5,12 +5,12 @@
 //! ([`Message::Claim`]). Meanwhile the element is reserved, so that later blocked pops cannot take it.
 
 use super::queue::{Blocked, BlockedOp, Position};
-use crate::engine::command::Sources;
-use crate::engine::ids::NodeId;
-use crate::engine::lane::LaneState;
-use crate::engine::message::Message;
-use crate::engine::partition::primary::{Context, ReplyTo};
-use crate::engine::store::EntryKind;
+use crate::lane::LaneState;
+use crate::message::Message;
+use crate::partition::primary::{Context, ReplyTo};
+use ringdove_commands::command::Sources;
+use ringdove_core::ids::NodeId;
+use ringdove_store::EntryKind;
 use smallvec::SmallVec;
 
 /// How long an element stays reserved for a node that does not answer.

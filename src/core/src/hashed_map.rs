@@ -4,10 +4,11 @@ use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
 
 /// A map that uses its keys, which are hashes or counters, directly as hash values.
-pub(super) type HashedMap<V> = HashMap<u64, V, BuildHasherDefault<PassThrough>>;
+pub type HashedMap<V> = HashMap<u64, V, BuildHasherDefault<PassThrough>>;
 
+/// The hasher of a [`HashedMap`], which returns a `u64` key unchanged.
 #[derive(Default)]
-pub(super) struct PassThrough(u64);
+pub struct PassThrough(u64);
 
 impl Hasher for PassThrough {
     fn finish(&self) -> u64 {

@@ -1,0 +1,40 @@
+//! The Rust client for ringdove, a distributed in-memory key/value store. This crate contains no server code.
+//!
+//! ```no_run
+//! # async fn run() -> Result<(), ringdove_client::Error> {
+//! use ringdove_client::{Client, ClientConfig};
+//!
+//! let client = Client::connect(ClientConfig::new(["127.0.0.1:7379"])).await?;
+//! let visits = client.map::<str, u64>("visits").await?;
+//! visits.set("front page", &1).await?;
+//! assert_eq!(visits.get("front page").await?, Some(1));
+//! # Ok(())
+//! # }
+//! ```
+//!
+//! Start with [`Client`], which connects to a cluster over QUIC and sends each command directly to the primary of its
+//! key. A [`Map`] offers typed keys and values, collections, counters, locks and scans. [`types`] lists the other types
+//! that appear in arguments and results.
+//!
+//! The server shares the hidden modules with the client, such as `pki` (certificates) and `quic` (connection setup).
+//! Apart from the items in [`types`], these modules may change at any time.
+#![forbid(unsafe_code)]
+#![deny(missing_docs)]
+
+pub mod client;
+#[doc(hidden)]
+pub mod deadline;
+pub mod error;
+pub mod map;
+#[doc(hidden)]
+pub mod pki;
+#[doc(hidden)]
+pub mod quic;
+#[doc(hidden)]
+pub mod subscription;
+pub mod types;
+
+pub use client::{Client, ClientConfig};
+pub use error::Error;
+pub use map::{Caller, Map};
+pub use subscription::{Event, Message, Subscription};

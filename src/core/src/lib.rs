@@ -1,0 +1,46 @@
+//! The types and protocols that all other ringdove crates share, including the client.
+//!
+//! Start with [`ids`], which defines the identifiers of nodes, partitions, epochs and records. Then read [`table`]: the
+//! partition table says which nodes hold each partition, and it is the state that Raft replicates.
+//!
+//! The other modules fall into four groups:
+//!
+//! - The client protocols are [`resp`] for Redis clients and [`client_wire`] for QUIC clients. [`dedup`] lets a partition
+//!   recognize a retried write, and [`outcome`] describes how an operation ended.
+//! - [`key_spec`], [`timeout`], [`number`] and [`glob`] interpret the arguments of commands.
+//! - [`time`] and [`hlc`] define the cluster's time and the versions of values. [`level`] numbers the versions of the
+//!   protocol between nodes.
+//! - [`pubsub`] and [`notifications`] keep track of subscriptions and keyspace events.
+//!
+//! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
+//! generators. It receives time and entropy as arguments, and returns its results as values.
+#![forbid(unsafe_code)]
+#![deny(missing_docs)]
+
+pub mod client_wire;
+pub mod database;
+pub mod dedup;
+pub mod frame;
+pub mod glob;
+pub mod hashed_map;
+pub mod hlc;
+pub mod ids;
+pub mod key;
+pub mod key_spec;
+pub mod large;
+pub mod level;
+pub mod limits;
+pub mod loss;
+pub mod mutants;
+pub mod notifications;
+pub mod number;
+pub mod outcome;
+pub mod pubsub;
+pub mod quorum;
+pub mod random;
+pub mod resp;
+pub mod table;
+pub mod text;
+pub mod time;
+pub mod timeout;
+pub mod token;

@@ -1,0 +1,18 @@
+//! Limits that no setting can raise.
+
+use crate::frame::Class;
+
+/// The longest key that can be stored at all, whatever the configuration.
+pub const KEY_BYTES_MAX: u32 = 64 << 10;
+/// The longest value that can be stored at all, whatever the configuration: it has to fit into one frame.
+pub const VALUE_BYTES_MAX: u32 = 64 << 20;
+
+/// No more messages are added to a frame once it has this many bytes, because links limit the size of frames.
+pub const BATCH_BYTES_MAX: usize = 8 << 20;
+/// The longest operation or reply that fits into a frame together with the messages that may precede it.
+pub const OPERATION_BYTES_MAX: usize = Class::Hot.frame_bytes_max() - BATCH_BYTES_MAX - (64 << 10);
+/// The largest entry, plus the records before it in its group, must fit into a frame too.
+const _: () = assert!((KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (2 << 20) <= OPERATION_BYTES_MAX);
+
+/// The upper bound of every counter and clock. A message with a higher number is invalid.
+pub const NUMBER_MAX: u64 = 1 << 62;

@@ -1,0 +1,71 @@
+//! The request of an operator to accept a loss (`RD.ACCEPTLOSS`), and the reasons for refusing it.
+
+use std::net::SocketAddr;
+
+/// The kind of loss.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Loss {
+    /// The data of offline partitions.
+    Partitions,
+    /// The members that don't answer, when the cluster has lost its majority with them.
+    Members,
+}
+
+impl Loss {
+    /// The loss that the arguments of `RD.ACCEPTLOSS` name; `None` if they are invalid.
+    pub fn of(args: &[&[u8]]) -> Option<Loss> {
+        match args {
+            [_] => Some(Loss::Partitions),
+            [_, what] if what.eq_ignore_ascii_case(b"MEMBERS") => Some(Loss::Members),
+            _ => None,
+        }
+    }
+}
+
+/// Why a loss can't be accepted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LossRefusal {
+    /// Too many members are gone for a leader to commit the decision.
+    NoMajority,
+    /// There is a working leader, which replaces dead members without an operator.
+    Majority,
+    /// The situation hasn't settled: for example, a silent member answered a moment ago, or another survivor has a
+    /// newer partition table.
+    TooEarly,
+    /// This node is not a member, and has no link to one.
+    NoMember,
+    /// The operator must ask the member at these addresses. Only one member may decide, so that the survivors don't
+    /// start several incarnations.
+    Another {
+        /// Its address for Redis clients, if this node knows it.
+        resp: Option<SocketAddr>,
+        /// Its address for QUIC clients.
+        quic: SocketAddr,
+    },
+}
+
+impl LossRefusal {
+    /// The RESP error, without the leading `-`.
+    pub fn resp_error(self) -> String {
+        let text = match self {
+            LossRefusal::NoMajority => {
+                "CLUSTERDOWN Too many members are gone for the others to decide it. If they are gone for good, accept \
+                 that first: RD.ACCEPTLOSS MEMBERS, or `ringdove accept-loss --of-members`"
+            }
+            LossRefusal::Majority => {
+                "ERR Enough members of the cluster are there: it replaces those that are not by itself"
+            }
+            LossRefusal::TooEarly => "TRYAGAIN The others were there a moment ago; retry in a few seconds",
+            LossRefusal::NoMember => {
+                "ERR This node is no member of a cluster, and is linked with none: ask one of the others"
+            }
+            LossRefusal::Another { resp: Some(resp), quic } => {
+                return format!("ERR One survivor decides for all: ask the one at {resp} (QUIC: {quic})");
+            }
+            LossRefusal::Another { resp: None, quic } => {
+                return format!("ERR This node is no member of the cluster: ask the one at (QUIC: {quic})");
+            }
+        };
+        text.to_owned()
+    }
+}

@@ -1,0 +1,48 @@
+//! The id of an operation, and the ways in which an operation can end.
+
+use serde::{Deserialize, Serialize};
+
+/// A driver's id for an operation in progress; the engine returns it with the reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Ticket {
+    /// The driver's number for the connection.
+    pub sink: u64,
+    /// The number of the operation on that connection.
+    pub number: u64,
+}
+
+/// The outcome of an operation that has been answered.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Fate {
+    /// The partition has answered the operation. The reply is the result, which may be an error of the command itself.
+    #[default]
+    Answered,
+    /// The operation did not run, and never will.
+    NotRun(Unavailable),
+    /// It is unknown whether the operation ran.
+    InDoubt,
+    /// The operation is a retry, and the partition no longer remembers whether an earlier attempt ran.
+    Forgotten,
+}
+
+/// Why an operation could not run before its timeout.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Unavailable {
+    /// The partition is moving to another primary.
+    ChangingHands,
+    /// Fewer than `min_copies` replicas are available.
+    CopiesShort,
+    /// No majority or no primary.
+    NoPrimary,
+}
+
+impl Unavailable {
+    /// The RESP error, without the leading `-`.
+    pub fn resp_error(self) -> &'static str {
+        match self {
+            Unavailable::ChangingHands => "TRYAGAIN The partition is changing hands; retry in 100 ms",
+            Unavailable::CopiesShort => "NOREPLICAS Not enough live copies to take the write",
+            Unavailable::NoPrimary => "CLUSTERDOWN No primary for this key answers",
+        }
+    }
+}

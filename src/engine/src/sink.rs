@@ -1,0 +1,79 @@
+//! Connects client sessions to the engine.
+
+use crate::interface::Engine;
+use ringdove_commands::op::{Lookup, Op, Submitted};
+use ringdove_commands::session::{Backend, Ticket};
+use ringdove_core::ids::{Level, PartitionId};
+use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::mutants::Mutation;
+use ringdove_core::outcome;
+use ringdove_core::pubsub::Publication;
+use ringdove_core::time::Now;
+
+/// Adapts an engine to [`Backend`] for one reply sink, such as a connection.
+pub struct EngineSink<'a> {
+    /// The engine.
+    pub engine: &'a mut Engine,
+    /// The time.
+    pub now: Now,
+    /// The sink that gets the replies: [`outcome::Ticket::sink`].
+    pub sink: u64,
+}
+
+impl EngineSink<'_> {
+    #[inline(always)]
+    fn ticket(&self, Ticket(number): Ticket) -> outcome::Ticket {
+        outcome::Ticket { sink: self.sink, number }
+    }
+}
+
+impl Backend for EngineSink<'_> {
+    fn partition_count(&self) -> u16 {
+        self.engine.table().settings.partitions
+    }
+
+    fn level(&self) -> Level {
+        self.engine.table().level
+    }
+
+    #[inline(always)]
+    fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        self.engine.submit(self.now, self.ticket(ticket), &op, out)
+    }
+
+    fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
+        self.engine.publish(self.now, self.ticket(ticket), publication, out)
+    }
+
+    fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
+        self.engine.prefetch(keys, writes);
+    }
+
+    fn find_hints(&self, lookups: &mut [Option<Lookup<'_>>]) {
+        self.engine.find_hints(lookups);
+    }
+
+    fn use_hints(&self, next: Option<&Lookup<'_>>, later: Option<&Lookup<'_>>) {
+        self.engine.use_hints(next, later);
+    }
+
+    fn stop_waiting(&mut self) {
+        self.engine.stop_waiting(self.now, self.sink);
+    }
+
+    fn entropy(&mut self) -> u64 {
+        self.engine.random()
+    }
+
+    fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal> {
+        self.engine.accept_loss(self.now, loss)
+    }
+
+    fn leave(&mut self) -> Option<usize> {
+        self.engine.leave_for_good(self.now)
+    }
+
+    fn mutation(&self) -> Mutation {
+        self.engine.config().mutation
+    }
+}

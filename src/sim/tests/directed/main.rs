@@ -1,0 +1,35 @@
+//! Directed tests: each one leads a simulated cluster into one particular situation, and checks the result.
+
+mod blocking;
+mod bootstrap;
+mod clocks;
+mod collection;
+mod database;
+mod disks;
+mod eviction;
+mod expiring_field;
+mod forwarding;
+mod join;
+mod large_values;
+mod lease;
+mod leave;
+mod level;
+mod loss;
+mod model;
+mod notifications;
+mod offline;
+mod operators;
+mod pair;
+mod pause;
+mod pop;
+mod pubsub;
+mod recovery;
+mod refusal;
+mod replica_count;
+mod sharing;
+mod split;
+mod stand_in;
+mod stop;
+mod takeover;
+mod transaction;
+mod voter;
