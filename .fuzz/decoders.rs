@@ -10,11 +10,11 @@ use ringdove_client::quic::Hello;
 use ringdove_commands::command;
 use ringdove_commands::op::{EncodedOp, Op, OwnedOp};
 use ringdove_core::client_wire::{ClusterView, frame};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate};
 use ringdove_core::frame::{Class, FrameDecoder};
 use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::resp::{
     CommonArgs, Decoded, Decoder, DecoderLimits, Front, Proto, Reply, ReplyLimits, Trust,
@@ -199,10 +199,10 @@ pub fn control(input: &[u8]) {
     if let Ok(hello) = Hello::decode(input) {
         assert_eq!(Hello::decode(&hello.encode()[2..]), Ok(hello));
     }
-    std::hint::black_box(EncodedOp(input).first_key(&Places::UNMOVED).map(|key| key.hash));
-    if let Some(opened) = EncodedOp(input).open(&Places::UNMOVED) {
-        let again = OwnedOp::new(&opened.as_op(), &Places::UNMOVED);
-        assert!(again.encoded().open(&Places::UNMOVED).is_some());
+    std::hint::black_box(EncodedOp(input).first_key(&DatabaseMaps::UNMOVED).map(|key| key.hash));
+    if let Some(opened) = EncodedOp(input).open(&DatabaseMaps::UNMOVED) {
+        let again = OwnedOp::new(&opened.as_op(), &DatabaseMaps::UNMOVED);
+        assert!(again.encoded().open(&DatabaseMaps::UNMOVED).is_some());
         assert_eq!(again.encoded().partition(), opened.as_op().partition);
     }
     let limits = DedupLimits { clients_max: 4, bytes_max: 1_000, ..DedupLimits::default() };
@@ -412,11 +412,11 @@ pub fn member(input: &[u8]) {
         let map = MapId(0);
         let proto = Proto::Resp2;
         let op = Op::new(spec, partition, map, proto, &args);
-        let _later = engine.submit(now, Ticket { sink: 1, number }, &op, &mut Vec::new());
+        let _later = engine.submit(now, RequestId { sink: 1, number }, &op, &mut Vec::new());
     }
     engine.registry_mut().subscribe(5, Kind::Pattern, b"n*");
     let publication = Publication { sharded: false, channel: b"news", payload: b"hello" };
-    let _later = engine.publish(now, Ticket { sink: 1, number: 9 }, &publication, &mut Vec::new());
+    let _later = engine.publish(now, RequestId { sink: 1, number: 9 }, &publication, &mut Vec::new());
     let (mut choices, mut sent_bytes) = (Choices(input), 0);
     loop {
         engine.flush(now);
@@ -434,7 +434,7 @@ pub fn member(input: &[u8]) {
         assert_eq!(table.checks(), Ok(()));
         for partition in engine.partitions().iter() {
             assert!(partition.promised >= partition.epoch);
-            if let Some(copy) = &partition.copy {
+            if let Some(copy) = &partition.replica {
                 assert!(copy.commit <= copy.last);
             }
         }

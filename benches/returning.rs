@@ -60,8 +60,8 @@ async fn back(node: &Node) -> Result<f64, Failure> {
 }
 
 async fn bench() -> Result<(), Failure> {
-    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
-    let [a, b, c] = ["a", "b", "c"].map(|name| folder.path().join(name).display().to_string());
+    let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR"))?;
+    let [a, b, c] = ["a", "b", "c"].map(|name| directory.path().join(name).display().to_string());
     let flags = [("a", &a), ("b", &b), ("c", &c)].map(|(name, data)| ["--name", name, "--data", data]);
     let mut nodes = Node::cluster(&[&flags[0], &flags[1], &flags[2]]).await?;
     let (at, seed) = (nodes[0].resp, nodes[0].quic.to_string());

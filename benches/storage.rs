@@ -4,7 +4,7 @@
 //! `cargo bench --bench storage`
 
 use criterion::{BatchSize, Criterion, Throughput, criterion_group, criterion_main};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
 use ringdove_core::key::KeyRef;
@@ -60,7 +60,7 @@ impl Node {
             entropy: self.hlc.last().0,
             token: FencingToken::default(),
             maps: &NO_MAPS,
-            places: &Places::UNMOVED,
+            places: &DatabaseMaps::UNMOVED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };

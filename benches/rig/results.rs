@@ -4,7 +4,7 @@ use super::Failure;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     // cargo names no other path in the target directory than `target/tmp`.
     let tmp = Path::new(env!("CARGO_TARGET_TMPDIR"));
     tmp.parent().unwrap_or(tmp).join("bench-results")
@@ -12,13 +12,13 @@ fn folder() -> PathBuf {
 
 /// Stores the figures of a benchmark in place of the previous ones.
 pub fn keep(name: &str, figures: &Value) -> Result<(), Failure> {
-    std::fs::create_dir_all(folder())?;
-    Ok(std::fs::write(folder().join(format!("{name}.json")), format!("{figures:#}\n"))?)
+    std::fs::create_dir_all(directory())?;
+    Ok(std::fs::write(directory().join(format!("{name}.json")), format!("{figures:#}\n"))?)
 }
 
 /// The last figures of a benchmark; `Null` if it never ran.
 pub fn kept(name: &str) -> Value {
-    let text = std::fs::read_to_string(folder().join(format!("{name}.json"))).unwrap_or_default();
+    let text = std::fs::read_to_string(directory().join(format!("{name}.json"))).unwrap_or_default();
     serde_json::from_str(&text).unwrap_or_default()
 }
 

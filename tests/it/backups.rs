@@ -1,6 +1,6 @@
 //! `ringdove backup` and `ringdove restore`, also with files of a Redis server.
 
-use crate::data_folder::serve;
+use crate::data_directory::serve;
 use crate::differential::RedisServer;
 use crate::harness::cluster::{Cluster, turn};
 use crate::harness::process::{Process, ringdove, start};
@@ -91,8 +91,8 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
     let hour = SetOptions::new().ttl(Duration::from_secs(3_600));
     visits.set_with("soon", &18, hour).await.expect("it is set");
 
-    let folder = tempfile::tempdir().expect("a directory");
-    let file = folder.path().join("all.rdb");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("all.rdb");
     // A large collection is read in pieces, also while it changes.
     let is_over = AtomicBool::new(false);
     let (saved, said) = std::thread::scope(|scope| {
@@ -107,7 +107,7 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
         result
     });
     assert!(saved && said.contains("11 keys"), "{said}");
-    assert_eq!(fs::read_dir(folder.path()).expect("a directory").count(), 1, "nothing else is left");
+    assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 1, "nothing else is left");
 
     let target = start(&["--partitions", "1"]);
     target.serve();
@@ -136,12 +136,12 @@ fn files_are_moved_to_and_from_a_redis_server() {
     let node = &cluster.nodes[0];
     fill(node.resp);
     let expected = replies(node.resp);
-    let folder = tempfile::tempdir().expect("a directory");
-    let file = folder.path().join("dump.rdb");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("dump.rdb");
     let (saved, said) = run("backup", &file, node, &[]);
     assert!(saved, "{said}");
 
-    let redis = RedisServer::in_folder(&program, folder.path(), "16");
+    let redis = RedisServer::in_directory(&program, directory.path(), "16");
     assert_eq!(replies(redis.1), expected);
     let mut client = Resp::connect(redis.1).expect("it accepts");
     for command in [
@@ -166,8 +166,8 @@ fn files_are_moved_to_and_from_a_redis_server() {
 fn a_file_that_is_damaged_or_something_else_changes_nothing() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
-    let folder = tempfile::tempdir().expect("a directory");
-    let file = folder.path().join("all.rdb");
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("all.rdb");
     cluster.connect(0).words("SET text dove").expect("a reply");
     assert!(run("backup", &file, node, &[]).0);
     cluster.connect(0).words("DEL text").expect("a reply");
@@ -190,7 +190,7 @@ fn a_file_that_is_damaged_or_something_else_changes_nothing() {
     let (restored, said) = run("restore", &file, node, &[]);
     assert!(!restored && said.contains("all.rdb") && said.contains("No such file"), "{said}");
     assert_eq!(cluster.connect(0).words("DBSIZE").expect("a reply"), Reply::Integer(0));
-    let (saved, said) = run("backup", &folder.path().join("missing/all.rdb"), node, &[]);
+    let (saved, said) = run("backup", &directory.path().join("missing/all.rdb"), node, &[]);
     assert!(!saved && said.contains("missing/all.rdb"), "{said}");
 }
 
@@ -198,8 +198,8 @@ fn a_file_that_is_damaged_or_something_else_changes_nothing() {
 fn a_backup_is_written_through_a_link_and_loaded_from_a_pipe() {
     let cluster = Cluster::start(1);
     let (node, mut client) = (&cluster.nodes[0], cluster.connect(0));
-    let folder = tempfile::tempdir().expect("a directory");
-    let (link, file) = (folder.path().join("link.rdb"), folder.path().join("all.rdb"));
+    let directory = tempfile::tempdir().expect("a directory");
+    let (link, file) = (directory.path().join("link.rdb"), directory.path().join("all.rdb"));
     std::os::unix::fs::symlink("all.rdb", &link).expect("a link");
     client.words("SET text dove").expect("a reply");
     client.words("SET short lived PX 3000").expect("a reply");
@@ -212,24 +212,24 @@ fn a_backup_is_written_through_a_link_and_loaded_from_a_pipe() {
     for name in ["-", "/dev/stdin"] {
         client.words("FLUSHALL").expect("a reply");
         let mut command = ringdove();
-        command.args(["restore", name, "--quic", &node.quic.to_string()]).env("TMPDIR", folder.path());
+        command.args(["restore", name, "--quic", &node.quic.to_string()]).env("TMPDIR", directory.path());
         let mut restore = command.stdin(Stdio::piped()).stderr(Stdio::piped()).spawn().expect("it starts");
         restore.stdin.take().expect("piped").write_all(&fs::read(&file).expect("a file")).expect("a pipe");
         let said = String::from_utf8(restore.wait_with_output().expect("it ends").stderr).expect("UTF-8");
         assert!(said.contains("restored 1 keys") && said.contains("1 more had expired"), "{said}");
         assert_eq!(client.words("GET text").expect("a reply"), Reply::Bulk(b"dove".to_vec()));
     }
-    assert_eq!(fs::read_dir(folder.path()).expect("a directory").count(), 2, "nothing else is left");
+    assert_eq!(fs::read_dir(directory.path()).expect("a directory").count(), 2, "nothing else is left");
 }
 
 #[test]
 fn an_interrupted_backup_leaves_no_file() {
     let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let quic = silent.local_addr().expect("an address").to_string();
-    let folder = tempfile::tempdir().expect("a directory");
-    let files = || fs::read_dir(folder.path()).expect("a directory").count();
+    let directory = tempfile::tempdir().expect("a directory");
+    let files = || fs::read_dir(directory.path()).expect("a directory").count();
     let mut command = ringdove();
-    command.arg("backup").arg(folder.path().join("all.rdb")).args(["--quic", &quic, "--timeout", "60s"]);
+    command.arg("backup").arg(directory.path().join("all.rdb")).args(["--quic", &quic, "--timeout", "60s"]);
     let backup = command.stderr(Stdio::piped()).spawn().expect("it starts");
     eventually("it has begun", Duration::from_secs(20), || (files() == 1).then_some(()).ok_or(String::new()));
     kill_process(Pid::from_child(&backup), Signal::INT).expect("our own child");

@@ -12,9 +12,9 @@ const TTL_S: u64 = 600;
 const KEYS: usize = 300;
 
 fn fake_clock() -> Option<String> {
-    let folders =
+    let directories =
         ["/usr/lib/x86_64-linux-gnu/faketime", "/usr/lib/aarch64-linux-gnu/faketime", "/usr/lib/faketime"];
-    let found = folders.iter().map(|folder| format!("{folder}/libfaketimeMT.so.1"));
+    let found = directories.iter().map(|directory| format!("{directory}/libfaketimeMT.so.1"));
     let found = found.into_iter().find(|library| Path::new(library).exists());
     if found.is_none() {
         tools::missing("libfaketime is not installed");

@@ -46,8 +46,9 @@ fn figures_are_shown_and_kept() {
         return;
     }
     let _turn = turn();
-    let folder = tempfile::tempdir().unwrap();
-    let [json, chart, page] = ["figures.json", "chart.svg", "page.md"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().unwrap();
+    let [json, chart, page] =
+        ["figures.json", "chart.svg", "page.md"].map(|name| directory.path().join(name));
     let mut command = compare();
     command
         .args(["--runs", "1", "--json"])

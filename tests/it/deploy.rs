@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/deploy")
 }
 
@@ -19,7 +19,7 @@ fn words(text: &str, prefix: &str, belongs: impl Fn(char) -> bool) -> BTreeSet<S
 }
 
 fn run(program: &Path, args: &[&str]) {
-    let output = Command::new(program).args(args).current_dir(folder()).output().expect("it runs");
+    let output = Command::new(program).args(args).current_dir(directory()).output().expect("it runs");
     let said = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     assert!(output.status.success(), "{args:?}: {}{}", said(&output.stdout), said(&output.stderr));
 }
@@ -30,7 +30,7 @@ fn variables_are_settings() {
         Command::new(env!("CARGO_BIN_EXE_ringdove")).args(["node", "--help"]).output().expect("it runs");
     let help = String::from_utf8(help.stdout).expect("a text");
     for file in ["Dockerfile", "compose.yaml", "kubernetes.yaml"] {
-        let text = std::fs::read_to_string(folder().join(file)).expect("a file");
+        let text = std::fs::read_to_string(directory().join(file)).expect("a file");
         let variables = words(&text, "RINGDOVE_", |letter| letter == '_' || letter.is_ascii_uppercase());
         assert!(variables.len() >= 3, "{file}: {variables:?}");
         for variable in variables {
@@ -54,7 +54,7 @@ fn alerts_and_panels_are_about_figures_that_there_are() {
     let metrics = |node: &Process| http::get(node.admin, "/metrics").expect("metrics").body;
     let metrics = metrics(&cluster.nodes[0]) + &metrics(&storing);
     for file in ["prometheus-rules.yaml", "grafana-dashboard.json"] {
-        let text = std::fs::read_to_string(folder().join(file)).expect("a file");
+        let text = std::fs::read_to_string(directory().join(file)).expect("a file");
         let names = words(&text, "ringdove_", |letter| letter == '_' || letter.is_ascii_lowercase());
         assert!(names.len() >= 8, "{file}: {names:?}");
         // Shown only by nodes that have certificates in files.
@@ -87,7 +87,7 @@ fn manifests_fit_their_schemas() {
 
 #[test]
 fn the_package_depends_on_the_programs_that_it_calls() {
-    let read = |file: &str| std::fs::read_to_string(folder().join(file)).expect("a file");
+    let read = |file: &str| std::fs::read_to_string(directory().join(file)).expect("a file");
     let manifest: toml::Table = read("../../Cargo.toml").parse().expect("TOML");
     let depends = manifest["package"]["metadata"]["deb"]["depends"].as_str().expect("a list of packages");
     for (file, program, package) in

@@ -23,11 +23,15 @@ pub struct RedisServer(Child, pub SocketAddr);
 
 impl RedisServer {
     pub fn start(program: &std::path::Path) -> RedisServer {
-        RedisServer::in_folder(program, &std::env::temp_dir(), "1")
+        RedisServer::in_directory(program, &std::env::temp_dir(), "1")
     }
 
     /// A server with so many databases, which loads the `dump.rdb` in this directory if there is one.
-    pub fn in_folder(program: &std::path::Path, folder: &std::path::Path, databases: &str) -> RedisServer {
+    pub fn in_directory(
+        program: &std::path::Path,
+        directory: &std::path::Path,
+        databases: &str,
+    ) -> RedisServer {
         // A free port: bound, read, and released.
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let port = address.port().to_string();
@@ -45,7 +49,7 @@ impl RedisServer {
                 "no",
                 "--dir",
             ])
-            .arg(folder)
+            .arg(directory)
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .spawn()
@@ -165,7 +169,7 @@ impl Both {
 
 /// Redis with as many databases as ringdove.
 fn redis_server() -> Option<RedisServer> {
-    Some(RedisServer::in_folder(&tools::find(&["redis-server"])?, &std::env::temp_dir(), "16"))
+    Some(RedisServer::in_directory(&tools::find(&["redis-server"])?, &std::env::temp_dir(), "16"))
 }
 
 /// Whether a command names database 0, which is another than the selected one.

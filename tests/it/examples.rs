@@ -8,8 +8,8 @@ use std::process::Command;
 
 /// The built example, if it is there: `cargo test` builds them all, `cargo test --test it` doesn't.
 fn built(name: &str) -> Option<PathBuf> {
-    let folder = Path::new(ringdove().get_program()).parent()?.join("examples");
-    let program = folder.join(name);
+    let directory = Path::new(ringdove().get_program()).parent()?.join("examples");
+    let program = directory.join(name);
     if !program.is_file() {
         tools::missing(&format!("example {name} is not built; `cargo build --examples` does it"));
         return None;
@@ -50,9 +50,9 @@ fn examples_that_start_their_own_nodes() {
 
 #[test]
 fn every_example_says_how_to_run_it_and_is_run_here() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
     let here = include_str!("examples.rs");
-    for entry in std::fs::read_dir(folder).expect("examples/") {
+    for entry in std::fs::read_dir(directory).expect("examples/") {
         let path = entry.expect("examples/").path();
         if path.is_dir() {
             continue;

@@ -1,6 +1,6 @@
 //! Nodes on small disks: of the size that the manual prescribes, full of their own data, or filled by another program.
 
-use crate::data_folder::{mounted, serve};
+use crate::data_directory::{mounted, serve};
 use crate::harness::cluster::turn;
 use crate::harness::process::{Process, start};
 use crate::harness::resp::Resp;
@@ -236,7 +236,7 @@ fn a_write_that_finds_no_space_is_acknowledged_only_when_it_is_written() {
         eventually("the node says that its disk is full, and a write waits", DEADLINE, || {
             // Compaction may have freed space since the last look.
             disk.fill();
-            node.status()?.data_folder.and_then(|folder| folder.fault).ok_or(String::new())?;
+            node.status()?.data_folder.and_then(|directory| directory.fault).ok_or(String::new())?;
             let before = acknowledged.load(Ordering::SeqCst);
             std::thread::sleep(Duration::from_secs(1));
             (acknowledged.load(Ordering::SeqCst) == before).then_some(()).ok_or("writes go on".to_owned())

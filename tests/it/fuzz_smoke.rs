@@ -12,7 +12,7 @@ use ringdove_commands::command;
 use ringdove_commands::op::{Op, OwnedOp};
 use ringdove_core::client_wire::frame::encode_request;
 use ringdove_core::client_wire::{ClusterView, FromNode, Outcome, RequestHead, ToNode};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag};
 use ringdove_core::ids::{
     ClientId, Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
@@ -23,7 +23,7 @@ use ringdove_core::table::{
 };
 use ringdove_engine::controller::{Held, Order, Report, Sealed, SealedPartition, Taken};
 use ringdove_engine::message::{
-    self, Ack, Batch, ForwardOutcome, Message, OverlayEnd, Records, Refusal, SnapshotVerdict, TableStep,
+    self, Ack, AppendError, Batch, DeltaEnd, ForwardOutcome, Message, Records, SnapshotVerdict, TableStep,
 };
 use ringdove_store::EntryKind;
 use ringdove_store::record::{self, Effect};
@@ -82,13 +82,13 @@ fn mutate(seeds: &[Vec<u8>], random: &mut StdRng) -> Vec<u8> {
 fn smoke(target: &str, seed: u64, rounds: usize, seeds: &[Vec<u8>], decode: fn(&[u8])) {
     let mut seeds = seeds.to_vec();
     if let Some(corpus) = std::env::var_os("RINGDOVE_FUZZ_CORPUS") {
-        let folder = std::path::Path::new(&corpus).join(target);
-        std::fs::create_dir_all(&folder).expect("a directory for the corpus");
-        let kept = std::fs::read_dir(&folder).expect("the directory can be read");
+        let directory = std::path::Path::new(&corpus).join(target);
+        std::fs::create_dir_all(&directory).expect("a directory for the corpus");
+        let kept = std::fs::read_dir(&directory).expect("the directory can be read");
         let kept = kept.map(|entry| std::fs::read(entry.expect("an input").path()).expect("an input"));
         let mut kept: Vec<Vec<u8>> = kept.collect();
         for (number, seed) in seeds.iter().enumerate() {
-            std::fs::write(folder.join(format!("seed-{number}")), seed).expect("a file in it");
+            std::fs::write(directory.join(format!("seed-{number}")), seed).expect("a file in it");
         }
         // The same seed and corpus must give the same inputs.
         kept.sort_unstable();
@@ -179,7 +179,15 @@ fn effects() -> Vec<Effect<'static>> {
         Effect::Expire { map, key, expire_at_ms: 99, version },
         Effect::Change { map, key, changes: b"\x04\x01nv", kind: EntryKind::Hash, expire_at_ms: 0, version },
         Effect::Share { map, key, source_map: MapId(0), source: b"other", expire_at_ms: 0, version },
-        Effect::Cut { map, key, from: b"a", until: b"z", kind: EntryKind::List, expire_at_ms: 0, version },
+        Effect::RangeDelete {
+            map,
+            key,
+            from: b"a",
+            until: b"z",
+            kind: EntryKind::List,
+            expire_at_ms: 0,
+            version,
+        },
     ]
 }
 
@@ -256,11 +264,11 @@ fn messages(records: &[u8], op: &[u8], dedup: &[u8]) -> Vec<Vec<u8>> {
     let held = Held {
         partition: led,
         epoch: Epoch(2),
-        copy: Some((epoch, Sequence(3))),
+        replica: Some((epoch, Sequence(3))),
         current: true,
         taken: Taken::Records { after: Sequence(0), last: Sequence(2) },
     };
-    let end = OverlayEnd { last: Sequence(9), clock: Version(99), dedup };
+    let end = DeltaEnd { last: Sequence(9), clock: Version(99), dedup };
     let kinds = [
         Message::Batch(batch),
         Message::Records(Records {
@@ -277,7 +285,7 @@ fn messages(records: &[u8], op: &[u8], dedup: &[u8]) -> Vec<Vec<u8>> {
             echo_us: 9_000_000,
             granted: true,
             table_version: table.version,
-            refused: vec![(led, Refusal::Gap(Sequence(1)))],
+            refused: vec![(led, AppendError::Gap(Sequence(1)))],
         }),
         Message::Forward { id: 1, patience_ms: 100, op },
         Message::ForwardReply { id: 1, outcome: ForwardOutcome::Done, reply: b"+OK\r\n" },
@@ -306,7 +314,7 @@ fn messages(records: &[u8], op: &[u8], dedup: &[u8]) -> Vec<Vec<u8>> {
         Message::SnapshotDone { partition: led, attempt: 1, verdict: SnapshotVerdict::Equal },
         Message::Digest { partition: followed, epoch, sequence: Sequence(0), digest: 0 },
         Message::DigestMismatch { partition: led, epoch, sequence: Sequence(0) },
-        Message::Overlay { partition: followed, epoch: Epoch(2), number: 0, crc, records, end: Some(end) },
+        Message::Delta { partition: followed, epoch: Epoch(2), number: 0, crc, records, end: Some(end) },
         Message::Table(Box::new(next.clone())),
         Message::TableStep(TableStep {
             after: table.version,
@@ -321,7 +329,7 @@ fn messages(records: &[u8], op: &[u8], dedup: &[u8]) -> Vec<Vec<u8>> {
     ];
     let orders = [
         Order::Seal { deposed: NodeId(2), partitions: vec![(followed, Epoch(2))] },
-        Order::Salvage { deposed: NodeId(2), partitions: vec![(learned, Epoch(2))] },
+        Order::SealEligible { deposed: NodeId(2), partitions: vec![(learned, Epoch(2))] },
         Order::Handover { partition: led, epoch, to: NodeId(2) },
         Order::Merge { partition: learned, epoch: Epoch(2), to: me },
     ];
@@ -348,7 +356,7 @@ fn operation() -> Vec<u8> {
             &args,
         )
     };
-    OwnedOp::new(&op, &Places::UNMOVED).encoded().0.to_vec()
+    OwnedOp::new(&op, &DatabaseMaps::UNMOVED).encoded().0.to_vec()
 }
 
 /// Exactly-once state: one update, and a table that has it.

@@ -3,7 +3,7 @@
 //! them to the same bytes.
 //!
 //! The files of levels 2 and 3 belong to releases, and must not change. Until level 4 is released,
-//! `cargo test --lib golden::record -- --ignored` rewrites `level-4.txt`. Samples are random bytes that the build decodes
+//! `cargo test --test it golden::record -- --ignored` rewrites `level-4.txt`. Samples are random bytes that the build decodes
 //! as a message, a record or another kind, and encodes to the same bytes.
 
 use ringdove_client::quic::Hello;
@@ -124,7 +124,7 @@ fn new_records() -> Vec<Vec<u8>> {
     let (map, key, expire_at_ms, version) = (MapId::of_database(1), &b"key"[..], 5_000, Version(7));
     let mut effects =
         vec![Effect::Share { map, key, source_map: MapId(2), source: b"from", expire_at_ms, version }];
-    effects.push(Effect::Cut {
+    effects.push(Effect::RangeDelete {
         map,
         key,
         from: b"first",
@@ -216,6 +216,35 @@ const ADDED: [&str; 4] = [
     ", goes_on: false",
 ];
 
+/// Types, variants and fields that were renamed after their samples were recorded, as (current, recorded). Names are not
+/// part of any encoding.
+const RENAMED: &[(&str, &str)] = &[
+    ("DatabaseMaps", "Places"),
+    ("Delta", "Overlay"),
+    ("DeltaAck", "OverlayAck"),
+    ("DeltaEnd", "OverlayEnd"),
+    ("EligibleReplica", "Former"),
+    ("Manifest", "Outline"),
+    ("MissingKeys", "Lacks"),
+    ("ProposeIncarnation", "Unite"),
+    ("RangeDelete", "Cut"),
+    ("SetReplicas", "SetCopies"),
+    ("eligible", "former"),
+    ("replica", "copy"),
+];
+
+fn with_recorded_names(text: &str) -> String {
+    let is_separator = |c: char| !c.is_alphanumeric() && c != '_';
+    let renamed = text.split_inclusive(is_separator).flat_map(|part| {
+        let (name, separator) = part.split_at(part.trim_end_matches(is_separator).len());
+        [
+            RENAMED.iter().find(|(current, _)| *current == name).map_or(name, |(_, recorded)| recorded),
+            separator,
+        ]
+    });
+    renamed.collect()
+}
+
 fn without_added(said: &str) -> String {
     ADDED.iter().fold(without_stores(said), |said, added| said.replace(added, ""))
 }
@@ -240,7 +269,8 @@ fn compare(level: Level, as_then: fn(&str) -> String) {
         let bytes: Vec<u8> =
             (0..hex.len()).step_by(2).map(|at| u8::from_str_radix(&hex[at..at + 2], 16).unwrap()).collect();
         match recode(name, &bytes) {
-            Some((again, now)) if again == bytes && as_then(&now) == said => {}
+            Some((again, now))
+                if again == bytes && as_then(&with_recorded_names(&now)) == with_recorded_names(said) => {}
             Some((again, now)) => differ.push(format!("{line}\n  is now {} {now}", hexadecimal(&again))),
             None => differ.push(format!("{line}\n  is no longer understood")),
         }

@@ -88,7 +88,7 @@ fn the_work_is_that_of_the_elements_that_are_needed() {
 #[test]
 fn replies_equal_those_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
-    let redis = RedisServer::in_folder(&program, &std::env::temp_dir(), "16");
+    let redis = RedisServer::in_directory(&program, &std::env::temp_dir(), "16");
     let cluster = Cluster::start(1);
     let mut both = [Resp::connect(redis.1).unwrap(), cluster.connect(0)];
     let [sets, _] = both.each_mut().map(|resp| fill_all(resp, 20_000));
@@ -192,7 +192,7 @@ fn pipeline(random: &mut StdRng) -> Vec<String> {
 fn pipelines_have_the_replies_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
     for nodes in [1, 2] {
-        let redis = RedisServer::in_folder(&program, &std::env::temp_dir(), "16");
+        let redis = RedisServer::in_directory(&program, &std::env::temp_dir(), "16");
         let cluster = Cluster::start(nodes);
         let mut random = StdRng::seed_from_u64(nodes as u64);
         for round in 0..12 {

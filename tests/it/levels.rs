@@ -9,7 +9,7 @@ use ringdove_core::frame::Class;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::resp::Reply;
 use ringdove_server::clock::Clock;
-use ringdove_server::quic::{Links, LocalFuture, Mesh, MeshConfig, Refusal};
+use ringdove_server::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::process::Stdio;
 use std::rc::Rc;
@@ -62,11 +62,11 @@ impl Links for Later {
     fn link_down(&self, _: NodeId, _: DownReason) {}
     fn frames(&self, _: NodeId, _: Class, _: &mut Vec<Bytes>) {}
     fn datagram(&self, _: NodeId, _: Bytes) {}
-    fn request(&self, _: NodeId, _: Bytes) -> LocalFuture<Result<Bytes, Refusal>> {
+    fn request(&self, _: NodeId, _: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         Box::pin(std::future::pending())
     }
     fn client(&self, _: ClientConnection) {}
-    fn accepts(&self, _: &Hello) -> Result<(), Refusal> {
+    fn accepts(&self, _: &Hello) -> Result<(), Rejection> {
         Ok(())
     }
 }

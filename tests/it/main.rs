@@ -18,7 +18,7 @@ mod clocks;
 mod command_line;
 mod comparing;
 mod crowds;
-mod data_folder;
+mod data_directory;
 mod databases;
 mod deploy;
 mod differential;

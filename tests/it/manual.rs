@@ -26,8 +26,9 @@ fn read(page: &Path) -> String {
 
 /// All pages for readers.
 fn pages() -> Vec<PathBuf> {
-    let folders = ["", "docs", "certs", "examples/deploy", ".fuzz"].map(|folder| root().join(folder));
-    let files = folders.iter().flat_map(|folder| fs::read_dir(folder).expect("a directory"));
+    let directories =
+        ["", "docs", "certs", "examples/deploy", ".fuzz"].map(|directory| root().join(directory));
+    let files = directories.iter().flat_map(|directory| fs::read_dir(directory).expect("a directory"));
     let mut pages: Vec<PathBuf> = files.map(|file| file.expect("a file").path()).collect();
     pages.retain(|page| page.extension().is_some_and(|extension| extension == "md"));
     pages.sort();
@@ -82,8 +83,8 @@ fn run(page: &str, cluster: bool) {
         }
     }
 
-    let folder = tempfile::tempdir().expect("a directory");
-    let at = |name: &str| folder.path().join(name);
+    let directory = tempfile::tempdir().expect("a directory");
+    let at = |name: &str| directory.path().join(name);
     for name in ["bin", "nodes", "work/target/debug", "work/target/release"] {
         fs::create_dir_all(at(name)).expect("a directory");
     }

@@ -45,7 +45,7 @@ fn commands_on_a_lost_partition_fail_early_and_say_why() {
 }
 
 #[test]
-fn commands_wait_for_a_node_that_returns_with_its_data_folder() {
+fn commands_wait_for_a_node_that_returns_with_its_data_directory() {
     let mut group = Group::start(3, &FLAGS, Fault::Kill);
     eventually("the last node leads partitions", DEADLINE, || {
         let status = group.nodes[0].status()?;

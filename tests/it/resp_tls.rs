@@ -13,8 +13,8 @@ use std::time::Duration;
 #[test]
 fn both_versions_are_spoken_and_failed_handshakes_are_told() {
     let _turn = turn();
-    let folder = tempfile::tempdir().expect("a directory");
-    let [ours, foreign] = ["ours", "foreign"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().expect("a directory");
+    let [ours, foreign] = ["ours", "foreign"].map(|name| directory.path().join(name));
     files::init(&ours).expect("an authority");
     files::init(&foreign).expect("an authority");
     let certificates = files::issue(&ours, "node", Role::Node).expect("a certificate");

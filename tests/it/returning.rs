@@ -1,6 +1,6 @@
 //! Nodes that return with their data directories: killed under load, stopped, without one of them, and with a copied directory.
 
-use crate::data_folder::refusal;
+use crate::data_directory::refusal;
 use crate::harness::cluster::turn;
 use crate::harness::http;
 use crate::harness::process::{Process, ringdove, start_with};
@@ -55,7 +55,7 @@ impl Group {
         group
     }
 
-    pub fn folder(&self, index: usize) -> PathBuf {
+    pub fn directory(&self, index: usize) -> PathBuf {
         // It is made by the node.
         self.root.path().join(format!("new/{index}"))
     }
@@ -65,7 +65,7 @@ impl Group {
         let mut flags = self.flags.clone();
         let name = format!("dove-{index}");
         flags.extend(["--name", &name, "--data"].map(str::to_owned));
-        flags.push(self.folder(index).to_str().expect("UTF-8").to_owned());
+        flags.push(self.directory(index).to_str().expect("UTF-8").to_owned());
         for (flag, address) in ["--resp", "--quic", "--admin"].iter().zip(at.iter().flatten()) {
             flags.extend([(*flag).to_owned(), address.to_string()]);
         }
@@ -235,7 +235,7 @@ fn who_accepts_the_loss_of_members_keeps_what_running_and_returned_nodes_have() 
 }
 
 #[test]
-fn a_node_with_a_damaged_folder_gets_everything_from_the_others() {
+fn a_node_with_a_damaged_directory_gets_everything_from_the_others() {
     let mut group = Group::start(2, &[], Fault::Kill);
     for key in 0..50 {
         let written = group.client(key % 2).words(&format!("SET key{key} {key}{}", "0".repeat(1_000)));
@@ -243,17 +243,17 @@ fn a_node_with_a_damaged_folder_gets_everything_from_the_others() {
     }
     group.has_all_copies();
     group.nodes[1].kill();
-    let folder = group.folder(1);
-    let segment = folder.join("journal/000000000001.log");
+    let directory = group.directory(1);
+    let segment = directory.join("journal/000000000001.log");
     let file = fs::File::options().write(true).open(segment).expect("a segment");
     file.write_all_at(b"!", 20_000).expect("it is written");
-    let said = refusal(&folder, &["--seed", &group.nodes[0].quic.to_string()]);
+    let said = refusal(&directory, &["--seed", &group.nodes[0].quic.to_string()]);
     assert!(
         said.contains("damaged at byte") && said.contains("start this one with an empty directory"),
         "{said}"
     );
 
-    fs::remove_dir_all(&folder).expect("it is removed");
+    fs::remove_dir_all(&directory).expect("it is removed");
     group.restart(1);
     group.has_all_copies();
     group.nodes[0].kill();
@@ -269,16 +269,16 @@ pub fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_node_leaves_for_good_and_a_copied_folder_is_noticed() {
+fn a_node_leaves_for_good_and_a_copied_directory_is_noticed() {
     let mut group = Group::start(3, &[], Fault::Kill);
     for key in 0..50 {
         assert!(group.client(key % 3).words(&format!("SET key{key} {key}")).unwrap().error().is_none());
     }
     // A second node with the data of the first. Usually its data counts only as far as others have the same.
     let copied = group.root.path().join("copied");
-    copy(&group.folder(0), &copied);
-    let (seed, folder) = (group.nodes[1].quic.to_string(), copied.to_str().expect("UTF-8"));
-    let mut twin = start_with(&["--data", folder, "--data-moved", "--seed", &seed], |_| ());
+    copy(&group.directory(0), &copied);
+    let (seed, directory) = (group.nodes[1].quic.to_string(), copied.to_str().expect("UTF-8"));
+    let mut twin = start_with(&["--data", directory, "--data-moved", "--seed", &seed], |_| ());
     let status = twin.wait(RETURN_DEADLINE);
     let said = twin.lines.all().join("\n");
     assert!(!status.success() && said.contains("copy of this data directory"), "{said}");
@@ -298,15 +298,15 @@ fn a_node_leaves_for_good_and_a_copied_folder_is_noticed() {
 }
 
 #[test]
-fn of_a_folder_and_its_copy_the_original_counts() {
+fn of_a_directory_and_its_copy_the_original_counts() {
     let mut group = Group::start(3, &[], Fault::Kill);
     assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
     group.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
     let copied = group.root.path().join("copied");
-    copy(&group.folder(0), &copied);
+    copy(&group.directory(0), &copied);
     group.restart(0);
-    let (seed, folder) = (group.nodes[0].quic.to_string(), copied.to_str().expect("UTF-8"));
-    let mut twin = start_with(&["--data", folder, "--data-moved", "--seed", &seed], |_| ());
+    let (seed, directory) = (group.nodes[0].quic.to_string(), copied.to_str().expect("UTF-8"));
+    let mut twin = start_with(&["--data", directory, "--data-moved", "--seed", &seed], |_| ());
     assert!(!twin.wait(RETURN_DEADLINE).success());
     (1..3).for_each(|index| group.restart(index));
     group.serves();
@@ -314,7 +314,7 @@ fn of_a_folder_and_its_copy_the_original_counts() {
 }
 
 #[test]
-fn moved_folders_count_with_data_moved() {
+fn moved_directories_count_with_data_moved() {
     let mut group = Group::start(2, &[], Fault::Kill);
     group.has_all_copies();
     assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
@@ -337,7 +337,7 @@ fn moved_folders_count_with_data_moved() {
 }
 
 #[test]
-fn a_restored_folder_stays_a_copy_until_the_node_is_back() {
+fn a_restored_directory_stays_a_copy_until_the_node_is_back() {
     let mut group = Group::start(3, &[], Fault::Kill);
     let backup = group.root.path().join("backup");
     let write = |group: &Group, text: &str| {
@@ -348,13 +348,13 @@ fn a_restored_folder_stays_a_copy_until_the_node_is_back() {
     };
     write(&group, "old");
     group.kill_all();
-    copy(&group.folder(0), &backup);
+    copy(&group.directory(0), &backup);
     (0..3).for_each(|index| group.restart(index));
     group.serves();
     write(&group, "new");
     group.kill_all();
-    std::fs::remove_dir_all(group.folder(0)).expect("it was there");
-    copy(&backup, &group.folder(0));
+    std::fs::remove_dir_all(group.directory(0)).expect("it was there");
+    copy(&backup, &group.directory(0));
     // A service manager may start it several times until the other one is there.
     for start in 0..3 {
         group.restart(0);
@@ -375,14 +375,15 @@ fn a_restored_folder_stays_a_copy_until_the_node_is_back() {
 }
 
 #[test]
-fn a_folder_serves_clusters_with_different_numbers_of_partitions() {
+fn a_directory_serves_clusters_with_different_numbers_of_partitions() {
     let mut group = Group::start(2, &[], Fault::Kill);
     assert!(group.client(0).words("SET former 1").unwrap().error().is_none());
     run("leave", &["--quic", &group.nodes[1].quic.to_string()]);
     assert!(group.nodes[1].wait(STOP_DEADLINE).success());
-    let folder = group.folder(1);
+    let directory = group.directory(1);
     for start in 1..=3 {
-        let mut node = start_with(&["--partitions", "64", "--data", folder.to_str().expect("UTF-8")], |_| ());
+        let mut node =
+            start_with(&["--partitions", "64", "--data", directory.to_str().expect("UTF-8")], |_| ());
         node.serve();
         let mut client = Resp::connect(node.resp).expect("it accepts");
         assert_eq!(client.words("GET former").unwrap(), Reply::Null);

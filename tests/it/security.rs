@@ -124,9 +124,9 @@ fn secrets_and_passwords_are_never_shown() {
     }
 }
 
-/// The reply to a Redis client that trusts only the authority in `folder`.
-fn ask_over_tls(node: &Process, folder: &Path, command: &str) -> std::io::Result<String> {
-    tls::ask(node.resp, folder, rustls::ALL_VERSIONS, command)
+/// The reply to a Redis client that trusts only the authority in `directory`.
+fn ask_over_tls(node: &Process, directory: &Path, command: &str) -> std::io::Result<String> {
+    tls::ask(node.resp, directory, rustls::ALL_VERSIONS, command)
 }
 
 fn wait_for_line(node: &Process, part: &str) {
@@ -137,14 +137,15 @@ fn wait_for_line(node: &Process, part: &str) {
 
 #[test]
 fn certificates_and_their_authority_are_replaced_while_nodes_run() {
-    let folder = tempfile::tempdir().expect("a directory");
-    let [old, new] = ["old", "new"].map(|name| folder.path().join(name));
+    let directory = tempfile::tempdir().expect("a directory");
+    let [old, new] = ["old", "new"].map(|name| directory.path().join(name));
     files::init(&old).expect("an authority");
     files::init(&new).expect("an authority");
     let used = files::issue(&old, "used", Role::Node).expect("a certificate");
     let newer = files::issue(&new, "newer", Role::Node).expect("a certificate");
-    let flags =
-        |folder: &Path| ["--resp-tls", "--certs", folder.to_str().expect("a plain path")].map(str::to_owned);
+    let flags = |directory: &Path| {
+        ["--resp-tls", "--certs", directory.to_str().expect("a plain path")].map(str::to_owned)
+    };
     let members_flags = flags(&used);
     let mut cluster = Cluster::with_flags(2, &members_flags.each_ref().map(String::as_str));
     assert_eq!(ask_over_tls(&cluster.nodes[0], &old, "SET dove grey").unwrap(), "+OK\r\n");
@@ -164,7 +165,7 @@ fn certificates_and_their_authority_are_replaced_while_nodes_run() {
     fs::write(used.join("node.pem"), certificate).expect("a file");
 
     let authorities =
-        [&old, &new].map(|folder| fs::read(folder.join(files::CA_CERTIFICATE)).expect("a file"));
+        [&old, &new].map(|directory| fs::read(directory.join(files::CA_CERTIFICATE)).expect("a file"));
     fs::write(used.join(files::CA_CERTIFICATE), authorities.concat()).expect("a file");
     for name in ["node.pem", "node.key"] {
         fs::copy(newer.join(name), used.join(name)).expect("a file");
@@ -301,12 +302,13 @@ fn parameters_are_checked_as_at_the_start() {
 
 #[test]
 fn a_private_key_in_place_of_a_path_is_not_shown() {
-    let folder = tempfile::tempdir().unwrap();
-    files::init(folder.path()).unwrap();
-    let (cert, key_file) = (folder.path().join(files::CA_CERTIFICATE), folder.path().join(files::CA_KEY));
+    let directory = tempfile::tempdir().unwrap();
+    files::init(directory.path()).unwrap();
+    let (cert, key_file) =
+        (directory.path().join(files::CA_CERTIFICATE), directory.path().join(files::CA_KEY));
     let key = fs::read_to_string(&key_file).unwrap();
     let (cert, key_file, key) = (cert.to_str().unwrap(), key_file.to_str().unwrap(), key.as_str());
-    let config = folder.path().join("ringdove.toml");
+    let config = directory.path().join("ringdove.toml");
     fs::write(&config, format!("resp-tls-key = \"{}", key.replace('\n', " "))).unwrap();
     let tls = |cert, key| vec![("RESP_TLS", "yes"), ("RESP_TLS_CERT", cert), ("RESP_TLS_KEY", key)];
     for (variables, flags) in [

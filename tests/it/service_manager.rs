@@ -10,8 +10,8 @@ use std::time::Duration;
 #[test]
 fn a_node_says_when_it_is_ready_reloads_and_stops() {
     let _turn = turn();
-    let folder = tempfile::tempdir().expect("a directory");
-    let path = folder.path().join("notify");
+    let directory = tempfile::tempdir().expect("a directory");
+    let path = directory.path().join("notify");
     let abstract_name = format!("ringdove-test-{}", std::process::id());
     let sockets = [
         (UnixDatagram::bind(&path), path.to_str().expect("a plain path").to_owned()),

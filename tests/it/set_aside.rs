@@ -1,7 +1,7 @@
 //! A node that gives way to another incarnation of its cluster keeps its data on the disk.
 
 use crate::backups::{back_up_directory, restored};
-use crate::data_folder::serve;
+use crate::data_directory::serve;
 use crate::full_disks::{Disk, connect, run};
 use crate::harness::cluster::turn;
 use crate::harness::http;

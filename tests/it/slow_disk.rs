@@ -6,7 +6,7 @@ use crate::harness::resp::Resp;
 use crate::harness::tools;
 use crate::harness::wait::eventually;
 use ringdove_core::resp::Reply;
-use ringdove_server::journal::Folder;
+use ringdove_server::journal::Directory;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -66,8 +66,8 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     let Some((library, disk)) = slow_disk(root.path()) else { return };
     let mut nodes: Vec<Process> = Vec::new();
     let start = |nodes: &[Process], index: usize| {
-        let folder = root.path().join(format!("{index}"));
-        let mut flags = vec!["--data".to_owned(), folder.to_str().expect("UTF-8").to_owned()];
+        let directory = root.path().join(format!("{index}"));
+        let mut flags = vec!["--data".to_owned(), directory.to_str().expect("UTF-8").to_owned()];
         nodes.iter().take(2).for_each(|node| flags.extend(["--seed".to_owned(), node.quic.to_string()]));
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         start_with(&flags, |command| {
@@ -109,7 +109,7 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     let said = nodes[2].lines.all().join("\n");
     assert!(!nodes[2].wait(DEADLINE).success() && said.contains("check the disk"), "{said}");
     // Its copies may lack their last writes, although the machine has been running.
-    let past = Folder::open(&root.path().join("2")).expect("a data directory").past().clone();
+    let past = Directory::open(&root.path().join("2")).expect("a data directory").past().clone();
     assert!(!past.is_same_boot && !past.is_copy, "{past:?}");
     eventually("the others have taken over", DEADLINE, || write(&mut client, key));
     fs::write(&disk, "0").expect("it is written");

@@ -40,24 +40,24 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
-/// All Rust files below `folder`, relative to the project.
-fn rust_files(folder: &str) -> Vec<PathBuf> {
+/// All Rust files below `directory`, relative to the project.
+fn rust_files(directory: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut folders = vec![root().join(folder)];
-    while let Some(folder) = folders.pop() {
-        let Ok(entries) = fs::read_dir(&folder) else { continue };
+    let mut directories = vec![root().join(directory)];
+    while let Some(directory) = directories.pop() {
+        let Ok(entries) = fs::read_dir(&directory) else { continue };
         for entry in entries {
             let path = entry.expect("a directory").path();
             if path.file_name().is_some_and(|name| name == "target" || name == "node_modules") {
                 continue;
             } else if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 found.push(path.strip_prefix(root()).expect("below the project").to_owned());
             }
         }
     }
-    assert!(!found.is_empty(), "{folder} has no code");
+    assert!(!found.is_empty(), "{directory} has no code");
     found.sort();
     found
 }
@@ -110,8 +110,10 @@ fn impurities_are_found() {
 
 #[test]
 fn drivers_and_the_simulator_do_not_know_each_other() {
-    for (folder, other) in [("src/drivers", "sim::"), ("src/sim", "drivers::"), ("src/engine", "drivers::")] {
-        for file in rust_files(folder) {
+    for (directory, other) in
+        [("src/drivers", "sim::"), ("src/sim", "drivers::"), ("src/engine", "drivers::")]
+    {
+        for file in rust_files(directory) {
             let text = read(&file);
             let line = text.lines().position(|line| code(line).contains(&format!("crate::{other}")));
             assert_eq!(line, None, "{} uses {other}", file.display());

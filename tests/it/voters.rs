@@ -60,12 +60,12 @@ fn a_backup_that_is_restored_in_place_neither_votes_nor_replaces_later_writes() 
     let mut group = Group::start(3, &[], Fault::Kill);
     group.write_numbers();
     let backup = tempfile::tempdir().expect("a directory");
-    copy_over(&group.folder(0), backup.path());
+    copy_over(&group.directory(0), backup.path());
     for key in 0..50 {
         assert!(group.client(1).words(&format!("DEL key{key}")).unwrap().error().is_none());
     }
     group.kill_all();
-    copy_over(backup.path(), &group.folder(0));
+    copy_over(backup.path(), &group.directory(0));
     (0..2).for_each(|index| group.restart(index));
     logs(&group, 0, "it was set back to an older state");
     logs(&group, 1, "waiting for the other nodes");
@@ -83,8 +83,8 @@ fn the_cluster_is_ready_only_once_a_voter_without_its_log_has_been_replaced() {
     for (index, is_emptied) in [(0, true), (1, false)] {
         group.nodes[index].kill();
         match is_emptied {
-            true => fs::remove_dir_all(group.folder(index)),
-            false => fs::remove_file(group.folder(index).join(FILE_NAME)),
+            true => fs::remove_dir_all(group.directory(index)),
+            false => fs::remove_file(group.directory(index).join(FILE_NAME)),
         }
         .expect("it was there");
         group.restart(index);

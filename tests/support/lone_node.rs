@@ -4,12 +4,12 @@
 
 use bytes::Bytes;
 use ringdove_commands::session::{
-    Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, ConnectionLimits, Facts, Host, Op, Stats,
-    Submitted, Ticket,
+    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, Op,
+    OpId, Stats, Submitted,
 };
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, TableVersion};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Publication, Registry};
 use ringdove_core::table::{Assignment, ClusterSettings, Member, Survival, Table};
 use ringdove_core::time::Now;
@@ -33,7 +33,7 @@ pub struct Node {
     table: Arc<Table>,
     engine: Option<Engine>,
     frames: Vec<Bytes>,
-    replies: Vec<(Ticket, ReplyBytes)>,
+    replies: Vec<(OpId, ReplyBytes)>,
     registry: Registry,
 }
 
@@ -122,7 +122,7 @@ impl Node {
         while let Some(output) = engine.poll() {
             match output {
                 Output::Send(_, Class::Hot, frame) => self.frames.push(frame),
-                Output::Complete(ticket, reply) => self.replies.push((Ticket(ticket.number), reply)),
+                Output::Complete(op_id, reply) => self.replies.push((OpId(op_id.number), reply)),
                 _ => {}
             }
         }
@@ -135,8 +135,8 @@ impl Node {
 
     /// Passes the replies since the last call to a connection.
     pub fn reply(&mut self, connection: &mut Connection) {
-        for (ticket, reply) in std::mem::take(&mut self.replies) {
-            connection.complete(ticket, &reply, self);
+        for (op_id, reply) in std::mem::take(&mut self.replies) {
+            connection.complete(op_id, &reply, self);
         }
     }
 
@@ -155,7 +155,7 @@ impl Node {
     }
 }
 
-impl Facts for Node {
+impl NodeInfo for Node {
     fn now(&self) -> Now {
         now()
     }
@@ -188,11 +188,11 @@ impl Backend for Node {
     fn level(&self) -> Level {
         Level::NEWEST
     }
-    fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+    fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
         if let Some(engine) = &mut self.engine {
             return engine.submit(
                 now(),
-                ringdove_core::outcome::Ticket { sink: 1, number: ticket.0 },
+                ringdove_core::outcome::RequestId { sink: 1, number: op_id.0 },
                 &op,
                 out,
             );
@@ -201,7 +201,7 @@ impl Backend for Node {
         out.extend_from_slice(b"+OK\r\n");
         Submitted::Done
     }
-    fn publish(&mut self, _: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
+    fn publish(&mut self, _: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
         let receivers = self.registry.publish(publication, |_, _| {});
         out.extend_from_slice(format!(":{receivers}\r\n").as_bytes());
         Submitted::Done
@@ -214,7 +214,7 @@ impl Backend for Node {
     fn entropy(&mut self) -> u64 {
         4
     }
-    fn accept_loss(&mut self, _: Loss) -> Result<usize, LossRefusal> {
+    fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
         Ok(0)
     }
 
@@ -234,15 +234,15 @@ impl Host for Node {
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         None
     }
-    fn config_set(&mut self, _: &[(&str, &str)]) -> Result<(), (usize, ConfigRefusal)> {
+    fn config_set(&mut self, _: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
         Ok(())
     }
     fn reset_stats(&mut self) {}
     fn kill(&mut self, _: ConnectionId) {}
-    fn sleep(&mut self, _: Ticket, _: u64) {}
-    fn await_agreement(&mut self, _: Ticket) {}
-    fn swap(&mut self, _: Ticket, _: [u8; 2]) {}
-    fn open_map(&mut self, _: Ticket, _: &str) {}
+    fn sleep(&mut self, _: OpId, _: u64) {}
+    fn await_agreement(&mut self, _: OpId) {}
+    fn swap(&mut self, _: OpId, _: [u8; 2]) {}
+    fn open_map(&mut self, _: OpId, _: &str) {}
 }
 
 /// A client's connection to a node.

@@ -107,17 +107,17 @@ fn referral(refusal: &str) -> Option<HostPort> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove_core::loss::LossRefusal;
+    use ringdove_core::loss::AcceptLossError;
 
     #[test]
     fn the_node_that_decides_is_found_in_the_refusal() {
         for quic in ["10.0.0.1:7379", "[::1]:7379"] {
             let addr = quic.parse().unwrap();
             for resp in [None, Some(addr)] {
-                let refusal = LossRefusal::Another { resp, quic: addr }.resp_error();
+                let refusal = AcceptLossError::Another { resp, quic: addr }.resp_error();
                 assert_eq!(referral(&refusal).unwrap().to_string(), quic, "{refusal}");
             }
         }
-        assert!(referral(&LossRefusal::Majority.resp_error()).is_none());
+        assert!(referral(&AcceptLossError::Majority.resp_error()).is_none());
     }
 }

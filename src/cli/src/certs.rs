@@ -36,11 +36,13 @@ pub fn run(command: CertsCommand) -> Outcome {
         }
         CertsCommand::Issue { dir, name, client } => {
             let role = if client { Role::Client } else { Role::Node };
-            let folder = files::issue(&dir, &name, role)?;
-            let folder = folder.display();
+            let directory = files::issue(&dir, &name, role)?;
+            let directory = directory.display();
             match role {
-                Role::Client => println!("next: ringdove get KEY --certs {folder}"),
-                Role::Node => println!("next: copy {folder} to the node; ringdove node --certs {folder} …"),
+                Role::Client => println!("next: ringdove get KEY --certs {directory}"),
+                Role::Node => {
+                    println!("next: copy {directory} to the node; ringdove node --certs {directory} …")
+                }
             }
         }
     }

@@ -71,8 +71,8 @@ mod tests {
 
     #[test]
     fn a_full_socket_holds_nothing_up() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("notify");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();
         let service = ServiceManager(Some(connect(path.as_os_str()).unwrap()));
         // More than the socket's queue holds.

@@ -247,33 +247,33 @@ fn databases(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
 }
 
 fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
-    let Some(folder) = &status.data_folder else { return Ok(()) };
-    let replay = &folder.replay;
+    let Some(directory) = &status.data_folder else { return Ok(()) };
+    let replay = &directory.replay;
     let seconds = |ms: u64| ms as f64 / 1_000.0;
-    write!(text, "data directory: {}, {}", visible(&folder.path), ByteSize(folder.bytes))?;
+    write!(text, "data directory: {}, {}", visible(&directory.path), ByteSize(directory.bytes))?;
     if !replay.is_done {
         return writeln!(text, ", {} % read after {:.1} s", replay.percent(), seconds(replay.ms));
     }
-    match &folder.fault {
+    match &directory.fault {
         Some(fault) => writeln!(text, ": {fault}")?,
-        None if folder.unsynced_bytes == 0 => writeln!(text, ", all on the disk")?,
-        None => writeln!(text, ", on the disk but for the last {:.1} s", seconds(folder.unsynced_ms))?,
+        None if directory.unsynced_bytes == 0 => writeln!(text, ", all on the disk")?,
+        None => writeln!(text, ", on the disk but for the last {:.1} s", seconds(directory.unsynced_ms))?,
     }
-    if let Some(synced_ms) = folder.synced_ms {
+    if let Some(synced_ms) = directory.synced_ms {
         writeln!(text, "last sync: {:.1} s ago", seconds(synced_ms))?;
     }
-    if let (Some(bytes), Some(free_bytes)) = (folder.disk_bytes, folder.disk_free_bytes) {
+    if let (Some(bytes), Some(free_bytes)) = (directory.disk_bytes, directory.disk_free_bytes) {
         writeln!(text, "disk: {} of {} free", ByteSize(free_bytes), ByteSize(bytes))?;
     }
-    let compaction = if folder.is_rewriting { "under way" } else { "none under way" };
+    let compaction = if directory.is_rewriting { "under way" } else { "none under way" };
     writeln!(
         text,
         "journal: {} read in {:.1} s at the start; compaction: {compaction}, {} rewritten since the start",
         ByteSize(replay.bytes),
         seconds(replay.ms),
-        ByteSize(folder.rewritten_bytes),
+        ByteSize(directory.rewritten_bytes),
     )?;
-    for set in &folder.set_aside {
+    for set in &directory.set_aside {
         writeln!(
             text,
             "set aside {} ago: {} keys, {}, because {}\n  to inspect it: ringdove backup --from {} FILE",
@@ -338,7 +338,7 @@ fn copies(count: u32) -> String {
 mod tests {
     use super::*;
     use ringdove_server::admin_http::{
-        CopyingStatus, DataFolderView, MigrationStatus, ReplayView, SettingsStatus, Standing,
+        CopyingStatus, DataDirectoryView, MigrationStatus, ReplayView, SettingsStatus, Standing,
     };
 
     fn sample() -> ClusterStatus {
@@ -414,9 +414,9 @@ mod tests {
     }
 
     #[test]
-    fn the_data_folder_is_described_while_it_is_read_and_afterwards() {
+    fn the_data_directory_is_described_while_it_is_read_and_afterwards() {
         let replay = ReplayView { is_done: false, bytes: 8 << 20, read_bytes: 3 << 20, ms: 1_500 };
-        let folder = DataFolderView {
+        let directory = DataDirectoryView {
             path: "/data".to_owned(),
             bytes: 8 << 20,
             disk_bytes: Some(4 << 30),
@@ -424,15 +424,15 @@ mod tests {
             is_rewriting: true,
             rewritten_bytes: 5 << 20,
             replay,
-            ..DataFolderView::default()
+            ..DataDirectoryView::default()
         };
-        let mut status = ClusterStatus { data_folder: Some(folder), ..ClusterStatus::default() };
+        let mut status = ClusterStatus { data_folder: Some(directory), ..ClusterStatus::default() };
         let text = render(&status);
         assert!(text.ends_with("\ndata directory: /data, 8 MiB, 37 % read after 1.5 s\n"), "{text}");
 
-        if let Some(folder) = &mut status.data_folder {
-            folder.replay.is_done = true;
-            folder.synced_ms = Some(400);
+        if let Some(directory) = &mut status.data_folder {
+            directory.replay.is_done = true;
+            directory.synced_ms = Some(400);
         }
         let text = render(&status);
         let expected = "\ndata directory: /data, 8 MiB, all on the disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\

@@ -1,6 +1,6 @@
 //! The errors that commands return, both to QUIC clients and to programs that embed a node.
 
-use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 /// The reason why a command failed.
 ///
@@ -107,15 +107,15 @@ impl Error {
         }
     }
 
-    /// Converts a command's `Fate` to an error. Returns `None` if the partition answered the command.
+    /// Converts a command's `OpOutcome` to an error. Returns `None` if the partition answered the command.
     #[doc(hidden)]
-    pub fn of_fate(fate: Fate) -> Option<Error> {
-        match fate {
-            Fate::Answered => None,
-            Fate::NotRun(Unavailable::ChangingHands) => Some(Error::TryAgain),
-            Fate::NotRun(Unavailable::CopiesShort) => Some(Error::NoReplicas),
-            Fate::NotRun(Unavailable::NoPrimary) => Some(Error::ClusterDown),
-            Fate::InDoubt | Fate::Forgotten => Some(Error::InDoubt),
+    pub fn of_outcome(outcome: OpOutcome) -> Option<Error> {
+        match outcome {
+            OpOutcome::Answered => None,
+            OpOutcome::NotRun(Unavailable::TryAgain) => Some(Error::TryAgain),
+            OpOutcome::NotRun(Unavailable::NoReplicas) => Some(Error::NoReplicas),
+            OpOutcome::NotRun(Unavailable::NoPrimary) => Some(Error::ClusterDown),
+            OpOutcome::InDoubt | OpOutcome::Forgotten => Some(Error::InDoubt),
         }
     }
 
@@ -147,7 +147,7 @@ fn is_too_large(error: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove_commands::command::Refusal;
+    use ringdove_commands::command::CommandError;
 
     #[test]
     fn replies_become_errors_by_their_code() {
@@ -157,9 +157,9 @@ mod tests {
             Error::OutOfMemory("command not allowed".into())
         );
         assert_eq!(Error::of_reply("ERR syntax error"), Error::Command("ERR syntax error".into()));
-        assert!(matches!(Error::of_reply(&Refusal::ValueTooLong.to_string()), Error::TooLarge(_)));
+        assert!(matches!(Error::of_reply(&CommandError::ValueTooLong.to_string()), Error::TooLarge(_)));
         assert!(matches!(
-            Error::of_reply(&Refusal::KeyTooLong { bytes_max: 9 }.to_string()),
+            Error::of_reply(&CommandError::KeyTooLong { bytes_max: 9 }.to_string()),
             Error::TooLarge(_)
         ));
         assert_eq!(Error::of_reply("INDOUBT").write_outcome(), WriteOutcome::Unknown);

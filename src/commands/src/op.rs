@@ -5,13 +5,13 @@
 
 use crate::command::{self, CommandSpec, Flags};
 use bytes::Bytes;
-use ringdove_core::database::{Places, Spread};
+use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{ClientId, MapId, PartitionId};
 use ringdove_core::key::KeyRef;
-use ringdove_core::large::LongValue;
-use ringdove_core::outcome::Fate;
-use ringdove_core::resp::{LONG_BYTES_MIN, Proto};
+use ringdove_core::large::LargeValue;
+use ringdove_core::outcome::OpOutcome;
+use ringdove_core::resp::{LARGE_BYTES_MIN, Proto};
 use ringdove_core::table::Table;
 use ringdove_store::elements::Hint;
 use smallvec::SmallVec;
@@ -37,29 +37,29 @@ pub struct Op<'a> {
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
     /// Large arguments and reply values, which are passed without copying.
-    pub long: Option<&'a Long>,
+    pub long: Option<&'a LargeArgs>,
 }
 
 /// Holds the large arguments of an operation, and at most one large value of its reply, so that they need not be
 /// copied.
 #[derive(Default)]
-pub struct Long {
-    args: Vec<LongValue>,
+pub struct LargeArgs {
+    args: Vec<LargeValue>,
     /// Whether the reply may store a large value here.
     is_open: Cell<bool>,
     reply: Cell<Option<Splice>>,
 }
 
-impl Long {
-    /// Creates a `Long` for an operation that has these large arguments.
-    pub fn of(args: Vec<LongValue>) -> Long {
-        Long { args, ..Long::default() }
+impl LargeArgs {
+    /// Creates a `LargeArgs` for an operation that has these large arguments.
+    pub fn of(args: Vec<LargeValue>) -> LargeArgs {
+        LargeArgs { args, ..LargeArgs::default() }
     }
 
-    /// Returns the `LongValue` behind `arg`, if `arg` is a large argument that can be stored without copying.
+    /// Returns the `LargeValue` behind `arg`, if `arg` is a large argument that can be stored without copying.
     #[inline]
-    pub fn value(&self, arg: &[u8]) -> Option<&LongValue> {
-        if arg.len() < LONG_BYTES_MIN { None } else { self.args.iter().find(|value| value.is(arg)) }
+    pub fn value(&self, arg: &[u8]) -> Option<&LargeValue> {
+        if arg.len() < LARGE_BYTES_MIN { None } else { self.args.iter().find(|value| value.is(arg)) }
     }
 
     /// Sets whether the command may store a large reply value here instead of copying it to the output buffer.
@@ -85,7 +85,7 @@ impl Long {
     }
 }
 
-impl std::fmt::Debug for Long {
+impl std::fmt::Debug for LargeArgs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Long").field("args", &self.args).finish_non_exhaustive()
     }
@@ -135,29 +135,29 @@ impl<'a> Op<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The outcome of the operation.
-    pub fate: Fate,
+    pub outcome: OpOutcome,
     /// The RESP error, without the leading `-`.
     pub error: &'static str,
 }
 
 /// The error for a write whose outcome is unknown.
 pub const IN_DOUBT: Failure =
-    Failure { fate: Fate::InDoubt, error: "INDOUBT The write was sent and its outcome is unknown" };
+    Failure { outcome: OpOutcome::InDoubt, error: "INDOUBT The write was sent and its outcome is unknown" };
 
 /// The error for a write that was sent again after its reply was forgotten.
 pub const FORGOTTEN: Failure =
-    Failure { fate: Fate::Forgotten, error: "INDOUBT The retried request is no longer remembered" };
+    Failure { outcome: OpOutcome::Forgotten, error: "INDOUBT The retried request is no longer remembered" };
 
 /// An encoded reply, with the outcome of its operation. Short replies, which are the most common, are stored inline
 /// without an allocation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplyBytes {
     bytes: SmallVec<[u8; 24]>,
-    fate: Fate,
+    outcome: OpOutcome,
 }
 
 impl ReplyBytes {
-    /// Creates an empty reply with the outcome `Fate::Answered`.
+    /// Creates an empty reply with the outcome `OpOutcome::Answered`.
     #[inline(always)]
     pub fn new() -> ReplyBytes {
         ReplyBytes::default()
@@ -166,7 +166,7 @@ impl ReplyBytes {
     /// Creates a reply from the answer of a local partition.
     #[inline(always)]
     pub fn from_slice(bytes: &[u8]) -> ReplyBytes {
-        ReplyBytes { bytes: SmallVec::from_slice(bytes), fate: Fate::Answered }
+        ReplyBytes { bytes: SmallVec::from_slice(bytes), outcome: OpOutcome::Answered }
     }
 
     /// Creates a reply from the answer that another node has sent for a forwarded operation.
@@ -174,18 +174,18 @@ impl ReplyBytes {
         // `ForwardOutcome` has no variant for `FORGOTTEN`, so that error is recognized by its text.
         let is_forgotten =
             bytes.first() == Some(&b'-') && bytes.trim_ascii_end()[1..] == *FORGOTTEN.error.as_bytes();
-        let fate = if is_forgotten { FORGOTTEN.fate } else { Fate::Answered };
-        ReplyBytes { bytes: SmallVec::from_slice(bytes), fate }
+        let outcome = if is_forgotten { FORGOTTEN.outcome } else { OpOutcome::Answered };
+        ReplyBytes { bytes: SmallVec::from_slice(bytes), outcome }
     }
 
     /// Creates a reply with the given outcome.
-    pub fn of(fate: Fate, bytes: Vec<u8>) -> ReplyBytes {
-        ReplyBytes { bytes: bytes.into(), fate }
+    pub fn of(outcome: OpOutcome, bytes: Vec<u8>) -> ReplyBytes {
+        ReplyBytes { bytes: bytes.into(), outcome }
     }
 
     /// The outcome of the operation.
-    pub fn fate(&self) -> Fate {
-        self.fate
+    pub fn outcome(&self) -> OpOutcome {
+        self.outcome
     }
 
     /// Appends bytes to the reply.
@@ -211,17 +211,17 @@ impl std::ops::Deref for ReplyBytes {
 
 impl From<Vec<u8>> for ReplyBytes {
     fn from(bytes: Vec<u8>) -> ReplyBytes {
-        ReplyBytes::of(Fate::Answered, bytes)
+        ReplyBytes::of(OpOutcome::Answered, bytes)
     }
 }
 
 impl From<Failure> for ReplyBytes {
-    fn from(Failure { fate, error }: Failure) -> ReplyBytes {
+    fn from(Failure { outcome, error }: Failure) -> ReplyBytes {
         let mut bytes = SmallVec::new();
         bytes.push(b'-');
         bytes.extend_from_slice(error.as_bytes());
         bytes.extend_from_slice(b"\r\n");
-        ReplyBytes { bytes, fate }
+        ReplyBytes { bytes, outcome }
     }
 }
 
@@ -231,7 +231,7 @@ pub enum Submitted {
     /// The reply has been appended to the output.
     Done,
     /// An error of the engine itself has been appended to the output.
-    Failed(Fate),
+    Failed(OpOutcome),
     /// The reply will arrive later, as a completion of the ticket. The number says how many bytes of the reply are
     /// already held in memory. Callers that submit many operations in a row should count these bytes.
     Pending(usize),
@@ -239,16 +239,16 @@ pub enum Submitted {
 
 impl Submitted {
     /// The result for an operation with this outcome, whose reply has been appended to the output.
-    pub fn of(fate: Fate) -> Submitted {
-        if fate == Fate::Answered { Submitted::Done } else { Submitted::Failed(fate) }
+    pub fn of(outcome: OpOutcome) -> Submitted {
+        if outcome == OpOutcome::Answered { Submitted::Done } else { Submitted::Failed(outcome) }
     }
 
     /// The outcome of the operation, if the reply has been appended to the output.
     #[inline]
-    pub fn fate(self) -> Option<Fate> {
+    pub fn outcome(self) -> Option<OpOutcome> {
         match self {
-            Submitted::Done => Some(Fate::Answered),
-            Submitted::Failed(fate) => Some(fate),
+            Submitted::Done => Some(OpOutcome::Answered),
+            Submitted::Failed(outcome) => Some(outcome),
             Submitted::Pending(_) => None,
         }
     }
@@ -312,7 +312,7 @@ type Args<'a> = SmallVec<[&'a [u8]; 8]>;
 impl OwnedOp {
     /// Encodes an operation. The map is encoded as the name of its database instead of its own id, because databases
     /// may be swapped before the operation runs.
-    pub fn new(op: &Op<'_>, places: &Places) -> OwnedOp {
+    pub fn new(op: &Op<'_>, places: &DatabaseMaps) -> OwnedOp {
         let body: usize = op.args.iter().map(|arg| arg.len() + 4).sum();
         let mut encoded = Vec::with_capacity(HEAD + TAG + 4 + body);
         encoded.extend_from_slice(&op.partition.0.to_le_bytes());
@@ -423,7 +423,7 @@ impl<'a> EncodedOp<'a> {
     }
 
     /// The first argument after the command name, which is usually a key. The rest of the operation is not validated.
-    pub fn first_key(self, places: &Places) -> Option<KeyRef<'a>> {
+    pub fn first_key(self, places: &DatabaseMaps) -> Option<KeyRef<'a>> {
         let mut rest = Reader(self.0.get(2..)?);
         let map = places.named(MapId(rest.u16()?));
         let tag = if rest.u8()? & FLAG_EXACTLY_ONCE != 0 { TAG } else { 0 };
@@ -439,7 +439,7 @@ impl<'a> EncodedOp<'a> {
     /// Decodes the operation.
     ///
     /// Returns `None` if the bytes are malformed, or name a command that this node doesn't know.
-    pub fn open(self, places: &Places) -> Option<OpenedOp<'a>> {
+    pub fn open(self, places: &DatabaseMaps) -> Option<OpenedOp<'a>> {
         let mut rest = Reader(self.0);
         let partition = PartitionId(rest.u16()?);
         let map = places.named(MapId(rest.u16()?));

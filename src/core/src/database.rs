@@ -34,17 +34,17 @@ impl MapId {
 
 /// Which map stores each database. SWAPDB exchanges the maps of two databases, so no keys have to move.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Places([u8; DATABASES as usize]);
+pub struct DatabaseMaps([u8; DATABASES as usize]);
 
-impl Default for Places {
-    fn default() -> Places {
-        Places::UNMOVED
+impl Default for DatabaseMaps {
+    fn default() -> DatabaseMaps {
+        DatabaseMaps::UNMOVED
     }
 }
 
-impl Places {
+impl DatabaseMaps {
     /// The initial assignment, in which no databases are swapped.
-    pub const UNMOVED: Places = Places([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+    pub const UNMOVED: DatabaseMaps = DatabaseMaps([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 
     /// The map that currently stores a database.
     pub fn map_of(&self, number: u16) -> MapId {
@@ -74,7 +74,7 @@ impl Places {
     pub fn are_possible(&self) -> bool {
         let mut places = self.0;
         places.sort_unstable();
-        self.0[0] == 0 && Places(places) == Places::default()
+        self.0[0] == 0 && DatabaseMaps(places) == DatabaseMaps::default()
     }
 
     /// Whether SWAPDB can swap these two databases. Database 0 can't be swapped, because it is spread over all
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn swapped_databases_have_each_others_keys_under_their_own_names() {
-        let mut places = Places::default();
+        let mut places = DatabaseMaps::default();
         let map = MapId::of_database;
         assert!((0..DATABASES).all(|number| places.map_of(number) == map(number)));
         places.swap([3, 5]);
@@ -149,7 +149,10 @@ mod tests {
             assert_eq!(places.named(map(number)), kept);
         }
         assert_eq!((places.name_of(MapId(7)), places.named(MapId(7))), (MapId(7), MapId(7)));
-        assert_eq!([[1, 1], [0, 1], [1, 16], [15, 1]].map(Places::may_swap), [false, false, false, true]);
+        assert_eq!(
+            [[1, 1], [0, 1], [1, 16], [15, 1]].map(DatabaseMaps::may_swap),
+            [false, false, false, true]
+        );
     }
 
     #[test]

@@ -6,15 +6,15 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// A value with an allocation of its own, of exactly its length, and with its hash.
 #[derive(Clone, PartialEq, Eq)]
-pub struct LongValue {
+pub struct LargeValue {
     bytes: Bytes,
     hash: u64,
 }
 
-impl LongValue {
+impl LargeValue {
     /// A copy of `value`, whose XXH3-64 is known.
-    pub fn copied(value: &[u8], hash: u64) -> LongValue {
-        LongValue { bytes: Bytes::from(Box::<[u8]>::from(value)), hash }
+    pub fn copied(value: &[u8], hash: u64) -> LargeValue {
+        LargeValue { bytes: Bytes::from(Box::<[u8]>::from(value)), hash }
     }
 
     /// The reference-counted bytes.
@@ -34,7 +34,7 @@ impl LongValue {
     }
 }
 
-impl std::fmt::Debug for LongValue {
+impl std::fmt::Debug for LargeValue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "LongValue({} bytes)", self.bytes.len())
     }
@@ -42,7 +42,7 @@ impl std::fmt::Debug for LongValue {
 
 /// A long value that is being received, in an allocation of exactly its length. The system provides the memory as
 /// bytes are written.
-pub struct LongInput {
+pub struct LargeInput {
     bytes: Vec<u8>,
     length: usize,
     hasher: Box<Xxh3>,
@@ -50,18 +50,18 @@ pub struct LongInput {
     hashed: usize,
 }
 
-impl LongInput {
+impl LargeInput {
     /// Allocates room for a value of `length` bytes.
     ///
     /// # Errors
     /// If the memory can't be allocated.
-    pub fn new(length: usize) -> Result<LongInput, TryReserveError> {
+    pub fn new(length: usize) -> Result<LargeInput, TryReserveError> {
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(length)?;
-        Ok(LongInput { bytes, length, hasher: Box::new(Xxh3::new()), hashed: 0 })
+        Ok(LargeInput { bytes, length, hasher: Box::new(Xxh3::new()), hashed: 0 })
     }
 
-    /// The buffer to append received bytes to. Append at most [`LongInput::missing`] bytes.
+    /// The buffer to append received bytes to. Append at most [`LargeInput::missing`] bytes.
     pub fn bytes(&mut self) -> &mut Vec<u8> {
         &mut self.bytes
     }
@@ -89,14 +89,14 @@ impl LongInput {
     }
 
     /// The complete value. All bytes must have been received.
-    pub fn finish(mut self) -> LongValue {
+    pub fn finish(mut self) -> LargeValue {
         self.advance();
         debug_assert_eq!(self.missing(), 0);
-        LongValue { hash: self.hasher.digest(), bytes: self.bytes.into() }
+        LargeValue { hash: self.hasher.digest(), bytes: self.bytes.into() }
     }
 }
 
-impl std::fmt::Debug for LongInput {
+impl std::fmt::Debug for LargeInput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         write!(f, "LongInput({} of {} bytes)", self.bytes.len(), self.length)
     }
@@ -111,7 +111,7 @@ mod tests {
     fn hashed_in_pieces_as_in_one() {
         let value: Vec<u8> = (0..100_000u32).map(|at| (at * 7 % 251) as u8).collect();
         for piece in [1_000, 1_024, 9_999, 100_000] {
-            let mut input = LongInput::new(value.len()).expect("room");
+            let mut input = LargeInput::new(value.len()).expect("room");
             for bytes in value.chunks(piece) {
                 assert!(bytes.len() <= input.missing());
                 input.bytes().extend_from_slice(bytes);
@@ -120,7 +120,7 @@ mod tests {
             let (start, room) = (input.bytes.as_ptr(), input.bytes.capacity());
             assert_eq!(room, value.len());
             let received = input.finish();
-            assert_eq!(received, LongValue::copied(&value, xxh3_64(&value)));
+            assert_eq!(received, LargeValue::copied(&value, xxh3_64(&value)));
             assert_eq!(received.bytes().as_ptr(), start, "not copied");
             assert!(received.is(&received.clone().bytes()[..]) && !received.is(&value));
         }

@@ -24,7 +24,7 @@ impl Loss {
 
 /// Why a loss can't be accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LossRefusal {
+pub enum AcceptLossError {
     /// Too many members are gone for a leader to commit the decision.
     NoMajority,
     /// There is a working leader, which replaces dead members without an operator.
@@ -44,25 +44,27 @@ pub enum LossRefusal {
     },
 }
 
-impl LossRefusal {
+impl AcceptLossError {
     /// The RESP error, without the leading `-`.
     pub fn resp_error(self) -> String {
         let text = match self {
-            LossRefusal::NoMajority => {
+            AcceptLossError::NoMajority => {
                 "CLUSTERDOWN Too many members are gone for the others to decide it. If they are gone for good, accept \
                  that first: RD.ACCEPTLOSS MEMBERS, or `ringdove accept-loss --of-members`"
             }
-            LossRefusal::Majority => {
+            AcceptLossError::Majority => {
                 "ERR Enough members of the cluster are there: it replaces those that are not by itself"
             }
-            LossRefusal::TooEarly => "TRYAGAIN The others were there a moment ago; retry in a few seconds",
-            LossRefusal::NoMember => {
+            AcceptLossError::TooEarly => {
+                "TRYAGAIN The others were there a moment ago; retry in a few seconds"
+            }
+            AcceptLossError::NoMember => {
                 "ERR This node is no member of a cluster, and is linked with none: ask one of the others"
             }
-            LossRefusal::Another { resp: Some(resp), quic } => {
+            AcceptLossError::Another { resp: Some(resp), quic } => {
                 return format!("ERR One survivor decides for all: ask the one at {resp} (QUIC: {quic})");
             }
-            LossRefusal::Another { resp: None, quic } => {
+            AcceptLossError::Another { resp: None, quic } => {
                 return format!("ERR This node is no member of the cluster: ask the one at (QUIC: {quic})");
             }
         };

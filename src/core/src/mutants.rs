@@ -65,7 +65,7 @@ pub enum Mutant {
     /// and the next are for `sim/partial.rs`.
     NoRelays,
     /// A follower without a link counts as lagging only once a write waits for it.
-    IdleCopiesStay,
+    IdleReplicasStay,
     /// A node that returns with its data directory continues the cluster, no matter which members are missing. This
     /// mutant and the next two are for `sim/disk_tests.rs`.
     ReturnAlone,
@@ -77,7 +77,7 @@ pub enum Mutant {
     /// in the simulated driver.
     ReplyUnsynced,
     /// A copy of a data directory is trusted as if it were the original.
-    TrustCopies,
+    TrustReplicas,
     /// Replay at startup continues past a hole that a power cut left in the journal. This bug is in the simulated
     /// driver.
     ReplayPastHole,
@@ -131,7 +131,7 @@ impl Mutant {
     pub const OF_OUTAGES: [Mutant; 5] = [
         Mutant::ContinueWithoutOne,
         Mutant::CountAddresses,
-        Mutant::TrustCopies,
+        Mutant::TrustReplicas,
         Mutant::ForgetAbsent,
         Mutant::StandInForgets,
     ];

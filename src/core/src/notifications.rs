@@ -5,7 +5,7 @@
 //! writes are committed. The primary's node then sends the events to all other nodes, and each node publishes them to
 //! its own subscribers (`node/notifying.rs`). `command/events.rs` defines the events of each command.
 
-use crate::database::Places;
+use crate::database::DatabaseMaps;
 use crate::ids::{MapId, PartitionId, Sequence};
 use crate::key::KeyRef;
 use serde::{Deserialize, Serialize};
@@ -135,7 +135,7 @@ pub struct Told<'a> {
 impl Event {
     /// Converts the event for sending, with `classes` as the enabled classes. Returns `None` if the event's map is not
     /// a database.
-    pub fn told(&self, classes: Classes, places: &Places) -> Option<Told<'_>> {
+    pub fn told(&self, classes: Classes, places: &DatabaseMaps) -> Option<Told<'_>> {
         let database = places.number_of(self.map)? as u8;
         Some(Told { classes, database, name: self.name.as_bytes(), key: &self.key })
     }
@@ -269,14 +269,14 @@ mod tests {
     #[test]
     fn events_are_read_as_they_were_written() {
         let event = Event { map: MapId::of_database(3), name: "set", key: b"key"[..].into() };
-        let told = event.told(Classes::KEYSPACE, &Places::UNMOVED).expect("a database");
+        let told = event.told(Classes::KEYSPACE, &DatabaseMaps::UNMOVED).expect("a database");
         let mut bytes = Vec::new();
         (0..2).for_each(|_| told.encode(&mut bytes));
         let mut rest = &bytes[..];
         assert_eq!([Told::decode(&mut rest), Told::decode(&mut rest)], [Some(told); 2]);
         assert!(rest.is_empty());
         assert!((0..14).all(|end| Told::decode(&mut &bytes[..end]).is_none()));
-        assert_eq!(Event { map: MapId(1), ..event }.told(Classes::KEYSPACE, &Places::UNMOVED), None);
+        assert_eq!(Event { map: MapId(1), ..event }.told(Classes::KEYSPACE, &DatabaseMaps::UNMOVED), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 /// A driver's id for an operation in progress; the engine returns it with the reply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket {
+pub struct RequestId {
     /// The driver's number for the connection.
     pub sink: u64,
     /// The number of the operation on that connection.
@@ -13,7 +13,7 @@ pub struct Ticket {
 
 /// The outcome of an operation that has been answered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Fate {
+pub enum OpOutcome {
     /// The partition has answered the operation. The reply is the result, which may be an error of the command itself.
     #[default]
     Answered,
@@ -29,9 +29,9 @@ pub enum Fate {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Unavailable {
     /// The partition is moving to another primary.
-    ChangingHands,
+    TryAgain,
     /// Fewer than `min_copies` replicas are available.
-    CopiesShort,
+    NoReplicas,
     /// No majority or no primary.
     NoPrimary,
 }
@@ -40,8 +40,8 @@ impl Unavailable {
     /// The RESP error, without the leading `-`.
     pub fn resp_error(self) -> &'static str {
         match self {
-            Unavailable::ChangingHands => "TRYAGAIN The partition is changing hands; retry in 100 ms",
-            Unavailable::CopiesShort => "NOREPLICAS Not enough live copies to take the write",
+            Unavailable::TryAgain => "TRYAGAIN The partition is changing hands; retry in 100 ms",
+            Unavailable::NoReplicas => "NOREPLICAS Not enough live copies to take the write",
             Unavailable::NoPrimary => "CLUSTERDOWN No primary for this key answers",
         }
     }

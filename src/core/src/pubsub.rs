@@ -7,7 +7,7 @@
 mod in_flight;
 mod registry;
 
-pub use in_flight::{UnderWay, Waiting};
+pub use in_flight::{InFlight, Waiting};
 pub use registry::{Counts, Registry, SubscribeError};
 
 use bytes::Bytes;

@@ -15,7 +15,7 @@ mod tests;
 pub use apply::Applied;
 pub use stores::Stores;
 
-use crate::database::Places;
+use crate::database::DatabaseMaps;
 use crate::ids::{
     Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, VoterId,
 };
@@ -36,7 +36,7 @@ pub const NAME_BYTES_MAX: usize = 255;
 /// The maximum configurable number of replicas per partition.
 pub const REPLICAS_MAX: u8 = 8;
 /// The maximum number of replicas of one partition, including learners.
-pub const COPIES_MAX: usize = 32;
+pub const HOLDERS_MAX: usize = 32;
 /// How many ids of removed members are remembered, so that a late message cannot add such a member again.
 pub const RETIRED_COUNT_MAX: usize = 256;
 
@@ -69,7 +69,7 @@ pub struct Table {
     /// The classes of keyspace notifications that are published. From level 3 on.
     pub notifications: Classes,
     /// Which map holds the keys of each database. From level 3 on.
-    pub places: Places,
+    pub places: DatabaseMaps,
     /// The number of each member's last applied request to swap databases. From level 3 on.
     pub swaps: BTreeMap<NodeId, u64>,
     /// The data directories of the members. From level 4 on.
@@ -197,13 +197,13 @@ pub struct Assignment {
     /// Eligible replicas: out of the in-sync set, but together with the records that the learners have received
     /// since, they may still hold every acknowledged write. While there are any, the primary reads and commits only
     /// with a learner.
-    pub former: Vec<Former>,
+    pub eligible: Vec<EligibleReplica>,
 }
 
 /// An eligible replica: it was removed from the in-sync set, but the partition may be recovered from it without loss
 /// if the others die before a learner is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Former {
+pub struct EligibleReplica {
     /// The node that holds it.
     pub node: NodeId,
     /// Its log matches the log of later epochs up to this sequence, at which a new primary took over without it.
@@ -368,7 +368,7 @@ pub enum TableChange {
     /// Raises the cluster's level to one that all members support. Builds without that level can't decode this entry.
     RaiseLevel(Level),
     /// Sets the replica counts. From level 3 on.
-    SetCopies(CopyCounts),
+    SetReplicas(CopyCounts),
     /// Adds a member whose build supports the given level. From level 3 on. The change is skipped unless the cluster is
     /// at exactly that level, because the level may have risen since the leader's decision.
     Admit(Member, Level),
@@ -442,7 +442,7 @@ impl Table {
             retired: Vec::new(),
             level: Level::FIRST,
             notifications: Classes::NONE,
-            places: Places::default(),
+            places: DatabaseMaps::default(),
             swaps: BTreeMap::new(),
             stores: Stores::default(),
         }
@@ -524,7 +524,7 @@ impl Table {
     ///
     /// `Down` members count in clusters that need a majority to continue; the survivor of a small cluster continues
     /// alone. `Leaving` members don't count.
-    pub fn copies_needed(&self) -> usize {
+    pub fn replicas_needed(&self) -> usize {
         let by_majority = self.goes_by_majority();
         let counts = |member: &&Member| match member.status {
             MemberStatus::Up => true,
@@ -553,16 +553,16 @@ impl Table {
     }
 
     /// Whether some partition has fewer live in-sync replicas than `replicas_wanted`.
-    pub fn is_short_of_copies(&self) -> bool {
-        self.short_of_copies().next().is_some()
+    pub fn is_short_of_replicas(&self) -> bool {
+        self.short_of_replicas().next().is_some()
     }
 
     /// The assignments of under-replicated partitions that have a live primary and are being rebuilt by learners.
     pub fn restoring(&self) -> impl Iterator<Item = &Arc<Assignment>> {
-        self.short_of_copies().filter(|held| self.is_live(held.primary) && !held.learners.is_empty())
+        self.short_of_replicas().filter(|held| self.is_live(held.primary) && !held.learners.is_empty())
     }
 
-    fn short_of_copies(&self) -> impl Iterator<Item = &Arc<Assignment>> {
+    fn short_of_replicas(&self) -> impl Iterator<Item = &Arc<Assignment>> {
         let wanted = self.replicas_wanted();
         let live = |held: &Assignment| held.isr.iter().filter(|&&node| self.is_live(node)).count();
         self.partitions.iter().filter(move |held| live(held) < wanted)

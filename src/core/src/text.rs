@@ -82,8 +82,9 @@ pub fn utf8(content: &[u8]) -> Cow<'_, [u8]> {
 /// Formats the path of a secret file for a message. A user may have supplied the secret itself instead of a path, so
 /// the text is only shown if it is likely to be a real path.
 pub fn shown_path(path: &Path) -> PathBuf {
-    let is_in_folder = path.parent().is_some_and(|folder| folder != Path::new("") && folder.is_dir());
-    match path.is_absolute() || is_in_folder || path.exists() {
+    let is_in_directory =
+        path.parent().is_some_and(|directory| directory != Path::new("") && directory.is_dir());
+    match path.is_absolute() || is_in_directory || path.exists() {
         true => visible_path(path).into(),
         false => "(not shown: it may be the secret itself, where the name of a file is needed)".into(),
     }

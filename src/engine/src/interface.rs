@@ -26,19 +26,19 @@ mod tables;
 mod timers;
 
 use crate::config::EngineConfig;
-use crate::journal::{Position, Replay, Rewriting};
+use crate::journal::{Compaction, Position, Replay};
 use crate::lane::{Lane, LaneState, Lanes, Parked};
 use crate::membership::{GossipId, MembershipConfig};
 use crate::node::Node;
 use crate::partition::Partition;
 use crate::partition::primary::ReplyTo;
 use bytes::Bytes;
-pub use discarded_data::GivingWay;
+pub use discarded_data::DiscardedData;
 pub use restart::Arrival;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, Submitted};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
-use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::quorum::Leadership;
 use ringdove_core::table::{Member, Table, TableEntry};
@@ -55,7 +55,7 @@ pub enum Output {
     /// Send a gossip datagram.
     Datagram(NodeId, SocketAddr, Bytes),
     /// Pass the reply of a pending operation to its client.
-    Complete(Ticket, ReplyBytes),
+    Complete(RequestId, ReplyBytes),
     /// Deliver a published message to the subscribed connection with this number.
     Deliver(u64, Arc<Delivery>),
     /// A member was unreachable, so the subscribed connection with this number may have missed messages up to now.
@@ -99,9 +99,9 @@ pub struct Engine {
     /// The state replayed from the journal. It exists from the start of the replay until its replicas have been moved
     /// into the partitions.
     replay: Option<Box<Replay>>,
-    rewriting: Rewriting,
+    compaction: Compaction,
     /// Describes data that this node has discarded, until the driver fetches it in order to set the journal aside.
-    giving_way: Option<GivingWay>,
+    discarded_data: Option<DiscardedData>,
     /// Replicas that were received from other nodes and written to the journal, but are not synced yet. Each item has
     /// the journal position before the last write, the partition, and the snapshot attempt that built the replica.
     written: Vec<(Position, PartitionId, u64)>,
@@ -130,8 +130,8 @@ impl Engine {
             tick_us: 0,
             last_slow_us: 0,
             replay: None,
-            rewriting: Rewriting::default(),
-            giving_way: None,
+            compaction: Compaction::default(),
+            discarded_data: None,
             written: Vec::new(),
             journaled_ahead_ms: 0,
             at_rest: false,
@@ -141,7 +141,7 @@ impl Engine {
 
     // ---- Between the node and its lanes ----
 
-    /// Updates the lanes' view of the node (`Facts`) and of its peers, if either has changed.
+    /// Updates the lanes' view of the node (`NodeView`) and of its peers, if either has changed.
     #[inline(always)]
     fn inform(&mut self) {
         if self.node.has_news || self.node.peers.has_news() {
@@ -151,14 +151,14 @@ impl Engine {
 
     #[inline(never)]
     fn inform_now(&mut self) {
-        let Node { facts, peers, has_news, .. } = &mut self.node;
+        let Node { view, peers, has_news, .. } = &mut self.node;
         if std::mem::take(has_news) {
-            self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.facts.learn(facts));
+            self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.learn(view));
         }
         let (news, leader, epochs_version) = (peers.take_news(), peers.leader, peers.epochs_version());
         for lane in self.lanes.lanes_mut() {
             let known = &mut lane.state.peers;
-            news.iter().for_each(|&(node, fact)| known.tell(node, fact));
+            news.iter().for_each(|&(node, peer_view)| known.tell(node, peer_view));
             (known.leader, known.epochs_version) = (leader, epochs_version);
         }
     }
@@ -168,23 +168,23 @@ impl Engine {
     fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
         self.inform();
         let (partition, lane) = self.lanes.enter(id)?;
-        lane.facts.now = self.node.facts.now;
+        lane.view.now = self.node.view.now;
         Some((partition, lane))
     }
 
     /// Returns all lanes, after updating their facts and their time.
     fn lanes(&mut self) -> &mut Lanes {
         self.inform();
-        let now = self.node.facts.now;
-        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.facts.now = now);
+        let now = self.node.view.now;
+        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.now = now);
         &mut self.lanes
     }
 
     /// Collects the output of the lanes. If `lane_lag_us_max` is not 0, some lanes are treated as busy and skipped, and
     /// a later call collects their output.
     fn collect(&mut self) {
-        let Node { facts, .. } = &self.node;
-        let (is_prompt, turn) = (facts.config.lane_lag_us_max == 0, facts.now.mono_us >> 9);
+        let Node { view, .. } = &self.node;
+        let (is_prompt, turn) = (view.config.lane_lag_us_max == 0, view.now.mono_us >> 9);
         for (number, lane) in (0..).zip(self.lanes.lanes_mut()) {
             let is_busy = !is_prompt && (turn + number) % 4 == 0;
             if lane.state.outbox.has_mail() && !is_busy {
@@ -204,7 +204,7 @@ impl Engine {
 
     /// The link to a peer came up.
     pub fn link_up(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         // Any output that is still queued in the lanes was meant for the previous link.
         self.collect_all();
         let node = &mut self.node;
@@ -219,7 +219,7 @@ impl Engine {
         node.tell_build(peer);
         node.ask_time(peer);
         node.controller.link(now, peer, true);
-        if node.settled_incarnation().0 == 0 || incarnation > node.facts.table.incarnation {
+        if node.settled_incarnation().0 == 0 || incarnation > node.view.table.incarnation {
             node.pull_table(peer);
         }
         node.membership.link_live(peer, now.mono_us);
@@ -237,7 +237,7 @@ impl Engine {
 
     /// The link to a peer was lost.
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.collect_all();
         self.node.link_down(now, peer);
         for lane in self.lanes().lanes_mut() {
@@ -252,7 +252,7 @@ impl Engine {
 
     /// A gossip datagram.
     pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.node.peers.heard(from, now.mono_us);
         self.node.membership.datagram(now, from, bytes);
         self.node.drain_membership();
@@ -261,16 +261,16 @@ impl Engine {
 
     /// The Raft log applied an entry, or started from a partition table.
     pub fn table_committed(&mut self, now: Now, table: Arc<Table>) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.finish_installing();
         if !self.node.takes_committed(&table) {
             return;
         }
-        let before = self.node.facts.table.clone();
+        let before = self.node.view.table.clone();
         let incarnation = table.incarnation;
         self.install(table.clone());
         // A leader that enters an incarnation has just started its controller with this table.
-        if self.node.leading && [before.incarnation, self.node.facts.table.incarnation] == [incarnation; 2] {
+        if self.node.leading && [before.incarnation, self.node.view.table.incarnation] == [incarnation; 2] {
             // This must happen before the controller's next decision, even if some lanes don't have the table yet.
             self.node.drop_outdated_joins(before.level, table.level);
             self.node.controller.table_applied(now, table.clone());
@@ -281,7 +281,7 @@ impl Engine {
 
     /// The Raft leader and the voters, as this node's Raft instance reports them.
     pub fn leadership(&mut self, now: Now, leadership: Leadership) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         // A new leader must start from the latest table, which it will not receive again.
         self.finish_installing();
         self.node.leadership(now, leadership);
@@ -294,27 +294,27 @@ impl Engine {
     /// If the result is `Done` or `Failed`, the reply has been appended to `out`. If it is `Pending`, the reply arrives
     /// later as [`Output::Complete`].
     #[inline(always)]
-    pub fn submit(&mut self, now: Now, ticket: Ticket, op: &Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        self.node.facts.now = now;
-        let mut deadline_us = self.node.facts.next_deadline_us();
+    pub fn submit(&mut self, now: Now, request_id: RequestId, op: &Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        self.node.view.now = now;
+        let mut deadline_us = self.node.view.next_deadline_us();
         let wait_us = op.wait_us();
         if wait_us > 0 {
-            if self.node.facts.table.level < Level(3) {
+            if self.node.view.table.level < Level(3) {
                 append_error(out, CANNOT_WAIT);
                 return Submitted::Done;
             }
             deadline_us += wait_us;
         }
         let attempt = if self.node.router.has_parked(op.partition) {
-            Attempt::NotNow(Unavailable::ChangingHands)
+            Attempt::NotNow(Unavailable::TryAgain)
         } else {
-            self.attempt(op, ReplyTo::Local(ticket), deadline_us, out)
+            self.attempt(op, ReplyTo::Local(request_id), deadline_us, out)
         };
         match attempt {
             Attempt::Answered => Submitted::Done,
-            Attempt::Failed(fate) => Submitted::Failed(fate),
+            Attempt::Failed(outcome) => Submitted::Failed(outcome),
             Attempt::Waiting(bytes) => Submitted::Pending(bytes),
-            Attempt::NotNow(reason) => self.park(ticket, op, deadline_us, reason, out),
+            Attempt::NotNow(reason) => self.park(request_id, op, deadline_us, reason, out),
         }
     }
 
@@ -322,19 +322,19 @@ impl Engine {
     #[inline(never)]
     fn park(
         &mut self,
-        ticket: Ticket,
+        request_id: RequestId,
         op: &Op<'_>,
         deadline_us: u64,
         reason: Unavailable,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        let is_full = self.node.router.len() >= self.node.facts.config.waiting_max;
-        let refusal = self.given_up(op.partition).or(is_full.then_some(Unavailable::ChangingHands));
+        let is_full = self.node.router.len() >= self.node.view.config.waiting_max;
+        let refusal = self.given_up(op.partition).or(is_full.then_some(Unavailable::TryAgain));
         if let Some(reason) = refusal {
             return Submitted::Failed(self.node.refuse_at_once(op, reason, out));
         }
         self.node.stats.parked += 1;
-        let (reply_to, op) = (ReplyTo::Local(ticket), OwnedOp::new(op, &self.node.facts.table.places));
+        let (reply_to, op) = (ReplyTo::Local(request_id), OwnedOp::new(op, &self.node.view.table.places));
         self.node.router.park(Parked { reply_to, op, deadline_us, reason });
         Submitted::Pending(0)
     }
@@ -342,8 +342,8 @@ impl Engine {
     /// Cancels the blocked operations (such as `BLPOP`) of the connection `sink`, whose client is gone. This includes
     /// operations that were forwarded to other nodes.
     pub fn stop_waiting(&mut self, now: Now, sink: u64) {
-        self.node.facts.now = now;
-        self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Local(ticket) if ticket.sink == sink));
+        self.node.view.now = now;
+        self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Local(request_id) if request_id.sink == sink));
         self.settle();
     }
 
@@ -362,7 +362,7 @@ impl Engine {
 
     /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.tick_us = now.mono_us;
         // A change of the Raft leader alone does not set `has_news`, so each tick sets it to update the lanes.
         self.node.has_news = true;
@@ -408,7 +408,7 @@ impl Engine {
     /// because a single input can open the window for hundreds of chunks, and client requests would have to wait for
     /// all of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         let was_due = self.has_chunk_due(now) && self.lanes().lanes_mut().iter_mut().any(Lane::send_chunk);
         if was_due {
             self.settle();
@@ -423,10 +423,10 @@ impl Engine {
 
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.flush());
         self.settle();
-        if self.node.facts.config.keeps_journal {
+        if self.node.view.config.keeps_journal {
             self.report_progress();
         }
         self.node.peers.flush(now.mono_us);
@@ -436,8 +436,8 @@ impl Engine {
     pub fn poll(&mut self) -> Option<Output> {
         let lanes = self.lanes.lanes_mut().iter_mut();
         let mut replies = lanes.map(|lane| &mut lane.state.outbox.completions);
-        if let Some((ticket, reply)) = replies.find_map(|replies| replies.pop_front()) {
-            return Some(Output::Complete(ticket, reply));
+        if let Some((request_id, reply)) = replies.find_map(|replies| replies.pop_front()) {
+            return Some(Output::Complete(request_id, reply));
         }
         self.node.poll()
     }
@@ -447,7 +447,7 @@ impl Engine {
 pub(crate) enum Attempt {
     Answered,
     /// The engine answered with an error of its own, instead of a reply from the partition.
-    Failed(Fate),
+    Failed(OpOutcome),
     Waiting(usize),
     NotNow(Unavailable),
 }

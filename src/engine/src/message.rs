@@ -138,7 +138,7 @@ pub enum Message<'a> {
         sequence: Sequence,
     },
     /// Part of the records that a learner received before its primary died, for an eligible replica that lacks them.
-    Overlay {
+    Delta {
         /// The partition.
         partition: PartitionId,
         /// The epoch promised for its recovery.
@@ -151,10 +151,10 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         records: &'a [u8],
         /// Set only in the last part: the state that the eligible replica reaches.
-        end: Option<OverlayEnd<'a>>,
+        end: Option<DeltaEnd<'a>>,
     },
     /// Acknowledges a part of an overlay.
-    OverlayAck {
+    DeltaAck {
         /// The partition.
         partition: PartitionId,
         /// The epoch promised for its recovery.
@@ -265,7 +265,7 @@ pub enum Message<'a> {
         attempt: u64,
     },
     /// Part of a snapshot for a learner with an old replica. Lists the key hash and version of each entry.
-    Outline {
+    Manifest {
         /// The partition.
         partition: PartitionId,
         /// The attempt.
@@ -278,8 +278,8 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         entries: &'a [u8],
     },
-    /// The answer to a [`Message::Outline`].
-    Lacks {
+    /// The answer to a [`Message::Manifest`].
+    MissingKeys {
         /// The partition.
         partition: PartitionId,
         /// The attempt.
@@ -295,7 +295,7 @@ pub enum Message<'a> {
     /// Whether the sender's journal writes are falling behind.
     DiskLate(bool),
     /// Proposes a new incarnation to a node that has returned with its data directory, or accepts that proposal.
-    Unite {
+    ProposeIncarnation {
         /// When the proposal was sent, on the proposer's clock.
         asked_us: u64,
         /// The proposed incarnation.
@@ -338,11 +338,11 @@ impl Message<'_> {
             | Message::Events { .. }
             | Message::Databases(_)
             | Message::Base { .. }
-            | Message::Outline { .. }
-            | Message::Lacks { .. }
+            | Message::Manifest { .. }
+            | Message::MissingKeys { .. }
             | Message::Returned(_)
             | Message::DiskLate(_)
-            | Message::Unite { .. }
+            | Message::ProposeIncarnation { .. }
             | Message::Wake { .. }
             | Message::Order { order: Order::Stop(_), .. }
             | Message::Claim { .. } => Level(3),
@@ -414,7 +414,7 @@ impl TableStep {
 
 /// The end of an overlay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct OverlayEnd<'a> {
+pub struct DeltaEnd<'a> {
     /// The last record that the learner received.
     pub last: Sequence,
     /// The learner's clock.
@@ -500,12 +500,12 @@ pub struct Ack {
     /// The version of the answering node's partition table.
     pub table_version: TableVersion,
     /// The partitions of the batch whose records were refused.
-    pub refused: Vec<(PartitionId, Refusal)>,
+    pub refused: Vec<(PartitionId, AppendError)>,
 }
 
 /// Why records were refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Refusal {
+pub enum AppendError {
     /// Earlier records are missing: send again from this sequence.
     Gap(Sequence),
     /// A later epoch was promised.

@@ -39,19 +39,19 @@ mod timers;
 mod upgrade;
 mod voter;
 
-pub use crate::interface::{Arrival, Engine, GivingWay, Output};
+pub use crate::interface::{Arrival, DiscardedData, Engine, Output};
 pub(crate) use databases::Led;
-pub use departure::OnlyHere;
-pub(crate) use departure::only_here;
-pub use join::{Dialled, Seeds};
+pub use departure::UnreplicatedData;
+pub(crate) use departure::unreplicated;
+pub use join::{DialResult, Seeds};
 pub(crate) use progress::Marks;
 pub(crate) use routing::{MISDIRECTED, NO_LINK};
-pub use settings::SwapRefusal;
+pub use settings::SwapError;
 pub use upgrade::LevelObstacle;
 
 use crate::config::EngineConfig;
 use crate::controller::{Controller, ControllerConfig, Report};
-use crate::lane::{Facts, ForNode, Outbox, Parked};
+use crate::lane::{ForNode, NodeView, Outbox, Parked};
 use crate::membership::{Membership, MembershipConfig, MembershipOutput};
 use crate::message::Message;
 use crate::peers::Peers;
@@ -66,8 +66,8 @@ use recovery::{Recovery, Reunion};
 use ringdove_commands::op::{Failure, ReplyBytes};
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use ringdove_core::notifications::Classes;
-use ringdove_core::outcome::Ticket;
-use ringdove_core::pubsub::{Registry, UnderWay};
+use ringdove_core::outcome::RequestId;
+use ringdove_core::pubsub::{InFlight, Registry};
 use ringdove_core::table::{CopyCounts, MapDefinition, Member, MemberStatus, Swap};
 use ringdove_core::time::Now;
 use ringdove_core::time::cluster::ClusterTime;
@@ -84,15 +84,15 @@ const PROVISIONAL_US: u64 = 60_000_000;
 /// The state of a node, except for its partitions.
 pub struct Node {
     /// Node state that the lanes need. Each lane has its own copy.
-    pub(crate) facts: Facts,
-    /// True if `facts` has changed since it was last copied to the lanes.
+    pub(crate) view: NodeView,
+    /// True if `view` has changed since it was last copied to the lanes.
     pub(crate) has_news: bool,
     pub(crate) peers: Peers,
     /// Counters that belong to no lane.
     pub(crate) stats: Stats,
     pub(crate) router: Router,
     registry: Registry,
-    publications: UnderWay,
+    publications: InFlight,
     pub(crate) membership: Membership,
     pub(crate) controller: Controller,
     pub(crate) member: Member,
@@ -109,7 +109,7 @@ pub struct Node {
     pub(crate) pending_seals: Vec<PendingSeal>,
     pub(crate) outputs: VecDeque<Output>,
     /// Replies for local clients.
-    pub(crate) completions: VecDeque<(Ticket, ReplyBytes)>,
+    pub(crate) completions: VecDeque<(RequestId, ReplyBytes)>,
     /// Partitions whose parked operations may run now.
     pub(crate) runnable: BTreeSet<PartitionId>,
     /// Operations to run again: the node that they were sent to has not answered, or is no longer primary.
@@ -123,7 +123,7 @@ pub struct Node {
     pub(crate) maintained: BTreeMap<NodeId, SocketAddr>,
     map_wanted: Vec<MapDefinition>,
     /// Replica counts that an operator has requested. Kept until the partition table shows them.
-    copies_wanted: Option<CopyCounts>,
+    replicas_wanted: Option<CopyCounts>,
     databases: Databases,
     /// This node's pending request to swap two databases.
     swap_wanted: Option<Swap>,
@@ -175,7 +175,7 @@ pub(crate) struct PendingSeal {
     pub(crate) controller: NodeId,
     pub(crate) deposed: NodeId,
     /// Whether the controller wants reports about eligible replicas.
-    pub(crate) salvage: bool,
+    pub(crate) recovery: bool,
     pub(crate) partitions: Vec<(PartitionId, Epoch)>,
     pub(crate) ready_us: u64,
 }
@@ -190,13 +190,13 @@ impl Node {
     ) -> Node {
         let me = member.node;
         Node {
-            facts: Facts::new(me, config),
+            view: NodeView::new(me, config),
             has_news: false,
             peers: Peers::new(config.peers),
             stats: Stats::default(),
             router: Router::default(),
             registry: Registry::default(),
-            publications: UnderWay::default(),
+            publications: InFlight::default(),
             membership: Membership::new(me, member.quic, membership, entropy ^ 0x5117_AB1E),
             controller: Controller::new(ControllerConfig {
                 mutation: config.mutation,
@@ -221,7 +221,7 @@ impl Node {
             outages: Outages::default(),
             maintained: BTreeMap::new(),
             map_wanted: Vec::new(),
-            copies_wanted: None,
+            replicas_wanted: None,
             databases: Databases::default(),
             swap_wanted: None,
             swaps: 0,
@@ -254,7 +254,7 @@ impl Node {
 
     /// The incarnation that is reported to other nodes: 0 while this node would abandon its cluster for theirs.
     pub(crate) fn settled_incarnation(&self) -> Incarnation {
-        if self.is_provisional() { Incarnation(0) } else { self.facts.table.incarnation }
+        if self.is_provisional() { Incarnation(0) } else { self.view.table.incarnation }
     }
 
     /// The next of this node's pseudo-random numbers.
@@ -273,13 +273,13 @@ impl Node {
     }
 
     /// Hands a reply to a local client.
-    pub(crate) fn complete(&mut self, ticket: Ticket, reply: ReplyBytes) {
-        self.completions.push_back((ticket, reply));
+    pub(crate) fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
+        self.completions.push_back((request_id, reply));
     }
 
     /// Hands an error to a local client.
-    pub(crate) fn complete_error(&mut self, ticket: Ticket, failure: Failure) {
-        self.complete(ticket, failure.into());
+    pub(crate) fn complete_error(&mut self, request_id: RequestId, failure: Failure) {
+        self.complete(request_id, failure.into());
     }
 
     /// Collects the output of a lane, except for replies to local clients.
@@ -298,7 +298,7 @@ impl Node {
 
     /// Call this when the set of live members has changed.
     pub(crate) fn live_members_changed(&mut self) {
-        self.facts.live_since_us = self.facts.now.mono_us;
+        self.view.live_since_us = self.view.now.mono_us;
         self.look_for_majority();
     }
 
@@ -306,9 +306,9 @@ impl Node {
     /// live members. There is no limit if the node needs no majority to keep serving.
     pub(crate) fn look_for_majority(&mut self) {
         self.has_news = true;
-        let Facts { me, ref table, ref config, .. } = self.facts;
+        let NodeView { me, ref table, ref config, .. } = self.view;
         if !table.goes_by_majority() || !table.members.contains_key(&me) {
-            self.facts.majority_until_us = u64::MAX;
+            self.view.majority_until_us = u64::MAX;
             return;
         }
         let members = table.members.values().filter(|member| member.status != MemberStatus::Down);
@@ -318,7 +318,7 @@ impl Node {
             .collect();
         // The number of other members that form a majority together with this node.
         let needed = answered_us.len().div_ceil(2);
-        self.facts.majority_until_us = match needed.checked_sub(1) {
+        self.view.majority_until_us = match needed.checked_sub(1) {
             None => u64::MAX,
             Some(index) => {
                 let (_, &mut weakest_us, _) = answered_us.select_nth_unstable_by(index, |a, b| b.cmp(a));
@@ -329,7 +329,7 @@ impl Node {
 
     /// Acts on changes that gossip has reported.
     pub(crate) fn drain_membership(&mut self) {
-        let now = self.facts.now;
+        let now = self.view.now;
         while let Some(output) = self.membership.poll() {
             match output {
                 MembershipOutput::Send { to, addr, bytes } => {
@@ -345,10 +345,9 @@ impl Node {
                 }
                 MembershipOutput::Suspect(node) => tracing::debug!(%node, "gossip: node is suspect"),
                 MembershipOutput::Down(node) => {
-                    tracing::info!(%node, name = self.facts.table.name_of(node), "gossip: node is down");
+                    tracing::info!(%node, name = self.view.table.name_of(node), "gossip: node is down");
                     self.controller.member_heard(now, node, false);
-                    if !self.facts.table.members.contains_key(&node)
-                        && self.maintained.remove(&node).is_some()
+                    if !self.view.table.members.contains_key(&node) && self.maintained.remove(&node).is_some()
                     {
                         self.outputs.push_back(Output::Forget(node));
                     }
@@ -359,14 +358,14 @@ impl Node {
 
     /// Sends the queued requests for partition tables, at most once per `PULL_REPEAT_US`.
     pub(crate) fn send_pulls(&mut self) {
-        if self.pulls.is_empty() || self.facts.now.mono_us < self.last_pull_us + PULL_REPEAT_US {
+        if self.pulls.is_empty() || self.view.now.mono_us < self.last_pull_us + PULL_REPEAT_US {
             return;
         }
-        self.last_pull_us = self.facts.now.mono_us;
+        self.last_pull_us = self.view.now.mono_us;
         for node in std::mem::take(&mut self.pulls) {
-            let (incarnation, version) = match self.facts.table.incarnation {
+            let (incarnation, version) = match self.view.table.incarnation {
                 Incarnation(0) => self.has_seen(node),
-                incarnation => (incarnation, self.facts.table.version),
+                incarnation => (incarnation, self.view.table.version),
             };
             if self.is_provisional() {
                 self.ask_time(node);
@@ -377,8 +376,8 @@ impl Node {
 
     /// Whether this is a single-node cluster in which only the partitions need timers.
     pub(crate) fn is_alone_and_idle(&self) -> bool {
-        self.facts.table.members.len() == 1
-            && self.facts.table.maps.is_empty()
+        self.view.table.members.len() == 1
+            && self.view.table.maps.is_empty()
             && self.maintained.is_empty()
             && self.router.is_empty()
             && !self.leaving
@@ -404,8 +403,8 @@ impl Node {
 
     /// Returns the next output for the driver to carry out.
     pub(crate) fn poll(&mut self) -> Option<Output> {
-        if let Some((ticket, reply)) = self.completions.pop_front() {
-            return Some(Output::Complete(ticket, reply));
+        if let Some((request_id, reply)) = self.completions.pop_front() {
+            return Some(Output::Complete(request_id, reply));
         }
         if let Some((node, class, frame)) = self.peers.poll() {
             return Some(Output::Send(node, class, frame));

@@ -11,7 +11,7 @@ mod backlog;
 pub mod builds;
 mod leases;
 
-use crate::lane::{PeerFact, Returns, ToPeer, forward_reply};
+use crate::lane::{PeerView, Returns, ToPeer, forward_reply};
 use crate::message::{self, Ack, Batch, DatabaseLoad, ForwardOutcome, Load, Message};
 use crate::peers::backlog::Backlog;
 use crate::peers::builds::Builds;
@@ -201,7 +201,7 @@ pub enum Arrival {
     /// It may run.
     Welcome,
     /// It has to wait: too many replies to that node are in flight.
-    Early,
+    EarlyChunk,
     /// It has arrived before, or is too old to tell: it must not run.
     Again,
 }
@@ -212,7 +212,7 @@ pub enum AckFault {
     /// The ack names a batch or a send time that never existed.
     Impossible,
     /// The batch was already answered, or was abandoned as lost.
-    Unasked,
+    UnexpectedAnswer,
 }
 
 /// All peers, and the fields that go into every batch.
@@ -342,7 +342,7 @@ impl Peers {
         match peer.forwards.note(number) {
             false => Arrival::Again,
             true if peer.has_room() => Arrival::Welcome,
-            true => Arrival::Early,
+            true => Arrival::EarlyChunk,
         }
     }
 
@@ -460,9 +460,9 @@ impl Peers {
     }
 
     /// Takes the facts that have changed, for the lanes; `None` for a peer that is forgotten.
-    pub fn take_news(&mut self) -> SmallVec<[(NodeId, Option<PeerFact>); 4]> {
-        let fact = |node: NodeId| (node, self.peers.get(&node).map(Peer::fact));
-        self.news.drain(..).map(fact).collect()
+    pub fn take_news(&mut self) -> SmallVec<[(NodeId, Option<PeerView>); 4]> {
+        let peer_view = |node: NodeId| (node, self.peers.get(&node).map(Peer::peer_view));
+        self.news.drain(..).map(peer_view).collect()
     }
 
     /// The version of the latest partition table that ended an epoch.
@@ -583,7 +583,7 @@ impl Peers {
     /// no effect.
     pub fn acked(&mut self, node: NodeId, now_us: u64, ack: &Ack) -> Result<Vec<Mark>, AckFault> {
         self.note(node);
-        let Some(peer) = self.peers.get_mut(&node) else { return Err(AckFault::Unasked) };
+        let Some(peer) = self.peers.get_mut(&node) else { return Err(AckFault::UnexpectedAnswer) };
         let marks = if ack.number == 0 {
             if ack.echo_us > peer.heartbeat_sent_us {
                 return Err(AckFault::Impossible);
@@ -593,14 +593,14 @@ impl Peers {
             if peer.in_flight.get(index).is_none_or(|batch| batch.sent_us != ack.echo_us) {
                 return Err(AckFault::Impossible);
             }
-            let Some(batch) = peer.in_flight.remove(index) else { return Err(AckFault::Unasked) };
+            let Some(batch) = peer.in_flight.remove(index) else { return Err(AckFault::UnexpectedAnswer) };
             let rtt_us = now_us.saturating_sub(batch.sent_us).max(1);
             peer.rtt_us = if peer.rtt_us == 0 { rtt_us } else { (peer.rtt_us * 7 + rtt_us) / 8 };
             batch.marks
         } else if ack.number > peer.next_number {
             return Err(AckFault::Impossible);
         } else {
-            return Err(AckFault::Unasked);
+            return Err(AckFault::UnexpectedAnswer);
         };
         peer.table_version = peer.table_version.max(ack.table_version);
         peer.backlog.answered(ack.echo_us);
@@ -696,10 +696,10 @@ fn pour(from: &mut Vec<u8>, to: &mut Vec<u8>) {
 
 impl Peer {
     /// The facts about this peer that are passed to the lanes.
-    fn fact(&self) -> PeerFact {
+    fn peer_view(&self) -> PeerView {
         let &Peer { linked, returns, table_version, answered_us, lease_until_us, granted_until_us, .. } =
             self;
-        PeerFact { linked, returns, table_version, answered_us, lease_until_us, granted_until_us }
+        PeerView { linked, returns, table_version, answered_us, lease_until_us, granted_until_us }
     }
 
     /// Moves waiting messages into a frame as the batch `next_number`: all of them, or the first ones up to

@@ -2,9 +2,9 @@
 
 use crate::interface::Engine;
 use ringdove_commands::op::{Lookup, Op, Submitted};
-use ringdove_commands::session::{Backend, Ticket};
+use ringdove_commands::session::{Backend, OpId};
 use ringdove_core::ids::{Level, PartitionId};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::outcome;
 use ringdove_core::pubsub::Publication;
@@ -16,14 +16,14 @@ pub struct EngineSink<'a> {
     pub engine: &'a mut Engine,
     /// The time.
     pub now: Now,
-    /// The sink that gets the replies: [`outcome::Ticket::sink`].
+    /// The sink that gets the replies: [`outcome::RequestId::sink`].
     pub sink: u64,
 }
 
 impl EngineSink<'_> {
     #[inline(always)]
-    fn ticket(&self, Ticket(number): Ticket) -> outcome::Ticket {
-        outcome::Ticket { sink: self.sink, number }
+    fn request_id(&self, OpId(number): OpId) -> outcome::RequestId {
+        outcome::RequestId { sink: self.sink, number }
     }
 }
 
@@ -37,12 +37,12 @@ impl Backend for EngineSink<'_> {
     }
 
     #[inline(always)]
-    fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        self.engine.submit(self.now, self.ticket(ticket), &op, out)
+    fn submit(&mut self, request_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        self.engine.submit(self.now, self.request_id(request_id), &op, out)
     }
 
-    fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
-        self.engine.publish(self.now, self.ticket(ticket), publication, out)
+    fn publish(&mut self, request_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
+        self.engine.publish(self.now, self.request_id(request_id), publication, out)
     }
 
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
@@ -65,7 +65,7 @@ impl Backend for EngineSink<'_> {
         self.engine.random()
     }
 
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal> {
+    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
         self.engine.accept_loss(self.now, loss)
     }
 

@@ -10,7 +10,7 @@ use crate::node::{NodeCore, ReplySink, maps};
 use ringdove_client::error::Error;
 use ringdove_client::map::{Caller, Key, Map, MapOptions, Raw, Value};
 use ringdove_client::subscription::{self, Feed, Message, Subscription, subscription};
-use ringdove_commands::command::Refusal;
+use ringdove_commands::command::CommandError;
 use ringdove_commands::session::{self, Calls};
 use ringdove_core::ids::MapId;
 use ringdove_core::pubsub::{Delivery, Kind};
@@ -336,7 +336,7 @@ impl Caller for LocalCaller {
         let args = args.iter().map(|arg| arg.to_vec()).collect();
         self.calls.send(Call::Command { map, args, reply }).await.map_err(|_| Error::ShutDown)?;
         let answer = answer.await.map_err(|_| Error::InDoubt)?;
-        if let Some(error) = Error::of_fate(answer.fate()) {
+        if let Some(error) = Error::of_outcome(answer.outcome()) {
             return Err(error);
         }
         match Reply::parse(&answer, &ReplyLimits::default()) {
@@ -426,8 +426,8 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
                         let args: Vec<&[u8]> = args.iter().map(Vec::as_slice).collect();
                         let call = session::Call { number: next, map, exactly_once: None, args: &args };
                         let mut bytes = Vec::new();
-                        match calls.submit(&call, &mut backend, &mut bytes).fate() {
-                            Some(fate) => replies.push((reply, ReplyBytes::of(fate, bytes))),
+                        match calls.submit(&call, &mut backend, &mut bytes).outcome() {
+                            Some(outcome) => replies.push((reply, ReplyBytes::of(outcome, bytes))),
                             None => {
                                 waiting.insert(next, reply);
                             }
@@ -473,7 +473,8 @@ async fn listen(core: NodeCore, listener: Listener, reply: oneshot::Sender<Resul
         names.iter().for_each(|name| registry.subscribe(number, kind, name));
         Ok(())
     });
-    let _gave_up = reply.send(admitted.map_err(|refusal: Refusal| Error::of_reply(&refusal.to_string())));
+    let _gave_up =
+        reply.send(admitted.map_err(|refusal: CommandError| Error::of_reply(&refusal.to_string())));
     let _dropped = ended.await;
     core.close_sink(number);
 }

@@ -237,9 +237,9 @@ fn caught<T>(run: impl FnOnce() -> Result<T, Violation>) -> Result<T, Violation>
 
 /// Runs a scenario again and writes a trace of everything that happens.
 fn write_trace(scenario: &Scenario) -> Option<PathBuf> {
-    let folder = PathBuf::from("target/sim");
-    fs::create_dir_all(&folder).ok()?;
-    let path = folder.join(format!("seed-{}.trace", scenario.seed));
+    let directory = PathBuf::from("target/sim");
+    fs::create_dir_all(&directory).ok()?;
+    let path = directory.join(format!("seed-{}.trace", scenario.seed));
     let file = BufWriter::new(File::create(&path).ok()?);
     let subscriber = tracing_subscriber::fmt()
         .with_env_filter(EnvFilter::new(TRACE_FILTER))

@@ -8,20 +8,20 @@
 use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::network::{Network, NetworkConfig};
-use crate::raft_log::{AgreedLog, Committed, LogConfig};
+use crate::raft_log::{Committed, LogConfig, RaftLog};
 use crate::raft_voter::VoterSeat;
 use crate::random::Random;
 use bytes::Bytes;
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::table::{ClusterSettings, Member, MemberStatus, Table, TableEntry};
 use ringdove_core::time::Now;
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::membership::MembershipConfig;
-use ringdove_engine::node::{Dialled, Engine, Output, Seeds};
+use ringdove_engine::node::{DialResult, Engine, Output, Seeds};
 use ringdove_engine::partition::primary::ReplyBytes;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -149,7 +149,7 @@ pub struct Cluster {
     /// The nodes by id, dead ones included.
     pub nodes: BTreeMap<NodeId, SimNode>,
     /// Replies that clients have not collected yet, each with the node that sent it.
-    pub replies: Vec<(NodeId, Ticket, ReplyBytes)>,
+    pub replies: Vec<(NodeId, RequestId, ReplyBytes)>,
     /// Messages that subscribers have not collected yet, each with the subscriber's node and connection.
     pub messages: Vec<(NodeId, u64, Arc<Delivery>)>,
     /// Subscribers that were notified that they may have missed messages.
@@ -184,7 +184,7 @@ pub struct Cluster {
     /// Empty between inputs; kept to reuse its memory.
     outputs: Vec<Output>,
     next_event: u64,
-    pub(crate) logs: BTreeMap<Incarnation, AgreedLog>,
+    pub(crate) logs: BTreeMap<Incarnation, RaftLog>,
     config: EngineConfig,
     settings: ClusterSettings,
 }
@@ -386,12 +386,12 @@ impl Cluster {
             let at = |other: &NodeId| self.engine(*other).member().quic == addr;
             let linked = self.network.neighbours(node).into_iter().find(at);
             let dialled = match linked {
-                Some(other) => Dialled::Linked(other),
+                Some(other) => DialResult::Linked(other),
                 None => {
                     if let Some(other) = self.live().into_iter().find(at) {
                         self.connect(node, other);
                     }
-                    Dialled::Silent
+                    DialResult::Silent
                 }
             };
             found.push((addr, dialled));
@@ -525,7 +525,7 @@ impl Cluster {
         if sim.engine.table().incarnation != before {
             sim.former = (before, self.events_count);
         }
-        sim.gave_way += u64::from(sim.engine.take_giving_way().is_some());
+        sim.gave_way += u64::from(sim.engine.take_discarded_data().is_some());
         let mut waits_for = None;
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
             disk.write(&mut sim.engine);
@@ -625,7 +625,7 @@ impl Cluster {
 
     fn act(&mut self, node: NodeId, output: Output) {
         match output {
-            Output::Complete(ticket, reply) => self.replies.push((node, ticket, reply)),
+            Output::Complete(request_id, reply) => self.replies.push((node, request_id, reply)),
             Output::Deliver(sink, message) => self.messages.push((node, sink, message)),
             Output::MayHaveMissed(sink) => drop(self.warned.insert((node, sink))),
             Output::Send(to, class, frame) => self.send(node, to, class, frame),

@@ -169,7 +169,7 @@ impl Disk {
         let has_lost = std::mem::take(&mut self.has_lost);
         let is_moved = std::mem::take(&mut self.is_moved);
         let condition = match std::mem::take(&mut self.is_copy) || engine.is_copied() {
-            true if !is_moved && !mutation.is(Mutant::TrustCopies) => Condition::Copied,
+            true if !is_moved && !mutation.is(Mutant::TrustReplicas) => Condition::Copied,
             _ if has_lost => Condition::AfterBoot,
             _ => Condition::Whole,
         };

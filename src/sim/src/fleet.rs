@@ -318,7 +318,7 @@ impl Fleet {
                 self.drain_controller();
             }
             // No member is lost while a partition lacks replicas, so recovery from eligible replicas never happens.
-            Order::Salvage { .. } | Order::Merge { .. } | Order::Stop(_) => {}
+            Order::SealEligible { .. } | Order::Merge { .. } | Order::Stop(_) => {}
         }
     }
 

@@ -63,7 +63,7 @@ pub struct Operation {
 
 /// Names an operation of a [`History`] until its answer comes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ticket {
+pub struct HistoryId {
     key: Bytes,
     at: usize,
 }
@@ -76,30 +76,30 @@ pub struct History {
 
 impl History {
     /// Records a request. The operation is in doubt until its answer is recorded.
-    pub fn invoke(&mut self, client: u64, key: Bytes, op: Op, now_us: u64) -> Ticket {
+    pub fn invoke(&mut self, client: u64, key: Bytes, op: Op, now_us: u64) -> HistoryId {
         let operations = self.keys.entry(key.clone()).or_default();
         operations.push(Some(Operation { client, invoke_us: now_us, op, answer: None }));
-        Ticket { key, at: operations.len() - 1 }
+        HistoryId { key, at: operations.len() - 1 }
     }
 
     /// Records the answer to an operation.
-    pub fn answered(&mut self, ticket: Ticket, outcome: Outcome, now_us: u64) {
-        if let Some(Some(operation)) = self.slot(&ticket) {
+    pub fn answered(&mut self, id: HistoryId, outcome: Outcome, now_us: u64) {
+        if let Some(Some(operation)) = self.slot(&id) {
             operation.answer = Some((now_us, outcome));
         }
     }
 
     /// Records that an operation was refused and is known not to have happened.
-    pub fn refused(&mut self, ticket: Ticket) {
-        if let Some(slot) = self.slot(&ticket) {
+    pub fn refused(&mut self, id: HistoryId) {
+        if let Some(slot) = self.slot(&id) {
             *slot = None;
         }
     }
 
     /// Records that an operation was answered by a part of the cluster that was later abandoned. A read is removed from
     /// the history. A write is now in doubt, because it may have reached other nodes first.
-    pub fn cut_off(&mut self, ticket: Ticket) {
-        if let Some(slot) = self.slot(&ticket)
+    pub fn cut_off(&mut self, id: HistoryId) {
+        if let Some(slot) = self.slot(&id)
             && let Some(operation) = slot
         {
             match operation.op {
@@ -109,8 +109,8 @@ impl History {
         }
     }
 
-    fn slot(&mut self, ticket: &Ticket) -> Option<&mut Option<Operation>> {
-        self.keys.get_mut(&ticket.key)?.get_mut(ticket.at)
+    fn slot(&mut self, id: &HistoryId) -> Option<&mut Option<Operation>> {
+        self.keys.get_mut(&id.key)?.get_mut(id.at)
     }
 
     /// The operations on one key.

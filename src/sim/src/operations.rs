@@ -13,9 +13,9 @@ use crate::network::NetworkConfig;
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -177,9 +177,9 @@ impl Run {
         let held = |id: PartitionId| {
             self.cluster.live().into_iter().any(|node| {
                 let engine = self.cluster.engine(node);
-                let has_copy =
-                    engine.partitions().get(id.index()).is_some_and(|partition| partition.copy.is_some());
-                has_copy && engine.table().assignment(id).is_some_and(|held| held.isr.contains(&node))
+                let has_replica =
+                    engine.partitions().get(id.index()).is_some_and(|partition| partition.replica.is_some());
+                has_replica && engine.table().assignment(id).is_some_and(|held| held.isr.contains(&node))
             })
         };
         let extinct: Vec<PartitionId> =
@@ -310,11 +310,11 @@ impl Run {
             let answer =
                 self.cluster.input(asked, |engine, now| Some(engine.accept_loss(now, Loss::Members)));
             match answer {
-                Some(Err(LossRefusal::Another { quic, .. })) => {
+                Some(Err(AcceptLossError::Another { quic, .. })) => {
                     let at = |node: &NodeId| self.cluster.engine(*node).member().quic == quic;
                     asked = live.iter().copied().find(at).unwrap_or(asked);
                 }
-                Some(Err(LossRefusal::TooEarly)) => {}
+                Some(Err(AcceptLossError::TooEarly)) => {}
                 Some(Ok(_)) => {
                     self.counts.accepted += 1;
                     return Ok(());
@@ -353,12 +353,12 @@ impl Run {
             let spec = command::resolve(args).ok()?;
             let partition = engine.table().partition_of(Slot::of(args.get(1)?));
             let op = Op::new(spec, partition, MapId(0), Proto::Resp2, args);
-            Some(engine.submit(now, Ticket { sink: 1, number }, &op, &mut out))
+            Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
         });
-        if submitted.and_then(Submitted::fate).is_some() {
+        if submitted.and_then(Submitted::outcome).is_some() {
             return Ok(out);
         }
-        let is_it = |(_, ticket, _): &(NodeId, Ticket, _)| ticket.number == number;
+        let is_it = |(_, request_id, _): &(NodeId, RequestId, _)| request_id.number == number;
         self.cluster.run_until(RECOVERED_US, |cluster| cluster.replies.iter().any(is_it));
         match self.cluster.replies.iter().position(is_it) {
             Some(index) => Ok(self.cluster.replies.remove(index).2.to_vec()),

@@ -203,7 +203,7 @@ mod tests {
         use ringdove_core::mutants::Mutant;
         let relays = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::NoRelays));
         assert!(relays.is_err(), "every key was served without a relay");
-        let timers = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::IdleCopiesStay));
+        let timers = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::IdleReplicasStay));
         assert!(timers.is_err(), "every key was served though copies without a link were not replaced");
         let reserve = a_full_node_dies(1, 3, Eviction::NoEviction, Mutation::of(Mutant::NoReserve));
         assert!(reserve.is_err(), "{reserve:?} times the bound without a reserve");

@@ -59,7 +59,7 @@ const ELECTION_US_MAX: u64 = 2_400_000;
 
 /// The Raft log of one incarnation.
 #[derive(Debug)]
-pub struct AgreedLog {
+pub struct RaftLog {
     /// The partition table: the result of all committed entries.
     pub table: Arc<Table>,
     /// The number of committed entries.
@@ -94,9 +94,9 @@ pub struct AgreedLog {
     sent: BTreeMap<NodeId, Arc<Table>>,
 }
 
-impl AgreedLog {
-    fn of_one(node: NodeId, voter: VoterId, table: Arc<Table>) -> AgreedLog {
-        AgreedLog {
+impl RaftLog {
+    fn of_one(node: NodeId, voter: VoterId, table: Arc<Table>) -> RaftLog {
+        RaftLog {
             table,
             index: 1,
             config: Voters::joint([vec![voter]]),
@@ -141,8 +141,8 @@ impl AgreedLog {
 
 impl Cluster {
     /// The log of the latest incarnation that has a live voter; if none has, that of the latest incarnation.
-    pub fn latest_log(&self) -> Option<&AgreedLog> {
-        let lives = |log: &&AgreedLog| log.voters.iter().any(|&voter| self.lives(voter));
+    pub fn latest_log(&self) -> Option<&RaftLog> {
+        let lives = |log: &&RaftLog| log.voters.iter().any(|&voter| self.lives(voter));
         self.logs.values().rev().find(lives).or_else(|| self.logs.values().next_back())
     }
 
@@ -205,7 +205,7 @@ impl Cluster {
         let Some(voter) = self.seat(node).map(|seat| seat.voter) else { return };
         self.committed.takeovers += u64::from(!self.logs.is_empty());
         self.join_log(node, voter, table.incarnation);
-        let log = AgreedLog::of_one(node, voter, Arc::new(table));
+        let log = RaftLog::of_one(node, voter, Arc::new(table));
         self.change_seat(node, |seat| seat.logged = Some(log.logged()));
         self.logs.insert(log.table.incarnation, log);
         self.serve_logs();
@@ -263,14 +263,14 @@ impl Cluster {
         if log.leader == Some(node) && self.has_majority(incarnation, node) {
             let slow_us = self.log_config.slow_us_max.max(10_000);
             let outage_us = self.log_config.unavailable_until_us.saturating_sub(self.now().mono_us);
-            let copies = 1 + usize::from(self.random.per_million(self.log_config.duplicate_per_million));
+            let replicas = 1 + usize::from(self.random.per_million(self.log_config.duplicate_per_million));
             let delay = outage_us + 2 * self.network.delay_us(&mut self.random) + self.random.below(slow_us);
             // Entries commit in the order of their proposals.
             let at_us = self.logs.get_mut(&incarnation).map_or(0, |log| {
                 log.commits_until_us = log.commits_until_us.max(now_us + delay);
                 log.commits_until_us
             });
-            for _ in 0..copies {
+            for _ in 0..replicas {
                 self.change_seat(node, |seat| seat.tail.push(entry.clone()));
                 self.after(at_us - now_us, Event::Commit(incarnation, term, entry.clone()));
             }
@@ -405,7 +405,7 @@ impl Cluster {
         }
     }
 
-    /// Updates [`AgreedLog::voters`].
+    /// Updates [`RaftLog::voters`].
     fn find_voters(&mut self, incarnation: Incarnation) {
         let Some(log) = self.logs.get(&incarnation) else { return };
         let process = |&voter: &VoterId| {

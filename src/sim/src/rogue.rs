@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::random::Random;
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, OwnedOp};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::{
     Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Slot, TableVersion, Version,
 };
@@ -15,7 +15,8 @@ use ringdove_core::resp::Proto;
 use ringdove_core::table::Table;
 use ringdove_engine::controller::{Order, Report, Sealed};
 use ringdove_engine::message::{
-    self, Ack, Batch, ForwardOutcome, Load, Message, OverlayEnd, Records, Refusal, SnapshotVerdict, TableStep,
+    self, Ack, AppendError, Batch, DeltaEnd, ForwardOutcome, Load, Message, Records, SnapshotVerdict,
+    TableStep,
 };
 use ringdove_engine::node::Engine;
 use ringdove_store::EntryKind;
@@ -44,7 +45,7 @@ struct PartitionPicture {
     epoch: Epoch,
     promised: Epoch,
     leads: bool,
-    copy: Option<(Sequence, Sequence, Version, u64)>,
+    replica: Option<(Sequence, Sequence, Version, u64)>,
     staged: Option<(Sequence, u64)>,
 }
 
@@ -54,8 +55,11 @@ impl Picture {
             epoch: it.epoch,
             promised: it.promised,
             leads: it.is_primary(),
-            copy: it.copy.as_ref().map(|copy| (copy.last, copy.commit, copy.hlc.last(), copy.shard.digest())),
-            staged: it.staging.as_ref().map(|it| (it.copy.last, it.copy.shard.digest())),
+            replica: it
+                .replica
+                .as_ref()
+                .map(|replica| (replica.last, replica.commit, replica.hlc.last(), replica.shard.digest())),
+            staged: it.staging.as_ref().map(|it| (it.replica.last, it.replica.shard.digest())),
         };
         Picture {
             table: (engine.table().incarnation, engine.table().version),
@@ -146,8 +150,8 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
         version,
     };
     record::encode(&put, &mut bytes);
-    let held = to.partitions()[partition.index()].copy.as_ref();
-    let next = held.map_or(Sequence(1), |copy| copy.last.next());
+    let held = to.partitions()[partition.index()].replica.as_ref();
+    let next = held.map_or(Sequence(1), |replica| replica.last.next());
     let records =
         Records { partition, epoch, first: next, count: 1, goes_on: false, commit: next, records: &bytes };
     let batch = Batch {
@@ -164,7 +168,7 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
     let table_version = TableVersion(table.version.0 + far);
     let op = misdirected(&table, random);
     let crc = crc32fast::hash(&bytes);
-    let end = OverlayEnd { last: next, clock: version, dedup: &[] };
+    let end = DeltaEnd { last: next, clock: version, dedup: &[] };
     let mut forged = Table { version: TableVersion(table.version.0 + 1), ..(*table).clone() };
     // Use the right epoch if the rogue is not allowed to send this kind of message, and a wrong epoch if it is.
     let as_stranger = |stranger: bool| if stranger { epoch } else { other_epoch };
@@ -177,10 +181,10 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
         5 => Message::Records(Records { count: u32::MAX, ..records }),
         6 => Message::Ack(Ack { number: 1 << 40, ..ack }),
         7 => Message::Ack(Ack { echo_us: random.between(1 << 50, 1 << 61), ..ack }),
-        8 => Message::Ack(Ack { refused: vec![(missing, Refusal::Unknown)], ..ack }),
-        9 => Message::Ack(Ack { refused: vec![(partition, Refusal::Gap(next))], ..ack }),
+        8 => Message::Ack(Ack { refused: vec![(missing, AppendError::Unknown)], ..ack }),
+        9 => Message::Ack(Ack { refused: vec![(partition, AppendError::Gap(next))], ..ack }),
         10 => {
-            let refused = vec![(partition, Refusal::Fenced(other_epoch)); usize::from(count) + 1];
+            let refused = vec![(partition, AppendError::Fenced(other_epoch)); usize::from(count) + 1];
             Message::Ack(Ack { refused, ..ack })
         }
         11 => Message::Forward { id: 0, patience_ms: u32::MAX, op: op.encoded().0 },
@@ -206,14 +210,9 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
         }
         19 => Message::SnapshotDone { partition, attempt, verdict: SnapshotVerdict::Equal },
         20 => Message::DigestMismatch { partition, epoch: other_epoch, sequence: next },
-        21 => Message::Overlay {
-            partition,
-            epoch: other_epoch,
-            number: 0,
-            crc,
-            records: &bytes,
-            end: Some(end),
-        },
+        21 => {
+            Message::Delta { partition, epoch: other_epoch, number: 0, crc, records: &bytes, end: Some(end) }
+        }
         22 => {
             match random.below(5) {
                 0 => Arc::make_mut(&mut forged.partitions[partition.index()]).epoch = Epoch(0),
@@ -228,9 +227,9 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
             Message::Table(Box::new(forged))
         }
         23 => {
-            let copies = assignment.clone();
+            let replicas = assignment.clone();
             let (after, version) = (table.version, forged.version);
-            Message::TableStep(TableStep { after, version, partitions: vec![(missing, copies)] })
+            Message::TableStep(TableStep { after, version, partitions: vec![(missing, replicas)] })
         }
         24 => match random.below(3) {
             0 => Message::Batch(Batch { table_version, ..batch }),
@@ -297,5 +296,5 @@ fn misdirected(table: &Table, random: &mut Random) -> OwnedOp {
     let partition = PartitionId(if count == 1 { 1 } else { (at.0 + 1) % count });
     let op =
         Op::new(command::lookup(b"set").expect("SET is a command"), partition, MapId(0), Proto::Resp2, &args);
-    OwnedOp::new(&op, &Places::UNMOVED)
+    OwnedOp::new(&op, &DatabaseMaps::UNMOVED)
 }

@@ -12,7 +12,7 @@ use crate::rogue::Rogue;
 use crate::terms::{Clocks, Course, Terms};
 use crate::workload::{Outcomes, Workload};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::ClusterSettings;
 use ringdove_engine::node::Engine;
@@ -346,7 +346,7 @@ impl Run {
             let accept = |engine: &mut Engine, now| Some(engine.accept_loss(now, Loss::Partitions));
             match self.cluster.input(asked, accept).expect("a loss is accepted or refused") {
                 Ok(_) => break,
-                Err(LossRefusal::TooEarly) if self.cluster.now().mono_us < asked_us + OPERATOR_US => {
+                Err(AcceptLossError::TooEarly) if self.cluster.now().mono_us < asked_us + OPERATOR_US => {
                     self.drive(SECOND_US / 2)?;
                 }
                 Err(refusal) => return Err(self.broken("any node accepts a loss", format!("{refusal:?}"))),

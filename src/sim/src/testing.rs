@@ -3,9 +3,9 @@
 use crate::cluster::Cluster;
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
-use ringdove_commands::op::{Long, Op, Submitted};
+use ringdove_commands::op::{LargeArgs, Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId, Slot};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::ClusterSettings;
 use ringdove_engine::config::EngineConfig;
@@ -42,7 +42,7 @@ pub fn whole(cluster: &Cluster) -> bool {
 
 /// Builds the operation for a command, routed by its first key. `long` holds the large values of the command and its
 /// reply, so that they need not be copied.
-pub fn op_of<'a>(engine: &Engine, args: &'a [&'a [u8]], long: Option<&'a Long>) -> Op<'a> {
+pub fn op_of<'a>(engine: &Engine, args: &'a [&'a [u8]], long: Option<&'a LargeArgs>) -> Op<'a> {
     let spec = command::resolve(args).expect("a command");
     let partition = engine.table().partition_of(Slot::of(args.get(1).copied().unwrap_or_default()));
     Op { long, ..Op::new(spec, partition, MapId(0), Proto::Resp2, args) }
@@ -50,28 +50,28 @@ pub fn op_of<'a>(engine: &Engine, args: &'a [&'a [u8]], long: Option<&'a Long>) 
 
 /// Submits a command at a node, with `number` as its request id. Returns the reply if it came at once.
 pub fn submit(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) -> Option<Vec<u8>> {
-    submit_long(cluster, node, number, args, None)
+    submit_large(cluster, node, number, args, None)
 }
 
 /// As [`submit`], for a command with large values.
-pub fn submit_long(
+pub fn submit_large(
     cluster: &mut Cluster,
     node: NodeId,
     number: u64,
     args: &[&[u8]],
-    long: Option<&Long>,
+    long: Option<&LargeArgs>,
 ) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let submitted = cluster.input(node, |engine, now| {
         let op = op_of(engine, args, long);
-        Some(engine.submit(now, Ticket { sink: 1, number }, &op, &mut out))
+        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
     });
-    submitted.and_then(Submitted::fate).map(|_| out)
+    submitted.and_then(Submitted::outcome).map(|_| out)
 }
 
 /// Takes the reply to request `number`, if it has arrived.
 pub fn reply(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
-    let index = cluster.replies.iter().position(|(_, ticket, _)| ticket.number == number)?;
+    let index = cluster.replies.iter().position(|(_, request_id, _)| request_id.number == number)?;
     Some(cluster.replies.remove(index).2.to_vec())
 }
 
@@ -89,7 +89,7 @@ pub fn call(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) ->
 /// Waits up to 15 s for the reply to request `number`, and takes it.
 pub fn arrived(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
     cluster.run_until(15 * SECOND_US, |cluster| {
-        cluster.replies.iter().any(|(_, ticket, _)| ticket.number == number)
+        cluster.replies.iter().any(|(_, request_id, _)| request_id.number == number)
     });
     reply(cluster, number)
 }

@@ -16,7 +16,7 @@ use crate::shard::now_s;
 use crate::value::Value;
 use arrayvec::ArrayVec;
 use ringdove_core::ids::{MapId, Version};
-use ringdove_core::large::LongValue;
+use ringdove_core::large::LargeValue;
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -122,12 +122,12 @@ pub(crate) struct ChangedEntry {
 struct Large {
     /// Header and key.
     head: Box<[u8]>,
-    value: LargeValue,
+    value: LargeBody,
 }
 
 #[derive(Debug)]
-enum LargeValue {
-    Bytes(LongValue),
+enum LargeBody {
+    Bytes(LargeValue),
     /// The elements of a large collection.
     Elements(Box<Elements>),
 }
@@ -135,22 +135,22 @@ enum LargeValue {
 impl Large {
     fn new(view: &EntryView<'_>, value_hash: u64) -> Large {
         let value = match (view.value.elements, view.value.long) {
-            (Some(elements), _) => LargeValue::Elements(Box::new(elements.clone())),
-            (_, Some(long)) => LargeValue::Bytes(long.clone()),
-            _ => LargeValue::Bytes(LongValue::copied(view.value.bytes, value_hash)),
+            (Some(elements), _) => LargeBody::Elements(Box::new(elements.clone())),
+            (_, Some(long)) => LargeBody::Bytes(long.clone()),
+            _ => LargeBody::Bytes(LargeValue::copied(view.value.bytes, value_hash)),
         };
         Large { head: view.large_head(value_hash), value }
     }
 
-    fn cut_bytes(&self) -> u64 {
-        if let LargeValue::Elements(elements) = &self.value { elements.cut_bytes() } else { 0 }
+    fn lazy_free_bytes(&self) -> u64 {
+        if let LargeBody::Elements(elements) = &self.value { elements.lazy_free_bytes() } else { 0 }
     }
 
     /// The memory that the entry uses, in bytes: its allocations and its slot in the page.
     fn size(&self) -> u64 {
         let value = match &self.value {
-            LargeValue::Bytes(long) => heap_bytes(long.bytes().len()),
-            LargeValue::Elements(elements) => elements.bytes(),
+            LargeBody::Bytes(long) => heap_bytes(long.bytes().len()),
+            LargeBody::Elements(elements) => elements.bytes(),
         };
         heap_bytes(self.head.len()) + value + size_of::<Option<Large>>() as u64
     }
@@ -232,10 +232,10 @@ pub struct Arena {
     /// The part of the bytes above that was cleared or deleted and is still being freed.
     freeing_bytes: u64,
     /// An estimate of the bytes that cuts (range deletes) have removed and that are still being freed.
-    cut_bytes: u64,
+    lazy_free_bytes: u64,
     /// Large collections that were deleted. Freeing one at once would take too long.
     deleted: Vec<Elements>,
-    has_cuts: bool,
+    needs_lazy_free: bool,
     draining_count: usize,
     /// Free bytes at the last search for blocks to drain.
     free_bytes_at_plan: u64,
@@ -276,9 +276,9 @@ impl Arena {
             block_bytes: 0,
             index_bytes: 0,
             freeing_bytes: 0,
-            cut_bytes: 0,
+            lazy_free_bytes: 0,
             deleted: Vec::new(),
-            has_cuts: false,
+            needs_lazy_free: false,
             draining_count: 0,
             free_bytes_at_plan: 0,
             maps: BTreeMap::new(),
@@ -312,7 +312,7 @@ impl Arena {
     /// included either; [`bytes_held`](Arena::bytes_held) counts them.
     pub fn bytes_used(&self) -> u64 {
         // Saturate, because the memory of a cut is in both counters while its entry is being cleared.
-        self.bytes_held().saturating_sub(self.freeing_bytes + self.cut_bytes)
+        self.bytes_held().saturating_sub(self.freeing_bytes + self.lazy_free_bytes)
     }
 
     /// [`bytes_used`](Arena::bytes_used) plus the cleared entries that are still being freed.
@@ -434,8 +434,8 @@ impl Arena {
         let large = self.large(id);
         let head = entry::read(large.map_or(&[], |large| &large.head));
         let value = match large.map(|large| &large.value) {
-            Some(LargeValue::Bytes(long)) => Value { bytes: long.bytes(), long: Some(long), ..head.value },
-            Some(LargeValue::Elements(elements)) => Value { elements: Some(elements), ..head.value },
+            Some(LargeBody::Bytes(long)) => Value { bytes: long.bytes(), long: Some(long), ..head.value },
+            Some(LargeBody::Elements(elements)) => Value { elements: Some(elements), ..head.value },
             None => head.value,
         };
         EntryView { value, ..head }
@@ -444,8 +444,8 @@ impl Arena {
     /// The elements of a large collection.
     pub(crate) fn elements(&self, id: EntryId) -> Option<&Elements> {
         match &self.large(id)?.value {
-            LargeValue::Elements(elements) => Some(elements),
-            LargeValue::Bytes(_) => None,
+            LargeBody::Elements(elements) => Some(elements),
+            LargeBody::Bytes(_) => None,
         }
     }
 
@@ -460,8 +460,7 @@ impl Arena {
         hash: u64,
     ) -> Option<ChangedEntry> {
         let Body::Large(entries) = &mut self.pages[id.page()].body else { return None };
-        let Large { head: bytes, value: LargeValue::Elements(elements) } = entries[id.slot()].as_mut()?
-        else {
+        let Large { head: bytes, value: LargeBody::Elements(elements) } = entries[id.slot()].as_mut()? else {
             return None;
         };
         if entry::kind(bytes) != head.value.kind() {
@@ -469,9 +468,9 @@ impl Arena {
         }
         let (digest_before, bytes_before) =
             (entry::digest_with(bytes, hash, elements.digest()), elements.bytes());
-        self.cut_bytes -= elements.cut_bytes();
+        self.lazy_free_bytes -= elements.lazy_free_bytes();
         let changed = change(elements);
-        self.cut_bytes += elements.cut_bytes();
+        self.lazy_free_bytes += elements.lazy_free_bytes();
         entry::set_changed(bytes, head, elements.digest());
         let (digest, bytes) = (head.digest(hash, elements.digest()), elements.bytes());
         self.entry_bytes = self.entry_bytes + bytes - bytes_before;
@@ -480,32 +479,32 @@ impl Arena {
     }
 
     /// Frees part of the memory that a cut has removed from this entry's large collection.
-    pub(crate) fn free_cut(&mut self, id: EntryId) {
+    pub(crate) fn lazy_free_step(&mut self, id: EntryId) {
         if let Body::Large(entries) = &mut self.pages[id.page()].body
-            && let Some(Large { value: LargeValue::Elements(elements), .. }) = &mut entries[id.slot()]
+            && let Some(Large { value: LargeBody::Elements(elements), .. }) = &mut entries[id.slot()]
         {
             let before = elements.bytes();
-            self.cut_bytes -= elements.cut_bytes();
-            elements.free_cut();
-            self.cut_bytes += elements.cut_bytes();
+            self.lazy_free_bytes -= elements.lazy_free_bytes();
+            elements.lazy_free_step();
+            self.lazy_free_bytes += elements.lazy_free_bytes();
             self.entry_bytes = self.entry_bytes + elements.bytes() - before;
             self.large_bytes = self.large_bytes + elements.bytes() - before;
         }
     }
 
     /// Bytes of cuts that are still to be freed, in all maps.
-    pub(crate) fn cut_bytes(&self) -> u64 {
-        self.cut_bytes
+    pub(crate) fn lazy_free_bytes(&self) -> u64 {
+        self.lazy_free_bytes
     }
 
-    /// Whether any shard may still have memory to free after a [cut](crate::Shard::free_cut) (range delete).
-    pub fn has_cuts(&self) -> bool {
-        self.has_cuts
+    /// Whether any shard may still have memory to free after a [cut](crate::Shard::lazy_free_step) (range delete).
+    pub fn needs_lazy_free(&self) -> bool {
+        self.needs_lazy_free
     }
 
-    /// Sets the flag that `has_cuts` returns.
-    pub fn set_has_cuts(&mut self, has_cuts: bool) {
-        self.has_cuts = has_cuts;
+    /// Sets the flag that `needs_lazy_free` returns.
+    pub fn set_needs_lazy_free(&mut self, needs_lazy_free: bool) {
+        self.needs_lazy_free = needs_lazy_free;
     }
 
     /// Frees up to `budget` pieces of large collections that were deleted. Returns whether there were any.
@@ -587,7 +586,7 @@ impl Arena {
     fn fill_large(&mut self, id: EntryId, large: Large) {
         self.entry_bytes += large.size();
         self.large_bytes += large.size();
-        self.cut_bytes += large.cut_bytes();
+        self.lazy_free_bytes += large.lazy_free_bytes();
         if let Body::Large(entries) = &mut self.pages[id.page()].body {
             entries[id.slot()] = Some(large);
         }
@@ -598,8 +597,8 @@ impl Arena {
             && let Some(large) = entries[id.slot()].take()
         {
             let mut size = large.size();
-            self.cut_bytes -= large.cut_bytes();
-            if let LargeValue::Elements(elements) = large.value
+            self.lazy_free_bytes -= large.lazy_free_bytes();
+            if let LargeBody::Elements(elements) = large.value
                 && elements.bytes() >= FREED_LATER_BYTES_MIN
             {
                 size -= elements.bytes();

@@ -3,11 +3,9 @@
 
 use crate::arena::{Arena, ChangedEntry, EntryId};
 use crate::due::{Expiring, due_s};
-use crate::elements::{
-    BUILT_BYTES_MIN, Changed, Elements, Order, PIECE_BYTES_MAX, Place as ElementPlace, packed,
-};
+use crate::elements::{BUILT_BYTES_MIN, Changed, Elements, LEAF_BYTES_MAX, Order, SortKey, packed};
 use crate::entry::{self, EntryView};
-use crate::index::Place;
+use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::record::Effect;
 use crate::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
@@ -40,7 +38,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
         old => old.map_or_else(Vec::new, |old| old.bytes.to_vec()),
     };
     let mut rest = packed::changes(changes);
-    while small.len() <= PIECE_BYTES_MAX
+    while small.len() <= LEAF_BYTES_MAX
         && let Some(change) = rest.next()
     {
         let found = packed::find(&small, change.name()).map(|(place, _)| place);
@@ -60,7 +58,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
         }
         small.splice(at, new);
     }
-    if small.len() <= PIECE_BYTES_MAX {
+    if small.len() <= LEAF_BYTES_MAX {
         let due_s;
         (done.count, due_s) = packed::survey(&small);
         return (ValueBuf::new(kind, small), done, due_s);
@@ -79,7 +77,7 @@ impl Shard {
     pub(crate) fn change(
         &mut self,
         arena: &mut Arena,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         head: &EntryView<'_>,
         changes: &[u8],
         hash: u64,
@@ -99,7 +97,7 @@ impl Shard {
     pub(crate) fn change_large(
         &mut self,
         arena: &mut Arena,
-        (place, id): (Place, EntryId),
+        (place, id): (IndexPosition, EntryId),
         head: &EntryView<'_>,
         hash: u64,
         change: impl FnOnce(&mut Elements) -> Changed,
@@ -117,7 +115,7 @@ impl Shard {
     fn change_small(
         &mut self,
         arena: &mut Arena,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         head: &EntryView<'_>,
         changes: &[u8],
         hash: u64,
@@ -135,7 +133,13 @@ impl Shard {
     }
 
     /// Updates the digest, the memory accounting and the expiry times after a large collection has changed.
-    fn note_changed(&mut self, arena: &mut Arena, place: Place, head: &EntryView<'_>, entry: &ChangedEntry) {
+    fn note_changed(
+        &mut self,
+        arena: &mut Arena,
+        place: IndexPosition,
+        head: &EntryView<'_>,
+        entry: &ChangedEntry,
+    ) {
         self.digest_mut().remove(entry.digest_before);
         self.digest_mut().add(entry.digest);
         self.note_entry(arena, head.map, entry.bytes, entry.bytes_before);
@@ -172,7 +176,7 @@ impl Keyspace<'_> {
     #[inline(always)]
     pub(crate) fn change_at(
         &mut self,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         key: KeyRef<'_>,
         kind: EntryKind,
         changes: &[u8],
@@ -189,10 +193,10 @@ impl Keyspace<'_> {
             1..=RECORD_BYTES_MAX => log(changes),
             _ => packed::parts(changes, RECORD_BYTES_MAX).for_each(log),
         }
-        if self.trial.is_none() {
+        if self.undo_log.is_none() {
             return self.shard.change(self.arena, found, &head, changes, key.hash);
         }
-        self.change_on_trial_at(found, key, &head, changes)
+        self.change_with_undo_at(found, key, &head, changes)
     }
 
     /// Builds the metadata that a collection has after a change: an entry with a new version and no elements.
@@ -210,9 +214,9 @@ impl Keyspace<'_> {
 
     /// Like [`Shard::change`], but records how to undo the change.
     #[cold]
-    fn change_on_trial_at(
+    fn change_with_undo_at(
         &mut self,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         key: KeyRef<'_>,
         head: &EntryView<'_>,
         changes: &[u8],
@@ -220,11 +224,11 @@ impl Keyspace<'_> {
         let old = found.map(|(_, id)| self.arena.view(id).value);
         let (value, done, elements_due_s) = changed(old.as_ref(), head.value.kind, changes);
         if done.count > 0 {
-            let found = self.put_on_trial(found, &key);
+            let found = self.put_with_undo(found, &key);
             let view = EntryView { value: (&value).into(), ..*head };
             self.shard.put_due(self.arena, found, &view, key.hash, elements_due_s);
         } else if let Some((place, _)) = found {
-            self.take_out_on_trial(place, key.hash);
+            self.take_out_with_undo(place, key.hash);
         }
         done
     }
@@ -255,7 +259,7 @@ impl EntryView<'_> {
     pub fn each_effect(&self, mut visit: impl FnMut(&Effect<'_>)) {
         let EntryView { map, key, expire_at_ms, version, value: Value { kind, elements, .. }, .. } = *self;
         let Some(elements) = elements else { return visit(&self.effect()) };
-        let (mut from, mut is_first) = (Some(ElementPlace::new()), true);
+        let (mut from, mut is_first) = (Some(SortKey::new()), true);
         while let Some(at) = from {
             let mut part = Vec::new();
             (from, _) =

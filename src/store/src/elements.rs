@@ -14,7 +14,7 @@ pub use tree::{BUILT_BYTES_MIN, Elements, Hint, Iter};
 
 /// The maximum size of a small collection, in bytes. It is also the target size limit of a piece in a large one, except
 /// that the pieces of lists may be twice as large, and a single element may be larger.
-pub(crate) const PIECE_BYTES_MAX: usize = 1_024;
+pub(crate) const LEAF_BYTES_MAX: usize = 1_024;
 
 /// The order of a collection's elements.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub enum Order {
 }
 
 /// A sort key in a large collection. An element's place is derived from its name: it is the name or the name's hash.
-pub type Place = SmallVec<[u8; 16]>;
+pub type SortKey = SmallVec<[u8; 16]>;
 
 /// The effect of changes to a collection.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
 //! Eviction: deleting entries when the node or a named map exceeds its memory limit.
 
-use crate::index::Place;
+use crate::index::IndexPosition;
 use crate::keyspace::{Keyspace, mix};
 use ringdove_core::ids::MapId;
 use ringdove_core::notifications::Classes;
@@ -67,7 +67,7 @@ impl Keyspace<'_> {
     /// Named maps that exceed their own budget are trimmed first, under any policy. With a goal of zero, only this
     /// trimming happens.
     pub fn evict(&mut self, policy: Eviction, bytes_goal: u64) -> u64 {
-        debug_assert!(self.trial.is_none(), "a trial would keep what is evicted");
+        debug_assert!(self.undo_log.is_none(), "a trial would keep what is evicted");
         let before = self.arena.bytes_used();
         self.trim_maps();
         let rounds_max = (self.shard.len() / 16).max(16) as u64;
@@ -109,11 +109,11 @@ impl Keyspace<'_> {
     /// Memory that cuts have removed from any map counts as free, because it will be freed soon.
     fn is_over_budget(&self, map: MapId) -> bool {
         let bytes_max = self.context.map_defaults(map).bytes_max;
-        bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.cut_bytes()) > bytes_max
+        bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.lazy_free_bytes()) > bytes_max
     }
 
     /// The least recently used entry of a random sample, of one map if given.
-    fn least_recent(&self, entropy: u64, map: Option<MapId>) -> Option<Place> {
+    fn least_recent(&self, entropy: u64, map: Option<MapId>) -> Option<IndexPosition> {
         // A map may be a small part of the shard, so allow more draws to find its entries.
         let draws = if map.is_some() { SAMPLES * 16 } else { SAMPLES };
         let mut sampled = 0;
@@ -140,7 +140,7 @@ impl Keyspace<'_> {
         best.map(|(_, place)| place)
     }
 
-    fn remove_victim(&mut self, place: Place) {
+    fn remove_victim(&mut self, place: IndexPosition) {
         self.remove_as(Classes::EVICTED, "evicted", place);
     }
 }

@@ -4,7 +4,7 @@
 use crate::arena::EntryId;
 use crate::due::Expiring;
 use crate::elements::{Change, packed};
-use crate::index::Place;
+use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
 use crate::shard::now_s;
 use crate::value::Value;
@@ -30,9 +30,9 @@ impl Keyspace<'_> {
     ///
     /// This is very cheap while nothing has expired. Call it as often as [`sweep_expired`](Keyspace::sweep_expired).
     pub fn sweep_elements(&mut self, budget: usize) -> Swept {
-        debug_assert!(self.trial.is_none(), "a trial would keep what is swept");
+        debug_assert!(self.undo_log.is_none(), "a trial would keep what is swept");
         let now_s = now_s(self.context.now);
-        let (mut swept, mut from) = (Swept::default(), Place::default());
+        let (mut swept, mut from) = (Swept::default(), IndexPosition::default());
         while swept.work < budget {
             let next = self.shard.index_mut().next_due(Expiring::Elements, from, now_s);
             let Some(place) = next else { break };
@@ -47,7 +47,7 @@ impl Keyspace<'_> {
 
     /// Removes up to `count_max` expired elements from the collection at `place`. Deletes the whole collection if all
     /// its elements have expired.
-    fn expire_elements(&mut self, place: Place, count_max: usize) -> Swept {
+    fn expire_elements(&mut self, place: IndexPosition, count_max: usize) -> Swept {
         let (now_ms, id) = (self.now_ms(), self.shard.id(place));
         let view = self.arena.view(id);
         let (bytes, mut changes) = (view.key.to_vec(), Vec::new());
@@ -67,7 +67,7 @@ impl Keyspace<'_> {
     }
 
     /// Deletes a collection whose elements have all expired.
-    pub(crate) fn remove_used_up(&mut self, place: Place, key: &KeyRef<'_>) {
+    pub(crate) fn remove_used_up(&mut self, place: IndexPosition, key: &KeyRef<'_>) {
         self.remove(place, key.hash);
         self.notify(Classes::HASH, "hexpired", key);
         self.notify(Classes::GENERIC, "del", key);
@@ -75,7 +75,7 @@ impl Keyspace<'_> {
 
     /// Counts the expired, but still stored, elements that `changes` overwrites. Clients see these elements as newly
     /// added.
-    pub(crate) fn count_renewed(&self, (place, id): (Place, EntryId), changes: &[u8]) -> usize {
+    pub(crate) fn count_renewed(&self, (place, id): (IndexPosition, EntryId), changes: &[u8]) -> usize {
         let due_s = self.shard.index().due_s(Expiring::Elements, place);
         // Allow one more second, because `due_s` is rounded up.
         if due_s > now_s(self.context.now).saturating_add(1) {

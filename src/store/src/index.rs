@@ -23,14 +23,14 @@ const DUE_SEGMENTS_MAX: usize = 64;
 
 /// The position of an entry in the index. Any insert or removal invalidates it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct IndexPosition {
     segment: u32,
     slot: u32,
 }
 
-impl Place {
-    fn of(segment: usize, slot: usize) -> Place {
-        Place { segment: segment as u32, slot: slot as u32 }
+impl IndexPosition {
+    fn of(segment: usize, slot: usize) -> IndexPosition {
+        IndexPosition { segment: segment as u32, slot: slot as u32 }
     }
 }
 
@@ -107,7 +107,11 @@ impl Index {
 
     /// The place of a key's entry, its id and its bytes.
     #[inline(always)]
-    pub(crate) fn find<'a>(&self, arena: &'a Arena, key: &KeyRef<'_>) -> Option<(Place, EntryId, &'a [u8])> {
+    pub(crate) fn find<'a>(
+        &self,
+        arena: &'a Arena,
+        key: &KeyRef<'_>,
+    ) -> Option<(IndexPosition, EntryId, &'a [u8])> {
         let prefix = key.prefix();
         let at = self.segment_of(prefix);
         let mut found = None;
@@ -117,21 +121,21 @@ impl Index {
             entry::is_of(bytes, key)
         })?;
         let (id, bytes) = found?;
-        Some((Place::of(at, slot), id, bytes))
+        Some((IndexPosition::of(at, slot), id, bytes))
     }
 
     /// When the entry at `place`, or its earliest element, expires, rounded up to wall seconds.
     #[inline]
-    pub(crate) fn due_s(&self, what: Expiring, place: Place) -> u32 {
+    pub(crate) fn due_s(&self, what: Expiring, place: IndexPosition) -> u32 {
         self.segments[place.segment as usize].due_s(what, place.slot as usize)
     }
 
     #[inline]
-    pub(crate) fn id(&self, place: Place) -> EntryId {
+    pub(crate) fn id(&self, place: IndexPosition) -> EntryId {
         self.segments[place.segment as usize].id(place.slot as usize)
     }
 
-    pub(crate) fn set_id(&mut self, place: Place, id: EntryId) {
+    pub(crate) fn set_id(&mut self, place: IndexPosition, id: EntryId) {
         self.segments[place.segment as usize].set_id(place.slot as usize, id);
     }
 
@@ -150,11 +154,11 @@ impl Index {
 
     /// Sets the second at which the entry at a place, or an element of it, is due. Returns whether it changed.
     #[inline(always)]
-    pub(crate) fn set_due_s(&mut self, what: Expiring, place: Place, due_s: u32) -> bool {
+    pub(crate) fn set_due_s(&mut self, what: Expiring, place: IndexPosition, due_s: u32) -> bool {
         (due_s != NEVER_S || self.expiring[what as usize] > 0) && self.change_due_s(what, place, due_s)
     }
 
-    fn change_due_s(&mut self, what: Expiring, place: Place, due_s: u32) -> bool {
+    fn change_due_s(&mut self, what: Expiring, place: IndexPosition, due_s: u32) -> bool {
         let segment = place.segment as usize;
         let old_s = self.segments[segment].due_s(what, place.slot as usize);
         if old_s != due_s {
@@ -167,7 +171,7 @@ impl Index {
     }
 
     /// Adds an entry, none of whose elements expires. Returns its place.
-    pub(crate) fn insert(&mut self, prefix: u32, id: EntryId, due_s: u32) -> Place {
+    pub(crate) fn insert(&mut self, prefix: u32, id: EntryId, due_s: u32) -> IndexPosition {
         if self.segments.is_empty() {
             self.segments.push(Segment::new(0, 0));
         }
@@ -178,7 +182,7 @@ impl Index {
         let slot = self.change(segment, |segment| segment.insert(prefix, id, due_s));
         self.len += 1;
         self.expiring[Expiring::Entry as usize] += u32::from(due_s != NEVER_S);
-        Place::of(segment, slot)
+        IndexPosition::of(segment, slot)
     }
 
     /// Splits and grows the segment at `prefix` to fit the entries that `other` has in the same interval. Those entries
@@ -219,7 +223,7 @@ impl Index {
     }
 
     /// Removes the entry at a place and returns its id.
-    pub(crate) fn remove(&mut self, place: Place) -> EntryId {
+    pub(crate) fn remove(&mut self, place: IndexPosition) -> EntryId {
         let id = self.id(place);
         for what in Expiring::ALL {
             self.expiring[what as usize] -= u32::from(self.due_s(what, place) != NEVER_S);
@@ -284,7 +288,12 @@ impl Index {
 
     /// The first due entry from `from` on, in some order; `None` if there is none or the search
     /// would take too long. To continue after a removal, pass the place of the removed entry.
-    pub(crate) fn next_due(&mut self, what: Expiring, from: Place, now_s: u32) -> Option<Place> {
+    pub(crate) fn next_due(
+        &mut self,
+        what: Expiring,
+        from: IndexPosition,
+        now_s: u32,
+    ) -> Option<IndexPosition> {
         if self.next_due_s[what as usize] > now_s {
             return None;
         }
@@ -301,7 +310,7 @@ impl Index {
                     found = self.change(at, |segment| segment.next_due(what, 0, now_s));
                 }
                 if let Some(slot) = found {
-                    return Some(Place::of(at, slot));
+                    return Some(IndexPosition::of(at, slot));
                 }
             }
             slot = 0;
@@ -315,7 +324,7 @@ impl Index {
     pub(crate) fn due_from(
         &self,
         what: Expiring,
-        from: Place,
+        from: IndexPosition,
         now_s: u32,
     ) -> impl Iterator<Item = EntryId> + '_ {
         let segment = self.segments.get(from.segment as usize);
@@ -323,7 +332,7 @@ impl Index {
     }
 
     /// The entry that expires next, to the second.
-    pub(crate) fn nearest_due(&mut self) -> Option<Place> {
+    pub(crate) fn nearest_due(&mut self) -> Option<IndexPosition> {
         loop {
             let at =
                 (0..self.segments.len()).min_by_key(|&at| self.segments[at].next_due_s(Expiring::Entry))?;
@@ -333,13 +342,13 @@ impl Index {
             }
             // The bound may be that of a deleted entry; the search corrects it.
             if let Some(slot) = self.change(at, |segment| segment.next_due(Expiring::Entry, 0, bound)) {
-                return Some(Place::of(at, slot));
+                return Some(IndexPosition::of(at, slot));
             }
         }
     }
 
     /// A random entry: the first one from a slot on that `entropy` selects.
-    pub(crate) fn random(&self, entropy: u64) -> Option<Place> {
+    pub(crate) fn random(&self, entropy: u64) -> Option<IndexPosition> {
         if self.len == 0 {
             return None;
         }
@@ -352,7 +361,7 @@ impl Index {
             let segment = &self.segments[at];
             let found = (start..segment.slot_count()).find(|&slot| segment.get(slot).is_some());
             if let Some(slot) = found {
-                return Some(Place::of(at, slot));
+                return Some(IndexPosition::of(at, slot));
             }
             start = 0;
         }
@@ -362,7 +371,11 @@ impl Index {
     /// Places and ids of the entries from a prefix on, in hash order: `count` of them, and the
     /// others that share the last one's prefix. Also returns the prefix to continue from, `None` at
     /// the end.
-    pub(crate) fn places_from(&self, from: u32, count: usize) -> (Vec<(Place, EntryId)>, Option<u32>) {
+    pub(crate) fn places_from(
+        &self,
+        from: u32,
+        count: usize,
+    ) -> (Vec<(IndexPosition, EntryId)>, Option<u32>) {
         let mut places = Vec::new();
         let mut next = Some(from);
         while let Some(prefix) = next {
@@ -373,7 +386,7 @@ impl Index {
                 if places.len() >= count && last != Some(prefix) {
                     return (places, Some(prefix));
                 }
-                places.push((Place::of(at, slot), id));
+                places.push((IndexPosition::of(at, slot), id));
                 last = Some(prefix);
             }
             next = u32::try_from(segment.end()).ok();
@@ -485,7 +498,7 @@ mod tests {
         }
         index.check();
         assert!(index.bytes() < 100_000 * 22, "{}", index.bytes());
-        let mut from = Place::default();
+        let mut from = IndexPosition::default();
         let mut due = 0;
         while let Some(place) = index.next_due(Expiring::Entry, from, 49_999) {
             index.remove(place);

@@ -3,13 +3,13 @@
 use crate::arena::{Arena, EntryId};
 use crate::due::Expiring;
 use crate::entry::{self, EntryView};
-use crate::index::Place;
+use crate::index::IndexPosition;
 use crate::record::{Effect, Limits, RecordLog};
 use crate::shard::{FREQUENCY_NEW, ScanLimit, Shard, now_s};
-use crate::undo_log::Trial;
+use crate::undo_log::UndoLog;
 use crate::value::collection::Collection;
 use crate::value::{EntryKind, Value, ValueBuf};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
 use ringdove_core::key::KeyRef;
@@ -20,7 +20,7 @@ use ringdove_core::token::FencingToken;
 
 /// Upper bounds on the size of a value in a reply, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct ShownLen {
+pub struct ReplyLen {
     /// The bound for the whole value.
     pub whole: usize,
     /// The bound for any single element of the value.
@@ -44,7 +44,7 @@ pub struct KeyspaceContext<'a> {
     /// context of every command.
     pub maps: &'a Vec<MapDefinition>,
     /// Which map stores each database.
-    pub places: &'a Places,
+    pub places: &'a DatabaseMaps,
     /// The longest key and value that commands may store.
     pub limits: Limits,
     /// The cluster's feature level.
@@ -63,7 +63,7 @@ impl KeyspaceContext<'_> {
 
 /// A live entry that a lookup found, with fields of its header.
 pub(crate) struct Found {
-    pub place: Place,
+    pub place: IndexPosition,
     pub id: EntryId,
     pub kind: EntryKind,
     pub expire_at_ms: u64,
@@ -81,7 +81,7 @@ pub struct Keyspace<'a> {
     pub(crate) log: &'a mut RecordLog,
     pub(crate) context: KeyspaceContext<'a>,
     /// The trial in progress, if any: it can undo all changes made since it began.
-    pub(crate) trial: Option<Box<Trial>>,
+    pub(crate) undo_log: Option<Box<UndoLog>>,
     /// Lookups of keys by commands.
     lookups: u64,
     /// Lookups that found a live entry.
@@ -107,7 +107,7 @@ impl<'a> Keyspace<'a> {
             hlc,
             log,
             context,
-            trial: None,
+            undo_log: None,
             lookups: 0,
             hits: 0,
             look_again_ms: 0,
@@ -170,16 +170,16 @@ impl<'a> Keyspace<'a> {
 
     /// Upper bounds on the reply size of the value at `key`, even if the value has expired. Both are 0 if the key has
     /// no entry. Doesn't count as a lookup.
-    pub fn shown_len(&self, key: &KeyRef<'_>) -> ShownLen {
+    pub fn reply_len(&self, key: &KeyRef<'_>) -> ReplyLen {
         /// Protocol overhead in a reply for the name and the value of one element.
         const AROUND_BYTES: usize = 32;
-        let Some((_, id)) = self.shard.find(self.arena, key) else { return ShownLen::default() };
+        let Some((_, id)) = self.shard.find(self.arena, key) else { return ReplyLen::default() };
         let value = self.arena.view(id).value;
         let elements = value.collection(value.kind()).as_ref().map_or(0, Collection::positions);
         let whole = value.len() + elements * AROUND_BYTES;
         let element =
             value.elements.map_or(whole, |elements| elements.element_bytes_max() + 2 * AROUND_BYTES);
-        ShownLen { whole, element }
+        ReplyLen { whole, element }
     }
 
     /// The wall time of the batch, in milliseconds.
@@ -267,7 +267,7 @@ impl<'a> Keyspace<'a> {
 
     fn put_at(
         &mut self,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         key: KeyRef<'_>,
         value: Value<'_>,
         expire_at_ms: u64,
@@ -285,7 +285,7 @@ impl<'a> Keyspace<'a> {
             accessed_s: now_s(self.context.now),
             frequency: FREQUENCY_NEW,
         };
-        let found = if self.trial.is_some() { self.put_on_trial(found, &key) } else { found };
+        let found = if self.undo_log.is_some() { self.put_with_undo(found, &key) } else { found };
         self.shard.put_at(self.arena, found, &view, key.hash);
         match view.value.elements {
             None => self.log.push_hashed(&view.effect(), Some(key.hash)),
@@ -297,8 +297,8 @@ impl<'a> Keyspace<'a> {
     /// Sets the absolute expiry of a live entry (0 is never). False if there is none.
     pub fn set_expiry(&mut self, key: KeyRef<'_>, expire_at_ms: u64) -> bool {
         let Some(Found { place, id, .. }) = self.live(&key) else { return false };
-        if self.trial.is_some() {
-            self.change_on_trial(id, &key);
+        if self.undo_log.is_some() {
+            self.change_with_undo(id, &key);
         }
         let version = self.hlc.tick(self.now_ms());
         self.shard.set_expiry(self.arena, place, key.hash, expire_at_ms, version);
@@ -310,8 +310,8 @@ impl<'a> Keyspace<'a> {
     /// Sets the idle time of a live entry, and its access frequency if one is given. The change is not replicated.
     pub fn set_used(&mut self, key: KeyRef<'_>, idle_s: u32, frequency: Option<u8>) {
         let Some(Found { id, frequency: old, .. }) = self.live(&key) else { return };
-        if self.trial.is_some() {
-            self.change_on_trial(id, &key);
+        if self.undo_log.is_some() {
+            self.change_with_undo(id, &key);
         }
         self.arena.set_used(id, now_s(self.context.now).saturating_sub(idle_s), frequency.unwrap_or(old));
     }
@@ -330,8 +330,8 @@ impl<'a> Keyspace<'a> {
             return;
         }
         let version = self.hlc.tick(self.now_ms());
-        if self.trial.is_some() {
-            self.clear_on_trial(map);
+        if self.undo_log.is_some() {
+            self.clear_with_undo(map);
         } else {
             self.shard.clear(self.arena, map);
         }
@@ -415,11 +415,11 @@ impl<'a> Keyspace<'a> {
         const TIDY_BUDGET: usize = 1_024;
         /// Entries prefetched at a time, so that their cache misses overlap.
         const SWEPT_AHEAD: usize = 16;
-        debug_assert!(self.trial.is_none(), "a trial would keep what is swept");
+        debug_assert!(self.undo_log.is_none(), "a trial would keep what is swept");
         self.shard.tidy(self.arena, budget.min(TIDY_BUDGET));
         let now_s = now_s(self.context.now);
         let mut deleted = 0;
-        let mut from = Place::default();
+        let mut from = IndexPosition::default();
         while deleted < budget {
             let next = self.shard.index_mut().next_due(Expiring::Entry, from, now_s);
             let Some(place) = next else { break };
@@ -514,20 +514,20 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Deletes the entry at a place and appends the record. Returns the number of bytes freed.
-    pub(crate) fn remove(&mut self, place: Place, hash: u64) -> u64 {
+    pub(crate) fn remove(&mut self, place: IndexPosition, hash: u64) -> u64 {
         let version = self.hlc.tick(self.now_ms());
         let view = self.arena.view(self.shard.id(place));
         let effect = Effect::Delete { map: view.map, key: view.key, version };
         self.log.push_hashed(&effect, Some(hash));
-        if self.trial.is_some() {
-            self.take_out_on_trial(place, hash);
+        if self.undo_log.is_some() {
+            self.take_out_with_undo(place, hash);
             return 0;
         }
         self.shard.remove(self.arena, place, hash)
     }
 
     /// Deletes the entry at `place` because of expiry or eviction, and queues `event` as its notification.
-    pub(crate) fn remove_as(&mut self, class: Classes, event: &'static str, place: Place) {
+    pub(crate) fn remove_as(&mut self, class: Classes, event: &'static str, place: IndexPosition) {
         let EntryView { map, key, .. } = self.arena.view(self.shard.id(place));
         let hash = KeyRef::new(map, key).hash;
         let told = self.is_observed().then(|| key.to_vec());
@@ -546,8 +546,8 @@ impl<'a> Keyspace<'a> {
         }
         let used = frequency_after_use(found.frequency, since_s, mix(self.context.entropy, key.hash));
         if now_s != found.accessed_s || used != found.frequency {
-            if self.trial.is_some() {
-                self.change_on_trial(found.id, key);
+            if self.undo_log.is_some() {
+                self.change_with_undo(found.id, key);
             }
             self.arena.set_used(found.id, now_s, used);
         }

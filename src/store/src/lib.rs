@@ -2,7 +2,7 @@
 //! its entries, and commands access both through a [`Keyspace`].
 //!
 //! - The [`Arena`] stores each entry (header, key and value) contiguously, in a page of equally sized slots. There are
-//!   16 slot sizes per doubling. If an entry exceeds 62 KiB, its value gets a separate allocation, a [`LongValue`].
+//!   16 slot sizes per doubling. If an entry exceeds 62 KiB, its value gets a separate allocation, a [`LargeValue`].
 //! - A shard's index is a linear-probing table of 64-bit slots (32 bits of hash, 32 bits of arena position). The table
 //!   is *kept in hash order* and split into segments of a few thousand entries. Growing it therefore moves a bounded
 //!   number of slots, and a scan by hash prefix is a sequential walk.
@@ -47,10 +47,10 @@ pub use block::PreparedBlock;
 pub use entry::{EntryView, prefetch as prefetch_entry};
 pub use eviction::Eviction;
 pub use expiry::Swept;
-pub use keyspace::{Keyspace, KeyspaceContext, ShownLen};
+pub use keyspace::{Keyspace, KeyspaceContext, ReplyLen};
 pub use ringdove_core::key::KeyRef;
-pub use ringdove_core::large::{LongInput, LongValue};
+pub use ringdove_core::large::{LargeInput, LargeValue};
 pub use ringdove_core::token::FencingToken;
 pub use shard::{ScanLimit, Shard};
-pub use undo_log::Trial;
+pub use undo_log::UndoLog;
 pub use value::{EntryKind, Value, ValueBuf};

@@ -4,7 +4,7 @@
 use crate::arena::{Arena, EntryId};
 use crate::elements::{Change, Elements, packed};
 use crate::entry::EntryView;
-use crate::index::Place;
+use crate::index::IndexPosition;
 use crate::keyspace::{Found, Keyspace};
 use crate::record::Effect;
 use crate::shard::{FREQUENCY_NEW, Shard, now_s};
@@ -13,74 +13,74 @@ use ringdove_core::key::KeyRef;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
-pub(crate) type CutKeys = BTreeSet<(MapId, Box<[u8]>)>;
+pub(crate) type LazyFreeKeys = BTreeSet<(MapId, Box<[u8]>)>;
 
 impl Shard {
-    /// Removes the elements whose sort keys are in `places` from the collection at `head`'s key, if it is of `head`'s
+    /// Removes the elements whose sort keys are in `sort_keys` from the collection at `head`'s key, if it is of `head`'s
     /// kind. `head` holds the entry's new metadata, without elements.
-    pub(crate) fn cut(&mut self, arena: &mut Arena, head: &EntryView<'_>, places: Range<&[u8]>) {
+    pub(crate) fn delete_range(&mut self, arena: &mut Arena, head: &EntryView<'_>, sort_keys: Range<&[u8]>) {
         let (key, kind) = (KeyRef::new(head.map, head.key), head.value.kind);
         let Some(found) = self.find(arena, &key) else { return };
         if arena.elements(found.1).is_some() {
-            return self.cut_large(arena, found, head, key.hash, places);
+            return self.delete_large_range(arena, found, head, key.hash, sort_keys);
         }
         let Some(collection) = arena.view(found.1).value.collection(kind) else { return };
         let mut changes = Vec::new();
         for element in collection.iter() {
-            if kind.order().cut_place(&element).is_some_and(|place| places.contains(&&place[..])) {
+            if kind.order().range_key(&element).is_some_and(|place| sort_keys.contains(&&place[..])) {
                 packed::push(&Change::Remove(element.name), &mut changes);
             }
         }
         self.change(arena, Some(found), head, &changes, key.hash);
     }
 
-    /// As [`Shard::cut`], for the large collection that a lookup has found.
-    fn cut_large(
+    /// As [`Shard::delete_range`], for the large collection that a lookup has found.
+    fn delete_large_range(
         &mut self,
         arena: &mut Arena,
-        found: (Place, EntryId),
+        found: (IndexPosition, EntryId),
         head: &EntryView<'_>,
         hash: u64,
-        places: Range<&[u8]>,
+        sort_keys: Range<&[u8]>,
     ) {
-        let mut has_cut = false;
+        let mut needs_lazy_free = false;
         self.change_large(arena, found, head, hash, |elements| {
-            let changed = elements.cut(places);
-            has_cut = elements.has_cut();
+            let changed = elements.delete_range(sort_keys);
+            needs_lazy_free = elements.needs_lazy_free();
             changed
         });
-        if has_cut {
-            self.note_cut(arena, head.map, head.key);
+        if needs_lazy_free {
+            self.note_lazy_free(arena, head.map, head.key);
         }
     }
 
     /// The part of this shard's [bytes](Shard::bytes) that cuts have removed but that is not freed yet.
-    pub fn cut_bytes(&self, arena: &Arena) -> u64 {
-        let keys = self.cut_keys().into_iter().flatten();
+    pub fn lazy_free_bytes(&self, arena: &Arena) -> u64 {
+        let keys = self.lazy_free_keys().into_iter().flatten();
         let entries = keys.filter_map(|(map, key)| self.find(arena, &KeyRef::new(*map, key)));
-        entries.filter_map(|(_, id)| arena.elements(id)).map(Elements::cut_bytes).sum()
+        entries.filter_map(|(_, id)| arena.elements(id)).map(Elements::lazy_free_bytes).sum()
     }
 
     /// Remembers that the collection at this key may have memory to free after a cut.
     #[cold]
-    pub(crate) fn note_cut(&mut self, arena: &mut Arena, map: MapId, key: &[u8]) {
-        self.cut_keys_mut().get_or_insert_default().insert((map, key.into()));
-        arena.set_has_cuts(true);
+    pub(crate) fn note_lazy_free(&mut self, arena: &mut Arena, map: MapId, key: &[u8]) {
+        self.lazy_free_keys_mut().get_or_insert_default().insert((map, key.into()));
+        arena.set_needs_lazy_free(true);
     }
 
     /// Frees part of the memory that a cut has removed, which takes a few microseconds. Returns false if nothing was
     /// left to free.
-    pub fn free_cut(&mut self, arena: &mut Arena) -> bool {
-        let Some((map, key)) = self.cut_keys_mut().as_mut().and_then(|keys| keys.pop_first()) else {
-            *self.cut_keys_mut() = None;
+    pub fn lazy_free_step(&mut self, arena: &mut Arena) -> bool {
+        let Some((map, key)) = self.lazy_free_keys_mut().as_mut().and_then(|keys| keys.pop_first()) else {
+            *self.lazy_free_keys_mut() = None;
             return false;
         };
         if let Some((_, id)) = self.find(arena, &KeyRef::new(map, &key)) {
             let before = arena.size(id);
-            arena.free_cut(id);
+            arena.lazy_free_step(id);
             self.note_entry(arena, map, arena.size(id), before);
-            if arena.elements(id).is_some_and(Elements::has_cut) {
-                self.cut_keys_mut().get_or_insert_default().insert((map, key));
+            if arena.elements(id).is_some_and(Elements::needs_lazy_free) {
+                self.lazy_free_keys_mut().get_or_insert_default().insert((map, key));
             }
         }
         true
@@ -90,23 +90,25 @@ impl Shard {
 impl Keyspace<'_> {
     /// Removes a range of positions from a large list, or a range of ranks from a large sorted set. Returns false, and
     /// changes nothing, if the range is empty or out of bounds, or a trial is in progress.
-    pub fn cut(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
-        let Some(found) = self.live(&key).filter(|_| self.trial.is_none() && !positions.is_empty()) else {
+    pub fn delete_range(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
+        let Some(found) = self.live(&key).filter(|_| self.undo_log.is_none() && !positions.is_empty()) else {
             return false;
         };
         let Found { place, id, kind, expire_at_ms, .. } = found;
         let elements = self.arena.elements(id);
-        let place_at = |position| kind.order().cut_place(&elements?.at(position)?);
-        let (Some(from), Some(mut until)) = (place_at(positions.start), place_at(positions.end - 1)) else {
+        let sort_key_at = |position| kind.order().range_key(&elements?.at(position)?);
+        let (Some(from), Some(mut until)) = (sort_key_at(positions.start), sort_key_at(positions.end - 1))
+        else {
             return false;
         };
         // Appending a zero byte gives the smallest sort key after the last element, which is the exclusive end.
         until.push(0);
         let head = self.changed_head(key, kind, expire_at_ms, (now_s(self.context.now), FREQUENCY_NEW));
         let (KeyRef { map, key, hash }, version) = (key, head.version);
-        let effect = Effect::Cut { map, key, from: &from, until: &until, kind, expire_at_ms, version };
+        let effect =
+            Effect::RangeDelete { map, key, from: &from, until: &until, kind, expire_at_ms, version };
         self.log.push_hashed(&effect, Some(hash));
-        self.shard.cut_large(self.arena, (place, id), &head, hash, &from..&until);
+        self.shard.delete_large_range(self.arena, (place, id), &head, hash, &from..&until);
         true
     }
 }

@@ -42,7 +42,7 @@ const EXPIRE: u8 = 4;
 const REMEMBER: u8 = 5;
 const CHANGE: u8 = 6;
 const SHARE: u8 = 7;
-const CUT: u8 = 8;
+const RANGE_DELETE: u8 = 8;
 
 /// The maximum size of the changes in one record: enough for one element with the longest name and value.
 const CHANGES_BYTES_MAX: u32 = KEY_BYTES_MAX + VALUE_BYTES_MAX + packed::AROUND_BYTES_MAX as u32;
@@ -127,9 +127,9 @@ pub enum Effect<'a> {
         version: Version,
     },
     /// A range delete: removes the elements of a list or sorted set whose
-    /// [places](crate::elements::Order::cut_place) (sort keys) are in `from..until`. If no elements remain, the
+    /// [places](crate::elements::Order::range_key) (sort keys) are in `from..until`. If no elements remain, the
     /// key is deleted.
-    Cut {
+    RangeDelete {
         /// The map of the key.
         map: MapId,
         /// The key.
@@ -158,7 +158,7 @@ impl<'a> Effect<'a> {
             | Effect::Clear { map, .. }
             | Effect::Change { map, .. }
             | Effect::Share { map, .. }
-            | Effect::Cut { map, .. }
+            | Effect::RangeDelete { map, .. }
             | Effect::Expire { map, .. } => map,
             Effect::Remember(_) => MapId(0),
         }
@@ -171,7 +171,7 @@ impl<'a> Effect<'a> {
             | Effect::Delete { key, .. }
             | Effect::Change { key, .. }
             | Effect::Share { key, .. }
-            | Effect::Cut { key, .. }
+            | Effect::RangeDelete { key, .. }
             | Effect::Expire { key, .. } => Some(key),
             Effect::Clear { .. } | Effect::Remember(_) => None,
         }
@@ -190,7 +190,7 @@ impl<'a> Effect<'a> {
             | Effect::Clear { version, .. }
             | Effect::Change { version, .. }
             | Effect::Share { version, .. }
-            | Effect::Cut { version, .. }
+            | Effect::RangeDelete { version, .. }
             | Effect::Expire { version, .. } => version,
             Effect::Remember(_) => Version(0),
         }
@@ -273,8 +273,8 @@ pub fn encode(effect: &Effect<'_>, out: &mut Vec<u8>) {
             out.extend_from_slice(key);
             out.extend_from_slice(source);
         }
-        Effect::Cut { map, key, from, until, kind, expire_at_ms, version } => {
-            out.extend_from_slice(&head::<12>(CUT, kind as u8, map, version));
+        Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version } => {
+            out.extend_from_slice(&head::<12>(RANGE_DELETE, kind as u8, map, version));
             out.extend_from_slice(&expire_at_ms.to_le_bytes());
             [key, from, until].iter().for_each(|part| out.extend_from_slice(&length(part)));
             [key, from, until].iter().for_each(|part| out.extend_from_slice(part));
@@ -311,10 +311,10 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
     let [operation] = take(&mut rest)?;
     let [kind] = take(&mut rest)?;
     let map = MapId(u16::from_le_bytes(take(&mut rest)?));
-    if !(PUT..=CUT).contains(&operation) {
+    if !(PUT..=RANGE_DELETE).contains(&operation) {
         return Err(RecordError::UnknownOperation(operation));
     }
-    if !matches!(operation, PUT | CHANGE | CUT) && kind != 0 {
+    if !matches!(operation, PUT | CHANGE | RANGE_DELETE) && kind != 0 {
         return Err(RecordError::UnknownKind(kind));
     }
     let version = Version(u64::from_le_bytes(take(&mut rest)?));
@@ -356,7 +356,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             let source = take_slice(&mut rest, source_len)?;
             Effect::Share { map, key, source_map, source, expire_at_ms, version }
         }
-        CUT => {
+        RANGE_DELETE => {
             let known = EntryKind::from_u8(kind).filter(|kind| kind.order() != Order::Hash);
             let kind = known.ok_or(RecordError::UnknownKind(kind))?;
             let expire_at_ms = u64::from_le_bytes(take(&mut rest)?);
@@ -367,7 +367,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             }
             let key = take_slice(&mut rest, key_len)?;
             let (from, until) = (take_slice(&mut rest, lens[0])?, take_slice(&mut rest, lens[1])?);
-            Effect::Cut { map, key, from, until, kind, expire_at_ms, version }
+            Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version }
         }
         REMEMBER => {
             let (update, taken) = DedupUpdate::decode(rest).map_err(|_| RecordError::Truncated)?;
@@ -459,7 +459,7 @@ mod tests {
                 expire_at_ms: 99,
                 version: Version(14),
             },
-            Effect::Cut {
+            Effect::RangeDelete {
                 map: MapId(2),
                 key: b"list",
                 from: b"a",

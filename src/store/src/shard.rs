@@ -6,9 +6,9 @@ use crate::digest::Digest;
 use crate::due::{Expiring, NEVER_S, due_s};
 use crate::elements::Elements;
 use crate::entry::{self, EntryView};
-use crate::index::{Index, IndexShape, Place};
+use crate::index::{Index, IndexPosition, IndexShape};
 use crate::keyspace::frequency_after_use;
-use crate::range_delete::CutKeys;
+use crate::range_delete::LazyFreeKeys;
 use crate::record::Effect;
 use crate::segment::Segment;
 use crate::value::EntryKind;
@@ -65,7 +65,7 @@ pub struct Shard {
     /// Prefix from which the search for idle entries continues.
     idle_from: u32,
     /// Keys whose collections may have memory of a [cut](crate::range_delete) to free. Most shards never have any.
-    cut_keys: Option<Box<CutKeys>>,
+    lazy_free_keys: Option<Box<LazyFreeKeys>>,
 }
 
 /// Cleared entries, which are freed in steps.
@@ -359,9 +359,9 @@ impl Shard {
                 let view = EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency };
                 self.put(arena, &view, KeyRef::new(map, key).hash);
             }
-            Effect::Cut { map, key, from, until, kind, expire_at_ms, version } => {
+            Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version } => {
                 let put = Effect::Put { map, key, value: &[], kind, expire_at_ms, version };
-                made_by(&put, now).into_iter().for_each(|head| self.cut(arena, &head, from..until));
+                made_by(&put, now).into_iter().for_each(|head| self.delete_range(arena, &head, from..until));
             }
             Effect::Delete { map, key, .. } => {
                 let key = KeyRef::new(map, key);
@@ -484,12 +484,12 @@ impl Shard {
         self.index.first_of((hash >> 32) as u32).map_or(&[], |id| arena.bytes(id))
     }
 
-    /// Prefetches for the next lookups; call it before looking up each `outlined[at]`. Every item starts with a key
+    /// Prefetches for the next lookups; call it before looking up each `listed[at]`. Every item starts with a key
     /// hash.
     #[inline]
-    pub fn prefetch_outlined(&self, arena: &Arena, outlined: &[[u8; 16]], at: usize) {
+    pub fn prefetch_listed(&self, arena: &Arena, listed: &[[u8; 16]], at: usize) {
         if at.is_multiple_of(PREFETCHED_MAX) {
-            let hashes = outlined[at..].iter().filter_map(|entry| entry.first_chunk());
+            let hashes = listed[at..].iter().filter_map(|entry| entry.first_chunk());
             Shard::prefetch_heads(arena, hashes.map(|hash| (self, u64::from_le_bytes(*hash))));
         }
     }
@@ -511,13 +511,13 @@ impl Shard {
         arena.elements(self.index.first_of((hash >> 32) as u32)?)
     }
 
-    pub(crate) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(Place, EntryId)> {
+    pub(crate) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(IndexPosition, EntryId)> {
         let (place, id, _) = self.index.find(arena, key)?;
         Some((place, id))
     }
 
     #[inline]
-    pub(crate) fn id(&self, place: Place) -> EntryId {
+    pub(crate) fn id(&self, place: IndexPosition) -> EntryId {
         self.index.id(place)
     }
 
@@ -537,12 +537,12 @@ impl Shard {
         self.idle_from = prefix;
     }
 
-    pub(crate) fn cut_keys(&self) -> Option<&CutKeys> {
-        self.cut_keys.as_deref()
+    pub(crate) fn lazy_free_keys(&self) -> Option<&LazyFreeKeys> {
+        self.lazy_free_keys.as_deref()
     }
 
-    pub(crate) fn cut_keys_mut(&mut self) -> &mut Option<Box<CutKeys>> {
-        &mut self.cut_keys
+    pub(crate) fn lazy_free_keys_mut(&mut self) -> &mut Option<Box<LazyFreeKeys>> {
+        &mut self.lazy_free_keys
     }
 
     /// Whether there are cleared entries whose memory is still to be freed.
@@ -560,7 +560,7 @@ impl Shard {
     pub(crate) fn put_at(
         &mut self,
         arena: &mut Arena,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         view: &EntryView<'_>,
         hash: u64,
     ) {
@@ -571,13 +571,13 @@ impl Shard {
     pub(crate) fn put_due(
         &mut self,
         arena: &mut Arena,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         view: &EntryView<'_>,
         hash: u64,
         elements_due_s: u32,
     ) {
-        if view.value.elements.is_some_and(Elements::has_cut) {
-            self.note_cut(arena, view.map, view.key);
+        if view.value.elements.is_some_and(Elements::needs_lazy_free) {
+            self.note_lazy_free(arena, view.map, view.key);
         }
         let value_hash = view.value.hash();
         let due_s = due_s(view.expire_at_ms);
@@ -604,7 +604,7 @@ impl Shard {
 
     /// Records the earliest expiry of any element of the entry at `place`.
     #[inline]
-    pub(crate) fn set_elements_due(&mut self, arena: &mut Arena, place: Place, due_s: u32) {
+    pub(crate) fn set_elements_due(&mut self, arena: &mut Arena, place: IndexPosition, due_s: u32) {
         if self.index.set_due_s(Expiring::Elements, place, due_s) {
             self.note_index(arena);
         }
@@ -617,7 +617,7 @@ impl Shard {
         hash: u64,
         value_hash: u64,
         due_s: u32,
-    ) -> Place {
+    ) -> IndexPosition {
         let id = arena.insert(view, value_hash);
         let place = self.list(arena, id, view.map, hash, value_hash, due_s);
         self.note_entry(arena, view.map, arena.size(id), 0);
@@ -634,7 +634,7 @@ impl Shard {
         hash: u64,
         value_hash: u64,
         due_s: u32,
-    ) -> Place {
+    ) -> IndexPosition {
         let place = self.index.insert((hash >> 32) as u32, id, due_s);
         if map != MapId(0) {
             *self.named.entry(map).or_default() += 1;
@@ -644,14 +644,14 @@ impl Shard {
     }
 
     /// Deletes the entry at a place. Returns the number of bytes freed.
-    pub(crate) fn remove(&mut self, arena: &mut Arena, place: Place, hash: u64) -> u64 {
+    pub(crate) fn remove(&mut self, arena: &mut Arena, place: IndexPosition, hash: u64) -> u64 {
         let id = self.take_out(arena, place, hash);
         self.free(arena, id)
     }
 
     /// Takes an entry out of the index. It stays in the arena until it is [put back](Shard::put_back) or
     /// [freed](Shard::free).
-    pub(crate) fn take_out(&mut self, arena: &mut Arena, place: Place, hash: u64) -> EntryId {
+    pub(crate) fn take_out(&mut self, arena: &mut Arena, place: IndexPosition, hash: u64) -> EntryId {
         let id = self.index.remove(place);
         let bytes = arena.bytes(id);
         self.digest.remove(entry::digest(bytes, hash));
@@ -676,10 +676,10 @@ impl Shard {
 
     /// Puts an entry back that was taken out.
     pub(crate) fn put_back(&mut self, arena: &mut Arena, id: EntryId, hash: u64) {
-        if arena.elements(id).is_some_and(Elements::has_cut) {
+        if arena.elements(id).is_some_and(Elements::needs_lazy_free) {
             let EntryView { map, key, .. } = arena.view(id);
             let key = key.to_vec();
-            self.note_cut(arena, map, &key);
+            self.note_lazy_free(arena, map, &key);
         }
         let bytes = arena.bytes(id);
         let due_s = due_s(entry::expire_at_ms(bytes));
@@ -739,7 +739,7 @@ impl Shard {
     pub(crate) fn set_expiry(
         &mut self,
         arena: &mut Arena,
-        place: Place,
+        place: IndexPosition,
         hash: u64,
         expire_at_ms: u64,
         version: Version,

@@ -3,7 +3,7 @@
 use crate::record::{Effect, Limits, RecordLog, decode};
 use crate::value::string::StringValue;
 use crate::*;
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId, Version};
 use ringdove_core::table::{MapDefaults, MapDefinition};
@@ -67,7 +67,7 @@ impl Primary {
             entropy: self.hlc.last().0,
             token: FencingToken::default(),
             maps: &self.maps,
-            places: &Places::UNMOVED,
+            places: &DatabaseMaps::UNMOVED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };
@@ -621,11 +621,11 @@ fn the_largest_keys_and_values_fit() {
     assert!(primary.arena.bytes_used() < 1 << 20);
 }
 
-fn long_value(byte: u8, bytes: usize) -> LongValue {
-    let mut input = LongInput::new(bytes).expect("room");
+fn large_value(byte: u8, bytes: usize) -> LargeValue {
+    let mut input = LargeInput::new(bytes).expect("room");
     while input.missing() > 0 {
-        let piece = input.missing().min(1_000);
-        input.bytes().extend(std::iter::repeat_n(byte, piece));
+        let leaf = input.missing().min(1_000);
+        input.bytes().extend(std::iter::repeat_n(byte, leaf));
         input.advance();
     }
     input.finish()
@@ -639,7 +639,7 @@ fn long_values_are_kept_counted_and_replicated() {
     let put = |primary: &mut Primary, value: Value<'_>| {
         primary.keyspace().put(key, value, 0);
     };
-    let (short, long) = (Value::string("short"), long_value(1, 300_000));
+    let (short, long) = (Value::string("short"), large_value(1, 300_000));
     let kept = Value::from(StringValue { bytes: long.bytes(), long: Some(&long) });
     put(&mut primary, short);
     let (used, resident) = (primary.arena.bytes_used(), primary.arena.bytes_resident());
@@ -650,11 +650,11 @@ fn long_values_are_kept_counted_and_replicated() {
         let held =
             primary.shard.get(&primary.arena, key).and_then(|view| view.value.long).expect("a long value");
         assert_eq!(held.bytes().as_ptr(), long.bytes().as_ptr(), "not copied");
-        let with_long = primary.arena.bytes_used();
-        assert!((used + 300_000..used + 400_000).contains(&with_long), "{with_long}");
-        let other = long_value(2, 300_000);
+        let with_large = primary.arena.bytes_used();
+        assert!((used + 300_000..used + 400_000).contains(&with_large), "{with_large}");
+        let other = large_value(2, 300_000);
         put(&mut primary, Value::string(other.bytes()));
-        assert_eq!(primary.arena.bytes_used(), with_long);
+        assert_eq!(primary.arena.bytes_used(), with_large);
         primary.keyspace().set_expiry(key, START_MS + 50);
         let view = primary.shard.get(&primary.arena, key).expect("an entry");
         assert_eq!((view.value.bytes, view.expire_at_ms), (&other.bytes()[..], START_MS + 50));
@@ -676,7 +676,7 @@ fn long_values_are_kept_counted_and_replicated() {
 #[test]
 fn evicting_a_long_value_gives_its_bytes() {
     let mut primary = Primary::new();
-    let long = long_value(1, 5 << 20);
+    let long = large_value(1, 5 << 20);
     let value = StringValue { bytes: long.bytes(), long: Some(&long) };
     primary.keyspace().put(KeyRef::new(UNNAMED, b"key"), value, 0);
     drop(long);

@@ -7,7 +7,7 @@
 
 use crate::arena::EntryId;
 use crate::entry;
-use crate::index::{IndexShape, Place};
+use crate::index::{IndexPosition, IndexShape};
 use crate::keyspace::Keyspace;
 use crate::record::RecordLog;
 use crate::shard::TakenOut;
@@ -17,9 +17,9 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Event;
 use ringdove_core::token::FencingToken;
 
-/// A trial in progress, with the means to undo it: see [`Keyspace::begin_trial`].
+/// A trial in progress, with the means to undo it: see [`Keyspace::begin_transaction`].
 #[derive(Debug)]
-pub struct Trial {
+pub struct UndoLog {
     /// How to undo each change, oldest first.
     inverses: Vec<Inverse>,
     /// The keys that the inverses refer to, concatenated.
@@ -50,7 +50,7 @@ enum Inverse {
     PutAllBack(Box<TakenOut>),
 }
 
-/// Identifies a key in [`Trial::keys`] by its length. Inverses are undone in reverse order, so the key is always at the
+/// Identifies a key in [`UndoLog::keys`] by its length. Inverses are undone in reverse order, so the key is always at the
 /// end of that buffer when it is needed.
 #[derive(Debug)]
 struct KeyEnd {
@@ -67,7 +67,7 @@ struct Head {
     frequency: u8,
 }
 
-impl Trial {
+impl UndoLog {
     fn note_key(&mut self, key: &KeyRef<'_>) -> KeyEnd {
         self.keys.extend_from_slice(key.key);
         KeyEnd { map: key.map, hash: key.hash, bytes: key.key.len() }
@@ -75,12 +75,12 @@ impl Trial {
 }
 
 impl Keyspace<'_> {
-    /// Starts a trial: from now on all changes can be undone, until the trial is [kept](Keyspace::keep_trial) or
-    /// [undone](Keyspace::undo_trial). One of the two must follow, or the memory of deleted entries leaks.
+    /// Starts a trial: from now on all changes can be undone, until the trial is [kept](Keyspace::commit) or
+    /// [undone](Keyspace::roll_back). One of the two must follow, or the memory of deleted entries leaks.
     ///
     /// Only one trial is possible at a time. No entry may be evicted or swept during it: that would free nothing.
-    pub fn begin_trial(&mut self) {
-        self.resume_trial(Box::new(Trial {
+    pub fn begin_transaction(&mut self) {
+        self.resume_transaction(Box::new(UndoLog {
             inverses: Vec::new(),
             keys: Vec::new(),
             out_bytes: 0,
@@ -95,38 +95,38 @@ impl Keyspace<'_> {
 
     /// Pauses the trial, to resume it in another keyspace of the same partition. Until then the partition's entries
     /// must not change. `None` if there is no trial.
-    pub fn pause_trial(&mut self) -> Option<Box<Trial>> {
-        let mut trial = self.trial.take()?;
-        std::mem::swap(self.log, &mut trial.log);
+    pub fn pause_transaction(&mut self) -> Option<Box<UndoLog>> {
+        let mut undo_log = self.undo_log.take()?;
+        std::mem::swap(self.log, &mut undo_log.log);
         if let Some(notifications) = &mut self.notifications {
-            trial.events = notifications.take_from(trial.events_before);
+            undo_log.events = notifications.take_from(undo_log.events_before);
         }
-        Some(trial)
+        Some(undo_log)
     }
 
     /// Resumes a paused trial.
-    pub fn resume_trial(&mut self, mut trial: Box<Trial>) {
-        debug_assert!(self.trial.is_none(), "one trial at a time");
-        std::mem::swap(self.log, &mut trial.log);
-        let events = std::mem::take(&mut trial.events);
+    pub fn resume_transaction(&mut self, mut undo_log: Box<UndoLog>) {
+        debug_assert!(self.undo_log.is_none(), "one trial at a time");
+        std::mem::swap(self.log, &mut undo_log.log);
+        let events = std::mem::take(&mut undo_log.events);
         if let Some(notifications) = &mut self.notifications {
-            trial.events_before = notifications.len();
+            undo_log.events_before = notifications.len();
             notifications.put(events, 0);
         }
-        (trial.token, trial.lookups_and_hits) = (self.context.token, self.lookups_and_hits());
+        (undo_log.token, undo_log.lookups_and_hits) = (self.context.token, self.lookups_and_hits());
         // Locks taken from here on get later tokens than those that the trial has already taken.
         self.advance_token(self.log.count());
-        self.trial = Some(trial);
+        self.undo_log = Some(undo_log);
     }
 
     /// Ends the trial and keeps its changes: its effects are in the log as if there had been no trial.
-    pub fn keep_trial(&mut self) {
-        let Some(trial) = self.pause_trial() else { return };
-        self.log.append(&trial.log);
+    pub fn commit(&mut self) {
+        let Some(undo_log) = self.pause_transaction() else { return };
+        self.log.append(&undo_log.log);
         if let Some(notifications) = &mut self.notifications {
-            notifications.put(trial.events, self.log.count());
+            notifications.put(undo_log.events, self.log.count());
         }
-        for inverse in trial.inverses {
+        for inverse in undo_log.inverses {
             match inverse {
                 Inverse::Remove(..) | Inverse::Reset(..) => {}
                 Inverse::PutBack(id, ..) => {
@@ -138,9 +138,9 @@ impl Keyspace<'_> {
     }
 
     /// Ends the trial and undoes all its changes. Returns the effects that it would have had.
-    pub fn undo_trial(&mut self) -> RecordLog {
-        let Some(trial) = self.pause_trial() else { return RecordLog::new() };
-        let Trial { inverses, mut keys, log, hlc, token, lookups_and_hits, .. } = *trial;
+    pub fn roll_back(&mut self) -> RecordLog {
+        let Some(undo_log) = self.pause_transaction() else { return RecordLog::new() };
+        let UndoLog { inverses, mut keys, log, hlc, token, lookups_and_hits, .. } = *undo_log;
         for inverse in inverses.into_iter().rev() {
             self.take_back(inverse, &mut keys);
         }
@@ -178,7 +178,7 @@ impl Keyspace<'_> {
     }
 
     /// Removes the last key from the list. Returns the place and id of its entry.
-    fn find_last(&self, end: &KeyEnd, keys: &mut Vec<u8>) -> Option<(Place, EntryId)> {
+    fn find_last(&self, end: &KeyEnd, keys: &mut Vec<u8>) -> Option<(IndexPosition, EntryId)> {
         let at = keys.len() - end.bytes;
         let found = self.shard.find(self.arena, &KeyRef { map: end.map, key: &keys[at..], hash: end.hash });
         debug_assert!(found.is_some(), "what a trial changed is there until that is taken back");
@@ -189,39 +189,39 @@ impl Keyspace<'_> {
     /// Prepares a put during a trial by taking any existing entry out. Always returns `None`, so the put inserts a new
     /// entry.
     #[cold]
-    pub(crate) fn put_on_trial(
+    pub(crate) fn put_with_undo(
         &mut self,
-        found: Option<(Place, EntryId)>,
+        found: Option<(IndexPosition, EntryId)>,
         key: &KeyRef<'_>,
-    ) -> Option<(Place, EntryId)> {
+    ) -> Option<(IndexPosition, EntryId)> {
         if let Some((place, _)) = found {
-            self.take_out_on_trial(place, key.hash);
+            self.take_out_with_undo(place, key.hash);
         }
         let shape = self.shard.shape(key.hash);
-        let trial = self.trial.as_mut()?;
-        let end = trial.note_key(key);
-        trial.inverses.push(Inverse::Remove(end, shape));
+        let undo_log = self.undo_log.as_mut()?;
+        let end = undo_log.note_key(key);
+        undo_log.inverses.push(Inverse::Remove(end, shape));
         None
     }
 
     /// Takes an entry out, and records how to put it back.
     #[cold]
-    pub(crate) fn take_out_on_trial(&mut self, place: Place, hash: u64) {
+    pub(crate) fn take_out_with_undo(&mut self, place: IndexPosition, hash: u64) {
         if self.shard.len() == 1 {
             // Removing the last entry also resets the index.
             return self.take_all_out();
         }
         let shape = self.shard.shape(hash);
         let id = self.shard.take_out(self.arena, place, hash);
-        if let Some(trial) = &mut self.trial {
-            trial.out_bytes += self.arena.size(id);
-            trial.inverses.push(Inverse::PutBack(id, hash, shape));
+        if let Some(undo_log) = &mut self.undo_log {
+            undo_log.out_bytes += self.arena.size(id);
+            undo_log.inverses.push(Inverse::PutBack(id, hash, shape));
         }
     }
 
     /// Records expiry, version and last use of an entry, which are about to change.
     #[cold]
-    pub(crate) fn change_on_trial(&mut self, id: EntryId, key: &KeyRef<'_>) {
+    pub(crate) fn change_with_undo(&mut self, id: EntryId, key: &KeyRef<'_>) {
         let bytes = self.arena.bytes(id);
         let head = Head {
             expire_at_ms: entry::expire_at_ms(bytes),
@@ -230,15 +230,15 @@ impl Keyspace<'_> {
             frequency: entry::frequency(bytes),
         };
         let shape = self.shard.shape(key.hash);
-        if let Some(trial) = &mut self.trial {
-            let end = trial.note_key(key);
-            trial.inverses.push(Inverse::Reset(end, head, shape));
+        if let Some(undo_log) = &mut self.undo_log {
+            let end = undo_log.note_key(key);
+            undo_log.inverses.push(Inverse::Reset(end, head, shape));
         }
     }
 
     /// Takes all entries of a map out.
     #[cold]
-    pub(crate) fn clear_on_trial(&mut self, map: MapId) {
+    pub(crate) fn clear_with_undo(&mut self, map: MapId) {
         if self.shard.len_of(map) == self.shard.len() {
             return self.take_all_out();
         }
@@ -248,17 +248,17 @@ impl Keyspace<'_> {
                 let key = KeyRef::new(map, self.arena.view(id).key);
                 let (hash, found) = (key.hash, self.shard.find(self.arena, &key));
                 if let Some((place, _)) = found {
-                    self.take_out_on_trial(place, hash);
+                    self.take_out_with_undo(place, hash);
                 }
             }
         }
     }
 
     fn take_all_out(&mut self) {
-        if let Some(trial) = &mut self.trial {
-            let taken = self.shard.take_all(trial.out_bytes);
-            trial.out_bytes += taken.bytes;
-            trial.inverses.push(Inverse::PutAllBack(Box::new(taken)));
+        if let Some(undo_log) = &mut self.undo_log {
+            let taken = self.shard.take_all(undo_log.out_bytes);
+            undo_log.out_bytes += taken.bytes;
+            undo_log.inverses.push(Inverse::PutAllBack(Box::new(taken)));
         }
     }
 }

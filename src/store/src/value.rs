@@ -16,7 +16,7 @@ pub mod string;
 
 use crate::due::NEVER_S;
 use crate::elements::{Elements, Order, packed};
-use ringdove_core::large::LongValue;
+use ringdove_core::large::LargeValue;
 use xxhash_rust::xxh3::xxh3_64;
 
 /// The properties of a kind of value.
@@ -113,7 +113,7 @@ pub struct Value<'a> {
     /// The encoded value, as stored in entries and records.
     pub(crate) bytes: &'a [u8],
     /// The same bytes, if the value is long and can be shared.
-    pub(crate) long: Option<&'a LongValue>,
+    pub(crate) long: Option<&'a LargeValue>,
     /// The elements of a large collection, which has no `bytes`.
     pub(crate) elements: Option<&'a Elements>,
 }
@@ -216,7 +216,7 @@ pub struct ValueBuf {
     kind: EntryKind,
     bytes: Vec<u8>,
     /// If set, it replaces `bytes`.
-    long: Option<LongValue>,
+    long: Option<LargeValue>,
     /// If set, it replaces `bytes`.
     elements: Option<Elements>,
 }

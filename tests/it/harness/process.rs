@@ -27,8 +27,8 @@ fn program() -> PathBuf {
         return program.into();
     }
     let example = std::env::current_exe().expect("a program");
-    let folder = example.parent().and_then(Path::parent).expect("target/*/examples");
-    folder.join("ringdove")
+    let directory = example.parent().and_then(Path::parent).expect("target/*/examples");
+    directory.join("ringdove")
 }
 
 /// The program under test, without the settings in the environment.

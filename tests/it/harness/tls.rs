@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Sends a command over TLS and returns the reply. The client supports only `versions`, and trusts
-/// only the authority in `folder`.
+/// only the authority in `directory`.
 pub fn ask(
     address: SocketAddr,
-    folder: &Path,
+    directory: &Path,
     versions: &[&'static rustls::SupportedProtocolVersion],
     command: &str,
 ) -> Result<String> {
-    let authority = CertificateDer::from_pem_file(folder.join(files::CA_CERTIFICATE)).expect("an authority");
+    let authority =
+        CertificateDer::from_pem_file(directory.join(files::CA_CERTIFICATE)).expect("an authority");
     let mut roots = rustls::RootCertStore::empty();
     roots.add(authority).expect("an authority");
     let provider = Arc::new(rustls::crypto::ring::default_provider());

@@ -12,7 +12,7 @@ pub fn find(programs: &[&str]) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = programs
         .iter()
-        .flat_map(|program| std::env::split_paths(&path).map(move |folder| folder.join(program)))
+        .flat_map(|program| std::env::split_paths(&path).map(move |directory| directory.join(program)))
         .find(|candidate| candidate.is_file());
     if found.is_none() {
         missing(&format!("{} is not installed", programs.join(" or ")));

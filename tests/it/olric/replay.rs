@@ -46,8 +46,8 @@ struct Nodes {
 
 impl Nodes {
     fn start(section: &str) -> Nodes {
-        let folder = tempfile::tempdir().expect("a directory");
-        let file = folder.path().join("password");
+        let directory = tempfile::tempdir().expect("a directory");
+        let file = directory.path().join("password");
         std::fs::write(&file, PASSWORD).expect("a file");
         let flags = ["--require-pass-file", file.to_str().expect("a text")];
         let cluster = match section {

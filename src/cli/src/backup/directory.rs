@@ -7,7 +7,7 @@ use ringdove_core::text::visible;
 use ringdove_engine::journal::export::{Coverage, Export, Rebuilding};
 use ringdove_engine::journal::{ItemError, ReplayError};
 use ringdove_server::config::ByteSize;
-use ringdove_server::journal::FolderError;
+use ringdove_server::journal::DirectoryError;
 use ringdove_server::journal::inspection::Inspected;
 use std::io::Write;
 use std::path::Path;
@@ -33,7 +33,7 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
     }
     let source = &inspected.source;
     // Accepting gaps makes incomplete replicas count as complete, so accept gaps only if the journal is really damaged.
-    let is_damaged = skips_damage && matches!(source.scan(false, drop), Err(FolderError::Journal { .. }));
+    let is_damaged = skips_damage && matches!(source.scan(false, drop), Err(DirectoryError::Journal { .. }));
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
     let (mut rebuilding, mut applied) = (Rebuilding::new(now_ms, is_damaged), Ok(()));
     let (mut progress, bytes, mut read_bytes) = (Progress::new(), source.bytes(), 0);
@@ -73,18 +73,18 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
     rebuilding.finish().ok_or_else(no_data)
 }
 
-/// Rewords an error for a user who is making a backup. The advice in [`FolderError`] is meant for starting a node.
-fn explain(error: FolderError) -> Failure {
+/// Rewords an error for a user who is making a backup. The advice in [`DirectoryError`] is meant for starting a node.
+fn explain(error: DirectoryError) -> Failure {
     Failure(match error {
-        FolderError::InUse { path, owner } => format!(
+        DirectoryError::InUse { path, owner } => format!(
             "{} is in use by a running node{owner}: stop that node first, or back up its cluster without --from",
             shown(&path)
         ),
-        FolderError::Io { path, what, error } => format!("{}: cannot {what}: {error}", shown(&path)),
-        FolderError::Journal { path, at, reason } => {
+        DirectoryError::Io { path, what, error } => format!("{}: cannot {what}: {error}", shown(&path)),
+        DirectoryError::Journal { path, at, reason } => {
             format!("{}: damaged at byte {at} ({reason}). {SKIP}", shown(&path))
         }
-        FolderError::NoJournal(path) => format!("{}: the files of the journal are missing", shown(&path)),
+        DirectoryError::NoJournal(path) => format!("{}: the files of the journal are missing", shown(&path)),
         other => other.to_string(),
     })
 }

@@ -129,8 +129,8 @@ impl Unfinished {
 
     fn publish(&self, wanted: &Path) -> io::Result<()> {
         fs::rename(&self.path, wanted)?;
-        let folder = wanted.parent().filter(|folder| !folder.as_os_str().is_empty());
-        File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+        let directory = wanted.parent().filter(|directory| !directory.as_os_str().is_empty());
+        File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
     }
 }
 

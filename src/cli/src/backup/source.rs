@@ -57,9 +57,9 @@ fn temporary_file() -> io::Result<File> {
 }
 
 fn not_copied(error: io::Error) -> io::Error {
-    let folder = std::env::temp_dir();
+    let directory = std::env::temp_dir();
     io::Error::other(format!(
         "it can't be copied to {} (TMPDIR names another directory): {error}",
-        folder.display()
+        directory.display()
     ))
 }

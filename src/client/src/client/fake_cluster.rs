@@ -5,7 +5,7 @@ use super::dial::{BoxFuture, Channel, Dial, DialFailure};
 use super::{Client, ClientConfig};
 use ringdove_commands::command::{self, Plan, Step};
 use ringdove_core::client_wire::{
-    ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, SessionLimits, Ticket,
+    CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, SessionLimits,
 };
 use ringdove_core::database::Spread;
 use ringdove_core::dedup::{DedupLimits, DedupTable, DedupUpdate, RequestTag, Verdict};
@@ -226,7 +226,13 @@ impl FakeCluster {
         let mut changed = self.changed.subscribe();
         let limits = SessionLimits { frame_bytes_max: FRAME_BYTES_MAX, ..SessionLimits::default() };
         let mut session = ClientSession::new(limits, self.state().view());
-        let mut host = Host { cluster: self.clone(), node, done: Vec::new(), upload: None, fate: Fate::GoOn };
+        let mut host = Host {
+            cluster: self.clone(),
+            node,
+            done: Vec::new(),
+            upload: None,
+            connection_state: ConnectionState::Open,
+        };
         let (mut input, mut output) = (vec![0; 4_096], Vec::new());
         loop {
             session.take_output(&mut output);
@@ -253,16 +259,16 @@ impl FakeCluster {
                     tokio::time::sleep(SIGN_EVERY).await;
                 }
             }
-            for (ticket, done) in host.done.drain(..) {
+            for (call_id, done) in host.done.drain(..) {
                 match done {
-                    Done::Reply(outcome, reply) => session.complete(ticket, outcome, &reply),
-                    Done::Map(map) => session.map_opened(ticket, map),
+                    Done::Reply(outcome, reply) => session.complete(call_id, outcome, &reply),
+                    Done::Map(map) => session.map_opened(call_id, map),
                 }
             }
-            match host.fate {
-                Fate::GoOn => {}
-                Fate::Break => return,
-                Fate::Silence => std::future::pending().await,
+            match host.connection_state {
+                ConnectionState::Open => {}
+                ConnectionState::Break => return,
+                ConnectionState::Silence => std::future::pending().await,
             }
         }
     }
@@ -297,9 +303,9 @@ impl Dial for FakeCluster {
 struct Host {
     cluster: FakeCluster,
     node: usize,
-    done: Vec<(Ticket, Done)>,
+    done: Vec<(CallId, Done)>,
     upload: Option<Duration>,
-    fate: Fate,
+    connection_state: ConnectionState,
 }
 
 enum Done {
@@ -308,34 +314,34 @@ enum Done {
 }
 
 /// The state of the connection after a command.
-enum Fate {
-    GoOn,
+enum ConnectionState {
+    Open,
     Break,
     Silence,
 }
 
 impl ClientHost for Host {
-    fn submit(&mut self, ticket: Ticket, request: &Request<'_>, _reply: &mut Vec<u8>) -> Option<Outcome> {
+    fn submit(&mut self, call_id: CallId, request: &Request<'_>, _reply: &mut Vec<u8>) -> Option<Outcome> {
         let mut state = self.cluster.state();
         state.commands[self.node] += 1;
         let fault = state.faults.pop_front();
         match fault {
             Some(Fault::LoseRequest) => {
-                self.fate = Fate::Break;
+                self.connection_state = ConnectionState::Break;
                 return None;
             }
             Some(Fault::Silence) => {
-                self.fate = Fate::Silence;
+                self.connection_state = ConnectionState::Silence;
                 return None;
             }
             Some(Fault::Answer(outcome)) => {
-                self.done.push((ticket, Done::Reply(outcome, Vec::new())));
+                self.done.push((call_id, Done::Reply(outcome, Vec::new())));
                 return None;
             }
             Some(Fault::Offline) => {
                 let outcome = Outcome::Refused(Refusal::ClusterDown);
                 self.done
-                    .push((ticket, Done::Reply(outcome, ringdove_core::client_wire::frame::OFFLINE.into())));
+                    .push((call_id, Done::Reply(outcome, ringdove_core::client_wire::frame::OFFLINE.into())));
                 return None;
             }
             Some(Fault::Upload(time)) => self.upload = Some(time),
@@ -343,16 +349,16 @@ impl ClientHost for Host {
         }
         let (outcome, reply) = state.run(node_id(self.node), request);
         match fault {
-            Some(Fault::LoseReply) => self.fate = Fate::Break,
+            Some(Fault::LoseReply) => self.connection_state = ConnectionState::Break,
             Some(Fault::AnswerAfter(outcome)) => {
-                self.done.push((ticket, Done::Reply(outcome, Vec::new())));
+                self.done.push((call_id, Done::Reply(outcome, Vec::new())));
             }
-            _ => self.done.push((ticket, Done::Reply(outcome, reply))),
+            _ => self.done.push((call_id, Done::Reply(outcome, reply))),
         }
         None
     }
 
-    fn open_map(&mut self, ticket: Ticket, name: &str, defaults: MapDefaults) {
+    fn open_map(&mut self, call_id: CallId, name: &str, defaults: MapDefaults) {
         let mut state = self.cluster.state();
         if state.table.map_id(name).is_none() {
             let name = name.to_owned();
@@ -362,7 +368,7 @@ impl ClientHost for Host {
             Some(map) => Done::Map(map),
             None => Done::Reply(Outcome::Refused(Refusal::MapRefused), b"refused".to_vec()),
         };
-        self.done.push((ticket, done));
+        self.done.push((call_id, done));
     }
 
     fn subscribe(&mut self, _: bool, _: &[u8]) -> Result<(), String> {

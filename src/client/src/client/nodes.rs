@@ -108,9 +108,9 @@ struct Failed {
 
 /// The error when no address is left to try. Holds the failures of the addresses that this call tried, if any.
 #[derive(Debug, Default)]
-pub(super) struct NobodyLeft(Vec<DialFailure>);
+pub(super) struct NoAddressLeft(Vec<DialFailure>);
 
-impl NobodyLeft {
+impl NoAddressLeft {
     /// The reason of the last failure.
     pub(super) fn why(&self) -> Option<&str> {
         self.0.last().map(|failure| failure.why.as_str())
@@ -159,8 +159,8 @@ impl Nodes {
         &self,
         partition: Option<PartitionId>,
         avoided: &mut Vec<SocketAddr>,
-    ) -> Result<Link, NobodyLeft> {
-        let mut failures = NobodyLeft::default();
+    ) -> Result<Link, NoAddressLeft> {
+        let mut failures = NoAddressLeft::default();
         let view = self.views.current();
         let primary = view.as_ref().zip(partition).and_then(|(view, partition)| view.primary(partition));
         if let Some(primary) = primary
@@ -234,7 +234,7 @@ impl Nodes {
         &self,
         address: SocketAddr,
         avoided: &mut Vec<SocketAddr>,
-        failures: &mut NobodyLeft,
+        failures: &mut NoAddressLeft,
     ) -> Option<Link> {
         if avoided.contains(&address) {
             return None;

@@ -8,20 +8,20 @@ use std::fmt;
 
 /// The map and key of a collection, and the caller that runs its commands.
 #[derive(Clone)]
-pub(super) struct Place<C> {
+pub(super) struct CollectionRef<C> {
     pub caller: C,
     pub map: MapId,
     pub key: Vec<u8>,
 }
 
-impl<C: Caller> Place<C> {
+impl<C: Caller> CollectionRef<C> {
     /// Runs a command on the collection.
     pub async fn call(&self, command: &str, args: &[&[u8]]) -> Result<Reply, Error> {
         self.caller.call(self.map, &[&[command.as_bytes(), &self.key], args].concat()).await
     }
 }
 
-impl<C> fmt::Debug for Place<C> {
+impl<C> fmt::Debug for CollectionRef<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}, {}", self.map, self.key.escape_ascii())
     }
@@ -32,13 +32,13 @@ macro_rules! handle {
     ($name:ident<$($content:ident $(: ?$sized:ident)?),+>) => {
         impl<$($content $(: ?$sized)?,)+ C: Clone> Clone for $name<$($content,)+ C> {
             fn clone(&self) -> Self {
-                $name { place: self.place.clone(), types: PhantomData }
+                $name { collection: self.collection.clone(), types: PhantomData }
             }
         }
 
         impl<$($content $(: ?$sized)?,)+ C> std::fmt::Debug for $name<$($content,)+ C> {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                write!(f, concat!(stringify!($name), "({:?})"), self.place)
+                write!(f, concat!(stringify!($name), "({:?})"), self.collection)
             }
         }
     };

@@ -1,6 +1,6 @@
 //! Hashes: fields with values under one key.
 
-use super::collection::{Place, handle};
+use super::collection::{CollectionRef, handle};
 use super::options::{TimeToLive, millis, unix_millis};
 use super::{Caller, Key, Value, reply};
 use crate::error::Error;
@@ -25,7 +25,7 @@ use std::time::{Duration, SystemTime};
 /// # }
 /// ```
 pub struct Hash<F: ?Sized, V, C> {
-    pub(super) place: Place<C>,
+    pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<super::Types<F, V>>,
 }
 
@@ -42,7 +42,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         F: Borrow<Q>,
     {
         let field = field.to_bytes()?;
-        reply::value(self.place.call("HGET", &[&field]).await?)
+        reply::value(self.collection.call("HGET", &[&field]).await?)
     }
 
     /// Sets a field. Returns whether it is new.
@@ -54,7 +54,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         F: Borrow<Q>,
     {
         let (field, value) = (field.to_bytes()?, value.to_bytes()?);
-        reply::flag(self.place.call("HSET", &[&field, &value]).await?)
+        reply::flag(self.collection.call("HSET", &[&field, &value]).await?)
     }
 
     /// Adds to the integer in a field, and returns the sum. A field that doesn't exist counts as 0. The integer is stored
@@ -66,7 +66,9 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     where
         F: Borrow<Q>,
     {
-        reply::integer(self.place.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?)
+        reply::integer(
+            self.collection.call("HINCRBY", &[&field.to_bytes()?, by.to_string().as_bytes()]).await?,
+        )
     }
 
     /// Sets several fields at once. Returns how many of them are new.
@@ -90,7 +92,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
             return Ok(0);
         }
         let args: Vec<&[u8]> = words.iter().map(|word| &**word).collect();
-        reply::unsigned(self.place.call("HSET", &args).await?)
+        reply::unsigned(self.collection.call("HSET", &args).await?)
     }
 
     /// Removes a field. Returns whether the field existed.
@@ -102,7 +104,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         F: Borrow<Q>,
     {
         let field = field.to_bytes()?;
-        reply::flag(self.place.call("HDEL", &[&field]).await?)
+        reply::flag(self.collection.call("HDEL", &[&field]).await?)
     }
 
     /// Sets a field that expires after `ttl`.
@@ -120,7 +122,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     {
         let (field, value, ttl_ms) = (field.to_bytes()?, value.to_bytes()?, millis(ttl));
         let args = [b"PX", ttl_ms.as_bytes(), b"FIELDS", b"1", &field, &value];
-        reply::flag(self.place.call("HSETEX", &args).await?).map(|_| ())
+        reply::flag(self.collection.call("HSETEX", &args).await?).map(|_| ())
     }
 
     /// Returns the value of a field, and makes the field expire after `ttl`.
@@ -203,7 +205,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     {
         let field = field.to_bytes()?;
         let args = [args, &[b"FIELDS", b"1", &field]].concat();
-        reply::single(self.place.call(command, &args).await?)
+        reply::single(self.collection.call(command, &args).await?)
     }
 
     /// Whether there is such a field.
@@ -215,7 +217,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         F: Borrow<Q>,
     {
         let field = field.to_bytes()?;
-        reply::flag(self.place.call("HEXISTS", &[&field]).await?)
+        reply::flag(self.collection.call("HEXISTS", &[&field]).await?)
     }
 
     /// All fields and their values, in arbitrary order.
@@ -223,7 +225,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// # Errors
     /// As [`get`](Self::get), and [`Error::Decode`] if a field isn't an `F`.
     pub async fn get_all(&self) -> Result<Vec<(F::Owned, V)>, Error> {
-        let pairs = reply::pairs(self.place.call("HGETALL", &[]).await?)?;
+        let pairs = reply::pairs(self.collection.call("HGETALL", &[]).await?)?;
         let decode = |(field, value)| {
             let field = reply::bytes(field)?.unwrap_or_default();
             Ok((F::from_bytes(field)?, reply::present(value)?))
@@ -236,7 +238,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// # Errors
     /// As [`remove`](Self::remove).
     pub async fn len(&self) -> Result<u64, Error> {
-        reply::unsigned(self.place.call("HLEN", &[]).await?)
+        reply::unsigned(self.collection.call("HLEN", &[]).await?)
     }
 
     /// Whether the hash has no fields, which means that it doesn't exist.

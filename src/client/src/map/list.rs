@@ -1,6 +1,6 @@
 //! Lists: values in order under one key.
 
-use super::collection::{Place, handle};
+use super::collection::{CollectionRef, handle};
 use super::{Caller, Value, reply};
 use crate::error::Error;
 use std::marker::PhantomData;
@@ -19,7 +19,7 @@ use std::time::Duration;
 /// # }
 /// ```
 pub struct List<V, C> {
-    pub(super) place: Place<C>,
+    pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<fn() -> V>,
 }
 
@@ -31,7 +31,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// # Errors
     /// [`Error::WrongType`] if the key holds another type of value; else any [`Error`].
     pub async fn push_front(&self, item: &V) -> Result<u64, Error> {
-        reply::unsigned(self.place.call("LPUSH", &[&item.to_bytes()?]).await?)
+        reply::unsigned(self.collection.call("LPUSH", &[&item.to_bytes()?]).await?)
     }
 
     /// Adds an item after the last. Returns the new length.
@@ -39,7 +39,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// # Errors
     /// As [`push_front`](Self::push_front).
     pub async fn push_back(&self, item: &V) -> Result<u64, Error> {
-        reply::unsigned(self.place.call("RPUSH", &[&item.to_bytes()?]).await?)
+        reply::unsigned(self.collection.call("RPUSH", &[&item.to_bytes()?]).await?)
     }
 
     /// Removes and returns the first item.
@@ -47,7 +47,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// # Errors
     /// As [`get`](Self::get).
     pub async fn pop_front(&self) -> Result<Option<V>, Error> {
-        reply::value(self.place.call("LPOP", &[]).await?)
+        reply::value(self.collection.call("LPOP", &[]).await?)
     }
 
     /// Removes and returns the last item.
@@ -55,7 +55,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// # Errors
     /// As [`get`](Self::get).
     pub async fn pop_back(&self) -> Result<Option<V>, Error> {
-        reply::value(self.place.call("RPOP", &[]).await?)
+        reply::value(self.collection.call("RPOP", &[]).await?)
     }
 
     /// Removes and returns the first item. If the list is empty, waits up to `wait` for an item. Waiting callers
@@ -80,11 +80,11 @@ impl<V: Value, C: Caller> List<V, C> {
     async fn pop_within(&self, waiting: &str, at_once: &str, wait: Duration) -> Result<Option<V>, Error> {
         if wait.as_millis() == 0 {
             // `BLPOP` and `BRPOP` treat a timeout of 0 as "wait forever", so use the non-blocking command.
-            return reply::value(self.place.call(at_once, &[]).await?);
+            return reply::value(self.collection.call(at_once, &[]).await?);
         }
         // Cap the timeout, because nodes reject huge timeouts as Redis does. A node waits about 50 days at most anyway.
         let seconds = format!("{:.3}", wait.as_secs_f64().min(f64::from(u32::MAX)));
-        match reply::pair(self.place.call(waiting, &[seconds.as_bytes()]).await?)? {
+        match reply::pair(self.collection.call(waiting, &[seconds.as_bytes()]).await?)? {
             Some((_key, item)) => reply::present(item).map(Some),
             None => Ok(None),
         }
@@ -95,7 +95,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// # Errors
     /// As [`push_front`](Self::push_front), and [`Error::Decode`] if the stored item isn't a `V`.
     pub async fn get(&self, position: i64) -> Result<Option<V>, Error> {
-        reply::value(self.place.call("LINDEX", &[position.to_string().as_bytes()]).await?)
+        reply::value(self.collection.call("LINDEX", &[position.to_string().as_bytes()]).await?)
     }
 
     /// The items from the position `first` to `last`, both included.
@@ -104,7 +104,8 @@ impl<V: Value, C: Caller> List<V, C> {
     /// As [`get`](Self::get).
     pub async fn range(&self, first: i64, last: i64) -> Result<Vec<V>, Error> {
         let positions = [first, last].map(|position| position.to_string());
-        let items = self.place.call("LRANGE", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?;
+        let items =
+            self.collection.call("LRANGE", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?;
         reply::array(items)?.into_iter().map(reply::present).collect()
     }
 
@@ -114,7 +115,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// As [`push_front`](Self::push_front).
     pub async fn trim(&self, first: i64, last: i64) -> Result<(), Error> {
         let positions = [first, last].map(|position| position.to_string());
-        reply::ok(self.place.call("LTRIM", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?)
+        reply::ok(self.collection.call("LTRIM", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?)
     }
 
     /// The number of items.
@@ -122,7 +123,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// # Errors
     /// As [`push_front`](Self::push_front).
     pub async fn len(&self) -> Result<u64, Error> {
-        reply::unsigned(self.place.call("LLEN", &[]).await?)
+        reply::unsigned(self.collection.call("LLEN", &[]).await?)
     }
 
     /// Whether the list has no items, which means that it doesn't exist.

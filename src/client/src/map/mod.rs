@@ -36,7 +36,7 @@ pub use sorted_set::SortedSet;
 pub use value::{Raw, Text, Value};
 
 use crate::error::Error;
-use collection::Place;
+use collection::CollectionRef;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use options::millis;
@@ -478,7 +478,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: Borrow<Q>,
     {
-        Ok(Hash { place: self.place(key)?, types: PhantomData })
+        Ok(Hash { collection: self.collection(key)?, types: PhantomData })
     }
 
     /// A handle to the list at `key`, with items of type `W`. A key can't hold both a list and a plain value.
@@ -489,7 +489,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: Borrow<Q>,
     {
-        Ok(List { place: self.place(key)?, types: PhantomData })
+        Ok(List { collection: self.collection(key)?, types: PhantomData })
     }
 
     /// A handle to the set at `key`, with members of type `M`. A key can't hold both a set and a plain value.
@@ -500,7 +500,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: Borrow<Q>,
     {
-        Ok(Set { place: self.place(key)?, types: PhantomData })
+        Ok(Set { collection: self.collection(key)?, types: PhantomData })
     }
 
     /// A handle to the sorted set at `key`, with members of type `M`. A key can't hold both a sorted set and a plain
@@ -512,11 +512,11 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     where
         K: Borrow<Q>,
     {
-        Ok(SortedSet { place: self.place(key)?, types: PhantomData })
+        Ok(SortedSet { collection: self.collection(key)?, types: PhantomData })
     }
 
-    fn place<Q: Key + ?Sized>(&self, key: &Q) -> Result<Place<C>, Error> {
-        Ok(Place { caller: self.caller.clone(), map: self.id, key: key.to_bytes()?.into_owned() })
+    fn collection<Q: Key + ?Sized>(&self, key: &Q) -> Result<CollectionRef<C>, Error> {
+        Ok(CollectionRef { caller: self.caller.clone(), map: self.id, key: key.to_bytes()?.into_owned() })
     }
 
     /// Tries to acquire the lock at `key` for the duration `lease`. Returns `None` if the lock is already held. The

@@ -1,6 +1,6 @@
 //! Sets: unique members under one key.
 
-use super::collection::{Place, handle};
+use super::collection::{CollectionRef, handle};
 use super::{Caller, Key, reply};
 use crate::error::Error;
 use std::borrow::Borrow;
@@ -19,7 +19,7 @@ use std::marker::PhantomData;
 /// # }
 /// ```
 pub struct Set<M: ?Sized, C> {
-    pub(super) place: Place<C>,
+    pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<fn(&M)>,
 }
 
@@ -34,7 +34,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     where
         M: Borrow<Q>,
     {
-        reply::flag(self.place.call("SADD", &[&member.to_bytes()?]).await?)
+        reply::flag(self.collection.call("SADD", &[&member.to_bytes()?]).await?)
     }
 
     /// Removes a member. Returns whether it was there.
@@ -45,7 +45,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     where
         M: Borrow<Q>,
     {
-        reply::flag(self.place.call("SREM", &[&member.to_bytes()?]).await?)
+        reply::flag(self.collection.call("SREM", &[&member.to_bytes()?]).await?)
     }
 
     /// Whether the set contains `member`.
@@ -56,7 +56,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     where
         M: Borrow<Q>,
     {
-        reply::flag(self.place.call("SISMEMBER", &[&member.to_bytes()?]).await?)
+        reply::flag(self.collection.call("SISMEMBER", &[&member.to_bytes()?]).await?)
     }
 
     /// All members, in arbitrary order.
@@ -64,7 +64,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     /// # Errors
     /// As [`insert`](Self::insert), and [`Error::Decode`] if a member isn't an `M`.
     pub async fn members(&self) -> Result<Vec<M::Owned>, Error> {
-        let members = reply::set(self.place.call("SMEMBERS", &[]).await?)?;
+        let members = reply::set(self.collection.call("SMEMBERS", &[]).await?)?;
         members.into_iter().map(|member| M::from_bytes(reply::bytes(member)?.unwrap_or_default())).collect()
     }
 
@@ -73,7 +73,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     /// # Errors
     /// As [`insert`](Self::insert).
     pub async fn len(&self) -> Result<u64, Error> {
-        reply::unsigned(self.place.call("SCARD", &[]).await?)
+        reply::unsigned(self.collection.call("SCARD", &[]).await?)
     }
 
     /// Whether the set has no members, which means that it doesn't exist.

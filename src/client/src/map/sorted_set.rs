@@ -1,6 +1,6 @@
 //! Sorted sets: unique members under one key, ordered by score.
 
-use super::collection::{Place, handle};
+use super::collection::{CollectionRef, handle};
 use super::{Caller, Key, reply};
 use crate::error::Error;
 use std::borrow::Borrow;
@@ -20,7 +20,7 @@ use std::marker::PhantomData;
 /// # }
 /// ```
 pub struct SortedSet<M: ?Sized, C> {
-    pub(super) place: Place<C>,
+    pub(super) collection: CollectionRef<C>,
     pub(super) types: PhantomData<fn(&M)>,
 }
 
@@ -37,7 +37,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         M: Borrow<Q>,
     {
         let score = score.to_string();
-        reply::flag(self.place.call("ZADD", &[score.as_bytes(), &member.to_bytes()?]).await?)
+        reply::flag(self.collection.call("ZADD", &[score.as_bytes(), &member.to_bytes()?]).await?)
     }
 
     /// Adds `by` to a member's score, and returns the new score. A missing member starts at 0.
@@ -49,7 +49,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         M: Borrow<Q>,
     {
         let by = by.to_string();
-        let score = self.place.call("ZINCRBY", &[by.as_bytes(), &member.to_bytes()?]).await?;
+        let score = self.collection.call("ZINCRBY", &[by.as_bytes(), &member.to_bytes()?]).await?;
         reply::number(score)?.ok_or_else(|| Error::UnexpectedReply("no score came".to_owned()))
     }
 
@@ -61,7 +61,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     where
         M: Borrow<Q>,
     {
-        reply::number(self.place.call("ZSCORE", &[&member.to_bytes()?]).await?)
+        reply::number(self.collection.call("ZSCORE", &[&member.to_bytes()?]).await?)
     }
 
     /// The rank of a member, counted from the lowest score.
@@ -72,7 +72,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     where
         M: Borrow<Q>,
     {
-        reply::position(self.place.call("ZRANK", &[&member.to_bytes()?]).await?)
+        reply::position(self.collection.call("ZRANK", &[&member.to_bytes()?]).await?)
     }
 
     /// The rank of a member, counted from the highest score.
@@ -83,7 +83,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     where
         M: Borrow<Q>,
     {
-        reply::position(self.place.call("ZREVRANK", &[&member.to_bytes()?]).await?)
+        reply::position(self.collection.call("ZREVRANK", &[&member.to_bytes()?]).await?)
     }
 
     /// Removes the member with the lowest score, and returns it with its score.
@@ -110,7 +110,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     where
         M: Borrow<Q>,
     {
-        reply::flag(self.place.call("ZREM", &[&member.to_bytes()?]).await?)
+        reply::flag(self.collection.call("ZREM", &[&member.to_bytes()?]).await?)
     }
 
     /// The members from the rank `first` to `last`, both included, with their scores.
@@ -143,7 +143,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
             let member = M::from_bytes(reply::bytes(member)?.unwrap_or_default())?;
             Ok((member, reply::number(score)?.unwrap_or_default()))
         };
-        reply::scored(self.place.call(command, &args).await?)?.into_iter().map(decode).collect()
+        reply::scored(self.collection.call(command, &args).await?)?.into_iter().map(decode).collect()
     }
 
     /// The number of members.
@@ -151,7 +151,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// # Errors
     /// As [`insert`](Self::insert).
     pub async fn len(&self) -> Result<u64, Error> {
-        reply::unsigned(self.place.call("ZCARD", &[]).await?)
+        reply::unsigned(self.collection.call("ZCARD", &[]).await?)
     }
 
     /// Whether the sorted set has no members, which means that it doesn't exist.

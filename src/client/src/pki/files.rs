@@ -97,12 +97,12 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
         .map_err(|error| FilesError::Content { path: dir.join(CA_KEY), reason: error.to_string() })?;
     Trust::from_issued(trusted, vec![issued.certificate.clone()], key)?;
 
-    let folder = dir.join(name);
-    create_dir(&folder)?;
+    let directory = dir.join(name);
+    create_dir(&directory)?;
     let (certificate_name, key_name) = names(role);
-    write(&folder, certificate_name, key_name, &issued)?;
-    write_file(&folder.join(CA_CERTIFICATE), certificate.as_bytes(), 0o644)?;
-    Ok(folder)
+    write(&directory, certificate_name, key_name, &issued)?;
+    write_file(&directory.join(CA_CERTIFICATE), certificate.as_bytes(), 0o644)?;
+    Ok(directory)
 }
 
 /// Reads a directory in the layout that [`issue`] writes. `ca.pem` holds one or more authorities. A node also needs
@@ -217,7 +217,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn issued_folders_load_in_their_role() {
+    fn issued_directories_load_in_their_role() {
         let dir = tempfile::tempdir().unwrap();
         init(dir.path()).unwrap();
         let node = issue(dir.path(), "a", Role::Node).unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_overwritten_and_no_name_leaves_the_folder() {
+    fn nothing_is_overwritten_and_no_name_leaves_the_directory() {
         let dir = tempfile::tempdir().unwrap();
         init(dir.path()).unwrap();
         assert!(matches!(init(dir.path()), Err(FilesError::Io { .. })));

@@ -73,31 +73,35 @@ pub enum DownReason {
     /// One side doesn't accept the other's certificate.
     Untrusted,
     /// One side's certificate has expired, or isn't valid yet.
-    Expired(Whose),
+    Expired(CertificateOwner),
     /// QUIC failed otherwise.
     Failed(String),
 }
 
 /// Whose certificate has expired, or isn't valid yet, by the clock of the other side.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Whose {
+pub enum CertificateOwner {
     /// Ours.
     Ours,
     /// The other side's.
     Theirs,
 }
 
-impl fmt::Display for Whose {
+impl fmt::Display for CertificateOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Whose::Ours => "the other side finds our certificate expired, or not yet valid (a wrong clock?)",
-            Whose::Theirs => "the other side's certificate has expired, or isn't valid yet (a wrong clock?)",
+            CertificateOwner::Ours => {
+                "the other side finds our certificate expired, or not yet valid (a wrong clock?)"
+            }
+            CertificateOwner::Theirs => {
+                "the other side's certificate has expired, or isn't valid yet (a wrong clock?)"
+            }
         })
     }
 }
 
 /// The reason that a TLS alert about a certificate stands for.
-fn distrust(alert: u64, whose: Whose) -> DownReason {
+fn distrust(alert: u64, whose: CertificateOwner) -> DownReason {
     match alert {
         CERTIFICATE_EXPIRED => DownReason::Expired(whose),
         _ => DownReason::Untrusted,
@@ -115,12 +119,12 @@ impl From<ConnectionError> for DownReason {
             ConnectionError::Reset => DownReason::Reset,
             ConnectionError::LocallyClosed => DownReason::Local,
             ConnectionError::TransportError(ref failed) if TLS_ALERTS.contains(&u64::from(failed.code)) => {
-                distrust(failed.code.into(), Whose::Theirs)
+                distrust(failed.code.into(), CertificateOwner::Theirs)
             }
             ConnectionError::ConnectionClosed(ref close)
                 if TLS_ALERTS.contains(&u64::from(close.error_code)) =>
             {
-                distrust(close.error_code.into(), Whose::Ours)
+                distrust(close.error_code.into(), CertificateOwner::Ours)
             }
             error => DownReason::Failed(error.to_string()),
         }
@@ -156,7 +160,7 @@ pub enum DialError {
     Untrusted,
     /// One side's certificate has expired, or isn't valid yet.
     #[error("{0}")]
-    Expired(Whose),
+    Expired(CertificateOwner),
     /// The protocol version ranges don't overlap.
     #[error("{0}")]
     Version(String),

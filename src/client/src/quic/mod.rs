@@ -9,5 +9,5 @@ pub mod hello;
 pub mod transport;
 
 pub use dialer::{ClientConnection, ClientDialer, connect_client};
-pub use handshake::{CloseCode, DialError, DownReason, Whose};
+pub use handshake::{CertificateOwner, CloseCode, DialError, DownReason};
 pub use hello::Hello;

@@ -1,7 +1,7 @@
 //! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all maps page by page, and RD.PIECE reads a
 //! large collection in pieces.
 
-use super::error::{REPLY_BYTES_MAX, Refusal};
+use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::Execution;
 use super::scan::{ScanArgs, reply_page, walk};
 use super::spec::{CommandSpec, Flags, Gathering, Group};
@@ -27,7 +27,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
 /// Replies like [`scan`](super::scan), but with records instead of keys. A record is a database number (2 bytes),
 /// followed by an entry of that database in Redis's RDB format. Named maps get numbers above those of the databases,
 /// and a record with the map's definition precedes the map's entries.
-fn backup(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn backup(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let ScanArgs { cursor, count, .. } = ScanArgs::parse(e.args)?;
     let (context, now_ms) = (e.keys.context(), e.keys.now_ms());
     let (mut found, mut seen, mut records) = (Vec::new(), 0, 0);
@@ -69,9 +69,9 @@ fn backup(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 ///
 /// The reply contains the next position (0 at the end), the version and the time to pass when asking for the next
 /// piece, and the bytes. The reply is null if the key no longer exists or has another version.
-fn piece(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn piece(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let number = |text: &&[u8]| {
-        parse_integer(text).and_then(|number| u64::try_from(number).ok()).ok_or(Refusal::NotInteger)
+        parse_integer(text).and_then(|number| u64::try_from(number).ok()).ok_or(CommandError::NotInteger)
     };
     let (from, bytes) = (number(&e.args[2])?, number(&e.args[3])?);
     let version = e.args.get(4).map(number).transpose()?;
@@ -84,7 +84,7 @@ fn piece(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     };
     let mut piece = Vec::new();
     let bytes = (bytes as usize).min(REPLY_BYTES_MAX / 2);
-    let next = push_piece(&view, from as usize, bytes, now_ms, &mut piece).ok_or(Refusal::WrongType)?;
+    let next = push_piece(&view, from as usize, bytes, now_ms, &mut piece).ok_or(CommandError::WrongType)?;
     let version = view.version.0;
     e.reply.array(4);
     [next as u64, version, now_ms].into_iter().for_each(|number| e.reply.count(number));

@@ -1,7 +1,7 @@
 //! Integers of any width within a string: BITFIELD and BITFIELD_RO.
 
 use super::bits::{B, bytes_at, offset};
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, string_at};
 use super::size::arguments;
 use super::spec::{CommandSpec, Flags};
@@ -39,9 +39,9 @@ enum Operation {
 }
 
 impl Field {
-    fn parse(kind: &[u8], at: &[u8], bytes_max: usize) -> Result<Field, Refusal> {
+    fn parse(kind: &[u8], at: &[u8], bytes_max: usize) -> Result<Field, CommandError> {
         let refusal = || {
-            Refusal::err(
+            CommandError::err(
                 "Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
             )
         };
@@ -100,7 +100,7 @@ impl Field {
     }
 }
 
-fn parse(args: &[&[u8]], bytes_max: usize, may_write: bool) -> Result<Vec<Operation>, Refusal> {
+fn parse(args: &[&[u8]], bytes_max: usize, may_write: bool) -> Result<Vec<Operation>, CommandError> {
     let (mut operations, mut overflow, mut rest) = (Vec::new(), Overflow::Wrap, args);
     while let [name, tail @ ..] = rest {
         let is = |word: &str| name.eq_ignore_ascii_case(word.as_bytes());
@@ -114,25 +114,25 @@ fn parse(args: &[&[u8]], bytes_max: usize, may_write: bool) -> Result<Vec<Operat
                     b"WRAP" => Overflow::Wrap,
                     b"SAT" => Overflow::Saturate,
                     b"FAIL" => Overflow::Fail,
-                    _ => return Err(Refusal::err("Invalid OVERFLOW type specified")),
+                    _ => return Err(CommandError::err("Invalid OVERFLOW type specified")),
                 };
                 1
             }
             [kind, at, value, ..] if is("SET") || is("INCRBY") => {
                 let field = Field::parse(kind, at, bytes_max)?;
-                let value = parse_integer(value).ok_or(Refusal::NotInteger)?;
+                let value = parse_integer(value).ok_or(CommandError::NotInteger)?;
                 operations.push(match is("SET") {
                     true => Operation::Set(field, value, overflow),
                     false => Operation::Increment(field, value, overflow),
                 });
                 3
             }
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         };
         rest = &tail[taken..];
     }
     if !may_write && operations.iter().any(|operation| !matches!(operation, Operation::Get(_))) {
-        return Err(Refusal::err("BITFIELD_RO only supports the GET subcommand"));
+        return Err(CommandError::err("BITFIELD_RO only supports the GET subcommand"));
     }
     Ok(operations)
 }
@@ -151,7 +151,7 @@ fn up_to_last(args: &[&[u8]], stored: usize) -> usize {
     arguments(args, 0) + stored.max(operations.map_or(0, |operations| needed(&operations)))
 }
 
-fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
     let operations = parse(&e.args[2..], bytes_max, true)?;
     let needed = needed(&operations);
@@ -159,7 +159,7 @@ fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         return read_all(e, &operations);
     }
     if needed > bytes_max {
-        return Err(Refusal::ValueTooLong);
+        return Err(CommandError::ValueTooLong);
     }
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
@@ -196,13 +196,13 @@ fn bitfield(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn bitfield_ro(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn bitfield_ro(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let bytes_max = e.keys.context().limits.value_bytes_max as usize;
     let operations = parse(&e.args[2..], bytes_max, false)?;
     read_all(e, &operations)
 }
 
-fn read_all(e: &mut Execution<'_, '_>, operations: &[Operation]) -> Result<(), Refusal> {
+fn read_all(e: &mut Execution<'_, '_>, operations: &[Operation]) -> Result<(), CommandError> {
     let key = e.key(1);
     let bytes = bytes_at(e.keys, key)?;
     let fields = operations.iter().filter_map(|operation| match operation {

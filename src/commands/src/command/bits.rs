@@ -1,6 +1,6 @@
 //! Strings as arrays of bits: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP. (BITFIELD is in `bit_fields.rs`.)
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, StringEntry, check_unguarded, string_at};
 use super::size::{arguments, stored_and_arguments};
 use super::spec::{CommandSpec, Flags, Group};
@@ -31,15 +31,15 @@ fn up_to_offset(args: &[&[u8]], stored: usize) -> usize {
 }
 
 /// Checks that a bit offset lies within a string of `bytes_max` bytes.
-pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, Refusal> {
+pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, CommandError> {
     number
         .and_then(|offset| usize::try_from(offset).ok())
         .filter(|offset| offset / 8 < bytes_max)
-        .ok_or_else(|| Refusal::err("bit offset is not an integer or out of range"))
+        .ok_or_else(|| CommandError::err("bit offset is not an integer or out of range"))
 }
 
 /// The string at a key, or an empty slice if the key doesn't exist.
-pub(super) fn bytes_at<'k>(keys: &'k mut Keyspace<'_>, key: KeyRef<'_>) -> Result<&'k [u8], Refusal> {
+pub(super) fn bytes_at<'k>(keys: &'k mut Keyspace<'_>, key: KeyRef<'_>) -> Result<&'k [u8], CommandError> {
     Ok(string_at(keys, key)?.map_or(&[], |view| view.value))
 }
 
@@ -47,7 +47,7 @@ fn bit(bytes: &[u8], offset: usize) -> bool {
     bytes.get(offset / 8).is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
 }
 
-fn getbit(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn getbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
     let offset = offset(parse_integer(e.args[2]), bytes_max)?;
     let bit = bit(bytes_at(e.keys, key)?, offset);
@@ -55,13 +55,13 @@ fn getbit(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn setbit(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn setbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
     let offset = offset(parse_integer(e.args[2]), bytes_max)?;
     let is_set = match parse_integer(e.args[3]) {
         Some(0) => false,
         Some(1) => true,
-        _ => return Err(Refusal::err("bit is not an integer or out of range")),
+        _ => return Err(CommandError::err("bit is not an integer or out of range")),
     };
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
@@ -96,15 +96,15 @@ struct Range {
 impl Range {
     /// The range that the arguments `start [end [BYTE | BIT]]` mean in a string of this length; negative numbers
     /// count from the end. `None` if it is empty.
-    fn parse(args: &[&[u8]], length: usize, checked: First) -> Result<Option<Range>, Refusal> {
-        let integer = |at: usize| parse_integer(args[at]).ok_or(Refusal::NotInteger);
+    fn parse(args: &[&[u8]], length: usize, checked: First) -> Result<Option<Range>, CommandError> {
+        let integer = |at: usize| parse_integer(args[at]).ok_or(CommandError::NotInteger);
         let start = if args.is_empty() { 0 } else { integer(0)? };
         let end = || if args.len() < 2 { Ok(-1) } else { integer(1) };
         let unit = match args.get(2) {
             None => Ok(8),
             Some(unit) if unit.eq_ignore_ascii_case(b"BYTE") => Ok(8),
             Some(unit) if unit.eq_ignore_ascii_case(b"BIT") => Ok(1),
-            Some(_) => Err(Refusal::Syntax),
+            Some(_) => Err(CommandError::Syntax),
         };
         // If several arguments are invalid, report the same error as Redis.
         let (end, unit) = match checked {
@@ -145,7 +145,7 @@ impl Range {
     }
 }
 
-fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, args) = (e.key(1), e.args);
     // As in Redis, the range is validated only if the key exists.
     let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
@@ -153,7 +153,7 @@ fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         return Ok(());
     };
     if args.len() == 3 || args.len() > 5 {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     }
     let count = match Range::parse(&args[2..], bytes.len(), First::End)? {
         Some(range) if range.start % 8 == 0 && range.end % 8 == 0 => {
@@ -172,19 +172,19 @@ fn ones(bytes: &[u8]) -> u64 {
     words.sum::<u64>() + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
 }
 
-fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, args) = (e.key(1), e.args);
-    let wanted = match parse_integer(args[2]).ok_or(Refusal::NotInteger)? {
+    let wanted = match parse_integer(args[2]).ok_or(CommandError::NotInteger)? {
         0 => false,
         1 => true,
-        _ => return Err(Refusal::err("The bit argument must be 1 or 0.")),
+        _ => return Err(CommandError::err("The bit argument must be 1 or 0.")),
     };
     let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
         e.reply.integer(if wanted { -1 } else { 0 });
         return Ok(());
     };
     if args.len() > 6 {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     }
     let Some(range) = Range::parse(&args[3..], bytes.len(), First::Unit)? else {
         e.reply.integer(-1);
@@ -203,14 +203,14 @@ fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn bitop(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn bitop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let operation: fn(u8, u8) -> u8 = match e.args[1].to_ascii_uppercase().as_slice() {
         b"AND" => |a, b| a & b,
         b"OR" => |a, b| a | b,
         b"XOR" => |a, b| a ^ b,
         b"NOT" if e.args.len() == 4 => |a, _| a,
-        b"NOT" => return Err(Refusal::err("BITOP NOT must be called with a single source key.")),
-        _ => return Err(Refusal::Syntax),
+        b"NOT" => return Err(CommandError::err("BITOP NOT must be called with a single source key.")),
+        _ => return Err(CommandError::Syntax),
     };
     let (target, count) = (e.key(2), e.args.len());
     let (mut result, first) = (Vec::new(), e.key(3));

@@ -1,7 +1,7 @@
 //! Helpers for blocking commands such as BLPOP and RD.LOCKWAIT: which keys they wait for, and for how long. The waiting
 //! itself is implemented in `partition/primary/blocked.rs`.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::spec::{CommandSpec, Flags, Group};
 use ringdove_core::key::KeyRef;
 use ringdove_core::timeout::{Timeout, parse_millis, parse_seconds};
@@ -63,13 +63,13 @@ pub fn awaited_keys<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> impl Iterat
 }
 
 /// Parses the timeout of RD.LOCKWAIT, in milliseconds. Returns 0 for RD.LOCK, which has no such argument.
-pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, Refusal> {
+pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, CommandError> {
     let Some(wait_ms) = args.get(4) else { return Ok(0) };
-    parse_millis(wait_ms).ok_or(Refusal::NotInteger)
+    parse_millis(wait_ms).ok_or(CommandError::NotInteger)
 }
 
 /// Parses a timeout in seconds, which may have a fraction, and returns it in milliseconds. A timeout of 0 means
 /// forever, and is returned as `u64::MAX`.
-pub(super) fn timeout_ms(text: &[u8]) -> Result<u64, Refusal> {
-    parse_seconds(text).map_err(Refusal::err)
+pub(super) fn timeout_ms(text: &[u8]) -> Result<u64, CommandError> {
+    parse_seconds(text).map_err(CommandError::err)
 }

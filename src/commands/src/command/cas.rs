@@ -4,7 +4,7 @@
 //! Every value has a version, which is a reading of the partition's clock and grows with every write of the key. A
 //! version is never 0, because 0 means that the key is absent.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, check_unguarded, string_at};
 use super::set_options::{Grammar, SetOptions};
 use super::spec::{CommandSpec, Flags, Group};
@@ -28,7 +28,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(R, "rd.getsetnx", -3, WRITE.and(Flags::SHOWS), getsetnx, "0.1.0", "Get the value of a key, setting it first if it does not exist"),
 ];
 
-fn getv(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn getv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     match string_at(e.keys, key)? {
         Some(view) => {
@@ -42,7 +42,7 @@ fn getv(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 /// The command that WATCH sends.
-fn version(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn version(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.array(e.args.len() - 1);
     for index in 1..e.args.len() {
         let version = e.keys.peek(e.key(index)).map_or(0, |view| view.version.0);
@@ -51,7 +51,7 @@ fn version(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn setv(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn setv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, value) = (e.key(1), e.args[2]);
     let options = options(e, 3, value)?;
     let exists = check_unguarded(e.keys, key)?;
@@ -62,13 +62,13 @@ fn setv(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     put(e, key, value, &options)
 }
 
-fn cas(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn cas(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, value) = (e.key(1), e.args[3]);
     let expected = parse_integer(e.args[2]).and_then(|version| u64::try_from(version).ok());
-    let expected = expected.ok_or(Refusal::NotInteger)?;
+    let expected = expected.ok_or(CommandError::NotInteger)?;
     let options = options(e, 4, value)?;
     if options.nx || options.xx {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     }
     let current = string_at(e.keys, key)?.map_or(0, |view| view.version.0);
     if current != expected {
@@ -78,11 +78,11 @@ fn cas(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     put(e, key, value, &options)
 }
 
-fn getsetnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn getsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, value) = (e.key(1), e.args[2]);
     let options = options(e, 3, value)?;
     if options.nx || options.xx || options.keep_ttl {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     }
     if let Some(view) = string_at(e.keys, key)? {
         e.reply.array(3);
@@ -101,18 +101,22 @@ fn getsetnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 /// The options from argument `from` on. Also checks the length of the value.
-fn options<'a>(e: &Execution<'a, '_>, from: usize, value: &[u8]) -> Result<SetOptions<'a>, Refusal> {
+fn options<'a>(e: &Execution<'a, '_>, from: usize, value: &[u8]) -> Result<SetOptions<'a>, CommandError> {
     e.check_value_len(value.len())?;
     let options = SetOptions::parse(&e.args[from..], Grammar::Set)?;
-    if options.get { Err(Refusal::Syntax) } else { Ok(options) }
+    if options.get { Err(CommandError::Syntax) } else { Ok(options) }
 }
 
 /// The expiry that the options ask for. Refuses an expiry in the past, because the write would leave no entry whose
 /// version could be returned.
-fn expire_at(e: &mut Execution<'_, '_>, key: KeyRef<'_>, options: &SetOptions<'_>) -> Result<u64, Refusal> {
+fn expire_at(
+    e: &mut Execution<'_, '_>,
+    key: KeyRef<'_>,
+    options: &SetOptions<'_>,
+) -> Result<u64, CommandError> {
     let now_ms = e.keys.now_ms();
     if let Some(at_ms) = options.expire_at(now_ms, e.spec.name)? {
-        return if at_ms > now_ms { Ok(at_ms) } else { Err(Refusal::InvalidExpire(e.spec.name)) };
+        return if at_ms > now_ms { Ok(at_ms) } else { Err(CommandError::InvalidExpire(e.spec.name)) };
     }
     let default_ms = e.default_expiry();
     Ok(match e.keys.peek(key) {
@@ -126,7 +130,7 @@ fn put(
     key: KeyRef<'_>,
     value: &[u8],
     options: &SetOptions<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let expire_at_ms = expire_at(e, key, options)?;
     let version = e.keys.put(key, Value::string(value), expire_at_ms);
     e.reply.count(version.0);

@@ -1,6 +1,6 @@
 //! Code shared by the commands on hashes, lists, sets and sorted sets.
 
-use super::error::{REPLY_BYTES_MAX, Refusal};
+use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::Execution;
 use super::scan::ScanArgs;
 use super::spec::CollectionRead;
@@ -20,10 +20,10 @@ use std::ops::Range;
 
 /// The minimum number of sorted set members for a range delete (cut). Shorter ranges are removed member by member,
 /// because a cut may have to hash the members of two groups.
-const CUT_MEMBERS_MIN: usize = 512;
+const RANGE_DELETE_MEMBERS_MIN: usize = 512;
 /// The minimum number of list items for a range delete. It is low because lists are cut at their ends, where only the
 /// removed items are hashed.
-const CUT_ITEMS_MIN: usize = 2;
+const RANGE_DELETE_ITEMS_MIN: usize = 2;
 /// The size of the first allocation, once the changes of a command no longer fit on the stack.
 const LONG_BYTES: usize = 1 << 10;
 
@@ -33,9 +33,9 @@ pub(super) fn collection_at<'k>(
     keys: &'k mut Keyspace<'_>,
     key: KeyRef<'_>,
     kind: EntryKind,
-) -> Result<Option<Collection<'k>>, Refusal> {
+) -> Result<Option<Collection<'k>>, CommandError> {
     let now_ms = keys.now_ms();
-    let collection = keys.value(key).map(|value| value.collection(kind).ok_or(Refusal::WrongType));
+    let collection = keys.value(key).map(|value| value.collection(kind).ok_or(CommandError::WrongType));
     Ok(collection.transpose()?.map(|collection| collection.at_time(now_ms)))
 }
 
@@ -60,13 +60,13 @@ impl Changes {
                     self.short.try_extend_from_slice(name).and(self.short.try_extend_from_slice(value));
                 return;
             }
-            self.make_long();
+            self.make_large();
         }
         packed::push(change, &mut self.long);
     }
 
     #[inline(never)]
-    fn make_long(&mut self) {
+    fn make_large(&mut self) {
         self.long.reserve(LONG_BYTES);
         self.long.extend_from_slice(&self.short);
     }
@@ -77,10 +77,10 @@ impl Changes {
 
     /// Adds or replaces an element. Refuses an element whose name or value is too long.
     #[inline(always)]
-    pub fn put(&mut self, e: &Execution<'_, '_>, element: Element<'_>) -> Result<(), Refusal> {
+    pub fn put(&mut self, e: &Execution<'_, '_>, element: Element<'_>) -> Result<(), CommandError> {
         let bytes_max = e.keys.context().limits.key_bytes_max as usize;
         if element.name.len() > bytes_max {
-            return Err(Refusal::ElementTooLong { bytes_max });
+            return Err(CommandError::ElementTooLong { bytes_max });
         }
         e.check_value_len(element.value.len())?;
         self.push(&Change::Put(element));
@@ -99,11 +99,11 @@ impl Changes {
     }
 
     /// Refuses the changes if the cluster's level is too low for collections.
-    fn check(&self, e: &Execution<'_, '_>) -> Result<(), Refusal> {
+    fn check(&self, e: &Execution<'_, '_>) -> Result<(), CommandError> {
         if self.bytes().is_empty() || e.keys.context().level >= Level(3) {
             return Ok(());
         }
-        Err(Refusal::err(
+        Err(CommandError::err(
             "this type of value can be used once all nodes of the cluster run ringdove 0.1.1 or later",
         ))
     }
@@ -116,27 +116,27 @@ impl Changes {
         e: &mut Execution<'_, '_>,
         key: KeyRef<'_>,
         kind: EntryKind,
-    ) -> Result<Changed, Refusal> {
+    ) -> Result<Changed, CommandError> {
         self.check(e)?;
         if self.bytes().is_empty() {
             return Ok(Changed::default());
         }
         let expire_at_ms = e.default_expiry();
-        e.keys.change(key, kind, self.bytes(), expire_at_ms).ok_or(Refusal::WrongType)
+        e.keys.change(key, kind, self.bytes(), expire_at_ms).ok_or(CommandError::WrongType)
     }
 }
 
 /// If the reply that begins at `start` has become too long, removes it from the output and refuses.
-pub(super) fn check_reply_len(reply: &mut ReplyWriter<'_>, start: usize) -> Result<(), Refusal> {
+pub(super) fn check_reply_len(reply: &mut ReplyWriter<'_>, start: usize) -> Result<(), CommandError> {
     if reply.out.len() - start <= REPLY_BYTES_MAX {
         return Ok(());
     }
     reply.out.truncate(start);
-    Err(Refusal::ReplyTooLong)
+    Err(CommandError::ReplyTooLong)
 }
 
 /// HLEN, LLEN, SCARD and ZCARD: the number of elements.
-pub(super) fn len(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), Refusal> {
+pub(super) fn len(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), CommandError> {
     let key = e.key(1);
     let len = collection_at(e.keys, key, kind)?.as_ref().map_or(0, Collection::len);
     e.reply.count(len as u64);
@@ -144,7 +144,7 @@ pub(super) fn len(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), Refu
 }
 
 /// Runs a command that has a [`CollectionRead`], where an absent key is an empty collection.
-pub(super) fn read(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+pub(super) fn read(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let &CollectionRead { kind, reply } = e.spec.collection_read.expect("its row names the read");
     let key = e.key(1);
     reply(&collection_at(e.keys, key, kind)?.unwrap_or(Collection::EMPTY), e.args, &mut e.reply)
@@ -155,13 +155,13 @@ pub(super) fn contains(
     all: &Collection<'_>,
     args: &[&[u8]],
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     reply.integer(i64::from(all.get(args[2]).is_some()));
     Ok(())
 }
 
 /// HDEL, SREM and ZREM: removes the elements of these names.
-pub(super) fn remove(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), Refusal> {
+pub(super) fn remove(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), CommandError> {
     let (key, mut changes) = (e.key(1), Changes::default());
     if let Some(collection) = collection_at(e.keys, key, kind)? {
         let there = e.args[2..].iter().filter(|name| collection.get(name).is_some());
@@ -178,9 +178,12 @@ pub(super) fn remove_range(
     key: KeyRef<'_>,
     kind: EntryKind,
     positions: Range<usize>,
-) -> Result<(), Refusal> {
-    let cut_len_min = if kind == EntryKind::List { CUT_ITEMS_MIN } else { CUT_MEMBERS_MIN };
-    if positions.is_empty() || (positions.len() >= cut_len_min && e.keys.cut(key, positions.clone())) {
+) -> Result<(), CommandError> {
+    let range_delete_len_min =
+        if kind == EntryKind::List { RANGE_DELETE_ITEMS_MIN } else { RANGE_DELETE_MEMBERS_MIN };
+    if positions.is_empty()
+        || (positions.len() >= range_delete_len_min && e.keys.delete_range(key, positions.clone()))
+    {
         return Ok(());
     }
     let (all, mut changes) = (collection_at(e.keys, key, kind)?, Changes::default());
@@ -195,7 +198,7 @@ pub(super) fn replace(
     to: KeyRef<'_>,
     kind: EntryKind,
     changes: Changes,
-) -> Result<usize, Refusal> {
+) -> Result<usize, CommandError> {
     changes.check(e)?;
     e.keys.delete(to);
     Ok(changes.make(e, to, kind)?.count)
@@ -207,7 +210,7 @@ pub(super) fn store(
     to: KeyRef<'_>,
     kind: EntryKind,
     changes: Changes,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let count = replace(e, to, kind, changes)?;
     e.reply.count(count as u64);
     Ok(())
@@ -221,7 +224,7 @@ pub(super) fn store_shared(
     (to, from): (KeyRef<'_>, KeyRef<'_>),
     kind: EntryKind,
     positions: Range<usize>,
-) -> Result<bool, Refusal> {
+) -> Result<bool, CommandError> {
     let value = e.keys.look(from).map(|entry| entry.value).filter(|_| from.key != to.key);
     let len = value.and_then(|value| value.collection(kind)?.large()).map_or(0, Elements::len);
     let kept = positions.start..positions.end.min(len);
@@ -237,9 +240,9 @@ pub(super) fn store_shared(
 }
 
 /// The count of LPOP, SPOP, ZPOPMIN and similar commands.
-pub(super) fn pop_count(text: &[u8]) -> Result<usize, Refusal> {
+pub(super) fn pop_count(text: &[u8]) -> Result<usize, CommandError> {
     let count = parse_integer(text).and_then(|count| usize::try_from(count).ok());
-    count.ok_or_else(|| Refusal::err("value is out of range, must be positive"))
+    count.ok_or_else(|| CommandError::err("value is out of range, must be positive"))
 }
 
 /// `HSCAN key cursor [MATCH pattern] [COUNT count]` and similar commands. `write` appends the array entries for one
@@ -249,14 +252,14 @@ pub(super) fn scan(
     kind: EntryKind,
     options: &[&[u8]],
     write: impl Fn(&mut ReplyWriter<'_>, Element<'_>) -> usize,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let args: Vec<&[u8]> = e.args[1..3].iter().chain(options).copied().collect();
     ScanArgs::parse(&args[..2])?;
     let (key, mut found, mut replies, mut next) = (e.key(1), Vec::new(), 0, 0);
     // Like Redis, check the options only if there is something to scan.
     if let Some(collection) = collection_at(e.keys, key, kind)? {
         let ScanArgs { cursor, pattern, count, kind: None } = ScanArgs::parse(&args)? else {
-            return Err(Refusal::Syntax);
+            return Err(CommandError::Syntax);
         };
         let mut writer = ReplyWriter::new(&mut found, e.reply.proto);
         next = collection.scan(cursor, count, |element| {
@@ -340,15 +343,15 @@ pub(super) fn random_with_values(
     e: &mut Execution<'_, '_>,
     kind: EntryKind,
     word: &str,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let count = match e.args.get(2) {
-        Some(count) => Some(parse_integer(count).ok_or(Refusal::NotInteger)?),
+        Some(count) => Some(parse_integer(count).ok_or(CommandError::NotInteger)?),
         None => None,
     };
     let with_values = match e.args.get(3..).unwrap_or_default() {
         [] => false,
         [given] if given.eq_ignore_ascii_case(word.as_bytes()) => true,
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     random(e, kind, count, with_values)
 }
@@ -360,9 +363,9 @@ pub(super) fn random(
     kind: EntryKind,
     count: Option<i64>,
     with_values: bool,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     if count.is_some_and(|count| count.unsigned_abs() > (i64::MAX / 2) as u64) {
-        return Err(Refusal::err("value is out of range"));
+        return Err(CommandError::err("value is out of range"));
     }
     let (key, mut entropy, start) = (e.key(1), e.keys.context().entropy, e.reply.out.len());
     let collection = collection_at(e.keys, key, kind)?;

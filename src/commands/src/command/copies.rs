@@ -5,11 +5,11 @@
 //! values that never existed at the same time.
 
 use super::blocking::Sources;
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, Request, execute};
 use super::gather::number_of;
 use super::spec::{CommandSpec, Flags, Group};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Level, MapId, PartitionId};
 use ringdove_core::key_spec::Movable;
@@ -35,9 +35,9 @@ const AT_ONCE: usize = 64;
 
 /// `RD.RECORDS key bytes-max` replies with the value encoded as records, or only with its length if that exceeds
 /// `bytes-max`.
-fn records(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn records(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let bytes_max = parse_integer(e.args[2]).and_then(|bytes| usize::try_from(bytes).ok());
-    let (key, bytes_max) = (e.key(1), bytes_max.ok_or(Refusal::NotInteger)?);
+    let (key, bytes_max) = (e.key(1), bytes_max.ok_or(CommandError::NotInteger)?);
     let Some(view) = e.keys.get(key) else {
         e.reply.null();
         return Ok(());
@@ -112,27 +112,29 @@ impl Copies {
     }
 
     /// Takes the reply of a part.
-    pub fn take(&mut self, part: u32, reply: &[u8]) -> Result<(), Refusal> {
+    pub fn take(&mut self, part: u32, reply: &[u8]) -> Result<(), CommandError> {
         if reply.starts_with(b":") {
             if part >= self.count {
-                return Err(Refusal::CopiesTooLong { bytes_max: BYTES_MAX });
+                return Err(CommandError::CopiesTooLong { bytes_max: BYTES_MAX });
             }
             self.long.push(part);
             return Ok(());
         }
         let Some((length, rest)) = number_of(reply, b'$') else {
             // Null in RESP3.
-            return if reply == b"_\r\n" { Ok(()) } else { Err(Refusal::UnexpectedReply) };
+            return if reply == b"_\r\n" { Ok(()) } else { Err(CommandError::UnexpectedReply) };
         };
         let Ok(length) = usize::try_from(length) else { return Ok(()) };
-        let mut records = rest.get(..length).ok_or(Refusal::UnexpectedReply)?;
-        self.bytes_left =
-            self.bytes_left.checked_sub(length).ok_or(Refusal::CopiesTooLong { bytes_max: BYTES_MAX })?;
+        let mut records = rest.get(..length).ok_or(CommandError::UnexpectedReply)?;
+        self.bytes_left = self
+            .bytes_left
+            .checked_sub(length)
+            .ok_or(CommandError::CopiesTooLong { bytes_max: BYTES_MAX })?;
         self.bytes_left_text = self.bytes_left.to_string();
         while !records.is_empty() {
-            let effect = record::decode(&mut records).map_err(|_| Refusal::UnexpectedReply)?;
+            let effect = record::decode(&mut records).map_err(|_| CommandError::UnexpectedReply)?;
             if !matches!(effect, Effect::Put { .. } | Effect::Change { .. }) {
-                return Err(Refusal::UnexpectedReply);
+                return Err(CommandError::UnexpectedReply);
             }
             self.shard.apply(&mut self.arena, &effect, Now::default());
         }
@@ -150,7 +152,7 @@ impl Copies {
             entropy: 0,
             token: FencingToken::default(),
             maps: &Vec::new(),
-            places: &Places::UNMOVED,
+            places: &DatabaseMaps::UNMOVED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };
@@ -253,7 +255,7 @@ mod tests {
         assert_eq!(copies().take(0, b"$-1\r\n"), Ok(()));
         assert_eq!(copies().take(0, b"_\r\n"), Ok(()));
         for reply in [&b"+OK\r\n"[..], b"$3\r\nabc\r\n", b"$99\r\nabc\r\n", b"*0\r\n", b"$", b""] {
-            assert_eq!(copies().take(0, reply), Err(Refusal::UnexpectedReply), "{reply:?}");
+            assert_eq!(copies().take(0, reply), Err(CommandError::UnexpectedReply), "{reply:?}");
         }
     }
 }

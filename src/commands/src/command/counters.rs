@@ -1,6 +1,6 @@
 //! Counters: strings that hold a number.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, string_at};
 use super::long_double::Extended;
 use super::size::arguments;
@@ -27,48 +27,48 @@ pub(super) fn float(args: &[&[u8]], _: usize) -> usize {
     arguments(args, 0) + FLOAT_BYTES_MAX
 }
 
-fn incr(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn incr(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     add(e, 1)
 }
 
-fn decr(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn decr(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     add(e, -1)
 }
 
-fn incrby(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let amount = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
+fn incrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
     add(e, amount)
 }
 
-fn decrby(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let amount = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
-    add(e, amount.checked_neg().ok_or(Refusal::DecrementOverflow)?)
+fn decrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    add(e, amount.checked_neg().ok_or(CommandError::DecrementOverflow)?)
 }
 
-fn add(e: &mut Execution<'_, '_>, amount: i64) -> Result<(), Refusal> {
+fn add(e: &mut Execution<'_, '_>, amount: i64) -> Result<(), CommandError> {
     let key = e.key(1);
     let default_expiry = e.default_expiry();
     let (old, expire_at_ms) = match string_at(e.keys, key)? {
-        Some(view) => (parse_integer(view.value).ok_or(Refusal::NotInteger)?, view.expire_at_ms),
+        Some(view) => (parse_integer(view.value).ok_or(CommandError::NotInteger)?, view.expire_at_ms),
         None => (0, default_expiry),
     };
-    let sum = old.checked_add(amount).ok_or(Refusal::Overflow)?;
+    let sum = old.checked_add(amount).ok_or(CommandError::Overflow)?;
     e.put_string(key, Value::string(itoa::Buffer::new().format(sum)), expire_at_ms);
     e.reply.integer(sum);
     Ok(())
 }
 
-fn incrbyfloat(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn incrbyfloat(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
     let old = match view {
-        Some(view) => Extended::parse(view.value).ok_or(Refusal::NotFloat)?,
+        Some(view) => Extended::parse(view.value).ok_or(CommandError::NotFloat)?,
         None => Extended::ZERO,
     };
-    let amount = Extended::parse(e.args[2]).ok_or(Refusal::NotFloat)?;
+    let amount = Extended::parse(e.args[2]).ok_or(CommandError::NotFloat)?;
     let expire_at_ms = view.map_or(default_expiry, |view| view.expire_at_ms);
-    let sum = old.add(amount).and_then(Extended::to_decimal).ok_or(Refusal::NotFinite)?;
+    let sum = old.add(amount).and_then(Extended::to_decimal).ok_or(CommandError::NotFinite)?;
     e.put_string(key, Value::string(&sum), expire_at_ms);
     e.reply.bulk(sum.as_bytes());
     Ok(())

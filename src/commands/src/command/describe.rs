@@ -1,6 +1,6 @@
 //! COMMAND, ACL CAT and HELP: the command table as clients see it.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::spec::{CommandSpec, Flags, Route, SessionOp};
 use super::table::{all, lookup, resolve, subcommand};
 use ringdove_core::glob::glob_matches_any_case;
@@ -38,7 +38,7 @@ pub fn write_docs(reply: &mut ReplyWriter<'_>, names: &[&[u8]]) {
 ///
 /// # Errors
 /// If the filter is unknown.
-pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), Refusal> {
+pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), CommandError> {
     let is_listed: Box<dyn Fn(&CommandSpec) -> bool> = match filter {
         [] => Box::new(|_| true),
         [by, kind, value] if by.eq_ignore_ascii_case(b"FILTERBY") => {
@@ -51,10 +51,10 @@ pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), R
             } else if kind.eq_ignore_ascii_case(b"MODULE") {
                 Box::new(|_| false)
             } else {
-                return Err(Refusal::Syntax);
+                return Err(CommandError::Syntax);
             }
         }
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let everything = all().flat_map(|spec| std::iter::once(spec).chain(spec.subcommands));
     // Subcommands are listed only if there is a filter.
@@ -102,10 +102,10 @@ pub fn write_categories(reply: &mut ReplyWriter<'_>) {
 ///
 /// # Errors
 /// If there is no such category.
-pub fn write_category(reply: &mut ReplyWriter<'_>, name: &[u8]) -> Result<(), Refusal> {
+pub fn write_category(reply: &mut ReplyWriter<'_>, name: &[u8]) -> Result<(), CommandError> {
     if !CATEGORIES.iter().any(|category| category.as_bytes().eq_ignore_ascii_case(name)) {
         let name = String::from_utf8_lossy(name);
-        return Err(Refusal::err(format_args!("Unknown category '{name}'")));
+        return Err(CommandError::err(format_args!("Unknown category '{name}'")));
     }
     let is_in = |spec: &&CommandSpec| {
         spec.subcommands.is_empty()
@@ -125,17 +125,17 @@ pub fn write_category(reply: &mut ReplyWriter<'_>, name: &[u8]) -> Result<(), Re
 ///
 /// # Errors
 /// If `args` is not a valid command, or the command has no keys.
-pub fn write_keys(reply: &mut ReplyWriter<'_>, args: &[&[u8]]) -> Result<(), Refusal> {
+pub fn write_keys(reply: &mut ReplyWriter<'_>, args: &[&[u8]]) -> Result<(), CommandError> {
     let spec = match resolve(args) {
         Ok(spec) => spec,
-        Err(Refusal::Arity(_)) => {
-            return Err(Refusal::err("Invalid number of arguments specified for command"));
+        Err(CommandError::Arity(_)) => {
+            return Err(CommandError::err("Invalid number of arguments specified for command"));
         }
-        Err(_) => return Err(Refusal::err("Invalid command specified")),
+        Err(_) => return Err(CommandError::err("Invalid command specified")),
     };
     let keys: Vec<_> = spec.keys.of(args).collect();
     if keys.is_empty() {
-        return Err(Refusal::err("The command has no key arguments"));
+        return Err(CommandError::err("The command has no key arguments"));
     }
     reply.array(keys.len());
     keys.iter().for_each(|key| reply.bulk(key));

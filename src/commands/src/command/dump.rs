@@ -1,7 +1,7 @@
 //! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis.
 
 use super::collections::{Changes, replace};
-use super::error::{REPLY_BYTES_MAX, Refusal};
+use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::{Execution, check_unguarded};
 use super::lists::list_of;
 use super::spec::{CommandSpec, Flags, Group};
@@ -18,7 +18,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "restore", -4, WRITE, restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP."),
 ];
 
-fn dump(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn dump(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let Some(view) = e.keys.peek(key) else {
         e.reply.null();
@@ -26,10 +26,10 @@ fn dump(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     };
     let mut bytes = Vec::new();
     if view.value.len() > REPLY_BYTES_MAX {
-        return Err(Refusal::ReplyTooLong);
+        return Err(CommandError::ReplyTooLong);
     }
     if !rdb::encode(&view.value, now_ms, &mut bytes) {
-        return Err(Refusal::WrongType);
+        return Err(CommandError::WrongType);
     }
     e.reply.bulk(&bytes);
     Ok(())
@@ -45,7 +45,7 @@ struct Options {
 }
 
 impl Options {
-    fn parse(mut rest: &[&[u8]]) -> Result<Options, Refusal> {
+    fn parse(mut rest: &[&[u8]]) -> Result<Options, CommandError> {
         let mut options = Options::default();
         while let [word, tail @ ..] = rest {
             rest = tail;
@@ -53,35 +53,35 @@ impl Options {
                 (b"REPLACE", _) => options.replaces = true,
                 (b"ABSTTL", _) => options.is_absolute = true,
                 (b"IDLETIME", [seconds, tail @ ..]) if options.frequency.is_none() => {
-                    let seconds = parse_integer(seconds).ok_or(Refusal::NotInteger)?;
+                    let seconds = parse_integer(seconds).ok_or(CommandError::NotInteger)?;
                     if seconds < 0 {
-                        return Err(Refusal::err("Invalid IDLETIME value, must be >= 0"));
+                        return Err(CommandError::err("Invalid IDLETIME value, must be >= 0"));
                     }
                     options.idle_s = Some(u32::try_from(seconds).unwrap_or(u32::MAX));
                     rest = tail;
                 }
                 (b"FREQ", [number, tail @ ..]) if options.idle_s.is_none() => {
-                    let number = u8::try_from(parse_integer(number).ok_or(Refusal::NotInteger)?);
-                    let number =
-                        number.map_err(|_| Refusal::err("Invalid FREQ value, must be >= 0 and <= 255"))?;
+                    let number = u8::try_from(parse_integer(number).ok_or(CommandError::NotInteger)?);
+                    let number = number
+                        .map_err(|_| CommandError::err("Invalid FREQ value, must be >= 0 and <= 255"))?;
                     options.frequency = Some(number);
                     rest = tail;
                 }
-                _ => return Err(Refusal::Syntax),
+                _ => return Err(CommandError::Syntax),
             }
         }
         Ok(options)
     }
 }
 
-fn restore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (options, key) = (Options::parse(&e.args[4..])?, e.key(1));
     if check_unguarded(e.keys, key)? && !options.replaces {
-        return Err(Refusal::Text("BUSYKEY Target key name already exists.".to_owned()));
+        return Err(CommandError::Text("BUSYKEY Target key name already exists.".to_owned()));
     }
-    let ttl_ms = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
-    let ttl_ms = u64::try_from(ttl_ms).map_err(|_| Refusal::err("Invalid TTL value, must be >= 0"))?;
-    let dumped = rdb::decode(e.args[3], REPLY_BYTES_MAX).map_err(Refusal::err)?;
+    let ttl_ms = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let ttl_ms = u64::try_from(ttl_ms).map_err(|_| CommandError::err("Invalid TTL value, must be >= 0"))?;
+    let dumped = rdb::decode(e.args[3], REPLY_BYTES_MAX).map_err(CommandError::err)?;
     let expire_at_ms = match ttl_ms {
         0 => e.default_expiry(),
         _ if options.is_absolute => ttl_ms,

@@ -9,7 +9,7 @@ pub(super) const REPLY_BYTES_MAX: usize = if cfg!(test) { 96 << 20 } else { 512 
 
 /// A command that was refused *before* it changed anything. Its `Display` is the RESP error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-pub enum Refusal {
+pub enum CommandError {
     /// No command of this name; the text quotes the name and the arguments.
     #[error("ERR unknown command '{name}', with args beginning with: {arguments}")]
     UnknownCommand {
@@ -129,9 +129,9 @@ pub enum Refusal {
     Text(String),
 }
 
-impl Refusal {
+impl CommandError {
     /// Creates an error with the code `ERR` and this text.
-    pub fn err(text: impl std::fmt::Display) -> Refusal {
-        Refusal::Text(format!("ERR {text}"))
+    pub fn err(text: impl std::fmt::Display) -> CommandError {
+        CommandError::Text(format!("ERR {text}"))
     }
 }

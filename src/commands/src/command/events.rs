@@ -6,7 +6,7 @@
 
 use super::execution::{Request, run};
 use super::spec::{CommandSpec, Flags};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::ids::Version;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Access, Movable};
@@ -45,7 +45,7 @@ struct Done<'a> {
     spec: &'static CommandSpec,
     args: &'a [&'a [u8]],
     reply: &'a [u8],
-    places: &'a Places,
+    places: &'a DatabaseMaps,
     /// The command's keys, each with its entry before and after the command.
     keys: &'a [(KeyRef<'a>, Option<Entry>, Option<Entry>)],
     /// For each key, true if this is its first occurrence among the command's keys.

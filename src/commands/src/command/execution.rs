@@ -1,15 +1,15 @@
 //! Running one command at the primary of one partition.
 
 use super::blocking::Sources;
-use super::error::Refusal;
+use super::error::CommandError;
 use super::events::run_observed;
 use super::spec::CommandSpec;
-use crate::op::{Long, Splice};
+use crate::op::{LargeArgs, Splice};
 use bytes::Bytes;
 use ringdove_core::ids::{MapId, Version};
 use ringdove_core::key::KeyRef;
-use ringdove_core::large::LongValue;
-use ringdove_core::resp::{LONG_BYTES_MIN, Proto, ReplyWriter};
+use ringdove_core::large::LargeValue;
+use ringdove_core::resp::{LARGE_BYTES_MIN, Proto, ReplyWriter};
 use ringdove_store::value::string::StringValue;
 use ringdove_store::{EntryView, Keyspace, Value};
 
@@ -26,7 +26,7 @@ pub struct Request<'a> {
     pub key_hash: Option<u64>,
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
-    pub long: Option<&'a Long>,
+    pub long: Option<&'a LargeArgs>,
     /// The keys that a blocking pop may take from.
     pub sources: Sources,
 }
@@ -45,7 +45,7 @@ pub struct Execution<'a, 'k> {
     pub reply: ReplyWriter<'a>,
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
-    pub long: Option<&'a Long>,
+    pub long: Option<&'a LargeArgs>,
     /// The keys that a blocking pop may take from.
     pub(super) sources: Sources,
     /// The hash of the first key, if it is already known.
@@ -73,9 +73,9 @@ pub(super) fn run(
     let start = out.len();
     let bytes_max = keys.context().limits.key_bytes_max as usize;
     let outcome = if !spec.accepts(args.len()) {
-        Err(Refusal::Arity(spec.name))
+        Err(CommandError::Arity(spec.name))
     } else if spec.keys.any(args, |key| key.len() > bytes_max) {
-        Err(Refusal::KeyTooLong { bytes_max })
+        Err(CommandError::KeyTooLong { bytes_max })
     } else {
         let reply = ReplyWriter::new(out, proto);
         (spec.exec)(&mut Execution { spec, keys, args, map, reply, long, sources, key_hash })
@@ -126,9 +126,9 @@ impl<'a> Execution<'a, '_> {
 
     /// Refuses a value above the maximum length.
     #[inline]
-    pub(super) fn check_value_len(&self, bytes: usize) -> Result<(), Refusal> {
+    pub(super) fn check_value_len(&self, bytes: usize) -> Result<(), CommandError> {
         if bytes > self.keys.context().limits.value_bytes_max as usize {
-            Err(Refusal::ValueTooLong)
+            Err(CommandError::ValueTooLong)
         } else {
             Ok(())
         }
@@ -150,7 +150,7 @@ impl<'a> Execution<'a, '_> {
 pub(super) struct StringEntry<'a> {
     pub value: &'a [u8],
     /// The same value, if it is large and can be shared.
-    pub long: Option<&'a LongValue>,
+    pub long: Option<&'a LargeValue>,
     pub expire_at_ms: u64,
     pub version: Version,
 }
@@ -158,25 +158,25 @@ pub(super) struct StringEntry<'a> {
 impl<'a> StringEntry<'a> {
     /// Refuses an entry that is not a string.
     #[inline]
-    pub(super) fn of(view: &EntryView<'a>) -> Result<StringEntry<'a>, Refusal> {
-        let StringValue { bytes: value, long } = view.value.as_string().ok_or(Refusal::WrongType)?;
+    pub(super) fn of(view: &EntryView<'a>) -> Result<StringEntry<'a>, CommandError> {
+        let StringValue { bytes: value, long } = view.value.as_string().ok_or(CommandError::WrongType)?;
         Ok(StringEntry { value, long, expire_at_ms: view.expire_at_ms, version: view.version })
     }
 }
 
 /// Replies with a string. A large value is shared with the reply if possible; otherwise the value is copied.
 #[inline]
-pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, long: Option<&Long>, entry: &StringEntry<'_>) {
+pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, long: Option<&LargeArgs>, entry: &StringEntry<'_>) {
     match entry.long {
         None => reply.bulk(entry.value),
-        Some(value) => reply_long(reply, long, value.bytes()),
+        Some(value) => reply_large(reply, long, value.bytes()),
     }
 }
 
 #[inline(never)]
-fn reply_long(reply: &mut ReplyWriter<'_>, long: Option<&Long>, bytes: &Bytes) {
+fn reply_large(reply: &mut ReplyWriter<'_>, long: Option<&LargeArgs>, bytes: &Bytes) {
     let splice = || Splice { at: reply.bulk_around(bytes.len()), bytes: bytes.clone() };
-    let is_left = bytes.len() >= LONG_BYTES_MIN && long.is_some_and(|long| long.leave(splice));
+    let is_left = bytes.len() >= LARGE_BYTES_MIN && long.is_some_and(|long| long.leave(splice));
     if !is_left {
         reply.bulk(bytes);
     }
@@ -187,16 +187,16 @@ fn reply_long(reply: &mut ReplyWriter<'_>, long: Option<&Long>, bytes: &Bytes) {
 pub(super) fn string_at<'k>(
     keys: &'k mut Keyspace<'_>,
     key: KeyRef<'_>,
-) -> Result<Option<StringEntry<'k>>, Refusal> {
+) -> Result<Option<StringEntry<'k>>, CommandError> {
     keys.get(key).map(|view| StringEntry::of(&view)).transpose()
 }
 
 /// Refuses if the value at `key` is guarded, which means that only the commands for its kind may change it, as with a
 /// lock. Otherwise returns whether the key exists.
 #[inline]
-pub(super) fn check_unguarded(keys: &mut Keyspace<'_>, key: KeyRef<'_>) -> Result<bool, Refusal> {
+pub(super) fn check_unguarded(keys: &mut Keyspace<'_>, key: KeyRef<'_>) -> Result<bool, CommandError> {
     match keys.peek(key) {
-        Some(view) if view.value.is_guarded() => Err(Refusal::WrongType),
+        Some(view) if view.value.is_guarded() => Err(CommandError::WrongType),
         view => Ok(view.is_some()),
     }
 }

@@ -1,6 +1,6 @@
 //! Expiry: the EXPIRE and TTL families.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, check_unguarded};
 use super::set_options::{ExpiryUnit, expiry};
 use super::spec::{CommandSpec, Flags, Group};
@@ -31,19 +31,19 @@ pub(super) fn shown(option: &[u8]) -> Cow<'_, str> {
     String::from_utf8_lossy(&option[..option.len().min(OPTION_BYTES_SHOWN)])
 }
 
-fn expire(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn expire(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     set(e, ExpiryUnit::Seconds)
 }
 
-fn pexpire(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn pexpire(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     set(e, ExpiryUnit::Millis)
 }
 
-fn expireat(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn expireat(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     set(e, ExpiryUnit::UnixSeconds)
 }
 
-fn pexpireat(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn pexpireat(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     set(e, ExpiryUnit::UnixMillis)
 }
 
@@ -57,18 +57,18 @@ pub(super) struct Conditions {
 }
 
 impl Conditions {
-    fn parse(options: &[&[u8]]) -> Result<Conditions, Refusal> {
+    fn parse(options: &[&[u8]]) -> Result<Conditions, CommandError> {
         let mut parsed = Conditions::default();
         for option in options {
             if !parsed.add(option) {
-                return Err(Refusal::Option(shown(option).into_owned()));
+                return Err(CommandError::Option(shown(option).into_owned()));
             }
         }
         if parsed.nx && (parsed.xx || parsed.gt || parsed.lt) {
-            return Err(Refusal::ExpireNx);
+            return Err(CommandError::ExpireNx);
         }
         if parsed.gt && parsed.lt {
-            return Err(Refusal::ExpireGtLt);
+            return Err(CommandError::ExpireGtLt);
         }
         Ok(parsed)
     }
@@ -101,10 +101,10 @@ impl Conditions {
     }
 }
 
-fn set(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), Refusal> {
+fn set(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), CommandError> {
     let key = e.key(1);
     let conditions = Conditions::parse(&e.args[3..])?;
-    let amount = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
+    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
     let now_ms = e.keys.now_ms();
     let at_ms = expiry(amount, unit, now_ms, e.spec.name)?;
     check_unguarded(e.keys, key)?;
@@ -122,7 +122,7 @@ fn set(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn persist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn persist(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     check_unguarded(e.keys, key)?;
     let expires = e.keys.peek(key).is_some_and(|view| view.expire_at_ms != 0);
@@ -132,7 +132,7 @@ fn persist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 /// Replies with -2 if the key doesn't exist, -1 if it has no expiry, and otherwise `describe(expire_at_ms, now_ms)`.
-fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), Refusal> {
+fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     match e.keys.peek(key).map(|view| view.expire_at_ms) {
         None => e.reply.integer(-2),
@@ -147,18 +147,18 @@ fn seconds(ms: u64) -> u64 {
     ms.saturating_add(500) / 1_000
 }
 
-fn ttl(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn ttl(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     tell(e, |at_ms, now_ms| seconds(at_ms.saturating_sub(now_ms)))
 }
 
-fn pttl(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn pttl(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     tell(e, |at_ms, now_ms| at_ms.saturating_sub(now_ms))
 }
 
-fn expiretime(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn expiretime(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     tell(e, |at_ms, _| seconds(at_ms))
 }
 
-fn pexpiretime(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn pexpiretime(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     tell(e, |at_ms, _| at_ms)
 }

@@ -1,7 +1,7 @@
 //! Commands for the expiry of hash fields (HEXPIRE, HTTL and their variants), and HGETDEL, HGETEX and HSETEX.
 
 use super::collections::{Changes, check_reply_len, collection_at};
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::Execution;
 use super::expiry::{Conditions, shown};
 use super::set_options::{ExpiryUnit, expiry, unit_of};
@@ -79,26 +79,26 @@ impl<'k> Fields<'k> {
 }
 
 /// The fields after `FIELDS count`, which are the last arguments.
-fn last_fields<'a>(args: &'a [&'a [u8]]) -> Result<&'a [&'a [u8]], Refusal> {
-    let [word, count, names @ ..] = args else { return Err(Refusal::Syntax) };
+fn last_fields<'a>(args: &'a [&'a [u8]]) -> Result<&'a [&'a [u8]], CommandError> {
+    let [word, count, names @ ..] = args else { return Err(CommandError::Syntax) };
     if !word.eq_ignore_ascii_case(b"FIELDS") {
-        return Err(Refusal::err("Mandatory argument FIELDS is missing or not at the right position"));
+        return Err(CommandError::err("Mandatory argument FIELDS is missing or not at the right position"));
     }
     match parse_integer(count) {
         Some(count) if count > 0 && usize::try_from(count).ok() == Some(names.len()) => Ok(names),
-        Some(1..) => Err(Refusal::err("The `numfields` parameter must match the number of arguments")),
-        _ => Err(Refusal::err("Number of fields must be a positive integer")),
+        Some(1..) => Err(CommandError::err("The `numfields` parameter must match the number of arguments")),
+        _ => Err(CommandError::err("Number of fields must be a positive integer")),
     }
 }
 
 /// Converts an expiry argument, which must not be negative, to an absolute wall-clock time in milliseconds.
-fn field_expiry(e: &Execution<'_, '_>, amount: &[u8], unit: ExpiryUnit) -> Result<u64, Refusal> {
-    let amount = parse_integer(amount).ok_or(Refusal::NotInteger)?;
+fn field_expiry(e: &Execution<'_, '_>, amount: &[u8], unit: ExpiryUnit) -> Result<u64, CommandError> {
+    let amount = parse_integer(amount).ok_or(CommandError::NotInteger)?;
     if amount < 0 {
-        return Err(Refusal::err("invalid expire time, must be >= 0"));
+        return Err(CommandError::err("invalid expire time, must be >= 0"));
     }
     let at_ms = expiry(amount, unit, e.keys.now_ms(), e.spec.name)?.unsigned_abs();
-    if at_ms > packed::EXPIRY_MS_MAX { Err(Refusal::InvalidExpire(e.spec.name)) } else { Ok(at_ms) }
+    if at_ms > packed::EXPIRY_MS_MAX { Err(CommandError::InvalidExpire(e.spec.name)) } else { Ok(at_ms) }
 }
 
 /// Parses the arguments after `FIELDS`: a count at index `at`, followed by `each` arguments per field. Returns the
@@ -109,36 +109,36 @@ fn counted_fields<'a>(
     at: usize,
     each: usize,
     bad_count: &str,
-) -> Result<(&'a [&'a [u8]], usize), Refusal> {
+) -> Result<(&'a [&'a [u8]], usize), CommandError> {
     let count =
         args.get(at).and_then(|count| parse_integer(count)).and_then(|count| i32::try_from(count).ok());
     let count = count.and_then(|count| usize::try_from(count).ok()).filter(|&count| count > 0);
-    let end = at + 1 + count.ok_or_else(|| Refusal::err(bad_count))? * each;
-    let fields = args.get(at + 1..end).ok_or_else(|| Refusal::err("wrong number of arguments"))?;
+    let end = at + 1 + count.ok_or_else(|| CommandError::err(bad_count))? * each;
+    let fields = args.get(at + 1..end).ok_or_else(|| CommandError::err("wrong number of arguments"))?;
     Ok((fields, end))
 }
 
-fn unknown(option: &[u8]) -> Refusal {
-    Refusal::err(format_args!("unknown argument: {}", shown(option)))
+fn unknown(option: &[u8]) -> CommandError {
+    CommandError::err(format_args!("unknown argument: {}", shown(option)))
 }
 
-fn only_one_of(options: &str) -> Refusal {
-    Refusal::err(format_args!("Only one of {options} arguments can be specified"))
+fn only_one_of(options: &str) -> CommandError {
+    CommandError::err(format_args!("Only one of {options} arguments can be specified"))
 }
 
 const FIELDS_TWICE: &str = "FIELDS keyword specified multiple times";
 
 /// The conditions and fields of `HEXPIRE key seconds [NX | XX | GT | LT] FIELDS count field...`, in any order.
-fn conditions_and_fields<'a>(args: &'a [&'a [u8]]) -> Result<(Conditions, &'a [&'a [u8]]), Refusal> {
+fn conditions_and_fields<'a>(args: &'a [&'a [u8]]) -> Result<(Conditions, &'a [&'a [u8]]), CommandError> {
     let (mut conditions, mut fields, mut at) = (Conditions::default(), &[][..], 3);
     while let Some(option) = args.get(at) {
         at += 1;
         if option.eq_ignore_ascii_case(b"FIELDS") {
             if !fields.is_empty() {
-                return Err(Refusal::err(FIELDS_TWICE));
+                return Err(CommandError::err(FIELDS_TWICE));
             }
             if args.len() < at + 2 {
-                return Err(Refusal::err("FIELDS requires at least numfields and one field argument"));
+                return Err(CommandError::err("FIELDS requires at least numfields and one field argument"));
             }
             let bad_count = "Parameter `numFields` should be greater than 0";
             (fields, at) = counted_fields(args, at, 1, bad_count)?;
@@ -147,17 +147,17 @@ fn conditions_and_fields<'a>(args: &'a [&'a [u8]]) -> Result<(Conditions, &'a [&
         }
     }
     if fields.is_empty() {
-        return Err(Refusal::err("missing FIELDS argument"));
+        return Err(CommandError::err("missing FIELDS argument"));
     }
     if conditions.count() > 1 {
-        return Err(Refusal::err("Multiple condition flags specified"));
+        return Err(CommandError::err("Multiple condition flags specified"));
     }
     Ok((conditions, fields))
 }
 
 /// HEXPIRE and its variants. Replies for each field: 2 if it was removed, as its expiry has passed; 1 if its expiry was
 /// set; 0 if a condition isn't met; -2 if there is no such field.
-fn expire(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), Refusal> {
+fn expire(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     collection_at(e.keys, key, Hash)?;
     let at_ms = field_expiry(e, e.args[2], unit)?;
@@ -181,7 +181,7 @@ fn expire(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), Refusal> {
 }
 
 /// HPERSIST. Replies for each field: 1 if its expiry was removed, -1 if it had no expiry, -2 if there is no such field.
-fn persist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn persist(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let mut fields = Fields::new(collection_at(e.keys, key, Hash)?);
     let names = last_fields(&e.args[2..])?;
@@ -202,7 +202,7 @@ fn persist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 
 /// Replies for each field: -2 if there is no such field, -1 if it has no expiry, and otherwise `describe(expire_at_ms,
 /// now_ms)`.
-fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), Refusal> {
+fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let hash = collection_at(e.keys, key, Hash)?;
     let names = last_fields(&e.args[2..])?;
@@ -222,7 +222,7 @@ fn seconds(ms: u64) -> u64 {
     ms.div_ceil(1_000)
 }
 
-fn hgetdel(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hgetdel(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, start) = (e.key(1), e.reply.out.len());
     let mut fields = Fields::new(collection_at(e.keys, key, Hash)?);
     let names = last_fields(&e.args[2..])?;
@@ -256,7 +256,7 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     /// Parses the options, in any order. `each` is the number of arguments per field: 1 for HGETEX, 2 for HSETEX.
-    fn parse(e: &Execution<'a, '_>, each: usize) -> Result<Options<'a>, Refusal> {
+    fn parse(e: &Execution<'a, '_>, each: usize) -> Result<Options<'a>, CommandError> {
         let keeping = if each == 1 { "PERSIST" } else { "KEEPTTL" };
         let (args, mut at, mut parsed) = (e.args, 2, Options::default());
         while let Some(option) = args.get(at) {
@@ -264,10 +264,10 @@ impl<'a> Options<'a> {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
             if is("FIELDS") {
                 if !parsed.fields.is_empty() {
-                    return Err(Refusal::err(FIELDS_TWICE));
+                    return Err(CommandError::err(FIELDS_TWICE));
                 }
                 if at == args.len() {
-                    return Err(Refusal::Arity(e.spec.name));
+                    return Err(CommandError::Arity(e.spec.name));
                 }
                 (parsed.fields, at) = counted_fields(args, at, each, "invalid number of fields")?;
             } else if each == 2 && (is("FXX") || is("FNX")) {
@@ -284,18 +284,18 @@ impl<'a> Options<'a> {
                 }
                 parsed.keeps = unit.is_none();
                 if let Some(unit) = unit {
-                    let amount = args.get(at).ok_or_else(|| Refusal::err("missing expire time"))?;
+                    let amount = args.get(at).ok_or_else(|| CommandError::err("missing expire time"))?;
                     // A stored 0 means "never", so turn the Unix time 0 into 1, which is also in the past.
                     parsed.expire_at_ms = Some(field_expiry(e, amount, unit)?.max(1));
                     at += 1;
                 }
             }
         }
-        if parsed.fields.is_empty() { Err(Refusal::Arity(e.spec.name)) } else { Ok(parsed) }
+        if parsed.fields.is_empty() { Err(CommandError::Arity(e.spec.name)) } else { Ok(parsed) }
     }
 }
 
-fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, now_ms, start) = (e.key(1), e.keys.now_ms(), e.reply.out.len());
     collection_at(e.keys, key, Hash)?;
     let options = Options::parse(e, 1)?;
@@ -320,7 +320,7 @@ fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 /// Replies with 1 if the fields were set, 0 if a condition isn't met.
-fn hsetex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hsetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let options = Options::parse(e, 2)?;
     let hash = collection_at(e.keys, key, Hash)?;

@@ -5,7 +5,7 @@
 mod waves;
 
 use super::copies::Copies;
-use super::error::{REPLY_BYTES_MAX, Refusal};
+use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::scan::ScanArgs;
 use super::spec::{CommandSpec, Gathering};
 use ringdove_core::database::Spread;
@@ -179,7 +179,7 @@ impl Gather {
         proto: Proto,
         spread: Spread,
         entropy: u64,
-    ) -> Result<Gather, Refusal> {
+    ) -> Result<Gather, CommandError> {
         let only = spread.together().filter(|_| !spec.is_about_all_databases());
         let only = only.map(|slot| slot.partition(spread.partitions).0);
         let partitions = only.map_or(0..spread.partitions, |only| only..only + 1);
@@ -311,7 +311,7 @@ impl Gather {
                 Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => {
                     let place =
                         index.checked_sub(wave.first).and_then(|at| wave.replies.get_mut(at as usize));
-                    place.map(|place| *place = Some(reply.to_vec())).ok_or(Refusal::UnexpectedReply)
+                    place.map(|place| *place = Some(reply.to_vec())).ok_or(CommandError::UnexpectedReply)
                 }
                 Parts::Copies(copies) => copies.take(index, reply),
             };
@@ -343,7 +343,7 @@ impl Gather {
             }
             Parts::Scan { wave, scan } => {
                 if scan.end_wave(wave, self.submitted, self.partitions.end).is_none() {
-                    self.error = Some(format!("-{}\r\n", Refusal::UnexpectedReply).into_bytes());
+                    self.error = Some(format!("-{}\r\n", CommandError::UnexpectedReply).into_bytes());
                 }
             }
         }
@@ -458,14 +458,14 @@ impl Gathered {
     }
 
     /// Takes a part's reply.
-    fn take(&mut self, index: u32, reply: &[u8]) -> Result<(), Refusal> {
+    fn take(&mut self, index: u32, reply: &[u8]) -> Result<(), CommandError> {
         match self {
             Gathered::Sum(sum) => match number_of(reply, b':') {
                 Some((number, b"")) => *sum = sum.saturating_add(number),
-                _ => return Err(Refusal::UnexpectedReply),
+                _ => return Err(CommandError::UnexpectedReply),
             },
             Gathered::AllOk if reply == b"+OK\r\n" => {}
-            Gathered::AllOk => return Err(Refusal::UnexpectedReply),
+            Gathered::AllOk => return Err(CommandError::UnexpectedReply),
             Gathered::Concat { entries, body, turn, early } => {
                 if index != *turn {
                     early.insert(index, reply.to_vec());
@@ -484,12 +484,12 @@ impl Gathered {
 }
 
 /// Appends an array reply's entries.
-fn append(entries: &mut usize, body: &mut Vec<u8>, reply: &[u8]) -> Result<(), Refusal> {
-    let (count, rest) = number_of(reply, b'*').ok_or(Refusal::UnexpectedReply)?;
+fn append(entries: &mut usize, body: &mut Vec<u8>, reply: &[u8]) -> Result<(), CommandError> {
+    let (count, rest) = number_of(reply, b'*').ok_or(CommandError::UnexpectedReply)?;
     if body.len() + rest.len() > REPLY_BYTES_MAX {
-        return Err(Refusal::ReplyTooLong);
+        return Err(CommandError::ReplyTooLong);
     }
-    *entries += usize::try_from(count).map_err(|_| Refusal::UnexpectedReply)?;
+    *entries += usize::try_from(count).map_err(|_| CommandError::UnexpectedReply)?;
     body.extend_from_slice(rest);
     Ok(())
 }

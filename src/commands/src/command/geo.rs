@@ -2,9 +2,9 @@
 //! related commands are in `geo_search.rs`.
 
 use super::collections::collection_at;
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::Execution;
-use super::geohash::Place;
+use super::geohash::GeoPoint;
 use super::sorted_sets::{AddOptions, add_members, parse_score};
 use super::spec::{CommandSpec, Flags, Group};
 use ringdove_core::resp::ReplyWriter;
@@ -24,33 +24,34 @@ pub(super) const SPECS: &[CommandSpec] = &[
 ];
 
 /// Parses a longitude and a latitude.
-pub(super) fn parse_place(longitude: &[u8], latitude: &[u8]) -> Result<Place, Refusal> {
-    let [longitude, latitude] = [longitude, latitude].map(|text| parse_score(text).ok_or(Refusal::NotFloat));
+pub(super) fn parse_point(longitude: &[u8], latitude: &[u8]) -> Result<GeoPoint, CommandError> {
+    let [longitude, latitude] =
+        [longitude, latitude].map(|text| parse_score(text).ok_or(CommandError::NotFloat));
     let (longitude, latitude) = (longitude?, latitude?);
-    Place::new(longitude, latitude).ok_or_else(|| {
-        Refusal::err(format_args!("invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))
+    GeoPoint::new(longitude, latitude).ok_or_else(|| {
+        CommandError::err(format_args!("invalid longitude,latitude pair {longitude:.6},{latitude:.6}"))
     })
 }
 
 /// Parses a unit of distance, and returns its length in metres.
-pub(super) fn parse_unit(word: &[u8]) -> Result<f64, Refusal> {
+pub(super) fn parse_unit(word: &[u8]) -> Result<f64, CommandError> {
     match word.to_ascii_lowercase().as_slice() {
         b"m" => Ok(1.0),
         b"km" => Ok(1_000.0),
         b"ft" => Ok(0.3048),
         b"mi" => Ok(1_609.34),
-        _ => Err(Refusal::err("unsupported unit provided. please use M, KM, FT, MI")),
+        _ => Err(CommandError::err("unsupported unit provided. please use M, KM, FT, MI")),
     }
 }
 
 /// The coordinates of a member, if it exists.
-pub(super) fn place_of(set: &Collection<'_>, name: &[u8]) -> Option<Place> {
-    set.get(name).map(|member| Place::of_score(Score::of_member(&member).number()))
+pub(super) fn point_of(set: &Collection<'_>, name: &[u8]) -> Option<GeoPoint> {
+    set.get(name).map(|member| GeoPoint::of_score(Score::of_member(&member).number()))
 }
 
-pub(super) fn write_place(reply: &mut ReplyWriter<'_>, place: Place) {
+pub(super) fn write_point(reply: &mut ReplyWriter<'_>, point: GeoPoint) {
     reply.array(2);
-    for degrees in [place.longitude, place.latitude] {
+    for degrees in [point.longitude, point.latitude] {
         let text = format!("{degrees:.17}");
         reply.decimal(text.trim_end_matches('0').trim_end_matches('.'));
     }
@@ -61,7 +62,7 @@ pub(super) fn write_distance(reply: &mut ReplyWriter<'_>, distance: f64) {
     reply.bulk(format!("{distance:.4}").as_bytes());
 }
 
-fn geoadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn geoadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (mut options, mut rest) = (AddOptions::default(), &e.args[2..]);
     while let [word, tail @ ..] = rest {
         match word.to_ascii_uppercase().as_slice() {
@@ -74,53 +75,53 @@ fn geoadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     }
     let (items, incomplete) = rest.as_chunks::<3>();
     if items.is_empty() || !incomplete.is_empty() || (options.nx && options.xx) {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     }
     let members = items.iter().map(|&[longitude, latitude, name]| {
-        let place = parse_place(longitude, latitude)?;
-        Ok((name, place.score()))
+        let point = parse_point(longitude, latitude)?;
+        Ok((name, point.score()))
     });
-    add_members(e, &options, members.collect::<Result<_, Refusal>>()?)
+    add_members(e, &options, members.collect::<Result<_, CommandError>>()?)
 }
 
 /// Replies with an array that has one entry for each member in the arguments. `write` writes the entry from the
 /// member's coordinates.
 fn each_member(
     e: &mut Execution<'_, '_>,
-    write: impl Fn(&mut ReplyWriter<'_>, Option<Place>),
-) -> Result<(), Refusal> {
+    write: impl Fn(&mut ReplyWriter<'_>, Option<GeoPoint>),
+) -> Result<(), CommandError> {
     let key = e.key(1);
     let set = collection_at(e.keys, key, SortedSet)?;
     e.reply.array(e.args.len() - 2);
     for name in &e.args[2..] {
-        write(&mut e.reply, set.and_then(|set| place_of(&set, name)));
+        write(&mut e.reply, set.and_then(|set| point_of(&set, name)));
     }
     Ok(())
 }
 
-fn geopos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    each_member(e, |reply, place| match place {
-        Some(place) => write_place(reply, place),
+fn geopos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    each_member(e, |reply, point| match point {
+        Some(point) => write_point(reply, point),
         None => reply.null_array(),
     })
 }
 
-fn geohash(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    each_member(e, |reply, place| match place {
-        Some(place) => reply.bulk(&place.name()),
+fn geohash(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    each_member(e, |reply, point| match point {
+        Some(point) => reply.bulk(&point.name()),
         None => reply.null(),
     })
 }
 
-fn geodist(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn geodist(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let unit_m = match &e.args[4..] {
         [] => 1.0,
         [unit] => parse_unit(unit)?,
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let key = e.key(1);
     let set = collection_at(e.keys, key, SortedSet)?;
-    match set.and_then(|set| Some((place_of(&set, e.args[2])?, place_of(&set, e.args[3])?))) {
+    match set.and_then(|set| Some((point_of(&set, e.args[2])?, point_of(&set, e.args[3])?))) {
         Some((from, to)) => write_distance(&mut e.reply, from.distance_m(to) / unit_m),
         None => e.reply.null(),
     }

@@ -1,10 +1,10 @@
 //! GEOSEARCH, GEORADIUS and related commands, which find the members within a circle or a box.
 
 use super::collections::{Changes, check_reply_len, collection_at, store};
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, check_unguarded};
-use super::geo::{G, parse_place, parse_unit, place_of, write_distance, write_place};
-use super::geohash::{Place, Shape};
+use super::geo::{G, parse_point, parse_unit, point_of, write_distance, write_point};
+use super::geohash::{GeoPoint, Shape};
 use super::size::stored_and_arguments;
 use super::sorted_sets::parse_score;
 use super::spec::{CommandSpec, Exec, Flags};
@@ -60,7 +60,7 @@ enum Form {
 /// The parsed arguments of a search.
 #[derive(Default)]
 struct Query<'a> {
-    center: Option<Place>,
+    center: Option<GeoPoint>,
     shape: Option<Shape>,
     /// The unit of the distances in the reply, in metres.
     unit_m: f64,
@@ -72,7 +72,7 @@ struct Query<'a> {
     any: bool,
     with_distance: bool,
     with_score: bool,
-    with_place: bool,
+    with_point: bool,
     /// The destination key, if the result is to be stored.
     to: Option<&'a [u8]>,
     /// True if the stored scores are distances instead of geohashes.
@@ -82,7 +82,11 @@ struct Query<'a> {
 impl<'a> Query<'a> {
     /// Parses the arguments. If there is no `set`, a member can't be resolved to a center. That is not an error,
     /// because the search finds nothing anyway.
-    fn parse(form: Form, args: &'a [&'a [u8]], set: Option<&Collection<'_>>) -> Result<Query<'a>, Refusal> {
+    fn parse(
+        form: Form,
+        args: &'a [&'a [u8]],
+        set: Option<&Collection<'_>>,
+    ) -> Result<Query<'a>, CommandError> {
         let mut query = Query { unit_m: 1.0, ..Query::default() };
         let mut rest = match form {
             Form::Search => &args[2..],
@@ -91,7 +95,7 @@ impl<'a> Query<'a> {
                 &args[3..]
             }
             Form::Radius { .. } => {
-                query.center = Some(parse_place(args[2], args[3])?);
+                query.center = Some(parse_point(args[2], args[3])?);
                 query.set_circle(args[4], args[5])?;
                 &args[6..]
             }
@@ -105,34 +109,34 @@ impl<'a> Query<'a> {
         };
         let is_search = matches!(form, Form::Search | Form::SearchStore);
         let stores = matches!(form, Form::Radius { stores: true } | Form::RadiusByMember { stores: true });
-        let (mut is_at_member, mut is_at_place) = (false, false);
+        let (mut is_at_member, mut is_at_point) = (false, false);
         while let [word, tail @ ..] = rest {
             rest = tail;
             match (word.to_ascii_uppercase().as_slice(), tail) {
                 (b"WITHDIST", _) => query.with_distance = true,
                 (b"WITHHASH", _) => query.with_score = true,
-                (b"WITHCOORD", _) => query.with_place = true,
+                (b"WITHCOORD", _) => query.with_point = true,
                 (b"ANY", _) => query.any = true,
                 (b"ASC", _) => query.is_descending = Some(false),
                 (b"DESC", _) => query.is_descending = Some(true),
                 (b"STOREDIST", _) if form == Form::SearchStore => query.stores_distance = true,
                 (b"COUNT", [count, tail @ ..]) => {
-                    let count = parse_integer(count).ok_or(Refusal::NotInteger)?;
+                    let count = parse_integer(count).ok_or(CommandError::NotInteger)?;
                     let count = usize::try_from(count).ok().filter(|&count| count > 0);
-                    query.count = count.ok_or_else(|| Refusal::err("COUNT must be > 0"))?;
+                    query.count = count.ok_or_else(|| CommandError::err("COUNT must be > 0"))?;
                     rest = tail;
                 }
                 (option @ (b"STORE" | b"STOREDIST"), [to, tail @ ..]) if stores => {
                     (query.to, query.stores_distance) = (Some(*to), option == b"STOREDIST");
                     rest = tail;
                 }
-                (b"FROMMEMBER", [name, tail @ ..]) if is_search && !is_at_place => {
+                (b"FROMMEMBER", [name, tail @ ..]) if is_search && !is_at_point => {
                     query.center = Some(center_at(set, name)?);
                     (is_at_member, rest) = (true, tail);
                 }
                 (b"FROMLONLAT", [longitude, latitude, tail @ ..]) if is_search && !is_at_member => {
-                    query.center = Some(parse_place(longitude, latitude)?);
-                    (is_at_place, rest) = (true, tail);
+                    query.center = Some(parse_point(longitude, latitude)?);
+                    (is_at_point, rest) = (true, tail);
                 }
                 (b"BYRADIUS", [radius, unit, tail @ ..])
                     if is_search && !matches!(query.shape, Some(Shape::Box { .. })) =>
@@ -146,39 +150,39 @@ impl<'a> Query<'a> {
                     query.set_box(width, height, unit)?;
                     rest = tail;
                 }
-                _ => return Err(Refusal::Syntax),
+                _ => return Err(CommandError::Syntax),
             }
         }
         query.check(is_search, args[0])?;
         Ok(query)
     }
 
-    fn set_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), Refusal> {
-        let radius = parse_score(radius).ok_or_else(|| Refusal::err("need numeric radius"))?;
+    fn set_circle(&mut self, radius: &[u8], unit: &[u8]) -> Result<(), CommandError> {
+        let radius = parse_score(radius).ok_or_else(|| CommandError::err("need numeric radius"))?;
         if radius < 0.0 {
-            return Err(Refusal::err("radius cannot be negative"));
+            return Err(CommandError::err("radius cannot be negative"));
         }
         self.unit_m = parse_unit(unit)?;
         self.shape = Some(Shape::Circle { radius_m: radius * self.unit_m });
         Ok(())
     }
 
-    fn set_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), Refusal> {
-        let width = parse_score(width).ok_or_else(|| Refusal::err("need numeric width"))?;
-        let height = parse_score(height).ok_or_else(|| Refusal::err("need numeric height"))?;
+    fn set_box(&mut self, width: &[u8], height: &[u8], unit: &[u8]) -> Result<(), CommandError> {
+        let width = parse_score(width).ok_or_else(|| CommandError::err("need numeric width"))?;
+        let height = parse_score(height).ok_or_else(|| CommandError::err("need numeric height"))?;
         if width < 0.0 || height < 0.0 {
-            return Err(Refusal::err("height or width cannot be negative"));
+            return Err(CommandError::err("height or width cannot be negative"));
         }
         self.unit_m = parse_unit(unit)?;
         self.shape = Some(Shape::Box { width_m: width * self.unit_m, height_m: height * self.unit_m });
         Ok(())
     }
 
-    fn check(&self, is_search: bool, name: &[u8]) -> Result<(), Refusal> {
-        if self.to.is_some() && (self.with_distance || self.with_score || self.with_place) {
+    fn check(&self, is_search: bool, name: &[u8]) -> Result<(), CommandError> {
+        if self.to.is_some() && (self.with_distance || self.with_score || self.with_point) {
             let what = if is_search { "GEOSEARCHSTORE" } else { "STORE option in GEORADIUS" };
             let why = "is not compatible with WITHDIST, WITHHASH and WITHCOORD options";
-            return Err(Refusal::err(format_args!("{what} {why}")));
+            return Err(CommandError::err(format_args!("{what} {why}")));
         }
         let missing = match (self.center, self.shape) {
             (None, _) => "exactly one of FROMMEMBER or FROMLONLAT",
@@ -187,26 +191,26 @@ impl<'a> Query<'a> {
         };
         if is_search && !missing.is_empty() {
             let name = String::from_utf8_lossy(name);
-            return Err(Refusal::err(format_args!("{missing} can be specified for {name}")));
+            return Err(CommandError::err(format_args!("{missing} can be specified for {name}")));
         }
         if self.any && self.count == 0 {
-            return Err(Refusal::err("the ANY argument requires COUNT argument"));
+            return Err(CommandError::err("the ANY argument requires COUNT argument"));
         }
         Ok(())
     }
 }
 
 /// The location of the member that is the center of the search. Returns a placeholder if there is no set.
-fn center_at(set: Option<&Collection<'_>>, name: &[u8]) -> Result<Place, Refusal> {
-    let place = set.map_or(Some(Place::default()), |set| place_of(set, name));
-    place.ok_or_else(|| Refusal::err("could not decode requested zset member"))
+fn center_at(set: Option<&Collection<'_>>, name: &[u8]) -> Result<GeoPoint, CommandError> {
+    let point = set.map_or(Some(GeoPoint::default()), |set| point_of(set, name));
+    point.ok_or_else(|| CommandError::err("could not decode requested zset member"))
 }
 
 /// A member in the area.
 struct Hit<'a> {
     name: &'a [u8],
     score: Score,
-    place: Place,
+    point: GeoPoint,
     distance_m: f64,
 }
 
@@ -220,9 +224,9 @@ fn hits<'a>(set: &Collection<'a>, query: &Query<'_>) -> Vec<Hit<'a>> {
     };
     let hit = |member: Element<'a>| {
         let score = Score::of_member(&member);
-        let place = Place::of_score(score.number());
-        let distance_m = shape.distance_m(center, place)?;
-        Some(Hit { name: member.name, score, place, distance_m })
+        let point = GeoPoint::of_score(score.number());
+        let distance_m = shape.distance_m(center, point)?;
+        Some(Hit { name: member.name, score, point, distance_m })
     };
     let all = shape.scores(center).into_iter().flat_map(in_range).filter_map(hit);
     let mut hits: Vec<Hit<'a>> = all.take(if query.any { count_max } else { usize::MAX }).collect();
@@ -237,7 +241,7 @@ fn hits<'a>(set: &Collection<'a>, query: &Query<'_>) -> Vec<Hit<'a>> {
     hits
 }
 
-fn search(e: &mut Execution<'_, '_>, form: Form) -> Result<(), Refusal> {
+fn search(e: &mut Execution<'_, '_>, form: Form) -> Result<(), CommandError> {
     let (key, start) = (e.key(if form == Form::SearchStore { 2 } else { 1 }), e.reply.out.len());
     let set = collection_at(e.keys, key, SortedSet)?;
     let query = Query::parse(form, e.args, set.as_ref())?;
@@ -253,7 +257,7 @@ fn search(e: &mut Execution<'_, '_>, form: Form) -> Result<(), Refusal> {
         check_unguarded(e.keys, to)?;
         return store(e, to, SortedSet, changes);
     }
-    let details = [query.with_distance, query.with_score, query.with_place];
+    let details = [query.with_distance, query.with_score, query.with_point];
     let details = details.into_iter().filter(|is_wanted| *is_wanted).count();
     e.reply.array(hits.len());
     for hit in hits {
@@ -267,8 +271,8 @@ fn search(e: &mut Execution<'_, '_>, form: Form) -> Result<(), Refusal> {
         if query.with_score {
             e.reply.integer(hit.score.number() as i64);
         }
-        if query.with_place {
-            write_place(&mut e.reply, hit.place);
+        if query.with_point {
+            write_point(&mut e.reply, hit.point);
         }
         check_reply_len(&mut e.reply, start)?;
     }

@@ -11,7 +11,7 @@ fn script_in_sicily(rest: &str) {
 }
 
 #[test]
-fn members_have_places() {
+fn members_have_points() {
     script_in_sicily(
         "
         GEOPOS g Palermo x => *2 *2 $20 13.36138933897018433 $20 38.11555639549629859 *-1
@@ -41,7 +41,7 @@ fn members_have_places() {
 }
 
 #[test]
-fn places_around_another_one_are_found() {
+fn points_around_another_one_are_found() {
     script_in_sicily(
         "
         GEOADD g 12.758489 38.788135 edge1 17.241510 38.788135 edge2 => :2
@@ -69,7 +69,7 @@ fn places_around_another_one_are_found() {
 }
 
 #[test]
-fn found_places_are_stored() {
+fn found_points_are_stored() {
     script_in_sicily(
         "
         GEOSEARCHSTORE h g FROMLONLAT 15 37 BYRADIUS 200 km => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15

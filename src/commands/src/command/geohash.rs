@@ -18,20 +18,20 @@ const DIGITS: &[u8; 32] = b"0123456789bcdefghjkmnpqrstuvwxyz";
 
 /// A location on the earth, in degrees.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Place {
+pub(super) struct GeoPoint {
     pub longitude: f64,
     pub latitude: f64,
 }
 
-impl Place {
+impl GeoPoint {
     /// Creates a location. Returns `None` if the coordinates are outside the range that geohashes can encode.
-    pub fn new(longitude: f64, latitude: f64) -> Option<Place> {
+    pub fn new(longitude: f64, latitude: f64) -> Option<GeoPoint> {
         let is_valid = longitude.abs() <= LONGITUDE_MAX && latitude.abs() <= LATITUDE_MAX;
-        is_valid.then_some(Place { longitude, latitude })
+        is_valid.then_some(GeoPoint { longitude, latitude })
     }
 
     /// Decodes a score to the center of its cell in the finest grid.
-    pub fn of_score(score: f64) -> Place {
+    pub fn of_score(score: f64) -> GeoPoint {
         let number = match score {
             // Mimic the processor's conversion of out-of-range values, because other commands can store any score.
             _ if score >= 2f64.powi(64) => 0,
@@ -40,7 +40,7 @@ impl Place {
         };
         let [latitude, longitude] = [number, number >> 1].map(every_other_bit);
         let (west, south, east, north) = Cell { longitude, latitude, steps: STEPS_MAX }.sides();
-        Place {
+        GeoPoint {
             longitude: ((west + east) / 2.0).clamp(-LONGITUDE_MAX, LONGITUDE_MAX),
             latitude: ((south + north) / 2.0).clamp(-LATITUDE_MAX, LATITUDE_MAX),
         }
@@ -60,9 +60,9 @@ impl Place {
     }
 
     /// The distance over the surface, by the haversine formula.
-    pub fn distance_m(self, other: Place) -> f64 {
+    pub fn distance_m(self, other: GeoPoint) -> f64 {
         let half_sine = |from: f64, to: f64| ((to - from) / 2.0).sin();
-        let [from, to] = [self, other].map(|place| place.latitude.to_radians());
+        let [from, to] = [self, other].map(|point| point.latitude.to_radians());
         let v = half_sine(self.longitude.to_radians(), other.longitude.to_radians());
         if v == 0.0 {
             return self.distance_north_m(other);
@@ -72,7 +72,7 @@ impl Place {
     }
 
     /// The north-south distance, which ignores the longitudes.
-    fn distance_north_m(self, other: Place) -> f64 {
+    fn distance_north_m(self, other: GeoPoint) -> f64 {
         EARTH_RADIUS_M * (other.latitude.to_radians() - self.latitude.to_radians()).abs()
     }
 }
@@ -91,10 +91,10 @@ struct Cell {
 }
 
 impl Cell {
-    fn at(place: Place, steps: u32, latitude_max: f64) -> Cell {
+    fn at(point: GeoPoint, steps: u32, latitude_max: f64) -> Cell {
         let index = |degrees: f64, max: f64| ((degrees + max) / (max + max) * f64::from(1 << steps)) as u32;
         let (longitude, latitude) =
-            (index(place.longitude, LONGITUDE_MAX), index(place.latitude, latitude_max));
+            (index(point.longitude, LONGITUDE_MAX), index(point.latitude, latitude_max));
         Cell { longitude, latitude, steps }
     }
 
@@ -141,26 +141,26 @@ pub(super) enum Shape {
 
 impl Shape {
     /// The distance of a place from the center; `None` if the place is outside.
-    pub fn distance_m(self, center: Place, place: Place) -> Option<f64> {
-        let distance_m = || center.distance_m(place);
+    pub fn distance_m(self, center: GeoPoint, point: GeoPoint) -> Option<f64> {
+        let distance_m = || center.distance_m(point);
         match self {
             Shape::Circle { radius_m } => Some(distance_m()).filter(|&distance_m| distance_m <= radius_m),
             Shape::Box { width_m, height_m } => {
-                let beside = Place { longitude: center.longitude, ..place };
-                let is_inside = place.distance_north_m(center) <= height_m / 2.0
-                    && place.distance_m(beside) <= width_m / 2.0;
+                let beside = GeoPoint { longitude: center.longitude, ..point };
+                let is_inside = point.distance_north_m(center) <= height_m / 2.0
+                    && point.distance_m(beside) <= width_m / 2.0;
                 is_inside.then(distance_m)
             }
         }
     }
 
     /// The west, south, east and north edges of the shape's bounding box, in degrees.
-    fn sides(self, center: Place) -> (f64, f64, f64, f64) {
+    fn sides(self, center: GeoPoint) -> (f64, f64, f64, f64) {
         let (width_m, height_m) = match self {
             Shape::Circle { radius_m } => (radius_m, radius_m),
             Shape::Box { width_m, height_m } => (width_m / 2.0, height_m / 2.0),
         };
-        let Place { longitude, latitude } = center;
+        let GeoPoint { longitude, latitude } = center;
         let north = (height_m / EARTH_RADIUS_M).to_degrees();
         // The shape spans the most longitude on the side nearest the pole, where the meridians are closest.
         let outer = if latitude < 0.0 { latitude - north } else { latitude + north };
@@ -169,7 +169,7 @@ impl Shape {
     }
 
     /// The precision (`steps`) of the finest grid whose cells are as wide as the shape.
-    fn steps(self, center: Place) -> u32 {
+    fn steps(self, center: GeoPoint) -> u32 {
         let mut reach_m = match self {
             Shape::Circle { radius_m } => radius_m,
             Shape::Box { width_m, height_m } => {
@@ -193,7 +193,7 @@ impl Shape {
 
     /// Ranges of scores that cover the shape. They also contain locations outside the shape, which the caller must
     /// filter out.
-    pub fn scores(self, center: Place) -> Vec<Range<f64>> {
+    pub fn scores(self, center: GeoPoint) -> Vec<Range<f64>> {
         /// The cell in the middle and those around it, in the order in which Redis searches them.
         const CELLS: [(i32, i32); 9] =
             [(0, 0), (0, 1), (0, -1), (1, 0), (-1, 0), (1, 1), (-1, 1), (1, -1), (-1, -1)];
@@ -229,28 +229,31 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn place() -> impl Strategy<Value = Place> {
-        (-180.0..180.0, -85.0..85.0).prop_map(|(longitude, latitude)| Place { longitude, latitude })
+    fn point() -> impl Strategy<Value = GeoPoint> {
+        (-180.0..180.0, -85.0..85.0).prop_map(|(longitude, latitude)| GeoPoint { longitude, latitude })
     }
 
     #[test]
     fn names_and_numbers_are_those_of_redis() {
-        let palermo = Place::new(13.361389, 38.115556).expect("a place");
+        let palermo = GeoPoint::new(13.361389, 38.115556).expect("a place");
         assert_eq!(palermo.score(), 3_479_099_956_230_698.0);
-        assert_eq!(&Place::of_score(palermo.score()).name(), b"sqc8b49rny0");
-        assert_eq!(Place::new(180.1, 0.0).or(Place::new(0.0, -85.1)).or(Place::new(f64::NAN, 0.0)), None);
+        assert_eq!(&GeoPoint::of_score(palermo.score()).name(), b"sqc8b49rny0");
+        assert_eq!(
+            GeoPoint::new(180.1, 0.0).or(GeoPoint::new(0.0, -85.1)).or(GeoPoint::new(f64::NAN, 0.0)),
+            None
+        );
     }
 
     proptest! {
         #[test]
-        fn a_place_is_near_the_one_of_its_score(place in place()) {
-            prop_assert!(Place::of_score(place.score()).distance_m(place) < 0.6);
+        fn a_point_is_near_the_one_of_its_score(point in point()) {
+            prop_assert!(GeoPoint::of_score(point.score()).distance_m(point) < 0.6);
         }
 
         /// The test avoids the edges of the projection, where Redis's algorithm misses some locations.
         #[test]
         fn what_is_inside_is_found(
-            center in place(),
+            center in point(),
             (north, east) in (-1.0f64..1.0, -1.0f64..1.0),
             width_m in 1.0f64..1_000_000.0,
             height_m in 1.0f64..1_000_000.0,
@@ -259,10 +262,10 @@ mod tests {
             let latitude: f64 = center.latitude + north * degrees(height_m);
             let longitude = center.longitude + east * degrees(width_m) / latitude.to_radians().cos();
             prop_assume!(center.latitude.abs() < 60.0 && longitude.abs() < 150.0);
-            let place = Place { longitude, latitude };
+            let point = GeoPoint { longitude, latitude };
             for shape in [Shape::Circle { radius_m: width_m }, Shape::Box { width_m, height_m }] {
-                let is_found = shape.scores(center).iter().any(|range| range.contains(&place.score()));
-                prop_assert!(is_found || shape.distance_m(center, place).is_none(), "{shape:?} around {center:?}");
+                let is_found = shape.scores(center).iter().any(|range| range.contains(&point.score()));
+                prop_assert!(is_found || shape.distance_m(center, point).is_none(), "{shape:?} around {center:?}");
             }
         }
     }

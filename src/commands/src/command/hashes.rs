@@ -5,7 +5,7 @@ use super::collections::{
     scan as scan_elements,
 };
 use super::counters::float;
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::Execution;
 use super::long_double::Extended;
 use super::size::arguments;
@@ -49,10 +49,10 @@ fn integer(args: &[&[u8]], _: usize) -> usize {
 }
 
 /// HSET, and HMSET, which only replies differently.
-fn hset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, mut pairs) = (e.key(1), e.args[2..].chunks_exact(2));
     if !pairs.remainder().is_empty() {
-        return Err(Refusal::Arity(e.spec.name));
+        return Err(CommandError::Arity(e.spec.name));
     }
     let mut changes = Changes::default();
     let checked = pairs.try_for_each(|pair| changes.put(e, Element::new(pair[0], pair[1])));
@@ -69,7 +69,7 @@ fn hset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, field) = (e.key(1), e.args[2]);
     let exists = collection_at(e.keys, key, Hash)?.is_some_and(|hash| hash.get(field).is_some());
     if !exists {
@@ -81,7 +81,7 @@ fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn hget(hash: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+fn hget(hash: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
     match hash.get(args[2]) {
         Some(field) => reply.bulk(field.value),
         None => reply.null(),
@@ -89,7 +89,7 @@ fn hget(hash: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> R
     Ok(())
 }
 
-fn hmget(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hmget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, start) = (e.key(1), e.reply.out.len());
     let hash = collection_at(e.keys, key, Hash)?;
     e.reply.array(e.args.len() - 2);
@@ -108,7 +108,7 @@ fn all(
     e: &mut Execution<'_, '_>,
     begin: impl Fn(&mut ReplyWriter<'_>, usize),
     write: impl Fn(&mut ReplyWriter<'_>, Element<'_>),
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let (key, start) = (e.key(1), e.reply.out.len());
     let hash = collection_at(e.keys, key, Hash)?;
     begin(&mut e.reply, hash.as_ref().map_or(0, Collection::len));
@@ -119,7 +119,7 @@ fn all(
     Ok(())
 }
 
-fn hgetall(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hgetall(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     all(
         e,
         |reply, len| reply.map(len),
@@ -130,15 +130,15 @@ fn hgetall(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     )
 }
 
-fn hkeys(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hkeys(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     all(e, |reply, len| reply.array(len), |reply, field| reply.bulk(field.name))
 }
 
-fn hvals(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hvals(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     all(e, |reply, len| reply.array(len), |reply, field| reply.bulk(field.value))
 }
 
-fn hstrlen(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hstrlen(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let field = collection_at(e.keys, key, Hash)?.and_then(|hash| hash.get(e.args[2]));
     e.reply.count(field.map_or(0, |field| field.value.len() as u64));
@@ -148,8 +148,8 @@ fn hstrlen(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 /// Replaces the value of a field by one that is computed from it. The field keeps its expiry.
 fn update(
     e: &mut Execution<'_, '_>,
-    compute: impl FnOnce(Option<&[u8]>) -> Result<String, Refusal>,
-) -> Result<String, Refusal> {
+    compute: impl FnOnce(Option<&[u8]>) -> Result<String, CommandError>,
+) -> Result<String, CommandError> {
     let (key, name) = (e.key(1), e.args[2]);
     let field = collection_at(e.keys, key, Hash)?.and_then(|hash| hash.get(name));
     let value = compute(field.map(|field| field.value))?;
@@ -160,34 +160,34 @@ fn update(
     Ok(value)
 }
 
-fn hincrby(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let amount = parse_integer(e.args[3]).ok_or(Refusal::NotInteger)?;
+fn hincrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
     let mut sum = 0;
     update(e, |old| {
         let old = old.map_or(Some(0), parse_integer);
-        let old = old.ok_or_else(|| Refusal::err("hash value is not an integer"))?;
-        sum = old.checked_add(amount).ok_or(Refusal::Overflow)?;
+        let old = old.ok_or_else(|| CommandError::err("hash value is not an integer"))?;
+        sum = old.checked_add(amount).ok_or(CommandError::Overflow)?;
         Ok(sum.to_string())
     })?;
     e.reply.integer(sum);
     Ok(())
 }
 
-fn hincrbyfloat(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let amount = Extended::parse(e.args[3]).ok_or(Refusal::NotFloat)?;
+fn hincrbyfloat(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = Extended::parse(e.args[3]).ok_or(CommandError::NotFloat)?;
     if amount.is_infinite() {
-        return Err(Refusal::err("value is NaN or Infinity"));
+        return Err(CommandError::err("value is NaN or Infinity"));
     }
     let sum = update(e, |old| {
         let old = old.map_or(Some(Extended::ZERO), Extended::parse);
-        let old = old.ok_or_else(|| Refusal::err("hash value is not a float"))?;
-        old.add(amount).and_then(Extended::to_decimal).ok_or(Refusal::NotFinite)
+        let old = old.ok_or_else(|| CommandError::err("hash value is not a float"))?;
+        old.add(amount).and_then(Extended::to_decimal).ok_or(CommandError::NotFinite)
     })?;
     e.reply.bulk(sum.as_bytes());
     Ok(())
 }
 
-fn hscan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn hscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (mut options, mut rest, mut has_values) = (Vec::new(), &e.args[3..], true);
     while let [name, tail @ ..] = rest {
         let is_flag = name.eq_ignore_ascii_case(b"NOVALUES");

@@ -3,7 +3,7 @@
 //!
 //! Sketches are strings in Redis's format, so they can be moved between ringdove and Redis.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, string_at};
 use super::spec::{CommandSpec, Flags, Group, Route};
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
@@ -48,13 +48,14 @@ impl Registers {
     }
 
     /// Reads a stored sketch.
-    fn parse(bytes: &[u8]) -> Result<Registers, Refusal> {
-        let invalid = || Refusal::Text("WRONGTYPE Key is not a valid HyperLogLog string value.".to_owned());
+    fn parse(bytes: &[u8]) -> Result<Registers, CommandError> {
+        let invalid =
+            || CommandError::Text("WRONGTYPE Key is not a valid HyperLogLog string value.".to_owned());
         let Some((header, body)) = bytes.split_at_checked(HEADER) else { return Err(invalid()) };
         match header {
             [b'H', b'Y', b'L', b'L', 0, ..] if body.len() == DENSE => Ok(Registers::dense(body)),
             [b'H', b'Y', b'L', b'L', 1, ..] => Registers::sparse(body)
-                .ok_or_else(|| Refusal::Text("INVALIDOBJ Corrupted HLL object detected".to_owned())),
+                .ok_or_else(|| CommandError::Text("INVALIDOBJ Corrupted HLL object detected".to_owned())),
             _ => Err(invalid()),
         }
     }
@@ -213,7 +214,7 @@ fn murmur_hash_64a(bytes: &[u8], seed: u64) -> u64 {
     hash ^ (hash >> R)
 }
 
-fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let default_expiry = e.default_expiry();
     let view = string_at(e.keys, key)?;
@@ -239,7 +240,7 @@ fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 /// Merges the sketches at all keys from argument `first` on.
-fn merged(e: &mut Execution<'_, '_>, first: usize) -> Result<Registers, Refusal> {
+fn merged(e: &mut Execution<'_, '_>, first: usize) -> Result<Registers, CommandError> {
     let mut all = Registers::new();
     for at in first..e.args.len() {
         let key = e.key(at);
@@ -250,13 +251,13 @@ fn merged(e: &mut Execution<'_, '_>, first: usize) -> Result<Registers, Refusal>
     Ok(all)
 }
 
-fn pfcount(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn pfcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let count = merged(e, 1)?.count();
     e.reply.count(count);
     Ok(())
 }
 
-fn pfmerge(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn pfmerge(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let target = e.key(1);
     let all = merged(e, 1)?;
     let default_expiry = e.default_expiry();

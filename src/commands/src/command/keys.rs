@@ -1,6 +1,6 @@
 //! Keys of any kind: DEL, EXISTS, TYPE, RENAME, COPY, OBJECT, MEMORY USAGE.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, check_unguarded};
 use super::number::database;
 use super::size::stored_and_arguments;
@@ -63,7 +63,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
         ]),
 ];
 
-fn del(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn del(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let mut deleted = 0;
     for index in 1..e.args.len() {
         let key = e.key(index);
@@ -73,28 +73,28 @@ fn del(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn exists(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn exists(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let found = (1..e.args.len()).filter(|&index| e.keys.peek(e.key(index)).is_some()).count();
     e.reply.integer(found as i64);
     Ok(())
 }
 
-fn touch(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn touch(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let found = (1..e.args.len()).filter(|&index| e.keys.get(e.key(index)).is_some()).count();
     e.reply.integer(found as i64);
     Ok(())
 }
 
-fn kind(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn kind(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let kind = e.keys.peek(key).map_or("none", |view| view.value.type_name());
     e.reply.simple(kind);
     Ok(())
 }
 
-fn rename(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn rename(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (from, to) = (e.key(1), e.key(2));
-    let (value, expire_at_ms) = movable(e, from)?.ok_or(Refusal::NoSuchKey)?;
+    let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
     check_unguarded(e.keys, to)?;
     if from.key != to.key {
         e.keys.put_copy(to, from, &value, expire_at_ms);
@@ -104,9 +104,9 @@ fn rename(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn renamenx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn renamenx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (from, to) = (e.key(1), e.key(2));
-    let (value, expire_at_ms) = movable(e, from)?.ok_or(Refusal::NoSuchKey)?;
+    let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
     let free = e.keys.peek(to).is_none();
     if free {
         e.keys.put_copy(to, from, &value, expire_at_ms);
@@ -116,7 +116,7 @@ fn renamenx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn copy(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn copy(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (from, mut to) = (e.key(1), e.key(2));
     let mut replace = false;
     let mut options = e.args[3..].iter();
@@ -124,13 +124,13 @@ fn copy(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         if option.eq_ignore_ascii_case(b"REPLACE") {
             replace = true;
         } else if option.eq_ignore_ascii_case(b"DB") {
-            to = key_in(e, options.next().ok_or(Refusal::Syntax)?, to.key)?;
+            to = key_in(e, options.next().ok_or(CommandError::Syntax)?, to.key)?;
         } else {
-            return Err(Refusal::Syntax);
+            return Err(CommandError::Syntax);
         }
     }
     if (from.map, from.key) == (to.map, to.key) {
-        return Err(Refusal::SameObject);
+        return Err(CommandError::SameObject);
     }
     let copied = match movable(e, from)? {
         Some((value, expire_at_ms)) if replace || e.keys.peek(to).is_none() => {
@@ -144,11 +144,11 @@ fn copy(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn move_key(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn move_key(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let from = e.key(1);
     let to = key_in(e, e.args[2], from.key)?;
     if from.map == to.map {
-        return Err(Refusal::SameObject);
+        return Err(CommandError::SameObject);
     }
     let moved = match movable(e, from)? {
         Some((value, expire_at_ms)) if e.keys.peek(to).is_none() => {
@@ -163,7 +163,7 @@ fn move_key(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 /// Refers to `key` in the database with this number. Refuses if the key may be in another partition there.
-fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<KeyRef<'a>, Refusal> {
+fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<KeyRef<'a>, CommandError> {
     let (number, context) = (database(number)?, e.keys.context());
     let map = context.places.map_of(number);
     let slot_of = |map| Spread { map, partitions: context.partition_count }.together();
@@ -172,7 +172,7 @@ fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<Key
     if map == e.map || (are_together && e.map.database().is_some()) {
         return Ok(KeyRef::new(map, key));
     }
-    Err(Refusal::err(format_args!(
+    Err(CommandError::err(format_args!(
         "{} to another database is possible only where all databases are kept together (--together 0)",
         e.spec.name.to_ascii_uppercase()
     )))
@@ -180,13 +180,13 @@ fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<Key
 
 /// A copy of the value at a key, of any type, and its expiry. Refuses a guarded value such as a lock, which must stay
 /// at its key.
-fn movable(e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<Option<(ValueBuf, u64)>, Refusal> {
+fn movable(e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<Option<(ValueBuf, u64)>, CommandError> {
     check_unguarded(e.keys, key)?;
     Ok(e.keys.peek(key).map(|view| (view.value.to_buf(), view.expire_at_ms)))
 }
 
 /// Replies with the result of `describe` for the entry, or null.
-fn inspect(e: &mut Execution<'_, '_>, describe: impl Fn(&EntryView<'_>) -> i64) -> Result<(), Refusal> {
+fn inspect(e: &mut Execution<'_, '_>, describe: impl Fn(&EntryView<'_>) -> i64) -> Result<(), CommandError> {
     let key = e.key(2);
     match e.keys.peek(key).as_ref().map(describe) {
         Some(number) => e.reply.integer(number),
@@ -195,7 +195,7 @@ fn inspect(e: &mut Execution<'_, '_>, describe: impl Fn(&EntryView<'_>) -> i64) 
     Ok(())
 }
 
-fn encoding(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn encoding(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(2);
     match e.keys.peek(key) {
         Some(view) => e.reply.bulk(view.value.encoding().as_bytes()),
@@ -204,29 +204,29 @@ fn encoding(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn freq(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn freq(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     inspect(e, |view| i64::from(view.frequency))
 }
 
-fn idletime(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn idletime(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let now_s = (e.keys.now_ms() / 1_000) as i64;
     inspect(e, |view| (now_s - i64::from(view.accessed_s)).max(0))
 }
 
-fn refcount(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn refcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     inspect(e, |_| 1)
 }
 
-fn memory_usage(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn memory_usage(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     match &e.args[3..] {
         [] => {}
         [samples, count] if samples.eq_ignore_ascii_case(b"SAMPLES") => {
-            let count = parse_integer(count).ok_or(Refusal::NotInteger)?;
+            let count = parse_integer(count).ok_or(CommandError::NotInteger)?;
             if count < 0 {
-                return Err(Refusal::Syntax);
+                return Err(CommandError::Syntax);
             }
         }
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     }
     inspect(e, |view| {
         let expiry_bytes = if view.expire_at_ms == 0 { 0 } else { 8 };

@@ -1,6 +1,6 @@
 //! LCS: the longest common subsequence of two strings.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, string_at};
 use super::spec::{CommandSpec, Flags, Group, Route};
 use ringdove_core::key_spec::KeySpec;
@@ -71,13 +71,13 @@ impl<'a> Lengths<'a> {
     }
 }
 
-fn lcs(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn lcs(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let is_string = |at| {
         let key = e.key(at);
         string_at(e.keys, key).is_ok()
     };
     if [1, 2].map(is_string).contains(&false) {
-        return Err(Refusal::err("The specified keys must contain string values"));
+        return Err(CommandError::err("The specified keys must contain string values"));
     }
     let (mut with_ranges, mut len_only, mut with_len, mut len_min) = (false, false, false, 0);
     let mut rest = &e.args[3..];
@@ -88,14 +88,14 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
             (b"LEN", _) => len_only = true,
             (b"WITHMATCHLEN", _) => with_len = true,
             (b"MINMATCHLEN", [len, tail @ ..]) => {
-                len_min = parse_integer(len).ok_or(Refusal::NotInteger)?;
+                len_min = parse_integer(len).ok_or(CommandError::NotInteger)?;
                 rest = tail;
             }
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         }
     }
     if with_ranges && len_only {
-        return Err(Refusal::err("If you want both the length and indexes, please just use IDX."));
+        return Err(CommandError::err("If you want both the length and indexes, please just use IDX."));
     }
     let string = |at| {
         let entry = e.keys.look(e.key(at));
@@ -105,7 +105,9 @@ fn lcs(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     // Limiting the size of the table also limits the running time.
     let table_bytes = (a.len() + 1).saturating_mul(b.len() + 1).saturating_mul(size_of::<u32>());
     if table_bytes > e.keys.context().limits.value_bytes_max as usize {
-        return Err(Refusal::err("Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len"));
+        return Err(CommandError::err(
+            "Insufficient memory, transient memory for LCS exceeds proto-max-bulk-len",
+        ));
     }
     let lengths = Lengths::of(a, b);
     let len = lengths.at(a.len(), b.len());

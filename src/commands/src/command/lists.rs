@@ -5,7 +5,7 @@
 
 use super::blocking::{Sources, timeout_ms};
 use super::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
-use super::error::{REPLY_BYTES_MAX, Refusal};
+use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::Execution;
 use super::size::stored_and_arguments;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
@@ -70,11 +70,11 @@ enum End {
 }
 
 impl End {
-    fn parse(word: &[u8]) -> Result<End, Refusal> {
+    fn parse(word: &[u8]) -> Result<End, CommandError> {
         match word {
             _ if word.eq_ignore_ascii_case(b"LEFT") => Ok(End::Left),
             _ if word.eq_ignore_ascii_case(b"RIGHT") => Ok(End::Right),
-            _ => Err(Refusal::Syntax),
+            _ => Err(CommandError::Syntax),
         }
     }
 
@@ -142,7 +142,7 @@ pub(super) fn range_of(start: i64, stop: i64, len: usize) -> Range<usize> {
     if start > stop { 0..0 } else { start as usize..stop as usize + 1 }
 }
 
-fn push(e: &mut Execution<'_, '_>, end: End, creates: bool) -> Result<(), Refusal> {
+fn push(e: &mut Execution<'_, '_>, end: End, creates: bool) -> Result<(), CommandError> {
     let key = e.key(1);
     let list = collection_at(e.keys, key, List)?;
     if list.is_none() && !creates {
@@ -163,7 +163,7 @@ fn add<'i>(
     end: End,
     mut next: u64,
     items: impl Iterator<Item = &'i [u8]>,
-) -> Result<usize, Refusal> {
+) -> Result<usize, CommandError> {
     let mut changes = Changes::default();
     for item in items {
         changes.put(e, Element::new(&next.to_be_bytes(), item))?;
@@ -174,7 +174,12 @@ fn add<'i>(
 
 /// Pops items from one end and writes them to the reply. Returns false if the list doesn't exist. Without a `count`,
 /// the reply is a single item instead of an array.
-fn take(e: &mut Execution<'_, '_>, key: KeyRef<'_>, end: End, count: Option<usize>) -> Result<bool, Refusal> {
+fn take(
+    e: &mut Execution<'_, '_>,
+    key: KeyRef<'_>,
+    end: End,
+    count: Option<usize>,
+) -> Result<bool, CommandError> {
     let start = e.reply.out.len();
     let Some(list) = collection_at(e.keys, key, List)? else { return Ok(false) };
     let taken = count.unwrap_or(1).min(list.len());
@@ -201,7 +206,7 @@ fn take_first(
     keys: Range<usize>,
     end: End,
     count: Option<usize>,
-) -> Result<bool, Refusal> {
+) -> Result<bool, CommandError> {
     let start = e.reply.out.len();
     for index in keys {
         let key = e.key(index);
@@ -221,11 +226,11 @@ fn take_first(
     Ok(false)
 }
 
-fn pop(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
+fn pop(e: &mut Execution<'_, '_>, end: End) -> Result<(), CommandError> {
     let count = match &e.args[2..] {
         [] => None,
         [count] => Some(pop_count(count)?),
-        _ => return Err(Refusal::Arity(e.spec.name)),
+        _ => return Err(CommandError::Arity(e.spec.name)),
     };
     let key = e.key(1);
     if !take(e, key, end, count)? {
@@ -234,7 +239,7 @@ fn pop(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn bpop(e: &mut Execution<'_, '_>, end: End) -> Result<(), Refusal> {
+fn bpop(e: &mut Execution<'_, '_>, end: End) -> Result<(), CommandError> {
     let last = e.args.len() - 1;
     timeout_ms(e.args[last])?;
     if !take_first(e, 1..last, end, None)? {
@@ -250,11 +255,11 @@ fn position(index: i64, len: usize) -> Option<usize> {
     usize::try_from(position).ok().filter(|&position| position < len)
 }
 
-fn lindex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn lindex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let list = collection_at(e.keys, key, List)?;
     let index = match &list {
-        Some(_) => parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?,
+        Some(_) => parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?,
         None => 0,
     };
     let item = list.and_then(|list| list.at(position(index, list.len())?));
@@ -265,12 +270,12 @@ fn lindex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn limits(args: &[&[u8]]) -> Result<(i64, i64), Refusal> {
-    let [start, stop] = [2, 3].map(|index| parse_integer(args[index]).ok_or(Refusal::NotInteger));
+fn limits(args: &[&[u8]]) -> Result<(i64, i64), CommandError> {
+    let [start, stop] = [2, 3].map(|index| parse_integer(args[index]).ok_or(CommandError::NotInteger));
     Ok((start?, stop?))
 }
 
-fn lrange(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn lrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (limits, key) = (limits(e.args)?, e.key(1));
     write_range(&collection_at(e.keys, key, List)?.unwrap_or(Collection::EMPTY), limits, &mut e.reply)
 }
@@ -279,7 +284,7 @@ fn write_range(
     list: &Collection<'_>,
     (from, to): (i64, i64),
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let (range, start) = (range_of(from, to, list.len()), reply.out.len());
     reply.array(range.len());
     reply
@@ -287,23 +292,23 @@ fn write_range(
     check_reply_len(reply, start)
 }
 
-fn lpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn lpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (mut rank, mut count, mut compared_max) = (1, None, usize::MAX);
     let positive = |number: &[u8], what: &str| {
         let number = parse_integer(number).and_then(|number| usize::try_from(number).ok());
-        number.ok_or_else(|| Refusal::err(format!("{what} can't be negative")))
+        number.ok_or_else(|| CommandError::err(format!("{what} can't be negative")))
     };
     for option in e.args[3..].chunks(2) {
-        let [name, number] = option else { return Err(Refusal::Syntax) };
+        let [name, number] = option else { return Err(CommandError::Syntax) };
         if name.eq_ignore_ascii_case(b"RANK") {
-            rank = parse_integer(number).ok_or(Refusal::NotInteger)?;
+            rank = parse_integer(number).ok_or(CommandError::NotInteger)?;
             if rank == 0 {
-                return Err(Refusal::err(
+                return Err(CommandError::err(
                     "RANK can't be zero: use 1 to start from the first match, 2 from the second ... or use negative to start from the end of the list",
                 ));
             }
             if rank == i64::MIN {
-                return Err(Refusal::err(
+                return Err(CommandError::err(
                     "value is out of range, value must between -9223372036854775807 and 9223372036854775807",
                 ));
             }
@@ -315,7 +320,7 @@ fn lpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
                 compared_max = usize::MAX;
             }
         } else {
-            return Err(Refusal::Syntax);
+            return Err(CommandError::Syntax);
         }
     }
     let key = e.key(1);
@@ -341,12 +346,12 @@ fn lpos(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn lset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn lset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
-    let list = collection_at(e.keys, key, List)?.ok_or(Refusal::NoSuchKey)?;
-    let index = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
+    let list = collection_at(e.keys, key, List)?.ok_or(CommandError::NoSuchKey)?;
+    let index = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
     let item = position(index, list.len()).and_then(|position| list.at(position));
-    let name = item.ok_or_else(|| Refusal::err("index out of range"))?.name.to_vec();
+    let name = item.ok_or_else(|| CommandError::err("index out of range"))?.name.to_vec();
     let mut changes = Changes::default();
     changes.put(e, Element::new(&name, e.args[3]))?;
     changes.make(e, key, List)?;
@@ -354,11 +359,11 @@ fn lset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn linsert(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn linsert(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let is_after = match e.args[2] {
         word if word.eq_ignore_ascii_case(b"AFTER") => true,
         word if word.eq_ignore_ascii_case(b"BEFORE") => false,
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let (key, pivot, item) = (e.key(1), e.args[3], e.args[4]);
     e.check_value_len(item.len())?;
@@ -400,8 +405,8 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn lrem(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    let count = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
+fn lrem(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let count = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
     let key = e.key(1);
     let mut changes = Changes::default();
     if let Some(list) = collection_at(e.keys, key, List)? {
@@ -418,7 +423,7 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let ((from, to), key) = (limits(e.args)?, e.key(1));
     let len = collection_at(e.keys, key, List)?.as_ref().map_or(0, Collection::len);
     let kept = range_of(from, to, len);
@@ -429,7 +434,12 @@ fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
 }
 
 /// LMOVE and its relatives. With a `timeout` it waits for an item.
-fn lmove(e: &mut Execution<'_, '_>, from: &[u8], to: &[u8], timeout: Option<&[u8]>) -> Result<(), Refusal> {
+fn lmove(
+    e: &mut Execution<'_, '_>,
+    from: &[u8],
+    to: &[u8],
+    timeout: Option<&[u8]>,
+) -> Result<(), CommandError> {
     let (from, to) = (End::parse(from)?, End::parse(to)?);
     timeout.map(timeout_ms).transpose()?;
     let (source, target) = (e.key(1), e.key(2));
@@ -467,13 +477,13 @@ fn lmove(e: &mut Execution<'_, '_>, from: &[u8], to: &[u8], timeout: Option<&[u8
 pub(super) fn pop_arguments<T>(
     args: &[&[u8]],
     at: usize,
-    parse: impl Fn(&[u8]) -> Result<T, Refusal>,
-) -> Result<(usize, T, usize), Refusal> {
+    parse: impl Fn(&[u8]) -> Result<T, CommandError>,
+) -> Result<(usize, T, usize), CommandError> {
     let key_count =
         parse_integer(args[at]).and_then(|count| usize::try_from(count).ok()).filter(|&count| count > 0);
-    let key_count = key_count.ok_or_else(|| Refusal::err("numkeys should be greater than 0"))?;
+    let key_count = key_count.ok_or_else(|| CommandError::err("numkeys should be greater than 0"))?;
     let rest = args.get(at + 1..).and_then(|rest| rest.get(key_count..)).unwrap_or_default();
-    let (word, options) = rest.split_first().ok_or(Refusal::Syntax)?;
+    let (word, options) = rest.split_first().ok_or(CommandError::Syntax)?;
     let word = parse(word)?;
     let mut count = None;
     for option in options.chunks(2) {
@@ -481,16 +491,16 @@ pub(super) fn pop_arguments<T>(
             [name, number] if count.is_none() && name.eq_ignore_ascii_case(b"COUNT") => {
                 let number = parse_integer(number).and_then(|number| usize::try_from(number).ok());
                 let number = number.filter(|&number| number > 0);
-                count = Some(number.ok_or_else(|| Refusal::err("count should be greater than 0"))?);
+                count = Some(number.ok_or_else(|| CommandError::err("count should be greater than 0"))?);
             }
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         }
     }
     Ok((key_count, word, count.unwrap_or(1)))
 }
 
 /// LMPOP, whose argument `at` is the number of keys. With a `timeout` it waits for an item.
-fn lmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result<(), Refusal> {
+fn lmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result<(), CommandError> {
     timeout.map(timeout_ms).transpose()?;
     let (key_count, end, count) = pop_arguments(e.args, at, End::parse)?;
     if take_first(e, at + 1..at + 1 + key_count, end, Some(count))? {

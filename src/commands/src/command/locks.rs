@@ -4,7 +4,7 @@
 //! increase, so the protected resource can reject a former holder that didn't notice the end of its lease.
 
 use super::blocking::lock_wait_ms;
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::Execution;
 use super::spec::{CommandSpec, Flags, Group};
 use ringdove_core::key::KeyRef;
@@ -28,9 +28,9 @@ pub(super) const SPECS: &[CommandSpec] = &[
 ];
 
 /// The lock at a key, with the end of its lease.
-fn held<'k>(keys: &'k mut Keyspace<'_>, key: KeyRef<'_>) -> Result<Option<(Lock<'k>, u64)>, Refusal> {
+fn held<'k>(keys: &'k mut Keyspace<'_>, key: KeyRef<'_>) -> Result<Option<(Lock<'k>, u64)>, CommandError> {
     let Some(view) = keys.peek(key) else { return Ok(None) };
-    let lock = Lock::of(&view.value).ok_or(Refusal::WrongType)?;
+    let lock = Lock::of(&view.value).ok_or(CommandError::WrongType)?;
     Ok(Some((lock, view.expire_at_ms)))
 }
 
@@ -41,13 +41,18 @@ fn write_token(reply: &mut ReplyWriter<'_>, token: FencingToken) {
 }
 
 /// The wall-clock time at which a lease ends. The argument at `index` is its duration in milliseconds.
-fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, Refusal> {
-    let lease_ms = parse_integer(e.args[index]).ok_or(Refusal::NotInteger)?;
-    let lease_ms = u64::try_from(lease_ms).ok().filter(|&ms| ms > 0).ok_or(Refusal::Lease(e.spec.name))?;
-    e.keys.now_ms().checked_add(lease_ms).filter(|&at_ms| at_ms < 1 << 62).ok_or(Refusal::Lease(e.spec.name))
+fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, CommandError> {
+    let lease_ms = parse_integer(e.args[index]).ok_or(CommandError::NotInteger)?;
+    let lease_ms =
+        u64::try_from(lease_ms).ok().filter(|&ms| ms > 0).ok_or(CommandError::Lease(e.spec.name))?;
+    e.keys
+        .now_ms()
+        .checked_add(lease_ms)
+        .filter(|&at_ms| at_ms < 1 << 62)
+        .ok_or(CommandError::Lease(e.spec.name))
 }
 
-fn lock(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn lock(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, owner) = (e.key(1), e.args[2]);
     let expire_at_ms = lease_end(e, 3)?;
     let waits = lock_wait_ms(e.args)? > 0;
@@ -65,7 +70,7 @@ fn lock(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
             if waits {
                 e.keys.wait(free_at_ms);
             }
-            lock.ok_or(Refusal::WrongType)?;
+            lock.ok_or(CommandError::WrongType)?;
             e.reply.null_array();
             return Ok(());
         }
@@ -80,7 +85,7 @@ fn lock(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn unlock(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn unlock(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, owner) = (e.key(1), e.args[2]);
     let owned = held(e.keys, key)?.is_some_and(|(lock, _)| lock.owner == owner);
     let done = owned && e.keys.delete(key);
@@ -88,7 +93,7 @@ fn unlock(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn extend(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn extend(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, owner) = (e.key(1), e.args[2]);
     let expire_at_ms = lease_end(e, 3)?;
     let owned = held(e.keys, key)?.is_some_and(|(lock, _)| lock.owner == owner);
@@ -97,7 +102,7 @@ fn extend(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn lockinfo(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn lockinfo(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     match held(e.keys, key)? {
         Some((lock, expire_at_ms)) => {

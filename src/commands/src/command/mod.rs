@@ -79,7 +79,7 @@ pub use blocking::{Sources, awaited_keys, pops_from, timeout_of, wait_ms};
 pub use describe::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
 };
-pub use error::Refusal;
+pub use error::CommandError;
 pub use execution::{Execution, Request, execute};
 pub use gather::{AtOnce, Gather, Step, Sub};
 pub(crate) use number::database;
@@ -89,4 +89,4 @@ pub(crate) use sessions::answer_anywhere;
 pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
 pub use table::{all, lookup, resolve};
-pub use transaction::{CommandList, Place, keys_of as transaction_keys, place_of};
+pub use transaction::{CommandList, Locality, keys_of as transaction_keys, place_of};

@@ -1,6 +1,6 @@
 //! Decides where a command runs: at the connection, at one partition, or in parts at several partitions.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::gather::Gather;
 use super::scan::slot_argument;
 use super::spec::{CommandSpec, Route, SessionOp};
@@ -37,7 +37,7 @@ pub fn plan(
     proto: Proto,
     spread: Spread,
     entropy: u64,
-) -> Result<Plan, Refusal> {
+) -> Result<Plan, CommandError> {
     let partitions = spread.partitions;
     match spec.route {
         Route::Session(op) => Ok(Plan::Session(op)),
@@ -50,7 +50,7 @@ pub fn plan(
                 None if spec.route == Route::Copies => {
                     Ok(Plan::Gather(Box::new(Gather::of_copies(spec, args, proto, spread))))
                 }
-                None => Err(Refusal::CrossSlot),
+                None => Err(CommandError::CrossSlot),
             }
         }
         Route::Slot => {
@@ -76,16 +76,16 @@ pub fn plan(
 /// # Errors
 /// If the last key has no value.
 #[inline]
-pub fn has_many_slots(spec: &CommandSpec, args: &[&[u8]], spread: Spread) -> Result<bool, Refusal> {
+pub fn has_many_slots(spec: &CommandSpec, args: &[&[u8]], spread: Spread) -> Result<bool, CommandError> {
     check_pairs(spec, args)?;
     Ok(common_slot(spec, args, spread).is_none())
 }
 
 /// Refuses a list of keys and values whose last key has no value.
 #[inline]
-fn check_pairs(spec: &CommandSpec, args: &[&[u8]]) -> Result<(), Refusal> {
+fn check_pairs(spec: &CommandSpec, args: &[&[u8]]) -> Result<(), CommandError> {
     let complete = spec.keys.step != 2 || args.len() % 2 == 1;
-    if complete { Ok(()) } else { Err(Refusal::Arity(spec.name)) }
+    if complete { Ok(()) } else { Err(CommandError::Arity(spec.name)) }
 }
 
 fn one(slot: Slot, partition_count: u16) -> Plan {

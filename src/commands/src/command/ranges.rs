@@ -1,6 +1,6 @@
 //! Parts of strings: APPEND, STRLEN, GETRANGE, SETRANGE.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, string_at};
 use super::size::stored_and_arguments;
 use super::spec::{CommandSpec, Flags, Group};
@@ -29,7 +29,7 @@ fn patched(args: &[&[u8]], stored: usize) -> usize {
     stored_and_arguments(args, stored.max(offset))
 }
 
-fn append(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn append(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, tail) = (e.key(1), e.args[2]);
     let default_expiry = e.default_expiry();
     let (value, expire_at_ms) = match string_at(e.keys, key)? {
@@ -42,17 +42,17 @@ fn append(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn strlen(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn strlen(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let len = string_at(e.keys, key)?.map_or(0, |view| view.value.len());
     e.reply.integer(len as i64);
     Ok(())
 }
 
-fn getrange(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn getrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
-    let start = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
-    let end = parse_integer(e.args[3]).ok_or(Refusal::NotInteger)?;
+    let start = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let end = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
     let value = string_at(e.keys, key)?.map_or(&b""[..], |view| view.value);
     e.reply.bulk(range(value, start, end));
     Ok(())
@@ -69,10 +69,10 @@ fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
     if start > end { b"" } else { value.get(start as usize..=end as usize).unwrap_or_default() }
 }
 
-fn setrange(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn setrange(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, patch) = (e.key(1), e.args[3]);
-    let offset = parse_integer(e.args[2]).ok_or(Refusal::NotInteger)?;
-    let offset = usize::try_from(offset).map_err(|_| Refusal::Offset)?;
+    let offset = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let offset = usize::try_from(offset).map_err(|_| CommandError::Offset)?;
     let default_expiry = e.default_expiry();
     let bytes_max = e.keys.context().limits.value_bytes_max as usize;
     let view = string_at(e.keys, key)?;
@@ -81,7 +81,8 @@ fn setrange(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         e.reply.integer(old.len() as i64);
         return Ok(());
     }
-    let end = offset.checked_add(patch.len()).filter(|&end| end <= bytes_max).ok_or(Refusal::ValueTooLong)?;
+    let end =
+        offset.checked_add(patch.len()).filter(|&end| end <= bytes_max).ok_or(CommandError::ValueTooLong)?;
     let mut value = Vec::with_capacity(end.max(old.len()));
     value.extend_from_slice(old);
     value.resize(end.max(old.len()), 0);

@@ -2,7 +2,7 @@
 //!
 //! These functions see one partition. [`Gather`](super::Gather) combines their replies.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::Execution;
 use super::spec::{CommandSpec, Flags, Gathering, Group, Route, SessionOp};
 use ringdove_core::database::DATABASES;
@@ -56,22 +56,22 @@ pub(super) struct ScanArgs<'a> {
 }
 
 impl<'a> ScanArgs<'a> {
-    pub fn parse(args: &[&'a [u8]]) -> Result<ScanArgs<'a>, Refusal> {
+    pub fn parse(args: &[&'a [u8]]) -> Result<ScanArgs<'a>, CommandError> {
         let cursor = args.get(1).and_then(|text| std::str::from_utf8(text).ok());
-        let cursor = cursor.and_then(|text| text.parse().ok()).ok_or(Refusal::Cursor)?;
+        let cursor = cursor.and_then(|text| text.parse().ok()).ok_or(CommandError::Cursor)?;
         let mut parsed = ScanArgs { cursor, pattern: None, count: COUNT_DEFAULT, kind: None };
         for option in args[2..].chunks(2) {
-            let [name, value] = option else { return Err(Refusal::Syntax) };
+            let [name, value] = option else { return Err(CommandError::Syntax) };
             if name.eq_ignore_ascii_case(b"MATCH") {
                 parsed.pattern = Some(value).filter(|pattern| **pattern != b"*").copied();
             } else if name.eq_ignore_ascii_case(b"COUNT") {
-                let count = parse_integer(value).ok_or(Refusal::NotInteger)?;
+                let count = parse_integer(value).ok_or(CommandError::NotInteger)?;
                 parsed.count =
-                    usize::try_from(count).ok().filter(|&count| count > 0).ok_or(Refusal::Syntax)?;
+                    usize::try_from(count).ok().filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
             } else if name.eq_ignore_ascii_case(b"TYPE") {
                 parsed.kind = Some(value);
             } else {
-                return Err(Refusal::Syntax);
+                return Err(CommandError::Syntax);
             }
         }
         Ok(parsed)
@@ -80,7 +80,7 @@ impl<'a> ScanArgs<'a> {
 
 /// Runs SCAN on one partition, and replies with `[next cursor, entries visited, keys]`. The cursor is local to the
 /// partition: it lacks the high bits that identify the partition in a client's cursor.
-fn scan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn scan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let ScanArgs { cursor, pattern, count, kind } = ScanArgs::parse(e.args)?;
     let (map, mut found, mut seen, mut matching) = (e.map, Vec::new(), 0, 0);
     let mut writer = ringdove_core::resp::ReplyWriter::new(&mut found, e.reply.proto);
@@ -125,13 +125,13 @@ fn collect(e: &mut Execution<'_, '_>, count_max: usize, select: impl Fn(&[u8]) -
     e.reply.out.extend_from_slice(&found);
 }
 
-fn keys(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn keys(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let pattern = e.args[1];
     collect(e, usize::MAX, |key| glob_matches(pattern, key));
     Ok(())
 }
 
-fn randomkey(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn randomkey(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let entropy = e.keys.context().entropy;
     match e.keys.random_in(e.map, entropy) {
         Some(view) => e.reply.bulk(view.key),
@@ -140,27 +140,27 @@ fn randomkey(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn dbsize(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn dbsize(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.integer(e.keys.len(e.map) as i64);
     Ok(())
 }
 
-fn flush_database(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn flush_database(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     flush(e, [e.map])
 }
 
-fn flush_all(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn flush_all(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     match e.map.database() {
         Some(_) => flush(e, (0..DATABASES).map(MapId::of_database)),
         None => flush(e, [e.map]),
     }
 }
 
-fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Result<(), Refusal> {
+fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Result<(), CommandError> {
     match &e.args[1..] {
         [] => {}
         [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     }
     maps.into_iter().for_each(|map| e.keys.clear(map));
     e.reply.ok();
@@ -168,14 +168,14 @@ fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Re
 }
 
 /// The slot in argument 2.
-pub(super) fn slot_argument(args: &[&[u8]]) -> Result<Slot, Refusal> {
-    let number = args.get(2).and_then(|text| parse_integer(text)).ok_or(Refusal::NotInteger)?;
+pub(super) fn slot_argument(args: &[&[u8]]) -> Result<Slot, CommandError> {
+    let number = args.get(2).and_then(|text| parse_integer(text)).ok_or(CommandError::NotInteger)?;
     let slot = u16::try_from(number).ok().filter(|&slot| slot < SLOT_COUNT);
-    slot.map(Slot).ok_or_else(|| Refusal::err("Invalid slot"))
+    slot.map(Slot).ok_or_else(|| CommandError::err("Invalid slot"))
 }
 
 /// CLUSTER COUNTKEYSINSLOT.
-pub(super) fn count_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+pub(super) fn count_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let slot = slot_argument(e.args)?;
     let (map, mut count, mut cursor) = (e.map, 0, 0);
     loop {
@@ -191,10 +191,10 @@ pub(super) fn count_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), Refusa
 }
 
 /// CLUSTER GETKEYSINSLOT.
-pub(super) fn get_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+pub(super) fn get_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let slot = slot_argument(e.args)?;
-    let count = parse_integer(e.args[3]).ok_or(Refusal::NotInteger)?;
-    let count = usize::try_from(count).map_err(|_| Refusal::err("Invalid slot or number of keys"))?;
+    let count = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
+    let count = usize::try_from(count).map_err(|_| CommandError::err("Invalid slot or number of keys"))?;
     collect(e, count, |key| Slot::of(key) == slot);
     Ok(())
 }

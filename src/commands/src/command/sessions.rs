@@ -1,7 +1,7 @@
 //! The rows of the command table for connection, server and cluster commands. Connections answer nearly all of these
 //! commands themselves, without a partition.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::number::database;
 use super::scan::{count_keys_in_slot, get_keys_in_slot};
 use super::spec::{CommandSpec, Flags, Group, Route, SessionOp as Op};
@@ -134,12 +134,12 @@ pub(crate) fn answer_anywhere(
     args: &[&[u8]],
     now: Now,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     match op {
         Op::Ping => match args.get(1) {
             None => reply.simple("PONG"),
             Some(text) if args.len() == 2 => reply.bulk(text),
-            Some(_) => return Err(Refusal::Arity("ping")),
+            Some(_) => return Err(CommandError::Arity("ping")),
         },
         Op::Echo => reply.bulk(args[1]),
         Op::Select => {
@@ -153,7 +153,7 @@ pub(crate) fn answer_anywhere(
             reply.bulk(us.to_string().as_bytes());
         }
         Op::Asking | Op::ReadOnly | Op::ReadWrite | Op::Unwatch => reply.ok(),
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     }
     Ok(())
 }

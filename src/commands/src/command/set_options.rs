@@ -1,6 +1,6 @@
 //! The options of SET and GETEX, and expiry arguments in general.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use ringdove_core::number::parse_integer;
 
 /// The unit and the origin of an expiry argument.
@@ -38,7 +38,7 @@ pub(super) struct SetOptions<'a> {
 
 impl<'a> SetOptions<'a> {
     /// Parses the options, which follow the key and, for SET, the value.
-    pub fn parse(options: &[&'a [u8]], grammar: Grammar) -> Result<SetOptions<'a>, Refusal> {
+    pub fn parse(options: &[&'a [u8]], grammar: Grammar) -> Result<SetOptions<'a>, CommandError> {
         let set = grammar == Grammar::Set;
         let mut parsed = SetOptions::default();
         let mut rest = options.iter();
@@ -55,19 +55,19 @@ impl<'a> SetOptions<'a> {
             } else if !set && is("PERSIST") && parsed.expiry.is_none() {
                 parsed.persist = true;
             } else {
-                let unit = unit_of(option).ok_or(Refusal::Syntax)?;
+                let unit = unit_of(option).ok_or(CommandError::Syntax)?;
                 let other_unit = parsed.expiry.is_some_and(|(earlier, _)| earlier != unit);
                 if other_unit || parsed.keep_ttl || parsed.persist {
-                    return Err(Refusal::Syntax);
+                    return Err(CommandError::Syntax);
                 }
-                parsed.expiry = Some((unit, rest.next().ok_or(Refusal::Syntax)?));
+                parsed.expiry = Some((unit, rest.next().ok_or(CommandError::Syntax)?));
             }
         }
         Ok(parsed)
     }
 
     /// The absolute expiry in wall milliseconds, if one was given.
-    pub fn expire_at(&self, now_ms: u64, command: &'static str) -> Result<Option<u64>, Refusal> {
+    pub fn expire_at(&self, now_ms: u64, command: &'static str) -> Result<Option<u64>, CommandError> {
         let Some((unit, amount)) = self.expiry else { return Ok(None) };
         positive_expiry(amount, unit, now_ms, command).map(Some)
     }
@@ -94,10 +94,10 @@ pub(super) fn positive_expiry(
     unit: ExpiryUnit,
     now_ms: u64,
     command: &'static str,
-) -> Result<u64, Refusal> {
-    let amount = parse_integer(amount).ok_or(Refusal::NotInteger)?;
+) -> Result<u64, CommandError> {
+    let amount = parse_integer(amount).ok_or(CommandError::NotInteger)?;
     if amount <= 0 {
-        return Err(Refusal::InvalidExpire(command));
+        return Err(CommandError::InvalidExpire(command));
     }
     let at_ms = expiry(amount, unit, now_ms, command)?;
     Ok(at_ms.unsigned_abs())
@@ -110,10 +110,10 @@ pub(super) fn expiry(
     unit: ExpiryUnit,
     now_ms: u64,
     command: &'static str,
-) -> Result<i64, Refusal> {
+) -> Result<i64, CommandError> {
     let seconds = matches!(unit, ExpiryUnit::Seconds | ExpiryUnit::UnixSeconds);
     let relative = matches!(unit, ExpiryUnit::Seconds | ExpiryUnit::Millis);
     let millis = if seconds { amount.checked_mul(1_000) } else { Some(amount) };
     let base = if relative { i64::try_from(now_ms).unwrap_or(i64::MAX) } else { 0 };
-    millis.and_then(|millis| millis.checked_add(base)).ok_or(Refusal::InvalidExpire(command))
+    millis.and_then(|millis| millis.checked_add(base)).ok_or(CommandError::InvalidExpire(command))
 }

@@ -4,7 +4,7 @@ use super::collections::{
     Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
     store as store_changes, store_shared,
 };
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, check_unguarded};
 use super::set_algebra::{Combination, Source};
 use super::size::{all_stored, arguments};
@@ -60,7 +60,7 @@ const fn store(name: &'static str, exec: super::Exec, summary: &'static str) -> 
         .with_size(all_stored)
 }
 
-fn sadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn sadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let set = collection_at(e.keys, key, Set)?;
     // Skip existing members, because writing them again would replicate them needlessly.
@@ -79,7 +79,7 @@ fn sadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn smismember(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn smismember(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let set = collection_at(e.keys, key, Set)?;
     e.reply.array(e.args.len() - 2);
@@ -89,7 +89,7 @@ fn smismember(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn smembers(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn smembers(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, start) = (e.key(1), e.reply.out.len());
     let set = collection_at(e.keys, key, Set)?;
     e.reply.set(set.as_ref().map_or(0, Collection::len));
@@ -100,11 +100,11 @@ fn smembers(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn spop(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let count = match &e.args[2..] {
         [] => None,
         [count] => Some(pop_count(count)?),
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let (key, mut entropy) = (e.key(1), e.keys.context().entropy);
     let Some(set) = collection_at(e.keys, key, Set)? else {
@@ -130,16 +130,16 @@ fn spop(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn srandmember(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn srandmember(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let count = match &e.args[2..] {
         [] => None,
-        [count] => Some(parse_integer(count).ok_or(Refusal::NotInteger)?),
-        _ => return Err(Refusal::Syntax),
+        [count] => Some(parse_integer(count).ok_or(CommandError::NotInteger)?),
+        _ => return Err(CommandError::Syntax),
     };
     random(e, Set, count, false)
 }
 
-fn smove(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn smove(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (from, to, member) = (e.key(1), e.key(2), e.args[3]);
     let is_member = match collection_at(e.keys, from, Set)? {
         Some(set) => set.get(member).is_some(),
@@ -161,7 +161,7 @@ fn smove(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn sscan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn sscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     scan(e, Set, &e.args[3..], |reply, member| {
         reply.bulk(member.name);
         1
@@ -174,7 +174,7 @@ fn each_combined(
     keys: &[KeyRef<'_>],
     combination: Combination,
     mut visit: impl FnMut(&[u8]) -> bool,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     // First check the types and delete expired sets, so that all sets can then be borrowed at the same time.
     for &key in keys {
         collection_at(e.keys, key, Set)?;
@@ -189,7 +189,7 @@ fn keys_from<'a>(e: &Execution<'a, '_>, first: usize, end: usize) -> Vec<KeyRef<
     (first..end).map(|index| e.key(index)).collect()
 }
 
-fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
+fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let keys = keys_from(e, 1, e.args.len());
     let (mut members, mut count) = (Vec::new(), 0);
     let mut writer = ringdove_core::resp::ReplyWriter::new(&mut members, e.reply.proto);
@@ -206,7 +206,7 @@ fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
     Ok(())
 }
 
-fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
+fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let (to, keys) = (e.key(1), keys_from(e, 2, e.args.len()));
     check_unguarded(e.keys, to)?;
     if let [from] = keys[..]
@@ -224,44 +224,44 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
     store_changes(e, to, Set, changes)
 }
 
-fn inter(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn inter(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     reply_combined(e, Combination::Inter)
 }
 
-fn union(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn union(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     reply_combined(e, Combination::Union)
 }
 
-fn diff(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn diff(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     reply_combined(e, Combination::Diff)
 }
 
-fn interstore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn interstore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     store_combined(e, Combination::Inter)
 }
 
-fn unionstore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn unionstore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     store_combined(e, Combination::Union)
 }
 
-fn diffstore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn diffstore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     store_combined(e, Combination::Diff)
 }
 
-fn sintercard(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn sintercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key_count = parse_integer(e.args[1]).filter(|&count| count > 0);
-    let key_count = key_count.ok_or_else(|| Refusal::err("numkeys should be greater than 0"))? as usize;
+    let key_count = key_count.ok_or_else(|| CommandError::err("numkeys should be greater than 0"))? as usize;
     if key_count > e.args.len() - 2 {
-        return Err(Refusal::err("Number of keys can't be greater than number of args"));
+        return Err(CommandError::err("Number of keys can't be greater than number of args"));
     }
     let mut limit = 0;
     for option in e.args[2 + key_count..].chunks(2) {
         match option {
             [word, number] if word.eq_ignore_ascii_case(b"LIMIT") => {
                 let number = parse_integer(number).and_then(|number| usize::try_from(number).ok());
-                limit = number.ok_or_else(|| Refusal::err("LIMIT can't be negative"))?;
+                limit = number.ok_or_else(|| CommandError::err("LIMIT can't be negative"))?;
             }
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         }
     }
     let (keys, mut count) = (keys_from(e, 2, 2 + key_count), 0);

@@ -1,7 +1,7 @@
 //! SORT and SORT_RO: the elements of a list, set or sorted set, ordered by their own or by other keys' values.
 
 use super::collections::{check_reply_len, store};
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, check_unguarded};
 use super::lists::list_of;
 use super::size::arguments;
@@ -98,7 +98,7 @@ struct Options<'a> {
 }
 
 impl<'a> Options<'a> {
-    fn parse(args: &'a [&'a [u8]], stores: bool, spread: Spread) -> Result<Options<'a>, Refusal> {
+    fn parse(args: &'a [&'a [u8]], stores: bool, spread: Spread) -> Result<Options<'a>, CommandError> {
         let mut options = Options {
             by: None,
             is_ordered: true,
@@ -112,7 +112,7 @@ impl<'a> Options<'a> {
         let pattern = |text: &'a [u8], option: &str| {
             let pattern = Pattern::parse(text);
             pattern.stays_with(args[1], spread).then_some(pattern).ok_or_else(|| {
-                Refusal::err(format_args!(
+                CommandError::err(format_args!(
                     "{option} option of SORT denied when keys formed by the pattern may be in different slots: begin it with the {{tag}} of the key, or use a database from 1 to 15"
                 ))
             })
@@ -125,8 +125,8 @@ impl<'a> Options<'a> {
                 (b"DESC", _) => options.is_descending = true,
                 (b"ALPHA", _) => options.is_alphabetic = true,
                 (b"LIMIT", [offset, count, tail @ ..]) => {
-                    options.offset = parse_integer(offset).ok_or(Refusal::NotInteger)?;
-                    options.count = parse_integer(count).ok_or(Refusal::NotInteger)?;
+                    options.offset = parse_integer(offset).ok_or(CommandError::NotInteger)?;
+                    options.count = parse_integer(count).ok_or(CommandError::NotInteger)?;
                     rest = tail;
                 }
                 (b"STORE", [to, tail @ ..]) if stores => (options.to, rest) = (Some(*to), tail),
@@ -138,7 +138,7 @@ impl<'a> Options<'a> {
                     options.get.push(pattern(get, "GET")?);
                     rest = tail;
                 }
-                _ => return Err(Refusal::Syntax),
+                _ => return Err(CommandError::Syntax),
             }
         }
         Ok(options)
@@ -150,7 +150,7 @@ impl<'a> Options<'a> {
         elements: Vec<&'k [u8]>,
         keys: &'k Keyspace<'_>,
         map: MapId,
-    ) -> Result<Vec<&'k [u8]>, Refusal> {
+    ) -> Result<Vec<&'k [u8]>, CommandError> {
         // The sort key is the numeric weight, with the element as a tiebreaker. With ALPHA, it is only the weight's
         // text.
         let rank = |element: &'k [u8]| {
@@ -168,7 +168,7 @@ impl<'a> Options<'a> {
         let ranked: Option<Vec<_>> =
             elements.into_iter().map(|element| Some((rank(element)?, element))).collect();
         let mut ranked =
-            ranked.ok_or_else(|| Refusal::err("One or more scores can't be converted into double"))?;
+            ranked.ok_or_else(|| CommandError::err("One or more scores can't be converted into double"))?;
         ranked.sort_by(|(a, _), (b, _)| if self.is_descending { b.cmp(a) } else { a.cmp(b) });
         Ok(ranked.into_iter().map(|(_, element)| element).collect())
     }
@@ -192,7 +192,7 @@ fn parse_weight(text: &[u8]) -> Option<f64> {
     if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()) }
 }
 
-fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), Refusal> {
+fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
     let spread = Spread { map: e.map, partitions: e.keys.context().partition_count };
     let mut options = Options::parse(e.args, stores, spread)?;
     let (key, start) = (e.key(1), e.reply.out.len());
@@ -203,7 +203,7 @@ fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), Refusal> {
     let kind = value.map_or(List, |value| value.kind());
     let collection = value.and_then(|value| value.collection(kind));
     if !matches!(kind, List | Set | SortedSet) {
-        return Err(Refusal::WrongType);
+        return Err(CommandError::WrongType);
     }
     let read = |range: Range<usize>| -> Vec<&[u8]> {
         let Some(all) = &collection else { return Vec::new() };

@@ -2,7 +2,7 @@
 //! each member.
 
 use super::collections::{Changes, check_reply_len, store, store_shared};
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, check_unguarded};
 use super::set_algebra::{Combination, Source, len_of, members};
 use super::size::all_stored;
@@ -71,18 +71,21 @@ impl Aggregate {
 }
 
 /// Parses the number of keys at index `at`. Returns the keys that follow it, and the arguments after the keys.
-fn keys_at<'a>(e: &mut Execution<'a, '_>, at: usize) -> Result<(Vec<KeyRef<'a>>, &'a [&'a [u8]]), Refusal> {
-    let count = parse_integer(e.args[at]).ok_or(Refusal::NotInteger)?;
+fn keys_at<'a>(
+    e: &mut Execution<'a, '_>,
+    at: usize,
+) -> Result<(Vec<KeyRef<'a>>, &'a [&'a [u8]]), CommandError> {
+    let count = parse_integer(e.args[at]).ok_or(CommandError::NotInteger)?;
     let count = usize::try_from(count).ok().filter(|&count| count > 0).ok_or_else(|| {
-        Refusal::err(format!("at least 1 input key is needed for '{}' command", e.spec.name))
+        CommandError::err(format!("at least 1 input key is needed for '{}' command", e.spec.name))
     })?;
-    let rest = e.args[at + 1..].get(count..).ok_or(Refusal::Syntax)?;
+    let rest = e.args[at + 1..].get(count..).ok_or(CommandError::Syntax)?;
     let keys: Vec<KeyRef<'a>> = (at + 1..=at + count).map(|index| e.key(index)).collect();
     // Like Redis, check the types before the options.
     let is_set = |value: &Value<'_>| [SortedSet, Set].contains(&value.kind());
     match keys.iter().all(|&key| e.keys.peek(key).is_none_or(|view| is_set(&view.value))) {
         true => Ok((keys, rest)),
-        false => Err(Refusal::WrongType),
+        false => Err(CommandError::WrongType),
     }
 }
 
@@ -126,7 +129,7 @@ fn options<'a>(
     e: &mut Execution<'a, '_>,
     at: usize,
     combination: Combination,
-) -> Result<Options<'a>, Refusal> {
+) -> Result<Options<'a>, CommandError> {
     let (keys, mut rest) = keys_at(e, at)?;
     let (mut weights, mut aggregate, mut with_scores) = (vec![1.0; keys.len()], Aggregate::Sum, false);
     while let [word, tail @ ..] = rest {
@@ -135,21 +138,21 @@ fn options<'a>(
             b"WEIGHTS" if combination != Combination::Diff && rest.len() >= keys.len() => {
                 let (given, tail) = rest.split_at(keys.len());
                 let parsed: Option<Vec<f64>> = given.iter().map(|weight| parse_score(weight)).collect();
-                weights = parsed.ok_or_else(|| Refusal::err("weight value is not a float"))?;
+                weights = parsed.ok_or_else(|| CommandError::err("weight value is not a float"))?;
                 rest = tail;
             }
             b"AGGREGATE" if combination != Combination::Diff => {
-                let [how, tail @ ..] = rest else { return Err(Refusal::Syntax) };
+                let [how, tail @ ..] = rest else { return Err(CommandError::Syntax) };
                 aggregate = match how.to_ascii_uppercase().as_slice() {
                     b"SUM" => Aggregate::Sum,
                     b"MIN" => Aggregate::Min,
                     b"MAX" => Aggregate::Max,
-                    _ => return Err(Refusal::Syntax),
+                    _ => return Err(CommandError::Syntax),
                 };
                 rest = tail;
             }
             b"WITHSCORES" if at == 1 => with_scores = true,
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         }
     }
     keys.iter().for_each(|&key| _ = e.keys.get(key));
@@ -195,7 +198,7 @@ fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combi
     ranked
 }
 
-fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
+fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let options = options(e, 1, combination)?;
     let (members, start) = (combine(e.keys, &options, combination), e.reply.out.len());
     let len = array_len(&e.reply, members.len(), options.with_scores);
@@ -207,7 +210,7 @@ fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refu
     Ok(())
 }
 
-fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refusal> {
+fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let to = e.key(1);
     let options = options(e, 2, combination)?;
     check_unguarded(e.keys, to)?;
@@ -223,16 +226,16 @@ fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Refus
     store(e, to, SortedSet, changes)
 }
 
-fn intercard(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn intercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (keys, rest) = keys_at(e, 1)?;
     let mut limit = 0;
     for option in rest.chunks(2) {
         match option {
             [word, number] if word.eq_ignore_ascii_case(b"LIMIT") => {
                 let number = parse_integer(number).and_then(|number| usize::try_from(number).ok());
-                limit = number.ok_or_else(|| Refusal::err("LIMIT can't be negative"))?;
+                limit = number.ok_or_else(|| CommandError::err("LIMIT can't be negative"))?;
             }
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         }
     }
     keys.iter().for_each(|&key| _ = e.keys.get(key));

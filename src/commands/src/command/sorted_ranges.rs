@@ -1,7 +1,7 @@
 //! Ranges of sorted sets, by rank, by score and by name.
 
 use super::collections::{Changes, check_reply_len, collection_at, remove_range, store, store_shared};
-use super::error::{REPLY_BYTES_MAX, Refusal};
+use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::{Execution, check_unguarded};
 use super::lists::range_of;
 use super::size::stored_and_arguments;
@@ -60,33 +60,35 @@ impl Options {
 
     /// Parses `args` and adds their options. `is_general` is true for ZRANGE and ZRANGESTORE, the only commands that
     /// accept BYSCORE, BYLEX and REV.
-    fn parse(mut self, args: &[&[u8]], is_general: bool) -> Result<Options, Refusal> {
+    fn parse(mut self, args: &[&[u8]], is_general: bool) -> Result<Options, CommandError> {
         let mut rest = args;
         while let [word, tail @ ..] = rest {
             rest = tail;
             match word.to_ascii_uppercase().as_slice() {
                 b"WITHSCORES" => self.with_scores = true,
                 b"LIMIT" => {
-                    let [offset, count, tail @ ..] = rest else { return Err(Refusal::Syntax) };
+                    let [offset, count, tail @ ..] = rest else { return Err(CommandError::Syntax) };
                     let [offset, count] =
-                        [offset, count].map(|number| parse_integer(number).ok_or(Refusal::NotInteger));
+                        [offset, count].map(|number| parse_integer(number).ok_or(CommandError::NotInteger));
                     self.limit = Some((offset?, count?));
                     rest = tail;
                 }
                 b"BYSCORE" if is_general => self.by = By::Score,
                 b"BYLEX" if is_general => self.by = By::Name,
                 b"REV" if is_general => self.is_reverse = true,
-                _ => return Err(Refusal::Syntax),
+                _ => return Err(CommandError::Syntax),
             }
         }
         // Redis treats a count of -1 as if there were no LIMIT, whatever the offset.
         if self.by == By::Rank && self.limit.take().is_some_and(|(_, count)| count != -1) {
-            return Err(Refusal::err(
+            return Err(CommandError::err(
                 "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
             ));
         }
         if self.with_scores && self.by == By::Name {
-            return Err(Refusal::err("syntax error, WITHSCORES not supported in combination with BYLEX"));
+            return Err(CommandError::err(
+                "syntax error, WITHSCORES not supported in combination with BYLEX",
+            ));
         }
         Ok(self)
     }
@@ -106,13 +108,14 @@ enum Bound<'a> {
 
 impl<'a> Bound<'a> {
     #[inline(always)]
-    fn parse(text: &'a [u8], by: By) -> Result<Bound<'a>, Refusal> {
+    fn parse(text: &'a [u8], by: By) -> Result<Bound<'a>, CommandError> {
         match by {
-            By::Rank => parse_integer(text).map(Bound::Rank).ok_or(Refusal::NotInteger),
+            By::Rank => parse_integer(text).map(Bound::Rank).ok_or(CommandError::NotInteger),
             By::Score => {
                 let (number, is_excluded) =
                     text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
-                let number = parse_bound(number).ok_or_else(|| Refusal::err("min or max is not a float"))?;
+                let number =
+                    parse_bound(number).ok_or_else(|| CommandError::err("min or max is not a float"))?;
                 Ok(Bound::Score(Score::of(number), is_excluded))
             }
             By::Name => match text {
@@ -120,7 +123,7 @@ impl<'a> Bound<'a> {
                 b"+" => Ok(Bound::Last),
                 [b'[', name @ ..] => Ok(Bound::Name(name, false)),
                 [b'(', name @ ..] => Ok(Bound::Name(name, true)),
-                _ => Err(Refusal::err("min or max not valid string range item")),
+                _ => Err(CommandError::err("min or max not valid string range item")),
             },
         }
     }
@@ -183,7 +186,7 @@ fn selected(set: &Collection<'_>, options: &Options, min: Bound<'_>, max: Bound<
 }
 
 #[inline(always)]
-fn bounds<'a>(args: &[&'a [u8]], options: &Options) -> Result<(Bound<'a>, Bound<'a>), Refusal> {
+fn bounds<'a>(args: &[&'a [u8]], options: &Options) -> Result<(Bound<'a>, Bound<'a>), CommandError> {
     let (first, second) = (Bound::parse(args[0], options.by)?, Bound::parse(args[1], options.by)?);
     // By score and name, a reverse range begins with the maximum.
     let is_swapped = options.is_reverse && options.by != By::Rank;
@@ -200,7 +203,7 @@ struct Wanted<'a> {
 impl<'a> Wanted<'a> {
     /// Reads the arguments after the key.
     #[inline(always)]
-    fn parse(args: &[&'a [u8]], mut options: Options, is_general: bool) -> Result<Wanted<'a>, Refusal> {
+    fn parse(args: &[&'a [u8]], mut options: Options, is_general: bool) -> Result<Wanted<'a>, CommandError> {
         if args.len() > 2 {
             options = options.parse(&args[2..], is_general)?;
         }
@@ -209,7 +212,7 @@ impl<'a> Wanted<'a> {
     }
 
     #[inline(always)]
-    fn write(&self, set: &Collection<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+    fn write(&self, set: &Collection<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
         let Options { is_reverse, with_scores, .. } = self.options;
         let (range, start) = (selected(set, &self.options, self.min, self.max), reply.out.len());
         let mut found = set.iter_from(range.start).take(range.len());
@@ -229,15 +232,15 @@ impl<'a> Wanted<'a> {
     }
 }
 
-fn zrange(e: &mut Execution<'_, '_>, options: Options, is_general: bool) -> Result<(), Refusal> {
+fn zrange(e: &mut Execution<'_, '_>, options: Options, is_general: bool) -> Result<(), CommandError> {
     let (wanted, key) = (Wanted::parse(&e.args[2..], options, is_general)?, e.key(1));
     wanted.write(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), &mut e.reply)
 }
 
-fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let options = Options::default().parse(&e.args[5..], true)?;
     if options.with_scores {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     }
     let (min, max) = bounds(&e.args[3..], &options)?;
     let (to, from) = (e.key(1), e.key(2));
@@ -253,7 +256,7 @@ fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     store(e, to, SortedSet, changes)
 }
 
-fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
+fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), CommandError> {
     let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
     let key = e.key(1);
     let set = collection_at(e.keys, key, SortedSet)?;
@@ -262,7 +265,7 @@ fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn remove(e: &mut Execution<'_, '_>, by: By) -> Result<(), Refusal> {
+fn remove(e: &mut Execution<'_, '_>, by: By) -> Result<(), CommandError> {
     let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
     let key = e.key(1);
     let range = span(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), min, max);

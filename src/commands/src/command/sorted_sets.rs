@@ -4,7 +4,7 @@ use super::blocking::timeout_ms;
 use super::collections::{
     Changes, collection_at, len, pop_count, random_with_values, read, remove, remove_range, scan,
 };
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::Execution;
 use super::lists::pop_arguments;
 use super::spec::{CollectionRead, CommandSpec, Flags, Group};
@@ -104,14 +104,14 @@ impl AddOptions {
     }
 
     /// The new score of a member, or `None` if an option prevents the write.
-    fn score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>, Refusal> {
+    fn score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
         let new = match old {
             Some(_) if self.nx => return Ok(None),
             Some(old) if self.incr => old + given,
             _ => given,
         };
         if new.is_nan() {
-            return Err(Refusal::err("resulting score is not a number (NaN)"));
+            return Err(CommandError::err("resulting score is not a number (NaN)"));
         }
         let is_written = match old {
             None => !self.xx,
@@ -123,32 +123,32 @@ impl AddOptions {
     }
 }
 
-fn zadd(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn zadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (options, count) = AddOptions::parse(&e.args[2..]);
     add(e, &options, &e.args[2 + count..])
 }
 
-fn zincrby(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn zincrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     add(e, &AddOptions { incr: true, ..AddOptions::default() }, &e.args[2..])
 }
 
-fn add(e: &mut Execution<'_, '_>, options: &AddOptions, rest: &[&[u8]]) -> Result<(), Refusal> {
+fn add(e: &mut Execution<'_, '_>, options: &AddOptions, rest: &[&[u8]]) -> Result<(), CommandError> {
     let AddOptions { nx, xx, gt, lt, incr, .. } = *options;
     if rest.is_empty() || !rest.len().is_multiple_of(2) {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     }
     if nx && xx {
-        return Err(Refusal::err("XX and NX options at the same time are not compatible"));
+        return Err(CommandError::err("XX and NX options at the same time are not compatible"));
     }
     if [gt, lt, nx].into_iter().filter(|option| *option).count() > 1 {
-        return Err(Refusal::err("GT, LT, and/or NX options at the same time are not compatible"));
+        return Err(CommandError::err("GT, LT, and/or NX options at the same time are not compatible"));
     }
     if incr && rest.len() > 2 {
-        return Err(Refusal::err("INCR option supports a single increment-element pair"));
+        return Err(CommandError::err("INCR option supports a single increment-element pair"));
     }
     let pairs = rest.as_chunks::<2>().0.iter();
     let members: Option<_> = pairs.map(|[score, name]| Some((*name, parse_score(score)?))).collect();
-    add_members(e, options, members.ok_or(Refusal::NotFloat)?)
+    add_members(e, options, members.ok_or(CommandError::NotFloat)?)
 }
 
 /// Adds members with these scores, and replies as ZADD does.
@@ -156,7 +156,7 @@ pub(super) fn add_members(
     e: &mut Execution<'_, '_>,
     options: &AddOptions,
     members: Vec<(&[u8], f64)>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let AddOptions { ch, incr, .. } = *options;
     let (key, mut written) = (e.key(1), BTreeMap::<&[u8], f64>::new());
     let (mut added, mut updated, mut last) = (0, 0, None);
@@ -193,12 +193,12 @@ fn write_score(reply: &mut ReplyWriter<'_>, set: Option<Collection<'_>>, name: &
     }
 }
 
-fn zscore(set: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+fn zscore(set: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
     write_score(reply, Some(*set), args[2]);
     Ok(())
 }
 
-fn zmscore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn zmscore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let set = collection_at(e.keys, key, SortedSet)?;
     e.reply.array(e.args.len() - 2);
@@ -206,11 +206,11 @@ fn zmscore(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn rank(e: &mut Execution<'_, '_>, is_reverse: bool) -> Result<(), Refusal> {
+fn rank(e: &mut Execution<'_, '_>, is_reverse: bool) -> Result<(), CommandError> {
     let with_score = match &e.args[3..] {
         [] => false,
         [word] if word.eq_ignore_ascii_case(b"WITHSCORE") => true,
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let key = e.key(1);
     let set = collection_at(e.keys, key, SortedSet)?;
@@ -243,7 +243,7 @@ fn take(
     from_end: bool,
     count: usize,
     write: impl FnOnce(&mut ReplyWriter<'_>, &[Element<'_>]),
-) -> Result<bool, Refusal> {
+) -> Result<bool, CommandError> {
     if !e.sources.has(&key) {
         return Ok(false);
     }
@@ -259,11 +259,11 @@ fn take(
     Ok(true)
 }
 
-fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), Refusal> {
+fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
     let count = match &e.args[2..] {
         [] => None,
         [count] => Some(pop_count(count)?),
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let key = e.key(1);
     let is_there = take(e, key, from_end, count.unwrap_or(1), |reply, members| {
@@ -284,7 +284,7 @@ fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), Refusal> {
+fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
     let last = e.args.len() - 1;
     timeout_ms(e.args[last])?;
     for index in 1..last {
@@ -307,12 +307,12 @@ fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), Refusal> {
 }
 
 /// ZMPOP, whose argument `at` is the number of keys. With a `timeout` it waits for a member.
-fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result<(), Refusal> {
+fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result<(), CommandError> {
     timeout.map(timeout_ms).transpose()?;
     let from_end = |word: &[u8]| match word {
         _ if word.eq_ignore_ascii_case(b"MIN") => Ok(false),
         _ if word.eq_ignore_ascii_case(b"MAX") => Ok(true),
-        _ => Err(Refusal::Syntax),
+        _ => Err(CommandError::Syntax),
     };
     let (key_count, from_end, count) = pop_arguments(e.args, at, from_end)?;
     for index in at + 1..=at + key_count {
@@ -338,7 +338,7 @@ fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result
     Ok(())
 }
 
-fn zscan(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn zscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     scan(e, SortedSet, &e.args[3..], |reply, member| {
         reply.bulk(member.name);
         // The score is a bulk string in both RESP2 and RESP3.

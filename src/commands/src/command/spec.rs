@@ -1,6 +1,6 @@
 //! `CommandSpec`, which describes one command in the command table, and the types of its fields.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::Execution;
 use super::olric::DMapOp;
 use super::size::{self, Size};
@@ -17,7 +17,7 @@ use std::ops::BitOr;
 ///
 /// [`execute`](super::execute) writes an `Err` as the error reply. A function that returns `Err` must not have changed
 /// any key or written any reply.
-pub type Exec = fn(&mut Execution<'_, '_>) -> Result<(), Refusal>;
+pub type Exec = fn(&mut Execution<'_, '_>) -> Result<(), CommandError>;
 
 /// A command, or one of its subcommands.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub struct CollectionRead {
     pub reply: Reader,
 }
 
-type Reader = fn(&Collection<'_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), Refusal>;
+type Reader = fn(&Collection<'_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), CommandError>;
 
 /// Properties of a command. The flags that Redis also has are named as in COMMAND INFO.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -489,6 +489,6 @@ impl CommandSpec {
 }
 
 /// The [`Exec`] of session commands.
-fn not_here(execution: &mut Execution<'_, '_>) -> Result<(), Refusal> {
-    Err(Refusal::NotForPartitions(execution.spec.name))
+fn not_here(execution: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    Err(CommandError::NotForPartitions(execution.spec.name))
 }

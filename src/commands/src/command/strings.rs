@@ -1,6 +1,6 @@
 //! Whole strings: SET, GET and their relatives.
 
-use super::error::{REPLY_BYTES_MAX, Refusal};
+use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::{Execution, StringEntry, check_unguarded, reply_value, string_at};
 use super::set_options::{ExpiryUnit, Grammar, SetOptions, positive_expiry};
 use super::spec::{CommandSpec, Flags, Gathering, Group, Route};
@@ -32,7 +32,7 @@ pub(super) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::PAIRS),
 ];
 
-pub(super) fn get(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+pub(super) fn get(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     match string_at(e.keys, key)? {
         Some(view) => reply_value(&mut e.reply, e.long, &view),
@@ -41,13 +41,13 @@ pub(super) fn get(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn set(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn set(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     e.check_value_len(e.args[2].len())?;
     if e.args.len() == 3 {
         // The case of nearly every SET: one lookup of the key is enough.
         if !e.keys.put_unless_guarded(key, e.value(2), e.default_expiry()) {
-            return Err(Refusal::WrongType);
+            return Err(CommandError::WrongType);
         }
         e.reply.ok();
         return Ok(());
@@ -83,7 +83,7 @@ fn set(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn setnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn setnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     e.check_value_len(e.args[2].len())?;
     let exists = e.keys.get(key).is_some();
@@ -94,15 +94,15 @@ fn setnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn setex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn setex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     set_expiring(e, ExpiryUnit::Seconds)
 }
 
-fn psetex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn psetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     set_expiring(e, ExpiryUnit::Millis)
 }
 
-fn set_expiring(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), Refusal> {
+fn set_expiring(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), CommandError> {
     let key = e.key(1);
     e.check_value_len(e.args[3].len())?;
     let expire_at_ms = positive_expiry(e.args[2], unit, e.keys.now_ms(), e.spec.name)?;
@@ -112,7 +112,7 @@ fn set_expiring(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), Refus
     Ok(())
 }
 
-fn getset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn getset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     e.check_value_len(e.args[2].len())?;
     match string_at(e.keys, key)? {
@@ -123,7 +123,7 @@ fn getset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn getdel(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn getdel(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     match string_at(e.keys, key)? {
         Some(view) => reply_value(&mut e.reply, e.long, &view),
@@ -136,7 +136,7 @@ fn getdel(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn getex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn getex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     let options = SetOptions::parse(&e.args[2..], Grammar::GetEx)?;
     let now_ms = e.keys.now_ms();
@@ -162,7 +162,7 @@ fn getex(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn mget(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn mget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let start = e.reply.out.len();
     e.reply.array(e.args.len() - 1);
     for index in 1..e.args.len() {
@@ -173,13 +173,13 @@ fn mget(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
         }
         if e.reply.out.len() - start > REPLY_BYTES_MAX {
             e.reply.out.truncate(start);
-            return Err(Refusal::ReplyTooLong);
+            return Err(CommandError::ReplyTooLong);
         }
     }
     Ok(())
 }
 
-fn mset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn mset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if e.args.len() == 3 {
         // One pair, such as a part of an MSET over several slots: one lookup of the key is enough.
         return set(e);
@@ -193,7 +193,7 @@ fn mset(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn msetnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn msetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     check_pairs(e)?;
     let mut indexes = (1..e.args.len()).step_by(2);
     let taken = indexes.any(|index| e.keys.peek(e.key(index)).is_some());
@@ -204,9 +204,9 @@ fn msetnx(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     Ok(())
 }
 
-fn check_pairs(e: &Execution<'_, '_>) -> Result<(), Refusal> {
+fn check_pairs(e: &Execution<'_, '_>) -> Result<(), CommandError> {
     if e.args.len().is_multiple_of(2) {
-        return Err(Refusal::Arity(e.spec.name));
+        return Err(CommandError::Arity(e.spec.name));
     }
     e.args[1..].chunks_exact(2).try_for_each(|pair| e.check_value_len(pair[1].len()))
 }

@@ -1,6 +1,6 @@
 //! The command table and its index by name.
 
-use super::error::Refusal;
+use super::error::CommandError;
 use super::spec::CommandSpec;
 
 /// The rows of all families of commands.
@@ -103,32 +103,32 @@ pub fn all() -> impl Iterator<Item = &'static CommandSpec> {
 /// With the error text of Redis if there is no such command, or it has too few or too many
 /// arguments.
 #[inline]
-pub fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, Refusal> {
+pub fn resolve(args: &[&[u8]]) -> Result<&'static CommandSpec, CommandError> {
     let name = args.first().copied().unwrap_or_default();
     let Some(spec) = lookup(name) else { return Err(unknown(args)) };
     let spec = match args.get(1) {
         Some(sub) if !spec.subcommands.is_empty() => subcommand(spec, sub)?,
         _ => spec,
     };
-    if spec.accepts(args.len()) { Ok(spec) } else { Err(Refusal::Arity(spec.name)) }
+    if spec.accepts(args.len()) { Ok(spec) } else { Err(CommandError::Arity(spec.name)) }
 }
 
 /// Finds a subcommand of `container` by its name, ignoring case.
 pub(super) fn subcommand(
     container: &'static CommandSpec,
     name: &[u8],
-) -> Result<&'static CommandSpec, Refusal> {
+) -> Result<&'static CommandSpec, CommandError> {
     let found = container.subcommands.iter().find(|spec| {
         let own = spec.name.split_once('|').map_or("", |(_, own)| own);
         own.as_bytes().eq_ignore_ascii_case(name)
     });
-    found.ok_or_else(|| Refusal::UnknownSubcommand {
+    found.ok_or_else(|| CommandError::UnknownSubcommand {
         name: String::from_utf8_lossy(&name[..name.len().min(128)]).into_owned(),
         container: container.name.to_ascii_uppercase(),
     })
 }
 
-fn unknown(args: &[&[u8]]) -> Refusal {
+fn unknown(args: &[&[u8]]) -> CommandError {
     let quote = |arg: &[u8], max: usize| String::from_utf8_lossy(&arg[..arg.len().min(max)]).into_owned();
     let mut arguments = String::new();
     for arg in args.iter().skip(1) {
@@ -140,7 +140,7 @@ fn unknown(args: &[&[u8]]) -> Refusal {
         arguments.push_str(&quote(arg, room));
         arguments.push_str("' ");
     }
-    Refusal::UnknownCommand { name: quote(args.first().copied().unwrap_or_default(), 128), arguments }
+    CommandError::UnknownCommand { name: quote(args.first().copied().unwrap_or_default(), 128), arguments }
 }
 
 #[cfg(test)]

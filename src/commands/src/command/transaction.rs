@@ -13,7 +13,7 @@ pub(super) mod size;
 pub use list::CommandList;
 
 use super::blocking::Sources;
-use super::error::Refusal;
+use super::error::CommandError;
 use super::execution::{Execution, Request, execute};
 use super::number::database;
 use super::plan::common_slot;
@@ -22,7 +22,7 @@ use super::sessions::{answer_anywhere, is_answered_anywhere};
 use super::spec::{CommandSpec, Exec, Flags, Group, Route, SessionOp};
 use super::table::resolve;
 use list::next_command;
-use ringdove_core::database::{Places, Spread};
+use ringdove_core::database::{DatabaseMaps, Spread};
 use ringdove_core::ids::Slot;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
@@ -55,7 +55,7 @@ const fn mode(name: &'static str, flags: Flags, summary: &'static str) -> Comman
 
 /// Where a command in a transaction has to run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum Locality {
     /// The command touches no keys, and has the same reply on every node.
     Anywhere,
     /// All of the command's keys are in this slot.
@@ -72,31 +72,31 @@ pub fn place_of(
     spec: &CommandSpec,
     args: &[&[u8]],
     spread: Spread,
-    places: &Places,
-) -> Result<Place, Refusal> {
+    places: &DatabaseMaps,
+) -> Result<Locality, CommandError> {
     let is_fenced = spec.flags.has(Flags::FENCED);
     match spec.route {
         Route::Session(SessionOp::Select)
             if database(args[1]).is_ok_and(|number| places.map_of(number) != spread.map) =>
         {
-            Err(Refusal::err("SELECT of another database is not allowed inside a transaction"))
+            Err(CommandError::err("SELECT of another database is not allowed inside a transaction"))
         }
-        Route::Session(op) if is_answered_anywhere(op) => Ok(Place::Anywhere),
+        Route::Session(op) if is_answered_anywhere(op) => Ok(Locality::Anywhere),
         // The last key has no value, so the command fails wherever it runs.
         Route::Key | Route::PerKey(_) if spec.keys.step == 2 && args.len().is_multiple_of(2) => {
-            Ok(Place::Anywhere)
+            Ok(Locality::Anywhere)
         }
         // The argument with the number of keys is invalid, so the command fails wherever it runs.
-        Route::Key | Route::Copies if spec.keys.of(args).next().is_none() => Ok(Place::Anywhere),
+        Route::Key | Route::Copies if spec.keys.of(args).next().is_none() => Ok(Locality::Anywhere),
         Route::Key if !is_fenced => {
-            common_slot(spec, args, spread).map(Place::Slot).ok_or(Refusal::CrossSlot)
+            common_slot(spec, args, spread).map(Locality::Slot).ok_or(CommandError::CrossSlot)
         }
         Route::PerKey(_) | Route::Copies => {
-            Ok(common_slot(spec, args, spread).map_or(Place::Apart, Place::Slot))
+            Ok(common_slot(spec, args, spread).map_or(Locality::Apart, Locality::Slot))
         }
-        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Place::Apart, Place::Slot)),
+        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Locality::Apart, Locality::Slot)),
         Route::Session(_) | Route::Slot | Route::Key => {
-            Err(Refusal::err("Command not allowed inside a transaction"))
+            Err(CommandError::err("Command not allowed inside a transaction"))
         }
     }
 }
@@ -121,10 +121,11 @@ struct Part<'a> {
 type Words<'a> = &'a [&'a [u8]];
 
 /// Splits a transaction into the pairs of watched keys and versions, and the commands after them.
-fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), Refusal> {
-    let watched = args.get(WATCHED_AT).and_then(|count| parse_integer(count)).ok_or(Refusal::NotInteger)?;
+fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), CommandError> {
+    let watched =
+        args.get(WATCHED_AT).and_then(|count| parse_integer(count)).ok_or(CommandError::NotInteger)?;
     let watched = usize::try_from(watched).ok().and_then(|count| count.checked_mul(2));
-    watched.and_then(|count| args[WATCHED_AT + 1..].split_at_checked(count)).ok_or(Refusal::Syntax)
+    watched.and_then(|count| args[WATCHED_AT + 1..].split_at_checked(count)).ok_or(CommandError::Syntax)
 }
 
 /// All keys that a transaction reads or writes. Stops at the first invalid argument.
@@ -136,32 +137,37 @@ pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
 }
 
 /// Runs a transaction. Validates all of its commands before running the first.
-fn run(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
+fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (slot, context) = (slot_argument(e.args)?, e.keys.context());
     let spread = Spread { map: e.map, partitions: context.partition_count };
     // The slot of a database may have changed since the transaction was sent.
     let slot = spread.together().unwrap_or(slot);
     if slot.partition(spread.partitions) != context.partition {
-        return Err(Refusal::err("the transaction was sent to a partition that its slot doesn't belong to"));
+        return Err(CommandError::err(
+            "the transaction was sent to a partition that its slot doesn't belong to",
+        ));
     }
     let (watched, mut rest) = split(e.args)?;
     if watched.iter().step_by(2).any(|key| spread.slot(key) != slot) {
-        return Err(Refusal::CrossSlot);
+        return Err(CommandError::CrossSlot);
     }
     let mut parts = Vec::new();
     while let Some(args) = next_command(&mut rest)? {
         let spec = resolve(args)?;
         match place_of(spec, args, spread, context.places)? {
-            Place::Anywhere => {}
-            Place::Slot(other) if other == slot => {}
-            Place::Slot(_) | Place::Apart => return Err(Refusal::CrossSlot),
+            Locality::Anywhere => {}
+            Locality::Slot(other) if other == slot => {}
+            Locality::Slot(_) | Locality::Apart => return Err(CommandError::CrossSlot),
         }
         let missing = [Flags::WRITE, Flags::DENYOOM].into_iter().any(|flag| {
             // The primary has only checked the preconditions for the flags of the transaction's mode.
             spec.flags.has(flag) && !e.spec.flags.has(flag)
         });
         if missing {
-            return Err(Refusal::err(format_args!("'{}' does more than '{}' may", spec.name, e.spec.name)));
+            return Err(CommandError::err(format_args!(
+                "'{}' does more than '{}' may",
+                spec.name, e.spec.name
+            )));
         }
         parts.push(Part { spec, args });
     }
@@ -170,7 +176,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), Refusal> {
     let (start, logged_bytes) = (e.reply.out.len(), e.keys.logged_bytes());
     let counted = e.keys.lookups_and_hits();
     for pair in watched.chunks_exact(2) {
-        let expected = parse_integer(pair[1]).ok_or(Refusal::NotInteger)?;
+        let expected = parse_integer(pair[1]).ok_or(CommandError::NotInteger)?;
         let version = e.keys.peek(KeyRef::new(e.map, pair[0])).map_or(0, |view| view.version.0);
         if u64::try_from(expected) != Ok(version) {
             e.keys.count_as(counted);

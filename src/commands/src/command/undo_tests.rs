@@ -1,15 +1,15 @@
-//! Runs every write command in a `Trial` (undo log). An undone trial must leave no trace, and a kept trial must have
+//! Runs every write command in a `UndoLog` (undo log). An undone trial must leave no trace, and a kept trial must have
 //! the same result as running the command without a trial.
 
 use super::transaction::size::written;
 use super::{CommandSpec, Request, Route, all, execute, resolve};
-use crate::op::Long;
-use ringdove_core::database::Places;
+use crate::op::LargeArgs;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, PartitionId, Sequence, Slot, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Access, KeySpec};
-use ringdove_core::large::{LongInput, LongValue};
+use ringdove_core::large::{LargeInput, LargeValue};
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
@@ -241,7 +241,7 @@ struct Primary {
     log: RecordLog,
     maps: Vec<MapDefinition>,
     now: Now,
-    long: LongValue,
+    long: LargeValue,
 }
 
 /// The state that an undone trial must not change.
@@ -266,15 +266,15 @@ struct Seen {
     used: (u32, u8),
 }
 
-fn long_value(bytes: usize) -> LongValue {
-    let mut input = LongInput::new(bytes).expect("room");
+fn large_value(bytes: usize) -> LargeValue {
+    let mut input = LargeInput::new(bytes).expect("room");
     input.bytes().resize(bytes, b'l');
     input.finish()
 }
 
 impl Primary {
     /// Creates all of [`KEYS`] in both maps, last used five minutes ago. LONG stands for `long`.
-    fn new(long: &LongValue) -> Primary {
+    fn new(long: &LargeValue) -> Primary {
         let defaults = MapDefaults { idle_ms: 1_000_000, ttl_ms: 5_000_000, ..MapDefaults::default() };
         let mut primary = Primary {
             shard: Shard::new(),
@@ -342,7 +342,7 @@ impl Primary {
                 sequence: Sequence(self.log.count() as u64 + 1),
             },
             maps: &self.maps,
-            places: &Places::UNMOVED,
+            places: &DatabaseMaps::UNMOVED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };
@@ -399,7 +399,7 @@ impl Primary {
     }
 }
 
-fn arguments<'a>(long: &'a LongValue, words: &[&'a str]) -> Vec<&'a [u8]> {
+fn arguments<'a>(long: &'a LargeValue, words: &[&'a str]) -> Vec<&'a [u8]> {
     let argument = |word: &&'a str| match DUMPS.iter().find(|(name, _)| name == word) {
         Some((_, dump)) => *dump,
         None if *word == "LONG" => &long.bytes()[..],
@@ -409,10 +409,10 @@ fn arguments<'a>(long: &'a LongValue, words: &[&'a str]) -> Vec<&'a [u8]> {
 }
 
 /// Runs a command and returns its reply.
-fn run(keys: &mut Keyspace<'_>, long: &LongValue, map: MapId, words: &[&str]) -> String {
+fn run(keys: &mut Keyspace<'_>, long: &LargeValue, map: MapId, words: &[&str]) -> String {
     let args = arguments(long, words);
     let spec = resolve(&args).expect("a command");
-    let (proto, key_hash, long) = (Proto::Resp2, None, Long::of(vec![long.clone()]));
+    let (proto, key_hash, long) = (Proto::Resp2, None, LargeArgs::of(vec![long.clone()]));
     let mut out = Vec::new();
     execute(
         spec,
@@ -456,7 +456,7 @@ fn spec_of(form: &str) -> &'static CommandSpec {
 
 #[test]
 fn every_write_that_is_undone_leaves_no_trace() {
-    let long = long_value(300_000);
+    let long = large_value(300_000);
     let mut primary = Primary::new(&long);
     let before = primary.state();
     assert!(before.contents.len() == 38 && before.records.is_empty());
@@ -465,9 +465,9 @@ fn every_write_that_is_undone_leaves_no_trace() {
         let words = primary.words(form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let mut keys = primary.keyspace();
-        keys.begin_trial();
+        keys.begin_transaction();
         run(&mut keys, &long, map, &words);
-        let effects = keys.undo_trial();
+        let effects = keys.roll_back();
         if !effects.is_empty() {
             effective.insert(spec_of(form).name);
         }
@@ -479,7 +479,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
 
 #[test]
 fn commands_change_and_write_no_more_than_the_table_says() {
-    let long = long_value(300_000);
+    let long = large_value(300_000);
     let mut primary = Primary::new(&long);
     each_case(&KEYS, |form, map, key, other| {
         let words = primary.words(form, map, key, other);
@@ -489,9 +489,9 @@ fn commands_change_and_write_no_more_than_the_table_says() {
             return;
         }
         let mut keys = primary.keyspace();
-        keys.begin_trial();
+        keys.begin_transaction();
         run(&mut keys, &long, map, &words);
-        let effects = keys.undo_trial();
+        let effects = keys.roll_back();
         let mut records = effects.records();
         let entry = |key| primary.shard.get(&primary.arena, KeyRef::new(map, key));
         let stored = spec.keys.of(&args).filter_map(entry).map(|entry| entry.value.len()).max();
@@ -514,17 +514,17 @@ fn commands_change_and_write_no_more_than_the_table_says() {
 }
 
 #[test]
-fn a_trial_that_is_kept_is_as_if_there_was_none() {
-    let long = long_value(300_000);
+fn a_transaction_that_is_kept_is_as_if_there_was_none() {
+    let long = large_value(300_000);
     each_case(&["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
         let (mut plain, mut tried) = (Primary::new(&long), Primary::new(&long));
         let words = plain.words(form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let expected = plain.run(map, &words);
         let mut keys = tried.keyspace();
-        keys.begin_trial();
+        keys.begin_transaction();
         let reply = run(&mut keys, &long, map, &words);
-        keys.keep_trial();
+        keys.commit();
         assert_eq!(reply, expected, "{words:?}");
         let [expected, kept] = [&mut plain, &mut tried].map(|primary| {
             while !primary.shard.tidy(&mut primary.arena, 100) {}
@@ -540,7 +540,7 @@ fn a_trial_that_is_kept_is_as_if_there_was_none() {
 
 #[test]
 fn many_changes_are_taken_back_in_their_order() {
-    let long = long_value(300_000);
+    let long = large_value(300_000);
     let mut primary = Primary::new(&long);
     for number in 0..5_000 {
         primary.run(MapId(0), &["SET", &format!("{number}"), "v"]);
@@ -554,15 +554,15 @@ fn many_changes_are_taken_back_in_their_order() {
         (seed >> 33) as usize % count
     };
     for round in 0..30 {
-        let mut trial = None;
+        let mut undo_log = None;
         for step in 0..below(60) {
             let (map, form) = (MapId(below(2) as u16), forms[below(forms.len())]);
             let words = primary.words(form, map, KEYS[below(KEYS.len())], KEYS[below(KEYS.len())]);
             let words: Vec<&str> = words.iter().map(String::as_str).collect();
             let mut keys = primary.keyspace();
-            match trial.take() {
-                Some(trial) => keys.resume_trial(trial),
-                None => keys.begin_trial(),
+            match undo_log.take() {
+                Some(undo_log) => keys.resume_transaction(undo_log),
+                None => keys.begin_transaction(),
             }
             run(&mut keys, &long, map, &words);
             if step == 7 {
@@ -572,15 +572,15 @@ fn many_changes_are_taken_back_in_their_order() {
                     keys.put(KeyRef::new(map, key.as_bytes()), Value::string("v"), 0);
                 }
             }
-            trial = keys.pause_trial();
+            undo_log = keys.pause_transaction();
             assert_eq!(primary.log.count(), 0, "nothing leaves before the end");
             // Housekeeping continues.
             primary.shard.tidy(&mut primary.arena, 1_000);
         }
-        if let Some(trial) = trial {
+        if let Some(undo_log) = undo_log {
             let mut keys = primary.keyspace();
-            keys.resume_trial(trial);
-            keys.undo_trial();
+            keys.resume_transaction(undo_log);
+            keys.roll_back();
         }
         let mut after = primary.state();
         // The arena's bookkeeping has grown with its blocks.
@@ -590,24 +590,24 @@ fn many_changes_are_taken_back_in_their_order() {
 }
 
 #[test]
-fn locks_of_a_trial_that_was_paused_have_tokens_that_grow() {
-    let long = long_value(1);
+fn locks_of_a_transaction_that_was_paused_have_tokens_that_grow() {
+    let long = large_value(1);
     let mut primary = Primary::new(&long);
     let lock = |keys: &mut Keyspace<'_>, key| run(keys, &long, MapId(0), &["RD.LOCK", key, "ann", "1000"]);
     let mut keys = primary.keyspace();
-    keys.begin_trial();
+    keys.begin_transaction();
     let first = lock(&mut keys, "a");
-    let trial = keys.pause_trial().expect("one is on");
+    let undo_log = keys.pause_transaction().expect("one is on");
     let mut keys = primary.keyspace();
-    keys.resume_trial(trial);
+    keys.resume_transaction(undo_log);
     let second = lock(&mut keys, "b");
-    assert_eq!(keys.undo_trial().count(), 2);
+    assert_eq!(keys.roll_back().count(), 2);
     assert!(first.len() == second.len() && first < second, "{first} {second}");
 }
 
 #[test]
 fn values_of_a_kind_that_no_command_knows_stay_what_they_are() {
-    let long = long_value(300_000);
+    let long = large_value(300_000);
     let mut primary = Primary::new(&long);
     let check = |primary: &mut Primary, command: &str, expected: &str| {
         let reply = primary.run(MapId(0), &command.split(' ').collect::<Vec<_>>());

@@ -1,7 +1,7 @@
 //! ACL: the only user is `default`, which may run everything. Neither its password nor a hash of it is shown.
 
-use super::host::Facts;
-use crate::command::{Refusal, SessionOp, resolve, write_categories, write_category};
+use super::host::NodeInfo;
+use crate::command::{CommandError, SessionOp, resolve, write_categories, write_category};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 
@@ -11,27 +11,27 @@ const USER: &str = "default";
 pub(super) fn acl(
     op: SessionOp,
     args: &[&[u8]],
-    facts: &impl Facts,
+    node_info: &impl NodeInfo,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
-    let has_password = facts.password().is_some();
+) -> Result<(), CommandError> {
+    let has_password = node_info.password().is_some();
     match op {
         SessionOp::AclCat => match args {
             [_, _] => write_categories(reply),
             [_, _, category] => write_category(reply, category)?,
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         },
         SessionOp::AclDryRun => {
             let user = String::from_utf8_lossy(args[2]);
             if user != USER {
-                return Err(Refusal::err(format_args!("User '{user}' not found")));
+                return Err(CommandError::err(format_args!("User '{user}' not found")));
             }
             match resolve(&args[3..]) {
                 Ok(_) => reply.ok(),
-                Err(refusal @ Refusal::Arity(_)) => return Err(refusal),
+                Err(refusal @ CommandError::Arity(_)) => return Err(refusal),
                 Err(_) => {
                     let name = String::from_utf8_lossy(args[3]);
-                    return Err(Refusal::err(format_args!("Command '{name}' not found")));
+                    return Err(CommandError::err(format_args!("Command '{name}' not found")));
                 }
             }
         }
@@ -60,10 +60,10 @@ pub(super) fn acl(
             [_, _] => reply.array(0),
             [_, _, reset] if reset.eq_ignore_ascii_case(b"RESET") => reply.ok(),
             [_, _, count] => {
-                parse_integer(count).ok_or(Refusal::NotInteger)?;
+                parse_integer(count).ok_or(CommandError::NotInteger)?;
                 reply.array(0);
             }
-            _ => return Err(Refusal::Syntax),
+            _ => return Err(CommandError::Syntax),
         },
         SessionOp::AclUsers => {
             reply.array(1);

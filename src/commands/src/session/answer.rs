@@ -6,10 +6,10 @@ use super::state::{Access, Session};
 use super::telemetry::Telemetry;
 use super::{acl, calls, client, cluster, config, hello, info, monitoring, olric, pubsub, transaction};
 use crate::command::{
-    CommandSpec, DMapOp, Refusal, SessionOp, answer_anywhere, database, lookup, write_all, write_docs,
+    CommandError, CommandSpec, DMapOp, SessionOp, answer_anywhere, database, lookup, write_all, write_docs,
     write_help, write_info, write_keys, write_list,
 };
-use ringdove_core::database::{DATABASES, Places};
+use ringdove_core::database::{DATABASES, DatabaseMaps};
 use ringdove_core::ids::{Level, Slot};
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Kind;
@@ -59,7 +59,7 @@ pub(super) fn answer(
     telemetry: &Telemetry,
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, Refusal> {
+) -> Result<Answer, CommandError> {
     use SessionOp as Op;
     match op {
         Op::Ping if session.access == Access::Subscriber && args.len() <= 2 => {
@@ -100,7 +100,7 @@ pub(super) fn answer(
             let container = spec.name.split('|').next().unwrap_or_default();
             match lookup(container.as_bytes()) {
                 Some(container) => write_help(reply, container),
-                None => return Err(Refusal::Syntax),
+                None => return Err(CommandError::Syntax),
             }
         }
         Op::Command => write_all(reply),
@@ -195,50 +195,52 @@ pub(super) fn answer(
 }
 
 /// SWAPDB, with the checks of Redis.
-fn swap(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result<Answer, Refusal> {
+fn swap(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result<Answer, CommandError> {
     let mut databases = [0; 2];
     for ((number, arg), place) in databases.iter_mut().zip(args).zip(["first", "second"]) {
-        *number = parse_integer(arg).ok_or_else(|| Refusal::err(format_args!("invalid {place} DB index")))?;
+        *number =
+            parse_integer(arg).ok_or_else(|| CommandError::err(format_args!("invalid {place} DB index")))?;
     }
     if databases.iter().any(|number| !(0..i64::from(DATABASES)).contains(number)) {
-        return Err(Refusal::DatabaseIndex);
+        return Err(CommandError::DatabaseIndex);
     }
     if databases[0] == databases[1] {
         reply.ok();
         return Ok(Answer::Written);
     }
     let databases = databases.map(|number| number as u8);
-    if !Places::may_swap(databases) {
-        return Err(Refusal::err(
+    if !DatabaseMaps::may_swap(databases) {
+        return Err(CommandError::err(
             "database 0 can't be swapped, as it may be spread over all nodes: use those from 1 to 15",
         ));
     }
     if host.table().level < Level::DATABASES {
-        return Err(Refusal::err("database 0 is the only one until all nodes have been upgraded"));
+        return Err(CommandError::err("database 0 is the only one until all nodes have been upgraded"));
     }
     Ok(Answer::Swap(databases))
 }
 
 /// Every acknowledged write is already on every in-sync replica, so there is nothing to wait for.
-fn wait(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
-    parse_integer(args[1]).ok_or(Refusal::NotInteger)?;
+fn wait(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
+    parse_integer(args[1]).ok_or(CommandError::NotInteger)?;
     match parse_integer(args[2]) {
-        None => return Err(Refusal::err("timeout is not an integer or out of range")),
-        Some(timeout_ms) if timeout_ms < 0 => return Err(Refusal::err("timeout is negative")),
+        None => return Err(CommandError::err("timeout is not an integer or out of range")),
+        Some(timeout_ms) if timeout_ms < 0 => return Err(CommandError::err("timeout is negative")),
         Some(_) => {}
     }
     reply.integer(cluster::backups_in_sync(host.table()) as i64);
     Ok(())
 }
 
-fn sleep(seconds: &[u8], host: &impl Host) -> Result<Answer, Refusal> {
+fn sleep(seconds: &[u8], host: &impl Host) -> Result<Answer, CommandError> {
     if !host.debug_allowed() {
-        return Err(Refusal::err(
+        return Err(CommandError::err(
             "DEBUG command not allowed. To run it, set the enable-debug-command option to \"yes\" and restart the \
              node.",
         ));
     }
     let seconds = std::str::from_utf8(seconds).ok().and_then(|text| text.parse::<f64>().ok());
-    let seconds = seconds.filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds)).ok_or(Refusal::NotFloat)?;
+    let seconds =
+        seconds.filter(|seconds| (0.0..=SLEEP_S_MAX).contains(seconds)).ok_or(CommandError::NotFloat)?;
     Ok(Answer::Sleep((seconds * 1e6) as u64))
 }

@@ -1,9 +1,9 @@
 //! The `Backend` trait, through which the front end runs the commands of all kinds of clients.
 
-use super::host::{Op, Submitted, Ticket};
+use super::host::{Op, OpId, Submitted};
 use crate::op::Lookup;
 use ringdove_core::ids::{Level, PartitionId};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
 
@@ -18,11 +18,11 @@ pub trait Backend {
     /// Operations that a connection submits to one partition take effect in the order of their submission. Unless the
     /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
     /// or more) of that reply may be in `op.long` instead.
-    fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
+    fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
     /// Sends a message to all subscribers in the cluster. The reply is their number, and arrives as for
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were
     /// published.
-    fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
+    fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted;
     /// Prefetches the entries of the keys that the next commands use, so that their cache misses overlap. Each key is
     /// given as its partition and its hash. `writes` is true if some of the keys will be written. Changes no data.
     fn prefetch(&self, _keys: &[(PartitionId, u64)], _writes: bool) {}
@@ -39,7 +39,7 @@ pub trait Backend {
     ///
     /// # Errors
     /// If this node may not accept the loss now.
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal>;
+    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError>;
     /// Starts to hand over this node's partitions, so that the node leaves the cluster permanently. Returns the number
     /// of partitions that are still assigned to it. Returns `None`, and changes nothing, if no other member can take
     /// them.

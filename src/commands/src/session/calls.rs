@@ -14,13 +14,13 @@ pub use any_order::{Call, Calls};
 pub(super) use fan_out::FanOut;
 
 use super::backend::Backend;
-use super::host::Ticket;
-use crate::command::{CommandSpec, Plan, Refusal, Route, SessionOp, has_many_slots, plan};
-use crate::op::Long;
+use super::host::OpId;
+use crate::command::{CommandError, CommandSpec, Plan, Route, SessionOp, has_many_slots, plan};
+use crate::op::LargeArgs;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, MapId, PartitionId, Slot};
-use ringdove_core::loss::{Loss, LossRefusal};
-use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::loss::{AcceptLossError, Loss};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::resp::{Proto, ReplyWriter};
 
@@ -34,7 +34,7 @@ pub(super) struct Command<'a> {
     /// How to encode the reply.
     pub proto: Proto,
     /// Its large values (256 KiB or more), which are shared instead of copied.
-    pub long: Option<&'a Long>,
+    pub long: Option<&'a LargeArgs>,
     /// Its name and arguments.
     pub args: &'a [&'a [u8]],
 }
@@ -46,7 +46,7 @@ pub(super) enum Begun {
     /// The command is a single operation, which the caller has to submit.
     One { partition: PartitionId, slot: Slot },
     /// All parts have replied, and the combined reply has been appended to the output.
-    Answered(Fate),
+    Answered(OpOutcome),
     /// Parts are in progress.
     FanOut(FanOut),
 }
@@ -57,10 +57,10 @@ pub(super) enum Begun {
 /// If it is refused before anything runs. Nothing has been appended to `out` then.
 pub(super) fn begin(
     command: &Command<'_>,
-    first: Ticket,
+    first: OpId,
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
-) -> Result<Begun, Refusal> {
+) -> Result<Begun, CommandError> {
     let Command { spec, map, proto, args, .. } = *command;
     let spread = Spread { map, partitions: backend.partition_count() };
     if let Route::PerKey(gathering) = spec.route
@@ -75,7 +75,7 @@ pub(super) fn begin(
         Plan::One { partition, slot } => Begun::One { partition, slot },
         // Nodes of the first release don't support copying a value from one partition to another.
         Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level(3) => {
-            return Err(Refusal::CrossSlot);
+            return Err(CommandError::CrossSlot);
         }
         Plan::Gather(gather) => FanOut::new(gather, command, first).go_on(backend, out),
     })
@@ -90,16 +90,19 @@ pub(super) fn publication<'a>(kind: Kind, args: &[&'a [u8]]) -> Publication<'a> 
 ///
 /// # Errors
 /// No other member can take this node's partitions over.
-pub(super) fn leave(backend: &mut impl Backend, reply: &mut ReplyWriter<'_>) -> Result<Fate, Refusal> {
+pub(super) fn leave(
+    backend: &mut impl Backend,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<OpOutcome, CommandError> {
     match backend.leave() {
         Some(held) => reply.count(held as u64),
         None => {
-            return Err(Refusal::err(
+            return Err(CommandError::err(
                 "no other member is up and can take this node's partitions over: stop it instead, or add a node first",
             ));
         }
     }
-    Ok(Fate::Answered)
+    Ok(OpOutcome::Answered)
 }
 
 /// RD.ACCEPTLOSS: writes the reply.
@@ -110,18 +113,20 @@ pub(super) fn accept_loss(
     args: &[&[u8]],
     backend: &mut impl Backend,
     reply: &mut ReplyWriter<'_>,
-) -> Result<Fate, Refusal> {
-    let refusal = match backend.accept_loss(Loss::of(args).ok_or(Refusal::Syntax)?) {
+) -> Result<OpOutcome, CommandError> {
+    let refusal = match backend.accept_loss(Loss::of(args).ok_or(CommandError::Syntax)?) {
         Ok(count) => {
             reply.count(count as u64);
-            return Ok(Fate::Answered);
+            return Ok(OpOutcome::Answered);
         }
         Err(refusal) => refusal,
     };
     reply.error(&refusal.resp_error());
     Ok(match refusal {
-        LossRefusal::TooEarly => Fate::NotRun(Unavailable::ChangingHands),
-        LossRefusal::NoMajority => Fate::NotRun(Unavailable::NoPrimary),
-        LossRefusal::Majority | LossRefusal::NoMember | LossRefusal::Another { .. } => Fate::Answered,
+        AcceptLossError::TooEarly => OpOutcome::NotRun(Unavailable::TryAgain),
+        AcceptLossError::NoMajority => OpOutcome::NotRun(Unavailable::NoPrimary),
+        AcceptLossError::Majority | AcceptLossError::NoMember | AcceptLossError::Another { .. } => {
+            OpOutcome::Answered
+        }
     })
 }

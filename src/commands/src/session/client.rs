@@ -3,7 +3,7 @@
 use super::answer::Answer;
 use super::host::{ClientInfo, ConnectionId, Host};
 use super::state::{ReplyMode, Session};
-use crate::command::{Refusal, SessionOp};
+use crate::command::{CommandError, SessionOp};
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Counts;
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -16,7 +16,7 @@ pub(super) fn client(
     args: &[&[u8]],
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, Refusal> {
+) -> Result<Answer, CommandError> {
     match op {
         SessionOp::ClientId => reply.count(session.info.id.0),
         SessionOp::ClientGetRedir => reply.integer(-1),
@@ -56,7 +56,11 @@ pub(super) fn client(
     Ok(Answer::Written)
 }
 
-fn reply_mode(session: &mut Session, mode: &[u8], reply: &mut ReplyWriter<'_>) -> Result<Answer, Refusal> {
+fn reply_mode(
+    session: &mut Session,
+    mode: &[u8],
+    reply: &mut ReplyWriter<'_>,
+) -> Result<Answer, CommandError> {
     if mode.eq_ignore_ascii_case(b"ON") {
         session.replies = ReplyMode::On;
         reply.ok();
@@ -65,27 +69,28 @@ fn reply_mode(session: &mut Session, mode: &[u8], reply: &mut ReplyWriter<'_>) -
     if mode.eq_ignore_ascii_case(b"OFF") {
         session.replies = ReplyMode::Off;
     } else if !mode.eq_ignore_ascii_case(b"SKIP") {
-        return Err(Refusal::Syntax);
+        return Err(CommandError::Syntax);
     } else if session.replies != ReplyMode::Off {
         session.replies = ReplyMode::SkipNext;
     }
     Ok(Answer::Silent)
 }
 
-fn on_or_off(text: &[u8]) -> Result<bool, Refusal> {
+fn on_or_off(text: &[u8]) -> Result<bool, CommandError> {
     if text.eq_ignore_ascii_case(b"ON") {
         Ok(true)
     } else if text.eq_ignore_ascii_case(b"OFF") {
         Ok(false)
     } else {
-        Err(Refusal::Syntax)
+        Err(CommandError::Syntax)
     }
 }
 
 /// A client's name: printable ASCII without blanks, possibly empty.
-pub(super) fn check_name(name: &[u8]) -> Result<String, Refusal> {
-    printable(name)
-        .ok_or_else(|| Refusal::err("Client names cannot contain spaces, newlines or special characters."))
+pub(super) fn check_name(name: &[u8]) -> Result<String, CommandError> {
+    printable(name).ok_or_else(|| {
+        CommandError::err("Client names cannot contain spaces, newlines or special characters.")
+    })
 }
 
 fn printable(text: &[u8]) -> Option<String> {
@@ -93,16 +98,19 @@ fn printable(text: &[u8]) -> Option<String> {
     text.bytes().all(|byte| byte.is_ascii_graphic()).then(|| text.to_owned())
 }
 
-fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), Refusal> {
+fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), CommandError> {
     let (place, name) = if option.eq_ignore_ascii_case(b"LIB-NAME") {
         (&mut session.info.lib_name, "lib-name")
     } else if option.eq_ignore_ascii_case(b"LIB-VER") {
         (&mut session.info.lib_version, "lib-ver")
     } else {
-        return Err(Refusal::err(format_args!("Unrecognized option '{}'", String::from_utf8_lossy(option))));
+        return Err(CommandError::err(format_args!(
+            "Unrecognized option '{}'",
+            String::from_utf8_lossy(option)
+        )));
     };
     let refusal =
-        || Refusal::err(format_args!("{name} cannot contain spaces, newlines or special characters."));
+        || CommandError::err(format_args!("{name} cannot contain spaces, newlines or special characters."));
     *place = printable(value).ok_or_else(refusal)?;
     Ok(())
 }
@@ -117,7 +125,7 @@ enum ClientType {
 }
 
 impl ClientType {
-    fn parse(name: &[u8]) -> Result<ClientType, Refusal> {
+    fn parse(name: &[u8]) -> Result<ClientType, CommandError> {
         let is = |own: &str| name.eq_ignore_ascii_case(own.as_bytes());
         if is("normal") {
             Ok(ClientType::Normal)
@@ -126,7 +134,7 @@ impl ClientType {
         } else if is("master") || is("replica") || is("slave") {
             Ok(ClientType::OtherServer)
         } else {
-            Err(Refusal::err(format_args!("Unknown client type '{}'", String::from_utf8_lossy(name))))
+            Err(CommandError::err(format_args!("Unknown client type '{}'", String::from_utf8_lossy(name))))
         }
     }
 
@@ -140,7 +148,7 @@ fn list(
     args: &[&[u8]],
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let (mut ids, mut wanted) = (None::<Vec<ConnectionId>>, None);
     match args {
         [] => {}
@@ -151,9 +159,9 @@ fn list(
             let parse =
                 |id: &&[u8]| parse_integer(id).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0);
             let parsed: Option<Vec<_>> = list.iter().map(|id| parse(id).map(ConnectionId)).collect();
-            ids = Some(parsed.ok_or_else(|| Refusal::err("Invalid client ID"))?);
+            ids = Some(parsed.ok_or_else(|| CommandError::err("Invalid client ID"))?);
         }
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     }
     let (mut text, now) = (String::new(), host.now());
     let mut show = |info: &ClientInfo| {
@@ -179,25 +187,25 @@ struct Victims {
 }
 
 impl Victims {
-    fn parse(args: &[&[u8]]) -> Result<Victims, Refusal> {
+    fn parse(args: &[&[u8]]) -> Result<Victims, CommandError> {
         let mut victims = Victims { spare_me: true, ..Victims::default() };
         for option in args.chunks(2) {
-            let [name, value] = option else { return Err(Refusal::Syntax) };
+            let [name, value] = option else { return Err(CommandError::Syntax) };
             let text = String::from_utf8_lossy(value);
             match name.to_ascii_uppercase().as_slice() {
                 b"ID" => {
                     let id = parse_integer(value).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0);
-                    let refusal = || Refusal::err("client-id should be greater than 0");
+                    let refusal = || CommandError::err("client-id should be greater than 0");
                     victims.id = Some(ConnectionId(id.ok_or_else(refusal)?));
                 }
                 b"TYPE" => victims.kind = Some(ClientType::parse(value)?),
                 b"ADDR" => victims.remote = Some(text.into_owned()),
                 b"LADDR" => victims.local = Some(text.into_owned()),
                 b"USER" if text == "default" => {}
-                b"USER" => return Err(Refusal::err(format_args!("No such user '{text}'"))),
+                b"USER" => return Err(CommandError::err(format_args!("No such user '{text}'"))),
                 b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => victims.spare_me = true,
                 b"SKIPME" if value.eq_ignore_ascii_case(b"no") => victims.spare_me = false,
-                _ => return Err(Refusal::Syntax),
+                _ => return Err(CommandError::Syntax),
             }
         }
         Ok(victims)
@@ -216,7 +224,7 @@ fn kill(
     args: &[&[u8]],
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, Refusal> {
+) -> Result<Answer, CommandError> {
     let victims = match args {
         [address] => {
             Victims { remote: Some(String::from_utf8_lossy(address).into_owned()), ..Victims::default() }
@@ -233,7 +241,7 @@ fn kill(
     let me_too = !victims.spare_me && victims.include(&session.info);
     let count = ids.len() + usize::from(me_too);
     match (args.len(), count) {
-        (1, 0) => return Err(Refusal::err("No such client")),
+        (1, 0) => return Err(CommandError::err("No such client")),
         (1, _) => reply.ok(),
         _ => reply.integer(count as i64),
     }

@@ -3,8 +3,8 @@
 //! Every member is shown as a master of the slots that it is the primary of. No replicas are shown, because a node
 //! holds replicas for many other nodes, which Redis's model cannot express.
 
-use super::host::{Facts, LinkInfo};
-use crate::command::Refusal;
+use super::host::{LinkInfo, NodeInfo};
+use crate::command::CommandError;
 use ringdove_core::ids::{NodeId, PartitionId, SLOT_COUNT, Slot};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::{Member, MemberStatus, Table};
@@ -55,22 +55,22 @@ fn host_of(address: SocketAddr) -> String {
 
 /// The error that redirects a client to the node at this address. As in Redis, an IPv6 address has no brackets, because
 /// clients split host and port at the last colon.
-pub(super) fn moved(slot: Slot, address: SocketAddr) -> Refusal {
-    Refusal::Text(format!("MOVED {} {}:{}", slot.0, host_of(address), address.port()))
+pub(super) fn moved(slot: Slot, address: SocketAddr) -> CommandError {
+    CommandError::Text(format!("MOVED {} {}:{}", slot.0, host_of(address), address.port()))
 }
 
 /// Refuses an id that belongs to no member.
-pub(super) fn check_known(id: &[u8], table: &Table) -> Result<(), Refusal> {
+pub(super) fn check_known(id: &[u8], table: &Table) -> Result<(), CommandError> {
     let is_known = table.members.keys().any(|&node| redis_id(node).as_bytes() == id);
-    let unknown = || Refusal::err(format_args!("Unknown node {}", String::from_utf8_lossy(id)));
+    let unknown = || CommandError::err(format_args!("Unknown node {}", String::from_utf8_lossy(id)));
     is_known.then_some(()).ok_or_else(unknown)
 }
 
 /// CLUSTER LINKS. A link is used in both directions, and shown once.
-pub(super) fn links(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
+pub(super) fn links(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let mut links = Vec::new();
-    facts.links(&mut |link| links.push(*link));
-    let now = facts.now();
+    node_info.links(&mut |link| links.push(*link));
+    let now = node_info.now();
     reply.array(links.len());
     for LinkInfo { node, since_us, queued_bytes } in links {
         let age_ms = now.mono_us.saturating_sub(since_us) / 1_000;
@@ -90,15 +90,15 @@ pub(super) fn links(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
     }
 }
 
-pub(super) fn info(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
-    let table = facts.table();
+pub(super) fn info(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let table = node_info.table();
     let served: usize = ranges(table).iter().map(|range| usize::from(range.last.0 - range.first.0) + 1).sum();
     let assigned_partitions = table.partitions.iter().filter(|assignment| assignment.epoch.0 > 0).count();
     let assigned = assigned_partitions * usize::from(SLOT_COUNT / table.settings.partitions);
     let live = table.members.values().filter(|member| member.status != MemberStatus::Down);
     let size = live.filter(|member| member.weight > 0).count();
     let state = if served == usize::from(SLOT_COUNT) { "ok" } else { "fail" };
-    let my_epoch = table.partitions.iter().filter(|assignment| assignment.primary == facts.me());
+    let my_epoch = table.partitions.iter().filter(|assignment| assignment.primary == node_info.me());
     let my_epoch = my_epoch.map(|assignment| assignment.epoch.0).max().unwrap_or(0);
     let text = format!(
         "cluster_state:{state}\r\ncluster_slots_assigned:{assigned}\r\ncluster_slots_ok:{served}\r\n\
@@ -112,12 +112,12 @@ pub(super) fn info(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
     reply.verbatim(text.as_bytes());
 }
 
-pub(super) fn nodes(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
-    let table = facts.table();
+pub(super) fn nodes(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let table = node_info.table();
     let ranges = ranges(table);
     let mut text = String::new();
     for member in table.members.values() {
-        let me = if member.node == facts.me() { "myself," } else { "" };
+        let me = if member.node == node_info.me() { "myself," } else { "" };
         let (failed, link) = match member.status {
             MemberStatus::Down => (",fail", "disconnected"),
             MemberStatus::Up | MemberStatus::Leaving => ("", "connected"),
@@ -143,8 +143,8 @@ pub(super) fn nodes(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
     reply.verbatim(text.as_bytes());
 }
 
-pub(super) fn slots(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
-    let table = facts.table();
+pub(super) fn slots(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let table = node_info.table();
     let ranges = ranges(table);
     reply.array(ranges.len());
     for range in &ranges {
@@ -160,8 +160,8 @@ pub(super) fn slots(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
     }
 }
 
-pub(super) fn shards(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
-    let table = facts.table();
+pub(super) fn shards(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let table = node_info.table();
     let ranges = ranges(table);
     reply.array(table.members.len());
     for member in table.members.values() {

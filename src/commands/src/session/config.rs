@@ -1,9 +1,9 @@
 //! CONFIG GET and SET. The parameters of the slow log are set here, all others by the node.
 
 use super::answer::Answer;
-use super::host::{ConfigRefusal, Facts, Host};
+use super::host::{ConfigSetError, Host, NodeInfo};
 use super::telemetry::Telemetry;
-use crate::command::Refusal;
+use crate::command::CommandError;
 use ringdove_core::glob::glob_matches_any_case;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
@@ -17,8 +17,8 @@ const SLOW_LEN_BOUND: i64 = 100_000;
 pub const EVENTS: &str = "notify-keyspace-events";
 
 /// Calls `visit` with the name and value of every parameter.
-fn visit_all(telemetry: &Telemetry, facts: &impl Facts, visit: &mut dyn FnMut(&str, &str)) {
-    facts.config(visit);
+fn visit_all(telemetry: &Telemetry, node_info: &impl NodeInfo, visit: &mut dyn FnMut(&str, &str)) {
+    node_info.config(visit);
     visit(SLOWER_THAN, &telemetry.slower_than_us().to_string());
     visit(SLOW_LEN_MAX, &telemetry.slow_len_max().to_string());
 }
@@ -26,11 +26,11 @@ fn visit_all(telemetry: &Telemetry, facts: &impl Facts, visit: &mut dyn FnMut(&s
 pub(super) fn get(
     patterns: &[&[u8]],
     telemetry: &Telemetry,
-    facts: &impl Facts,
+    node_info: &impl NodeInfo,
     reply: &mut ReplyWriter<'_>,
 ) {
     let mut found = Vec::new();
-    visit_all(telemetry, facts, &mut |name, value| {
+    visit_all(telemetry, node_info, &mut |name, value| {
         if patterns.iter().any(|pattern| glob_matches_any_case(pattern, name.as_bytes())) {
             found.push((name.to_owned(), value.to_owned()));
         }
@@ -43,7 +43,7 @@ pub(super) fn get(
 }
 
 /// Parses and validates the value of a slow log parameter. Returns `None` for any other parameter.
-fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, Refusal> {
+fn slow_setting(name: &str, value: &str) -> Result<Option<i64>, CommandError> {
     let (min, max) = match name {
         SLOWER_THAN => (-1, i64::MAX),
         SLOW_LEN_MAX => (0, SLOW_LEN_BOUND),
@@ -62,9 +62,9 @@ pub(super) fn set(
     telemetry: &Telemetry,
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, Refusal> {
+) -> Result<Answer, CommandError> {
     if !args.len().is_multiple_of(2) {
-        return Err(Refusal::Arity("config|set"));
+        return Err(CommandError::Arity("config|set"));
     }
     let mut names = Vec::new();
     for pair in args.chunks_exact(2) {
@@ -92,11 +92,11 @@ pub(super) fn set(
     host.config_set(&parameters).map_err(|(index, refusal)| {
         let name = parameters.get(index).map_or("", |(name, _)| name);
         match refusal {
-            ConfigRefusal::Unknown => {
-                Refusal::err(format_args!("Unknown option or number of arguments for CONFIG SET - '{name}'"))
-            }
-            ConfigRefusal::Immutable => failed(name, "can't set immutable config"),
-            ConfigRefusal::Invalid(reason) => failed(name, &reason),
+            ConfigSetError::Unknown => CommandError::err(format_args!(
+                "Unknown option or number of arguments for CONFIG SET - '{name}'"
+            )),
+            ConfigSetError::Immutable => failed(name, "can't set immutable config"),
+            ConfigSetError::Invalid(reason) => failed(name, &reason),
         }
     })?;
     for (name, value) in slow_settings {
@@ -113,6 +113,6 @@ pub(super) fn set(
     Ok(Answer::Written)
 }
 
-fn failed(name: &str, reason: &str) -> Refusal {
-    Refusal::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
+fn failed(name: &str, reason: &str) -> CommandError {
+    CommandError::err(format_args!("CONFIG SET failed (possibly related to argument '{name}') - {reason}"))
 }

@@ -8,7 +8,7 @@ mod olric;
 mod timing;
 mod transactions;
 
-use large::LongOutput;
+use large::LargeOutput;
 use ringdove_core::database::Spread;
 use timing::{Kept, KeptAt, Lap, is_measured_alone};
 
@@ -17,16 +17,16 @@ use super::backend::Backend;
 use super::batch::{Batch, Key, Lookups, Stop};
 use super::calls::{self, Begun, Command, FanOut};
 use super::cluster;
-use super::host::{ClientInfo, ConnectionId, Host, Op, Submitted, Ticket};
+use super::host::{ClientInfo, ConnectionId, Host, Op, OpId, Submitted};
 use super::olric::{Progress, translate_error};
 use super::state::{Access, Session};
 use super::telemetry::Telemetry;
-use crate::command::{CommandList, CommandSpec, Refusal, SessionOp, resolve};
-use crate::op::Long;
+use crate::command::{CommandError, CommandList, CommandSpec, SessionOp, resolve};
+use crate::op::LargeArgs;
 use olric::{Translated, is_of_olric};
 use ringdove_core::ids::{MapId, PartitionId, Slot};
-use ringdove_core::large::LongInput;
-use ringdove_core::outcome::Fate;
+use ringdove_core::large::LargeInput;
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Decoder, DecoderLimits, Excess, Limit, ProtocolError, ReplyWriter, Trust};
 use ringdove_core::time::{Now, TURN_US};
 use smallvec::SmallVec;
@@ -81,7 +81,7 @@ pub struct Connection {
     input: Vec<u8>,
     /// A large argument (256 KiB or more) of the command at the front of `input`, in its own buffer. `input` ends
     /// before it.
-    long: Option<LongInput>,
+    long: Option<LargeInput>,
     /// The minimum number of bytes that are missing from the command at the front of `input`.
     needed: usize,
     /// Skips the rest of a command that exceeds a limit.
@@ -112,8 +112,8 @@ impl Connection {
                 session: Session::new(id, remote, local, now, password),
                 last: None,
                 output: Vec::new(),
-                long_output: LongOutput::default(),
-                long: Long::default(),
+                large_output: LargeOutput::default(),
+                long: LargeArgs::default(),
                 scratch: Vec::new(),
                 pending: VecDeque::new(),
                 next: 0,
@@ -153,12 +153,12 @@ impl Connection {
 
     /// The maximum number of bytes to append to the input before it is [processed](Connection::process).
     pub fn input_room(&self) -> usize {
-        self.long.as_ref().map_or(usize::MAX, LongInput::missing)
+        self.long.as_ref().map_or(usize::MAX, LargeInput::missing)
     }
 
     /// Whether a large argument is being received. That takes many reads, and other connections should have their
     /// turns in between.
-    pub fn receives_long(&self) -> bool {
+    pub fn receives_large(&self) -> bool {
         self.long.is_some()
     }
 
@@ -205,7 +205,7 @@ impl Connection {
     /// The next contiguous piece of the output for the driver to write, starting at offset `at`. Unlike `output`, the
     /// pieces include large values. A piece is empty only at the end of the output.
     pub fn output_piece(&self, at: usize) -> &[u8] {
-        self.pipeline.long_output.piece(&self.pipeline.output, at)
+        self.pipeline.large_output.piece(&self.pipeline.output, at)
     }
 
     /// The total length of the output, including large values.
@@ -222,7 +222,7 @@ impl Connection {
     /// Clears the output after the driver has written it.
     pub fn output_written(&mut self) {
         self.pipeline.is_due = false;
-        self.pipeline.long_output.clear();
+        self.pipeline.large_output.clear();
         self.pipeline.output.clear();
     }
 
@@ -261,7 +261,7 @@ impl Connection {
     pub fn info(&self) -> ClientInfo {
         ClientInfo {
             input_bytes: self.input.len()
-                + self.long.as_ref().map_or(0, LongInput::len)
+                + self.long.as_ref().map_or(0, LargeInput::len)
                 + self.pipeline.session.queued_bytes(),
             output_bytes: self.pipeline.output_len() + self.pipeline.pending_bytes,
             queued: self.pipeline.session.queued(),
@@ -305,7 +305,7 @@ impl Connection {
                 *long = Some(incoming);
                 return;
             }
-            decoder.put_long(incoming.finish());
+            decoder.put_large(incoming.finish());
         }
         pipeline.read += 1;
         let partition_count = host.table().settings.partitions;
@@ -380,14 +380,14 @@ impl Connection {
                 Stop::Apart(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
                     if !args.is_empty() {
-                        pipeline.long = Long::of(decoder.long().to_vec());
+                        pipeline.long = LargeArgs::of(decoder.long().to_vec());
                         if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
                             if !has_reply {
                                 pipeline.keep_args(&args);
                             }
                             pipeline.end_call(&args, has_reply, host);
                         }
-                        pipeline.long = Long::default();
+                        pipeline.long = LargeArgs::default();
                     }
                     drop(args);
                     decoder.release();
@@ -423,27 +423,32 @@ impl Connection {
 
     /// Takes the encoded reply of a [`Submitted::Pending`] operation, and then continues with any remaining input.
     /// Tickets of commands that are not pending are ignored.
-    pub fn complete(&mut self, ticket: Ticket, reply: &[u8], host: &mut impl Host) {
-        self.complete_as(ticket, Fate::Answered, reply, host);
+    pub fn complete(&mut self, op_id: OpId, reply: &[u8], host: &mut impl Host) {
+        self.complete_as(op_id, OpOutcome::Answered, reply, host);
     }
 
     /// As [`complete`](Connection::complete), for an operation that may not have run.
-    pub fn complete_as(&mut self, ticket: Ticket, fate: Fate, reply: &[u8], host: &mut impl Host) {
-        self.pipeline.complete(ticket, fate, reply, host);
+    pub fn complete_as(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
+        self.pipeline.complete(op_id, outcome, reply, host);
         self.process(host);
     }
 }
 
 /// If the command at `at` is waiting for the rest of a large argument, moves that argument into its own buffer, which
 /// then receives the rest. The argument is not copied again after that.
-fn receive_apart(decoder: &Decoder, input: &mut Vec<u8>, at: usize, needed: &mut usize) -> Option<LongInput> {
+fn receive_apart(
+    decoder: &Decoder,
+    input: &mut Vec<u8>,
+    at: usize,
+    needed: &mut usize,
+) -> Option<LargeInput> {
     const LINE_END: usize = 2;
-    let (start, length) = decoder.awaits_long()?;
+    let (start, length) = decoder.awaits_large()?;
     let start = at + start;
     let there = input.len().checked_sub(start).filter(|there| there + LINE_END < length)?;
     // If this much contiguous memory is not available, the argument arrives in the input buffer, which grows piece by
     // piece.
-    let mut long = LongInput::new(length).ok()?;
+    let mut long = LargeInput::new(length).ok()?;
     long.bytes().extend_from_slice(&input[start..]);
     long.advance();
     input.truncate(start);
@@ -460,9 +465,9 @@ struct Pipeline {
     last: Option<&'static CommandSpec>,
     output: Vec<u8>,
     /// Large values to insert into `output`.
-    long_output: LongOutput,
+    large_output: LargeOutput,
     /// The large values of the current command and of its reply.
-    long: Long,
+    long: LargeArgs,
     /// The buffer for replies that don't go directly into `output`.
     scratch: Vec<u8>,
     /// Commands whose replies are not in `output` yet, in order; the last is number `next - 1`.
@@ -555,7 +560,7 @@ impl Pipeline {
     }
 
     fn output_len(&self) -> usize {
-        self.output.len() + self.long_output.bytes()
+        self.output.len() + self.large_output.bytes()
     }
 
     /// Must be called before the reply to a command from socket read number `read` is put into the output.
@@ -602,7 +607,7 @@ impl Pipeline {
         let heard = self.session.hears_next();
         self.session.spoil();
         let text = limit.to_string();
-        let refusal = Refusal::Text(if self.translates_excess { translate_error(&text) } else { text });
+        let refusal = CommandError::Text(if self.translates_excess { translate_error(&text) } else { text });
         self.telemetry.note_error(None, false, refusal.to_string().as_bytes());
         self.refuse(&refusal, heard);
     }
@@ -610,7 +615,7 @@ impl Pipeline {
     /// Ends the connection after a protocol error: the rest of the input can't be parsed.
     #[cold]
     fn end(&mut self, error: ProtocolError) {
-        self.refuse(&Refusal::err(error), true);
+        self.refuse(&CommandError::err(error), true);
         self.closing = true;
     }
 
@@ -622,7 +627,7 @@ impl Pipeline {
         key: Option<Key>,
         heard: bool,
         host: &mut impl Host,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let spec = match spec {
             Some(spec) => spec,
             None => resolve(args)?,
@@ -646,12 +651,12 @@ impl Pipeline {
         args: &[&[u8]],
         heard: bool,
         host: &mut impl Host,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let direct = self.pending.is_empty();
         if direct {
             self.reply_of(self.read);
         }
-        let (proto, first) = (self.session.proto(), ticket(self.next, 0));
+        let (proto, first) = (self.session.proto(), op_id(self.next, 0));
         let out = if direct { &mut self.output } else { &mut self.scratch };
         let before = out.len();
         let command = Command { spec, map: self.session.info.map, proto, long: Some(&self.long), args };
@@ -693,14 +698,14 @@ impl Pipeline {
         args: &[&[u8]],
         heard: bool,
         host: &mut impl Host,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         // Don't redirect a client that has selected a database other than 0, because it is not a cluster client.
         if let Some(address) = host.redirect(partition)
             && self.session.info.map == MapId(0)
         {
             return Err(cluster::moved(slot(), address));
         }
-        let (proto, ticket) = (self.session.proto(), ticket(self.next, 0));
+        let (proto, op_id) = (self.session.proto(), op_id(self.next, 0));
         let direct = self.pending.is_empty();
         if direct {
             self.reply_of(self.read);
@@ -710,7 +715,7 @@ impl Pipeline {
         self.long.open(direct);
         let long = Some(&self.long);
         let op = Op { key_hash, long, ..Op::new(spec, partition, self.session.info.map, proto, args) };
-        let submitted = host.backend().submit(ticket, op, out);
+        let submitted = host.backend().submit(op_id, op, out);
         // Always call `take`, because it also keeps the next operation from storing a value unless that is allowed
         // again.
         let splice = self.long.take();
@@ -726,7 +731,7 @@ impl Pipeline {
                 if let Some(splice) = splice
                     && heard
                 {
-                    self.long_output.push(splice);
+                    self.large_output.push(splice);
                 }
             }
             _ => self.push_scratch(heard),
@@ -741,7 +746,7 @@ impl Pipeline {
         args: &[&[u8]],
         heard: bool,
         host: &mut impl Host,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let mut reply = ReplyWriter::new(&mut self.scratch, self.session.proto());
         let outcome = answer(&mut self.session, spec, op, args, &self.telemetry, host, &mut reply);
         if outcome.is_err() {
@@ -766,17 +771,17 @@ impl Pipeline {
                 self.closing = true;
             }
             Answer::Sleep(us) => {
-                host.sleep(ticket(self.next, 0), us);
+                host.sleep(op_id(self.next, 0), us);
                 self.push(State::Waiting(0), heard);
                 self.barrier = true;
             }
             Answer::Agreed => {
-                host.await_agreement(ticket(self.next, 0));
+                host.await_agreement(op_id(self.next, 0));
                 self.push(State::Waiting(0), heard);
                 self.barrier = true;
             }
             Answer::Swap(databases) => {
-                host.swap(ticket(self.next, 0), databases);
+                host.swap(op_id(self.next, 0), databases);
                 self.push(State::Waiting(0), heard);
                 self.barrier = true;
             }
@@ -788,7 +793,7 @@ impl Pipeline {
     }
 
     /// Replies with an error.
-    fn refuse(&mut self, refusal: &Refusal, heard: bool) {
+    fn refuse(&mut self, refusal: &CommandError, heard: bool) {
         ReplyWriter::new(&mut self.scratch, self.session.proto()).error(&refusal.to_string());
         self.file_scratch(heard);
     }
@@ -834,6 +839,6 @@ impl Pipeline {
     }
 }
 
-fn ticket(number: u64, part: u32) -> Ticket {
-    Ticket(number << PART_BITS | u64::from(part))
+fn op_id(number: u64, part: u32) -> OpId {
+    OpId(number << PART_BITS | u64::from(part))
 }

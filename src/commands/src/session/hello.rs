@@ -1,10 +1,10 @@
 //! HELLO and AUTH.
 
 use super::client::check_name;
-use super::host::{Facts, Host};
+use super::host::{Host, NodeInfo};
 use super::info::REDIS_VERSION;
 use super::state::{Access, Session, same_secret};
-use crate::command::Refusal;
+use crate::command::CommandError;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::{Proto, ReplyWriter};
 
@@ -14,13 +14,13 @@ pub(super) fn hello(
     args: &[&[u8]],
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let proto = match args.get(1).map(|version| parse_integer(version)) {
         None => session.info.proto,
         Some(Some(2)) => Proto::Resp2,
         Some(Some(3)) => Proto::Resp3,
-        Some(Some(_)) => return Err(Refusal::Text("NOPROTO unsupported protocol version".to_owned())),
-        Some(None) => return Err(Refusal::err("Protocol version is not an integer or out of range")),
+        Some(Some(_)) => return Err(CommandError::Text("NOPROTO unsupported protocol version".to_owned())),
+        Some(None) => return Err(CommandError::err("Protocol version is not an integer or out of range")),
     };
     let (mut credentials, mut name) = (None, None);
     let mut rest = args.get(2..).unwrap_or_default();
@@ -37,7 +37,7 @@ pub(super) fn hello(
             }
             [option, ..] => {
                 let option = String::from_utf8_lossy(option);
-                return Err(Refusal::err(format_args!("Syntax error in HELLO option '{option}'")));
+                return Err(CommandError::err(format_args!("Syntax error in HELLO option '{option}'")));
             }
         };
     }
@@ -45,7 +45,7 @@ pub(super) fn hello(
         authenticate(session, user, password, host)?;
     }
     if !session.is_authenticated() {
-        return Err(Refusal::Text(
+        return Err(CommandError::Text(
             "NOAUTH HELLO must be called with the client already authenticated, otherwise the HELLO <proto> AUTH \
              <user> <pass> option can be used to authenticate the client and select the RESP protocol version at \
              the same time"
@@ -81,17 +81,17 @@ pub(super) fn auth(
     args: &[&[u8]],
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     match args {
         [_, password] if host.password().is_some() => authenticate(session, b"default", password, host)?,
         [_, _] => {
-            return Err(Refusal::err(
+            return Err(CommandError::err(
                 "AUTH <password> called without any password configured for the default user. Are you sure your \
                  configuration is correct?",
             ));
         }
         [_, user, password] => authenticate(session, user, password, host)?,
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     }
     reply.ok();
     Ok(())
@@ -102,12 +102,12 @@ fn authenticate(
     session: &mut Session,
     user: &[u8],
     password: &[u8],
-    facts: &impl Facts,
-) -> Result<(), Refusal> {
-    let right = facts.password().is_none_or(|expected| same_secret(expected, password));
+    node_info: &impl NodeInfo,
+) -> Result<(), CommandError> {
+    let right = node_info.password().is_none_or(|expected| same_secret(expected, password));
     if right && user == b"default" {
         session.access = Access::All;
         return Ok(());
     }
-    Err(Refusal::Text("WRONGPASS invalid username-password pair or user is disabled.".to_owned()))
+    Err(CommandError::Text("WRONGPASS invalid username-password pair or user is disabled.".to_owned()))
 }

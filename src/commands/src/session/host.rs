@@ -1,4 +1,4 @@
-//! The interface between a connection and its node. `Facts` is a read-only view of the node and its cluster, and `Host`
+//! The interface between a connection and its node. `NodeInfo` is a read-only view of the node and its cluster, and `Host`
 //! adds the actions that a connection can request. A driver implements both.
 
 use super::backend::Backend;
@@ -17,11 +17,11 @@ pub struct ConnectionId(pub u64);
 
 /// Identifies an operation in progress between a front end and its [`Backend`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct OpId(pub u64);
 
 /// The reason why a parameter can't be set.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ConfigRefusal {
+pub enum ConfigSetError {
     /// There is no such parameter.
     Unknown,
     /// It can't be changed while the node runs.
@@ -31,10 +31,10 @@ pub enum ConfigRefusal {
 }
 
 /// Information about a node and its cluster.
-pub trait Facts {
+pub trait NodeInfo {
     /// The time.
     fn now(&self) -> Now;
-    /// The current reading of the monotonic clock, in microseconds. [`now`](Facts::now) may have been read before the
+    /// The current reading of the monotonic clock, in microseconds. [`now`](NodeInfo::now) may have been read before the
     /// latest commands ran. For measurements only.
     fn clock_us(&self) -> u64 {
         self.now().mono_us
@@ -67,7 +67,7 @@ pub trait Facts {
         None
     }
     /// Calls `visit` for every replica on this node.
-    fn holdings(&self, _visit: &mut dyn FnMut(&Holding<'_>)) {}
+    fn holdings(&self, _visit: &mut dyn FnMut(&LocalReplica<'_>)) {}
     /// Whether DEBUG is allowed.
     fn debug_allowed(&self) -> bool;
     /// Whether a transaction on keys of several slots may run, one command after the other.
@@ -75,7 +75,7 @@ pub trait Facts {
 }
 
 /// The services of a node for a connection.
-pub trait Host: Facts {
+pub trait Host: NodeInfo {
     /// Runs the connection's commands.
     fn backend(&mut self) -> &mut impl Backend;
     /// The subscriptions at this node. Connections are identified by their [`ConnectionId`].
@@ -87,26 +87,26 @@ pub trait Host: Facts {
     ///
     /// # Errors
     /// The index of the first parameter that can't be set, and the reason.
-    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigRefusal)>;
-    /// Sets the counters behind [`Facts::stats`] to zero.
+    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)>;
+    /// Sets the counters behind [`NodeInfo::stats`] to zero.
     fn reset_stats(&mut self);
     /// Closes another connection.
     fn kill(&mut self, connection: ConnectionId);
     /// Completes the ticket with `+OK` after `us` microseconds.
-    fn sleep(&mut self, ticket: Ticket, us: u64);
+    fn sleep(&mut self, op_id: OpId, us: u64);
     /// Completes the ticket with `+OK` once all nodes have the change to the partition table that this node has
     /// requested.
-    fn await_agreement(&mut self, ticket: Ticket);
+    fn await_agreement(&mut self, op_id: OpId);
     /// Exchanges the keys of two databases. Completes the ticket with `+OK` once that is done, or with an error.
-    fn swap(&mut self, ticket: Ticket, databases: [u8; 2]);
+    fn swap(&mut self, op_id: OpId, databases: [u8; 2]);
     /// Defines a map that the partition table doesn't have yet. Completes the ticket with `+OK` once the table has
     /// the map, or with an error if it can't be defined.
-    fn open_map(&mut self, ticket: Ticket, name: &str);
+    fn open_map(&mut self, op_id: OpId, name: &str);
 }
 
 /// A replica on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Holding<'a> {
+pub struct LocalReplica<'a> {
     /// The partition.
     pub partition: PartitionId,
     /// Whether this node is the partition's primary.

@@ -1,6 +1,6 @@
 //! The INFO command, with the sections and field names of Redis.
 
-use super::host::{Facts, JournalStats, Stats};
+use super::host::{JournalStats, NodeInfo, Stats};
 use super::telemetry::Telemetry;
 use ringdove_core::resp::ReplyWriter;
 use std::fmt::Write;
@@ -10,7 +10,7 @@ pub(super) const REDIS_VERSION: &str = "7.2.4";
 
 /// The sources of the figures.
 struct Sources<'a> {
-    facts: &'a dyn Facts,
+    node_info: &'a dyn NodeInfo,
     stats: Stats,
     telemetry: &'a Telemetry,
 }
@@ -45,14 +45,19 @@ impl Text {
 }
 
 /// INFO: the named sections, or the default ones.
-pub(super) fn info(names: &[&[u8]], telemetry: &Telemetry, facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
+pub(super) fn info(
+    names: &[&[u8]],
+    telemetry: &Telemetry,
+    node_info: &impl NodeInfo,
+    reply: &mut ReplyWriter<'_>,
+) {
     let is_named = |wanted: &[&str]| {
         let is_one = |name: &&[u8]| wanted.iter().any(|known| name.eq_ignore_ascii_case(known.as_bytes()));
         names.iter().any(is_one)
     };
     let shows_usual = names.is_empty() || is_named(&["default"]);
     let shows_all = is_named(&["all", "everything"]);
-    let sources = Sources { facts, stats: facts.stats(), telemetry };
+    let sources = Sources { node_info, stats: node_info.stats(), telemetry };
     let mut text = Text(String::new());
     for (name, is_usual, write_section) in SECTIONS {
         if shows_all || (shows_usual && is_usual) || is_named(&[name]) {
@@ -68,15 +73,15 @@ pub(super) fn info(names: &[&[u8]], telemetry: &Telemetry, facts: &impl Facts, r
     reply.verbatim(text.0.as_bytes());
 }
 
-fn server(text: &mut Text, Sources { facts, stats, .. }: &Sources<'_>) {
+fn server(text: &mut Text, Sources { node_info, stats, .. }: &Sources<'_>) {
     text.line("redis_version", REDIS_VERSION);
     text.line("ringdove_version", env!("CARGO_PKG_VERSION"));
     text.line("redis_mode", "cluster");
     text.line("arch_bits", usize::BITS);
     text.line("process_id", stats.process_id);
-    text.line("run_id", super::cluster::redis_id(facts.me()));
+    text.line("run_id", super::cluster::redis_id(node_info.me()));
     text.line("tcp_port", stats.tcp_port);
-    text.line("server_time_usec", facts.now().wall_ms * 1_000);
+    text.line("server_time_usec", node_info.now().wall_ms * 1_000);
     text.line("uptime_in_seconds", stats.uptime_s);
     text.line("uptime_in_days", stats.uptime_s / 86_400);
 }
@@ -174,12 +179,12 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
     text.line("total_error_replies", telemetry.commands().errors().values().sum::<u64>());
 }
 
-fn replication(text: &mut Text, Sources { facts, .. }: &Sources<'_>) {
+fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {
     text.line("role", "master");
-    text.line("connected_slaves", super::cluster::backups_in_sync(facts.table()));
-    text.line("master_replid", super::cluster::redis_id(facts.me()));
+    text.line("connected_slaves", super::cluster::backups_in_sync(node_info.table()));
+    text.line("master_replid", super::cluster::redis_id(node_info.me()));
     text.line("master_repl_offset", 0);
-    text.line("min_copies", facts.table().settings.min_copies);
+    text.line("min_copies", node_info.table().settings.min_copies);
 }
 
 fn cpu(text: &mut Text, Sources { stats, .. }: &Sources<'_>) {
@@ -242,7 +247,7 @@ mod tests {
     fn persistence_of(stats: Stats) -> String {
         let (node, telemetry) = (TestNode::new(1), Telemetry::default());
         let mut text = Text(String::new());
-        persistence(&mut text, &Sources { facts: &node, stats, telemetry: &telemetry });
+        persistence(&mut text, &Sources { node_info: &node, stats, telemetry: &telemetry });
         text.0.replace("\r\n", " ")
     }
 

@@ -4,7 +4,7 @@
 use super::testing::{TestNode, command, sent};
 use super::{Connection, ConnectionLimits};
 use proptest::prelude::*;
-use ringdove_core::resp::{DecoderLimits, LONG_BYTES_MIN};
+use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN};
 
 fn bulk(value: &[u8]) -> Vec<u8> {
     [format!("${}\r\n", value.len()).as_bytes(), value, b"\r\n"].concat()
@@ -43,7 +43,7 @@ fn drain(connection: &mut Connection, node: &mut TestNode) -> Vec<u8> {
 
 /// Commands of all kinds with large values among short ones, and the replies of all but the last two.
 fn conversation() -> (Vec<Vec<u8>>, Vec<u8>) {
-    let (a, b) = (value(1, LONG_BYTES_MIN), value(2, LONG_BYTES_MIN + 4_321));
+    let (a, b) = (value(1, LARGE_BYTES_MIN), value(2, LARGE_BYTES_MIN + 4_321));
     let commands: Vec<Vec<u8>> = vec![
         command(&[b"SET", b"short", b"1"]),
         command(&[b"SET", b"a", &a]),
@@ -93,7 +93,7 @@ fn check_pieces(whole: &[u8], expected: &[u8], cuts: &[usize]) {
     assert!(output.starts_with(expected), "cut at {cuts:?}");
     let rest = String::from_utf8_lossy(&output[expected.len()..]).into_owned();
     assert!(rest.starts_with("-ERR unknown command 'NONSENSE'") && rest.ends_with("\r\n:4\r\n"), "{cuts:?}");
-    assert_eq!((connection.info().input_bytes, connection.receives_long()), (0, false));
+    assert_eq!((connection.info().input_bytes, connection.receives_large()), (0, false));
 }
 
 #[test]
@@ -104,7 +104,7 @@ fn long_values_in_pieces_cut_around_every_boundary() {
     let mut ends = vec![0];
     for command in &commands {
         let start = ends.last().copied().unwrap_or(0);
-        if command.len() >= LONG_BYTES_MIN {
+        if command.len() >= LARGE_BYTES_MIN {
             // Near the beginnings of the large arguments.
             ends.extend([20, 30, 40].map(|at| start + at));
         }
@@ -132,10 +132,10 @@ proptest! {
 fn a_long_value_is_kept_and_sent_where_it_was_received() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    let long = value(3, LONG_BYTES_MIN + 7);
+    let long = value(3, LARGE_BYTES_MIN + 7);
     let set = command(&[b"SET", b"k", &long]);
     connection.receive(&set[..1_000], &mut node);
-    assert!(connection.receives_long());
+    assert!(connection.receives_large());
     let (received_at, room) = (connection.input().as_ptr(), connection.input().capacity());
     assert_eq!(room, long.len());
     let input_bytes = connection.info().input_bytes;
@@ -154,7 +154,7 @@ fn a_reply_shows_the_value_as_it_was() {
     for change in [&b"SET k short\r\n"[..], b"DEL k\r\n", b"APPEND k more\r\n", b"FLUSHALL\r\n"] {
         let mut node = TestNode::new(1);
         let (mut reader, mut writer) = (node.connect(), node.connect());
-        let long = value(4, LONG_BYTES_MIN);
+        let long = value(4, LARGE_BYTES_MIN);
         writer.receive(&command(&[b"SET", b"k", &long]), &mut node);
         reader.receive(b"GET k\r\n", &mut node);
         writer.receive(change, &mut node);
@@ -167,7 +167,7 @@ fn a_reply_shows_the_value_as_it_was() {
 fn replies_that_wait_are_whole() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    let long = value(5, LONG_BYTES_MIN);
+    let long = value(5, LARGE_BYTES_MIN);
     connection.receive(&command(&[b"SET", b"k", &long]), &mut node);
     assert_eq!(sent(&mut connection), "+OK");
     node.deferring = true;
@@ -185,7 +185,7 @@ fn a_command_with_long_values_waits_for_room() {
     let mut node = TestNode::new(1);
     let limits = ConnectionLimits { output_bytes_max: 1_000, ..ConnectionLimits::default() };
     let mut connection = node.connect_with(limits);
-    let long = value(6, LONG_BYTES_MIN);
+    let long = value(6, LARGE_BYTES_MIN);
     let set = command(&[b"SET", b"k", &long]);
     connection.receive(&command(&[b"SET", b"l", &[b'x'; 2_000]]), &mut node);
     assert_eq!(sent(&mut connection), "+OK");
@@ -206,7 +206,7 @@ fn a_command_with_long_values_waits_for_room() {
     assert_eq!(drain(&mut connection, &mut node), expected);
 
     // Replies above the limit hold the next command back, even if it has already been received.
-    let limits = ConnectionLimits { output_bytes_max: LONG_BYTES_MIN, ..ConnectionLimits::default() };
+    let limits = ConnectionLimits { output_bytes_max: LARGE_BYTES_MIN, ..ConnectionLimits::default() };
     let mut connection = node.connect_with(limits);
     let mut expected = Vec::new();
     let mut input = Vec::new();
@@ -227,35 +227,35 @@ fn a_command_with_long_values_waits_for_room() {
 fn long_values_are_bounded_before_any_room_is_made() {
     let mut node = TestNode::new(1);
     let decoder = DecoderLimits {
-        bulk_bytes_max: LONG_BYTES_MIN * 2,
-        command_bytes_max: LONG_BYTES_MIN * 3,
+        bulk_bytes_max: LARGE_BYTES_MIN * 2,
+        command_bytes_max: LARGE_BYTES_MIN * 3,
         ..DecoderLimits::default()
     };
     let limits = ConnectionLimits { decoder, ..ConnectionLimits::default() };
     let mut connection = node.connect_with(limits);
-    let announced = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", LONG_BYTES_MIN * 2 + 1);
+    let announced = format!("*3\r\n$3\r\nSET\r\n$1\r\nk\r\n${}\r\n", LARGE_BYTES_MIN * 2 + 1);
     connection.receive(announced.as_bytes(), &mut node);
-    assert!(!connection.receives_long() && connection.input().is_empty());
-    connection.receive(&[7; LONG_BYTES_MIN * 2 + 1], &mut node);
+    assert!(!connection.receives_large() && connection.input().is_empty());
+    connection.receive(&[7; LARGE_BYTES_MIN * 2 + 1], &mut node);
     connection.receive(b"\r\n", &mut node);
     let too_long = format!(
         "-ERR string exceeds maximum allowed size (proto-max-bulk-len, {} bytes)",
-        LONG_BYTES_MIN * 2
+        LARGE_BYTES_MIN * 2
     );
     assert_eq!(sent(&mut connection), too_long);
 
     // Arguments in their own buffers count towards the limit.
     let mut connection = node.connect_with(limits);
-    let long = value(7, LONG_BYTES_MIN * 2);
+    let long = value(7, LARGE_BYTES_MIN * 2);
     let mut input = format!("*5\r\n$4\r\nMSET\r\n$1\r\nk\r\n${}\r\n", long.len()).into_bytes();
     input.extend_from_slice(&long);
-    input.extend_from_slice(format!("\r\n$1\r\nl\r\n${}\r\n", LONG_BYTES_MIN).as_bytes());
-    input.extend_from_slice(&value(8, LONG_BYTES_MIN));
+    input.extend_from_slice(format!("\r\n$1\r\nl\r\n${}\r\n", LARGE_BYTES_MIN).as_bytes());
+    input.extend_from_slice(&value(8, LARGE_BYTES_MIN));
     input.extend_from_slice(b"\r\n");
     for piece in input.chunks(9_999) {
         connection.receive(piece, &mut node);
     }
-    let too_large = format!("-ERR command exceeds maximum allowed size ({} bytes)", LONG_BYTES_MIN * 3);
+    let too_large = format!("-ERR command exceeds maximum allowed size ({} bytes)", LARGE_BYTES_MIN * 3);
     assert_eq!(sent(&mut connection), too_large);
     assert_eq!(connection.info().input_bytes, 0);
 
@@ -271,7 +271,7 @@ fn long_values_are_bounded_before_any_room_is_made() {
 fn silenced_replies_leave_no_long_values() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    let long = value(9, LONG_BYTES_MIN);
+    let long = value(9, LARGE_BYTES_MIN);
     connection.receive(&command(&[b"SET", b"k", &long]), &mut node);
     assert_eq!(sent(&mut connection), "+OK");
     connection.receive(b"CLIENT REPLY SKIP\r\nGET k\r\nPING\r\n", &mut node);
@@ -283,7 +283,7 @@ fn a_connection_that_ends_midway_changes_nothing() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
     let used = node.bytes_used();
-    let set = command(&[b"SET", b"k", &value(10, LONG_BYTES_MIN)]);
+    let set = command(&[b"SET", b"k", &value(10, LARGE_BYTES_MIN)]);
     connection.receive(&set[..set.len() - 1], &mut node);
     drop(connection);
     assert_eq!(node.bytes_used(), used);
@@ -292,5 +292,5 @@ fn a_connection_that_ends_midway_changes_nothing() {
     assert_eq!(sent(&mut connection), "$-1");
     // The same is true if the connection ends early in the command.
     connection.receive(&set[..40], &mut node);
-    assert!(connection.receives_long());
+    assert!(connection.receives_large());
 }

@@ -6,7 +6,7 @@
 //!   in order and enforces the connection's limits.
 //! - [`Session`] is the server's state for a client: protocol, name, authentication.
 //! - [`Backend`] runs commands. [`EngineSink`] implements it for an engine.
-//! - [`Facts`] and [`Host`] provide everything else that a connection needs from its node. A driver implements them.
+//! - [`NodeInfo`] and [`Host`] provide everything else that a connection needs from its node. A driver implements them.
 //!
 //! Commands about the connection, the server or the cluster are answered here. All others go to partitions through
 //! [`Backend::submit`].
@@ -51,8 +51,8 @@ pub use calls::{Call, Calls};
 pub use config::EVENTS;
 pub use connection::{Connection, ConnectionLimits};
 pub use host::{
-    ClientInfo, ConfigRefusal, ConnectionId, Facts, Holding, Host, JournalStats, LinkInfo, Op, Stats,
-    Submitted, Ticket,
+    ClientInfo, ConfigSetError, ConnectionId, Host, JournalStats, LinkInfo, LocalReplica, NodeInfo, Op, OpId,
+    Stats, Submitted,
 };
 pub use state::Session;
 pub use telemetry::Telemetry;

@@ -1,9 +1,9 @@
 //! The commands that monitoring tools send when they connect and at each scrape, except INFO. A command for a feature
 //! that ringdove lacks gets the reply that Redis gives when it has nothing to report.
 
-use super::host::{Facts, Host};
+use super::host::{Host, NodeInfo};
 use super::telemetry::{SlowCommand, Telemetry};
-use crate::command::{Refusal, SessionOp};
+use crate::command::{CommandError, SessionOp};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 
@@ -21,7 +21,7 @@ pub(super) fn monitoring(
     telemetry: &Telemetry,
     host: &impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     use SessionOp as Op;
     match op {
         Op::FunctionList | Op::LatencyHistory | Op::LatencyLatest | Op::ModuleList => reply.array(0),
@@ -37,7 +37,7 @@ pub(super) fn monitoring(
         Op::LatencyReset => reply.integer(0),
         Op::LatencyGraph => {
             let event = String::from_utf8_lossy(args[2]);
-            return Err(Refusal::err(format_args!("No samples available for event '{event}'")));
+            return Err(CommandError::err(format_args!("No samples available for event '{event}'")));
         }
         Op::LatencyDoctor => reply.verbatim(
             b"Latency events are not recorded. SLOWLOG GET has the commands that took long, INFO latencystats and \
@@ -62,20 +62,24 @@ pub(super) fn monitoring(
         // Freed memory is returned every second anyway.
         Op::MemoryPurge => reply.ok(),
         Op::MemoryStats => memory_stats(host, reply),
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     }
     Ok(())
 }
 
-fn slow_commands(args: &[&[u8]], telemetry: &Telemetry, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+fn slow_commands(
+    args: &[&[u8]],
+    telemetry: &Telemetry,
+    reply: &mut ReplyWriter<'_>,
+) -> Result<(), CommandError> {
     let count = match args {
         [] => SLOW_SHOWN,
         [count] => match parse_integer(count) {
             Some(-1) => usize::MAX,
             Some(count) if count >= 0 => count as usize,
-            _ => return Err(Refusal::err("count should be greater than or equal to -1")),
+            _ => return Err(CommandError::err("count should be greater than or equal to -1")),
         },
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let slow = telemetry.slow();
     reply.array(slow.entries().len().min(count));
@@ -125,8 +129,8 @@ fn ratio(part: u64, whole: u64) -> f64 {
 }
 
 /// MEMORY DOCTOR.
-fn diagnosis(facts: &impl Facts) -> String {
-    let stats = facts.stats();
+fn diagnosis(node_info: &impl NodeInfo) -> String {
+    let stats = node_info.stats();
     let (used, resident, max) =
         (stats.memory_used_bytes, stats.memory_resident_bytes, stats.memory_max_bytes);
     let mut found = String::new();
@@ -147,12 +151,12 @@ fn diagnosis(facts: &impl Facts) -> String {
 }
 
 /// MEMORY STATS: the fields of Redis. Those without a counterpart here are zero.
-fn memory_stats(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
-    let stats = facts.stats();
+fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let stats = node_info.stats();
     let (used, resident) = (stats.memory_used_bytes, stats.memory_resident_bytes);
     let peak = stats.memory_peak_bytes.max(used);
     let mut client_bytes = 0;
-    facts.clients(&mut |client| client_bytes += (client.input_bytes + client.output_bytes) as u64);
+    node_info.clients(&mut |client| client_bytes += (client.input_bytes + client.output_bytes) as u64);
     let integers = [
         ("peak.allocated", peak),
         ("total.allocated", used),

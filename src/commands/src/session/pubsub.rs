@@ -3,7 +3,7 @@
 use super::answer::Answer;
 use super::host::Host;
 use super::state::{Access, Session};
-use crate::command::{CommandSpec, Refusal, Route, SessionOp};
+use crate::command::{CommandError, CommandSpec, Route, SessionOp};
 use ringdove_core::glob::glob_matches;
 use ringdove_core::pubsub::{Kind, Registry};
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -24,7 +24,7 @@ pub(super) fn subscribe(
     names: &[&[u8]],
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<Answer, Refusal> {
+) -> Result<Answer, CommandError> {
     let sink = session.info.id.0;
     host.registry().admit(sink, names)?;
     for name in names {
@@ -98,8 +98,8 @@ pub(super) fn is_for_subscribers(route: Route) -> bool {
 }
 
 /// The error for a command that a RESP2 subscriber may not run.
-pub(super) fn refusal(spec: &CommandSpec) -> Refusal {
-    Refusal::err(format_args!(
+pub(super) fn refusal(spec: &CommandSpec) -> CommandError {
+    CommandError::err(format_args!(
         "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
         spec.name
     ))
@@ -118,11 +118,11 @@ pub(super) fn channels(
     args: &[&[u8]],
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let pattern = match args {
         [] => None,
         [pattern] => Some(*pattern),
-        _ => return Err(Refusal::Syntax),
+        _ => return Err(CommandError::Syntax),
     };
     let is_meant = |name: &&bytes::Bytes| pattern.is_none_or(|pattern| glob_matches(pattern, name));
     let names: Vec<_> = host.registry().names(kind).filter(is_meant).collect();

@@ -3,7 +3,7 @@
 use super::host::{ClientInfo, ConnectionId};
 use super::pubsub;
 use super::transaction::Transaction;
-use crate::command::{CommandSpec, Flags, Refusal};
+use crate::command::{CommandError, CommandSpec, Flags};
 use ringdove_core::ids::MapId;
 use ringdove_core::resp::Proto;
 use ringdove_core::time::Now;
@@ -102,10 +102,10 @@ impl Session {
     }
 
     /// Refuses a command that the client may not run.
-    pub(super) fn check_access(&self, spec: &CommandSpec) -> Result<(), Refusal> {
+    pub(super) fn check_access(&self, spec: &CommandSpec) -> Result<(), CommandError> {
         match self.access {
             Access::Stranger if !spec.flags.has(Flags::NO_AUTH) => {
-                Err(Refusal::Text("NOAUTH Authentication required.".to_owned()))
+                Err(CommandError::Text("NOAUTH Authentication required.".to_owned()))
             }
             Access::Subscriber if !pubsub::is_for_subscribers(spec.route) => Err(pubsub::refusal(spec)),
             _ => Ok(()),

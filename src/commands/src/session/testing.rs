@@ -1,13 +1,13 @@
 //! A node for tests. It holds all partitions, and replies either at once or when the test releases the operation.
 
 use super::{
-    Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, ConnectionLimits, Facts, Host, LinkInfo,
-    Op, Stats, Submitted, Ticket,
+    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, LinkInfo,
+    NodeInfo, Op, OpId, Stats, Submitted,
 };
 use crate::command::{Request, execute};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, Incarnation, Level, MapId, NodeId, PartitionId, Sequence};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::pubsub::{Delivery, Publication, Registry};
 use ringdove_core::table::{
     Assignment, ClusterSettings, MapDefaults, MapDefinition, Member, MemberStatus, Survival, Table,
@@ -37,16 +37,16 @@ pub struct TestNode {
     pub config: Vec<(String, String)>,
     pub others: Vec<ClientInfo>,
     pub killed: Vec<ConnectionId>,
-    pub slept: Vec<(Ticket, u64)>,
+    pub slept: Vec<(OpId, u64)>,
     pub moved: Option<SocketAddr>,
     pub limits: Limits,
     /// Whether submissions wait in `waiting` for [`TestNode::release`].
     pub deferring: bool,
     /// Maps to be defined, with the tickets that wait for them.
-    pub opening: Vec<(Ticket, String)>,
+    pub opening: Vec<(OpId, String)>,
     /// Number of submissions that are answered at once before `deferring` applies.
     pub at_once: usize,
-    pub waiting: VecDeque<(Ticket, Vec<u8>)>,
+    pub waiting: VecDeque<(OpId, Vec<u8>)>,
     pub registry: Registry,
     /// Messages that were published, with the connections that they are for.
     pub messages: VecDeque<(u64, Arc<Delivery>)>,
@@ -134,25 +134,25 @@ impl TestNode {
 
     /// Defines the maps that were asked for.
     pub fn open_maps(&mut self, connection: &mut Connection) {
-        for (ticket, name) in std::mem::take(&mut self.opening) {
+        for (op_id, name) in std::mem::take(&mut self.opening) {
             if self.table.map_id(&name).is_none() {
                 self.table.maps.push(MapDefinition { name, defaults: MapDefaults::default() });
             }
-            connection.complete(ticket, b"+OK\r\n", self);
+            connection.complete(op_id, b"+OK\r\n", self);
         }
     }
 
     /// Continues a connection that has only paused to let others have their turns.
     pub fn take_turns(&mut self, connection: &mut Connection) {
-        while let Some((ticket, _)) = self.slept.pop_if(|(_, us)| *us == 0) {
-            connection.complete(ticket, b"+OK\r\n", self);
+        while let Some((op_id, _)) = self.slept.pop_if(|(_, us)| *us == 0) {
+            connection.complete(op_id, b"+OK\r\n", self);
         }
     }
 
     /// Completes the `index`th of the waiting operations.
     pub fn release(&mut self, index: usize, connection: &mut Connection) {
-        let (ticket, reply) = self.waiting.remove(index).expect("an operation is waiting");
-        connection.complete(ticket, &reply, self);
+        let (op_id, reply) = self.waiting.remove(index).expect("an operation is waiting");
+        connection.complete(op_id, &reply, self);
     }
 
     pub fn run(&mut self, op: Op<'_>, out: &mut Vec<u8>) {
@@ -190,7 +190,7 @@ impl TestNode {
     }
 }
 
-impl Facts for TestNode {
+impl NodeInfo for TestNode {
     fn now(&self) -> Now {
         self.now
     }
@@ -240,7 +240,7 @@ impl Backend for TestNode {
     fn level(&self) -> Level {
         self.table.level
     }
-    fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+    fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
         if !self.deferring || self.at_once > 0 {
             self.at_once = self.at_once.saturating_sub(1);
             self.run(op, out);
@@ -252,15 +252,15 @@ impl Backend for TestNode {
         }
         self.run(op, &mut reply);
         let held = reply.len();
-        self.waiting.push_back((ticket, reply));
+        self.waiting.push_back((op_id, reply));
         Submitted::Pending(held)
     }
-    fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
+    fn publish(&mut self, op_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
         let TestNode { registry, messages, .. } = self;
         let receivers = registry.publish(publication, |sink, delivery| messages.push_back((sink, delivery)));
         let reply = format!(":{receivers}\r\n").into_bytes();
         if self.deferring {
-            self.waiting.push_back((ticket, reply));
+            self.waiting.push_back((op_id, reply));
             return Submitted::Pending(publication.payload.len());
         }
         out.extend_from_slice(&reply);
@@ -271,7 +271,7 @@ impl Backend for TestNode {
             self.entropy.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         self.entropy
     }
-    fn accept_loss(&mut self, _: Loss) -> Result<usize, LossRefusal> {
+    fn accept_loss(&mut self, _: Loss) -> Result<usize, AcceptLossError> {
         Ok(0)
     }
     fn leave(&mut self) -> Option<usize> {
@@ -289,15 +289,15 @@ impl Host for TestNode {
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         self.moved
     }
-    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigRefusal)> {
+    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
         for (index, (name, value)) in parameters.iter().enumerate() {
             match *name {
-                "port" => return Err((index, ConfigRefusal::Immutable)),
+                "port" => return Err((index, ConfigSetError::Immutable)),
                 "maxmemory" if value.parse::<u64>().is_err() => {
-                    return Err((index, ConfigRefusal::Invalid("argument must be a memory value".into())));
+                    return Err((index, ConfigSetError::Invalid("argument must be a memory value".into())));
                 }
                 "maxmemory" => self.config[0].1 = (*value).to_owned(),
-                _ => return Err((index, ConfigRefusal::Unknown)),
+                _ => return Err((index, ConfigSetError::Unknown)),
             }
         }
         Ok(())
@@ -306,18 +306,18 @@ impl Host for TestNode {
     fn kill(&mut self, connection: ConnectionId) {
         self.killed.push(connection);
     }
-    fn sleep(&mut self, ticket: Ticket, us: u64) {
-        self.slept.push((ticket, us));
+    fn sleep(&mut self, op_id: OpId, us: u64) {
+        self.slept.push((op_id, us));
     }
-    fn await_agreement(&mut self, ticket: Ticket) {
-        self.slept.push((ticket, 0));
+    fn await_agreement(&mut self, op_id: OpId) {
+        self.slept.push((op_id, 0));
     }
-    fn swap(&mut self, ticket: Ticket, databases: [u8; 2]) {
+    fn swap(&mut self, op_id: OpId, databases: [u8; 2]) {
         self.table.places.swap(databases);
-        self.slept.push((ticket, 0));
+        self.slept.push((op_id, 0));
     }
-    fn open_map(&mut self, ticket: Ticket, name: &str) {
-        self.opening.push((ticket, name.to_owned()));
+    fn open_map(&mut self, op_id: OpId, name: &str) {
+        self.opening.push((op_id, name.to_owned()));
     }
 }
 

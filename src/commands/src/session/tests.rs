@@ -3,7 +3,7 @@
 use super::testing::{TestNode, script, script_on, sent};
 use super::{ClientInfo, Connection, ConnectionId, ConnectionLimits};
 use ringdove_core::ids::Epoch;
-use ringdove_core::outcome::Fate;
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Reply, ReplyLimits};
 
 #[test]
@@ -638,17 +638,17 @@ fn sleep_holds_back_what_follows() {
     let mut connection = node.connect();
     connection.receive(b"DEBUG SLEEP 0.5\r\nPING\r\n", &mut node);
     assert_eq!(sent(&mut connection), "");
-    let [(ticket, 500_000)] = node.slept[..] else { panic!("{:?}", node.slept) };
-    connection.complete(ticket, b"+OK\r\n", &mut node);
+    let [(op_id, 500_000)] = node.slept[..] else { panic!("{:?}", node.slept) };
+    connection.complete(op_id, b"+OK\r\n", &mut node);
     assert_eq!(sent(&mut connection), "+OK +PONG");
 }
 
 #[test]
-fn stale_tickets_are_ignored() {
+fn stale_op_ids_are_ignored() {
     let mut node = TestNode::new(1);
     let mut connection: Connection = node.connect();
-    connection.complete(super::Ticket(u64::MAX), b"+OK\r\n", &mut node);
-    connection.complete(super::Ticket(0), b"+OK\r\n", &mut node);
+    connection.complete(super::OpId(u64::MAX), b"+OK\r\n", &mut node);
+    connection.complete(super::OpId(0), b"+OK\r\n", &mut node);
     assert_eq!(sent(&mut connection), "");
 }
 
@@ -673,8 +673,8 @@ fn the_connection_ends_when_nobody_knows_whether_an_item_was_taken() {
         let mut connection = node.connect();
         node.deferring = true;
         connection.receive(format!("PING\r\n{command}\r\n").as_bytes(), &mut node);
-        let (ticket, _) = node.waiting.pop_front().expect("it waits");
-        connection.complete_as(ticket, Fate::InDoubt, b"-INDOUBT\r\n", &mut node);
+        let (op_id, _) = node.waiting.pop_front().expect("it waits");
+        connection.complete_as(op_id, OpOutcome::InDoubt, b"-INDOUBT\r\n", &mut node);
         let expected = if is_closed { "+PONG" } else { "+PONG -INDOUBT" };
         assert_eq!(sent(&mut connection), expected, "{command}");
         assert_eq!(connection.is_closed(), is_closed, "{command}");

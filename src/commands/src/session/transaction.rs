@@ -4,7 +4,7 @@
 //! expected versions of watched keys (`connection/transactions.rs`, `engine/command/transaction.rs`).
 
 use super::state::{Access, Session};
-use crate::command::{CommandList, CommandSpec, Flags, Place, Refusal, Route, SessionOp};
+use crate::command::{CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, Slot};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
@@ -15,16 +15,18 @@ use ringdove_store::record::TOGETHER_BYTES_MAX;
 const WATCHED_MAX: usize = 1_024;
 
 /// Refuses to watch more keys than a client may.
-pub(super) fn check_watched(count: usize) -> Result<(), Refusal> {
+pub(super) fn check_watched(count: usize) -> Result<(), CommandError> {
     if count > WATCHED_MAX {
-        return Err(Refusal::err(format_args!("no more than {WATCHED_MAX} keys can be watched at a time")));
+        return Err(CommandError::err(format_args!(
+            "no more than {WATCHED_MAX} keys can be watched at a time"
+        )));
     }
     Ok(())
 }
 
 /// Where the commands of a transaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Whereabouts {
+pub(super) enum TransactionRoute {
     /// Anywhere: none has a key.
     #[default]
     Anywhere,
@@ -34,14 +36,14 @@ pub(super) enum Whereabouts {
     Apart,
 }
 
-impl Whereabouts {
+impl TransactionRoute {
     /// The combined location after adding a command that runs at `place`.
-    fn and(self, place: Place) -> Whereabouts {
+    fn and(self, place: Locality) -> TransactionRoute {
         match (self, place) {
-            (_, Place::Anywhere) => self,
-            (Whereabouts::Anywhere, Place::Slot(slot)) => Whereabouts::Slot(slot),
-            (Whereabouts::Slot(slot), Place::Slot(other)) if slot == other => self,
-            (_, Place::Slot(_) | Place::Apart) => Whereabouts::Apart,
+            (_, Locality::Anywhere) => self,
+            (TransactionRoute::Anywhere, Locality::Slot(slot)) => TransactionRoute::Slot(slot),
+            (TransactionRoute::Slot(slot), Locality::Slot(other)) if slot == other => self,
+            (_, Locality::Slot(_) | Locality::Apart) => TransactionRoute::Apart,
         }
     }
 }
@@ -60,7 +62,7 @@ pub(super) struct Transaction {
     /// list) are not known yet.
     pub watched: Vec<Watched>,
     pub commands: CommandList,
-    pub whereabouts: Whereabouts,
+    pub whereabouts: TransactionRoute,
     /// The first command that works on the whole cluster, such as DBSIZE.
     pub whole_cluster: Option<&'static str>,
     /// The flags of all commands together.
@@ -79,26 +81,28 @@ pub(super) fn multi(session: &mut Session, reply: &mut ReplyWriter<'_>) {
 }
 
 /// DISCARD: drops the queued commands, and stops watching keys.
-pub(super) fn discard(session: &mut Session, reply: &mut ReplyWriter<'_>) -> Result<(), Refusal> {
+pub(super) fn discard(session: &mut Session, reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
     end(session, "DISCARD")?;
     reply.ok();
     Ok(())
 }
 
 /// Ends the transaction and returns it.
-fn end(session: &mut Session, by: &str) -> Result<Transaction, Refusal> {
+fn end(session: &mut Session, by: &str) -> Result<Transaction, CommandError> {
     if session.access != Access::Transaction {
-        return Err(Refusal::err(format_args!("{by} without MULTI")));
+        return Err(CommandError::err(format_args!("{by} without MULTI")));
     }
     session.access = Access::All;
     Ok(session.transaction.take().map(|transaction| *transaction).unwrap_or_default())
 }
 
 /// EXEC: ends the transaction and returns it, unless one of its commands was refused.
-pub(super) fn exec(session: &mut Session) -> Result<Transaction, Refusal> {
+pub(super) fn exec(session: &mut Session) -> Result<Transaction, CommandError> {
     let transaction = end(session, "EXEC")?;
     if transaction.is_spoiled {
-        return Err(Refusal::Text("EXECABORT Transaction discarded because of previous errors.".to_owned()));
+        return Err(CommandError::Text(
+            "EXECABORT Transaction discarded because of previous errors.".to_owned(),
+        ));
     }
     Ok(transaction)
 }
@@ -111,21 +115,26 @@ impl Session {
     }
 
     /// Queues a command until EXEC.
-    pub(super) fn queue(&mut self, spec: &CommandSpec, place: Place, args: &[&[u8]]) -> Result<(), Refusal> {
+    pub(super) fn queue(
+        &mut self,
+        spec: &CommandSpec,
+        place: Locality,
+        args: &[&[u8]],
+    ) -> Result<(), CommandError> {
         let transaction = self.transaction.get_or_insert_default();
         if transaction.is_spoiled {
             return Ok(());
         }
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         if transaction.commands.bytes() + bytes > TOGETHER_BYTES_MAX {
-            return Err(Refusal::err(
+            return Err(CommandError::err(
                 "the transaction is too large: it may have 64 MiB; send fewer commands at a time",
             ));
         }
         transaction.commands.push(args);
         transaction.whereabouts = transaction.whereabouts.and(place);
         transaction.flags = transaction.flags | spec.flags;
-        if matches!(spec.route, Route::PerPartition(_)) && place == Place::Apart {
+        if matches!(spec.route, Route::PerPartition(_)) && place == Locality::Apart {
             transaction.whole_cluster.get_or_insert(spec.name);
         }
         Ok(())
@@ -159,15 +168,15 @@ impl Session {
     }
 
     /// SELECT: switches the client to this database.
-    pub(super) fn select(&mut self, number: u16, table: &Table) -> Result<(), Refusal> {
+    pub(super) fn select(&mut self, number: u16, table: &Table) -> Result<(), CommandError> {
         if number == self.info.database {
             return Ok(());
         }
         if table.level < Level::DATABASES {
-            return Err(Refusal::err("database 0 is the only one until all nodes have been upgraded"));
+            return Err(CommandError::err("database 0 is the only one until all nodes have been upgraded"));
         }
         if self.transaction.as_ref().is_some_and(|transaction| !transaction.watched.is_empty()) {
-            return Err(Refusal::err(
+            return Err(CommandError::err(
                 "keys of this database are watched: EXEC, DISCARD or UNWATCH before SELECT",
             ));
         }
@@ -176,11 +185,11 @@ impl Session {
     }
 
     /// WATCH: adds keys whose versions have been requested.
-    pub(super) fn watch(&mut self, keys: &[&[u8]], spread: Spread) -> Result<(), Refusal> {
+    pub(super) fn watch(&mut self, keys: &[&[u8]], spread: Spread) -> Result<(), CommandError> {
         let transaction = self.transaction.get_or_insert_default();
         let slot = spread.slot(transaction.watched.first().map_or(keys[0], |watched| &watched.key));
         if keys.iter().any(|key| spread.slot(key) != slot) {
-            return Err(Refusal::CrossSlot);
+            return Err(CommandError::CrossSlot);
         }
         check_watched(transaction.watched.len() + keys.len())?;
         let watched = |key: &&[u8]| Watched { key: Box::from(*key), version: 0 };

@@ -373,8 +373,8 @@ fn what_is_watched_is_known_before_anything_else_begins() {
     assert_eq!(finish(&mut node, &mut connection), "+OK +OK +OK +QUEUED *-1 $1 v");
     // A key whose partition can't be reached is not watched.
     connection.receive(b"WATCH k\r\nMULTI\r\nEXEC\r\n", &mut node);
-    let (ticket, _) = node.waiting.pop_front().expect("it asks");
-    connection.complete(ticket, b"-CLUSTERDOWN\r\n", &mut node);
+    let (op_id, _) = node.waiting.pop_front().expect("it asks");
+    connection.complete(op_id, b"-CLUSTERDOWN\r\n", &mut node);
     assert_eq!(finish(&mut node, &mut connection), "-CLUSTERDOWN +OK *0");
 }
 
@@ -542,9 +542,9 @@ fn no_message_comes_between_the_parts_of_a_reply() {
     (node.splits, node.deferring) = (true, true);
     let mut connection = node.connect();
     connection.receive(b"MULTI\r\nSET a 1\r\nSET b 1\r\nPUBLISH news x\r\nEXEC\r\n", &mut node);
-    while let Some((ticket, reply)) = node.waiting.pop_front() {
+    while let Some((op_id, reply)) = node.waiting.pop_front() {
         assert!(!connection.takes_messages());
-        connection.complete(ticket, &reply, &mut node);
+        connection.complete(op_id, &reply, &mut node);
     }
     assert!(connection.takes_messages());
     assert_eq!(sent(&mut connection), "+OK +QUEUED +QUEUED +QUEUED *3 +OK +OK :0");

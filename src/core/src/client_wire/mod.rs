@@ -12,5 +12,5 @@ pub mod session;
 pub mod view;
 
 pub use frame::{FromNode, Outcome, Refusal, Request, RequestHead, ToNode, WireError};
-pub use session::{ClientHost, ClientSession, SessionLimits, Ticket};
+pub use session::{CallId, ClientHost, ClientSession, SessionLimits};
 pub use view::ClusterView;

@@ -29,7 +29,7 @@ const REQUESTS_AHEAD: usize = 64;
 
 /// Identifies an operation between a session and its host. Never used twice by a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Ticket(pub u64);
+pub struct CallId(pub u64);
 
 /// The limits of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,10 +63,10 @@ pub trait ClientHost {
     /// Run a command. If it finishes at once, return its outcome, and append its reply to `reply` as
     /// [`ClientSession::complete`] takes it. Otherwise call `complete` with the ticket later. The arguments are only
     /// valid during the call.
-    fn submit(&mut self, ticket: Ticket, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome>;
+    fn submit(&mut self, request_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome>;
     /// Find or define a map. Then call [`ClientSession::map_opened`] with the ticket or, on
     /// failure, [`ClientSession::complete`].
-    fn open_map(&mut self, ticket: Ticket, name: &str, defaults: MapDefaults);
+    fn open_map(&mut self, request_id: CallId, name: &str, defaults: MapDefaults);
     /// Subscribe the connection to a channel, or to all that match a pattern. From now on, call
     /// [`ClientSession::put_message`] for each message.
     ///
@@ -89,7 +89,7 @@ pub struct ClientSession {
     /// The operations in progress, by ticket.
     in_flight: HashedMap<InFlight>,
     in_flight_bytes: usize,
-    next_ticket: u64,
+    next_call_id: u64,
     /// Whether the last call of [`ClientSession::receive`] ended without room for more requests.
     held_back: bool,
     /// The number of bytes that are still to be received and skipped, of a request that was refused as too long.
@@ -112,7 +112,7 @@ impl ClientSession {
             view: Some(view),
             in_flight: HashedMap::default(),
             in_flight_bytes: 0,
-            next_ticket: 0,
+            next_call_id: 0,
             held_back: false,
             refused_bytes: 0,
         }
@@ -154,15 +154,15 @@ impl ClientSession {
 
     /// Answers the operation of a ticket. `reply` is the RESP3 reply of [`Outcome::Ok`], else empty
     /// or an explanation. An unknown ticket is ignored.
-    pub fn complete(&mut self, ticket: Ticket, outcome: Outcome, reply: &[u8]) {
-        if let Some(id) = self.finish(ticket) {
+    pub fn complete(&mut self, request_id: CallId, outcome: Outcome, reply: &[u8]) {
+        if let Some(id) = self.finish(request_id) {
             FromNode::Response { id, outcome, reply }.encode(&mut self.output);
         }
     }
 
     /// Answers [`ClientHost::open_map`]. An unknown ticket is ignored.
-    pub fn map_opened(&mut self, ticket: Ticket, map: MapId) {
-        if let Some(id) = self.finish(ticket) {
+    pub fn map_opened(&mut self, request_id: CallId, map: MapId) {
+        if let Some(id) = self.finish(request_id) {
             FromNode::MapOpened { id, map }.encode(&mut self.output);
         }
     }
@@ -243,16 +243,16 @@ impl ClientSession {
             };
             match frame {
                 ToNode::Request(request) => {
-                    let (id, ticket) = (request.head.id, self.ticket());
-                    let run = |reply: &mut Vec<u8>| host.submit(ticket, &request, reply);
+                    let (id, request_id) = (request.head.id, self.request_id());
+                    let run = |reply: &mut Vec<u8>| host.submit(request_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {
-                        self.begin(ticket, id, bytes);
+                        self.begin(request_id, id, bytes);
                     }
                 }
                 ToNode::OpenMap { id, name, defaults } => {
-                    let ticket = self.ticket();
-                    self.begin(ticket, id, bytes);
-                    host.open_map(ticket, name, defaults);
+                    let request_id = self.request_id();
+                    self.begin(request_id, id, bytes);
+                    host.open_map(request_id, name, defaults);
                 }
                 ToNode::TableRequest => self.view = Some(host.view()),
                 ToNode::Ping { id } => FromNode::Pong { id }.encode(&mut self.output),
@@ -309,20 +309,20 @@ impl ClientSession {
         seen
     }
 
-    fn ticket(&mut self) -> Ticket {
-        let ticket = Ticket(self.next_ticket);
-        self.next_ticket += 1;
-        ticket
+    fn request_id(&mut self) -> CallId {
+        let request_id = CallId(self.next_call_id);
+        self.next_call_id += 1;
+        request_id
     }
 
     /// Notes an operation in progress.
-    fn begin(&mut self, ticket: Ticket, id: u64, bytes: usize) {
-        self.in_flight.insert(ticket.0, InFlight { id, bytes });
+    fn begin(&mut self, request_id: CallId, id: u64, bytes: usize) {
+        self.in_flight.insert(request_id.0, InFlight { id, bytes });
         self.in_flight_bytes += bytes;
     }
 
-    fn finish(&mut self, ticket: Ticket) -> Option<u64> {
-        let done = self.in_flight.remove(&ticket.0)?;
+    fn finish(&mut self, request_id: CallId) -> Option<u64> {
+        let done = self.in_flight.remove(&request_id.0)?;
         self.in_flight_bytes -= done.bytes;
         Some(done.id)
     }
@@ -336,13 +336,18 @@ mod tests {
 
     #[derive(Default)]
     struct Recorder {
-        submitted: Vec<(Ticket, Vec<Vec<u8>>)>,
-        opened: Vec<(Ticket, String)>,
+        submitted: Vec<(CallId, Vec<Vec<u8>>)>,
+        opened: Vec<(CallId, String)>,
         touched: Vec<usize>,
     }
 
     impl ClientHost for Recorder {
-        fn submit(&mut self, ticket: Ticket, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
+        fn submit(
+            &mut self,
+            request_id: CallId,
+            request: &Request<'_>,
+            reply: &mut Vec<u8>,
+        ) -> Option<Outcome> {
             let args: Vec<_> = request.args.iter().map(|arg| arg.to_vec()).collect();
             if let [name, said] = &args[..]
                 && name == b"ECHO"
@@ -350,14 +355,14 @@ mod tests {
                 reply.extend_from_slice(said);
                 return Some(if said.is_empty() { Outcome::InDoubt } else { Outcome::Ok });
             }
-            self.submitted.push((ticket, args));
+            self.submitted.push((request_id, args));
             None
         }
         fn prefetch(&mut self, keys: &[(PartitionId, u64)], _writes: bool) {
             self.touched.push(keys.len());
         }
-        fn open_map(&mut self, ticket: Ticket, name: &str, _defaults: MapDefaults) {
-            self.opened.push((ticket, name.to_owned()));
+        fn open_map(&mut self, request_id: CallId, name: &str, _defaults: MapDefaults) {
+            self.opened.push((request_id, name.to_owned()));
         }
         fn subscribe(&mut self, _: bool, _: &[u8]) -> Result<(), String> {
             Ok(())
@@ -396,10 +401,10 @@ mod tests {
         assert_eq!(output(&mut session), expected(&[FromNode::Table(b"first")]));
         let bytes = [request(7, &[b"GET", b"a"]), request(8, &[b"GET", b"b"])].concat();
         session.receive(&bytes, &mut host).unwrap();
-        let tickets: Vec<Ticket> = host.submitted.iter().map(|(ticket, _)| *ticket).collect();
-        session.complete(tickets[1], Outcome::Ok, b"+b\r\n");
-        session.complete(tickets[0], Outcome::InDoubt, b"");
-        session.complete(tickets[0], Outcome::Ok, b"again");
+        let requests: Vec<CallId> = host.submitted.iter().map(|(request_id, _)| *request_id).collect();
+        session.complete(requests[1], Outcome::Ok, b"+b\r\n");
+        session.complete(requests[0], Outcome::InDoubt, b"");
+        session.complete(requests[0], Outcome::Ok, b"again");
         let first = FromNode::Response { id: 8, outcome: Outcome::Ok, reply: b"+b\r\n" };
         let second = FromNode::Response { id: 7, outcome: Outcome::InDoubt, reply: b"" };
         assert_eq!(output(&mut session), expected(&[first, second]));

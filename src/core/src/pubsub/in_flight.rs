@@ -1,7 +1,7 @@
 //! Tracks the messages that this node has published, until the other nodes have reported their numbers of receivers.
 
 use crate::ids::NodeId;
-use crate::outcome::Ticket;
+use crate::outcome::RequestId;
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 #[derive(Clone, Debug)]
 pub struct Waiting {
     /// The publishing operation, whose reply is the total number of receivers.
-    pub ticket: Ticket,
+    pub request_id: RequestId,
     /// The number of receivers reported so far.
     pub receivers: u64,
     /// The nodes that have yet to answer.
@@ -20,9 +20,9 @@ pub struct Waiting {
 
 /// All publications in progress, by the number that they were sent with.
 #[derive(Debug, Default)]
-pub struct UnderWay(BTreeMap<u64, Waiting>);
+pub struct InFlight(BTreeMap<u64, Waiting>);
 
-impl UnderWay {
+impl InFlight {
     /// The number of publications in progress.
     pub fn len(&self) -> usize {
         self.0.len()
@@ -48,9 +48,9 @@ impl UnderWay {
         from: NodeId,
         number: u64,
         receivers: u64,
-    ) -> Result<Option<Waiting>, Unasked> {
-        let waiting = self.0.get_mut(&number).ok_or(Unasked)?;
-        let at = waiting.awaited.iter().position(|&node| node == from).ok_or(Unasked)?;
+    ) -> Result<Option<Waiting>, UnexpectedAnswer> {
+        let waiting = self.0.get_mut(&number).ok_or(UnexpectedAnswer)?;
+        let at = waiting.awaited.iter().position(|&node| node == from).ok_or(UnexpectedAnswer)?;
         waiting.awaited.swap_remove(at);
         waiting.receivers = waiting.receivers.saturating_add(receivers);
         Ok(if waiting.awaited.is_empty() { self.0.remove(&number) } else { None })
@@ -69,7 +69,7 @@ impl UnderWay {
 
 /// The error for an answer that no publication is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Unasked;
+pub struct UnexpectedAnswer;
 
 #[cfg(test)]
 mod tests {
@@ -78,15 +78,15 @@ mod tests {
     #[test]
     fn a_publication_ends_when_nobody_has_to_answer_any_more() {
         let (a, b) = (NodeId(2), NodeId(3));
-        let mut under_way = UnderWay::default();
+        let mut under_way = InFlight::default();
         for number in [1, 2, 3] {
-            let ticket = Ticket { sink: 1, number };
+            let request_id = RequestId { sink: 1, number };
             let awaited = SmallVec::from_slice(&[a, b]);
-            under_way.begin(number, Waiting { ticket, receivers: 1, awaited, deadline_us: number * 100 });
+            under_way.begin(number, Waiting { request_id, receivers: 1, awaited, deadline_us: number * 100 });
         }
         assert!(under_way.answered(a, 1, 5).expect("owed").is_none());
-        assert_eq!(under_way.answered(a, 1, 5).unwrap_err(), Unasked, "once is enough");
-        assert_eq!(under_way.answered(a, 9, 5).unwrap_err(), Unasked);
+        assert_eq!(under_way.answered(a, 1, 5).unwrap_err(), UnexpectedAnswer, "once is enough");
+        assert_eq!(under_way.answered(a, 9, 5).unwrap_err(), UnexpectedAnswer);
         assert_eq!(under_way.answered(b, 1, 2).expect("owed").expect("the last").receivers, 8);
         // One node is lost; the other has answered the second already.
         assert!(under_way.answered(b, 2, 7).expect("owed").is_none());

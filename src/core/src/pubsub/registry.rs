@@ -19,7 +19,7 @@ pub enum SubscribeError {
 }
 
 /// The subscriptions of this node's connections. A connection is identified by the number that its driver assigned to
-/// it ([`Ticket::sink`](crate::outcome::Ticket::sink)).
+/// it ([`RequestId::sink`](crate::outcome::RequestId::sink)).
 #[derive(Debug, Default)]
 pub struct Registry {
     /// The connections that subscribe to a name, for each kind.

@@ -3,7 +3,7 @@
 
 use super::excess::{self, Excess, Limit, Rest};
 use super::inline;
-use crate::large::LongValue;
+use crate::large::LargeValue;
 use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 use thiserror::Error;
@@ -25,7 +25,7 @@ const STRANGER: Limit = Limit::Stranger(UNTRUSTED_ARGS_MAX as usize, UNTRUSTED_B
 
 /// The minimum length of a long value. A long argument can be received, and a long reply value sent, outside the
 /// connection's buffer, which avoids copying it.
-pub const LONG_BYTES_MIN: usize = 256 << 10;
+pub const LARGE_BYTES_MIN: usize = 256 << 10;
 
 /// The limits of commands. Lengths are checked against these before any memory is reserved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,7 +199,7 @@ pub struct Decoder {
     missing: usize,
     spans: SmallVec<[Span; 8]>,
     /// Arguments that were received separately.
-    long: Vec<LongValue>,
+    long: Vec<LargeValue>,
     /// The total size of the values in `long`, in bytes.
     long_bytes: usize,
     /// The concatenated arguments of an inline command, with quotes removed.
@@ -357,19 +357,19 @@ impl Decoder {
     }
 
     /// The position and length of the next argument of an incomplete command, if it has at least
-    /// [`LONG_BYTES_MIN`] bytes. It may be received separately: remove its received bytes from the buffer, and
-    /// pass the whole argument to [`Decoder::put_long`] before the next call of [`Decoder::decode`].
-    pub fn awaits_long(&self) -> Option<(usize, usize)> {
+    /// [`LARGE_BYTES_MIN`] bytes. It may be received separately: remove its received bytes from the buffer, and
+    /// pass the whole argument to [`Decoder::put_large`] before the next call of [`Decoder::decode`].
+    pub fn awaits_large(&self) -> Option<(usize, usize)> {
         match self.stage {
-            Stage::Bulk(length) if length >= LONG_BYTES_MIN => Some((self.position, length)),
+            Stage::Bulk(length) if length >= LARGE_BYTES_MIN => Some((self.position, length)),
             _ => None,
         }
     }
 
-    /// Supplies the argument that [`Decoder::awaits_long`] announced. The buffer must continue with the argument's
+    /// Supplies the argument that [`Decoder::awaits_large`] announced. The buffer must continue with the argument's
     /// trailing CRLF.
-    pub fn put_long(&mut self, value: LongValue) {
-        debug_assert_eq!(self.awaits_long().map(|(_, length)| length), Some(value.bytes().len()));
+    pub fn put_large(&mut self, value: LargeValue) {
+        debug_assert_eq!(self.awaits_large().map(|(_, length)| length), Some(value.bytes().len()));
         self.spans.push(Span { start: IS_LONG, end: self.long.len() });
         self.long_bytes += value.bytes().len();
         self.long.push(value);
@@ -377,7 +377,7 @@ impl Decoder {
     }
 
     /// Arguments of the command that were received separately.
-    pub fn long(&self) -> &[LongValue] {
+    pub fn long(&self) -> &[LargeValue] {
         &self.long
     }
 

@@ -4,10 +4,10 @@
 //! arrives twice, or comes from a deposed leader.
 
 use super::{
-    Assignment, COPIES_MAX, CopyCounts, Former, MEMBER_COUNT_MAX, MapDefinition, Member, MemberStatus,
-    NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
+    Assignment, CopyCounts, EligibleReplica, HOLDERS_MAX, MEMBER_COUNT_MAX, MapDefinition, Member,
+    MemberStatus, NAME_BYTES_MAX, REPLICAS_MAX, RETIRED_COUNT_MAX, Survival, Swap, Table, TableChange,
 };
-use crate::database::Places;
+use crate::database::DatabaseMaps;
 use crate::ids::{Epoch, Level, NodeId, PartitionId, Sequence, TableVersion};
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ impl Table {
     /// and counted.
     pub fn apply(&mut self, entry: &[TableChange]) -> Applied {
         let applied = entry.iter().filter(|change| self.apply_change(change)).count();
-        self.forget_former();
+        self.forget_eligible();
         self.version = self.version.next();
         debug_assert_eq!(self.checks(), Ok(()));
         Applied { version: self.version, applied, skipped: entry.len() - applied }
@@ -53,7 +53,7 @@ impl Table {
                 let live = self.is_live(*node);
                 let version = self.version.next();
                 self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
-                    let fits = live && !assignment.holds(*node) && assignment.ack_set().count() < COPIES_MAX;
+                    let fits = live && !assignment.holds(*node) && assignment.ack_set().count() < HOLDERS_MAX;
                     if fits {
                         assignment.learners.push(*node);
                         assignment.since.insert(*node, version);
@@ -67,7 +67,7 @@ impl Table {
                     if fits {
                         // The removed learner may be the only one that has the writes which the eligible replicas lack,
                         // so the partition can no longer be recovered from them.
-                        assignment.former.clear();
+                        assignment.eligible.clear();
                     }
                     fits
                 })
@@ -77,10 +77,10 @@ impl Table {
             }
             TableChange::RemoveReplica { partition, epoch, node } => {
                 // The replica was in sync until now, so its log is a prefix of the primary's.
-                self.may_remove(*partition, *node) && self.remove_copy(*partition, *epoch, *node, true)
+                self.may_remove(*partition, *node) && self.remove_replica(*partition, *epoch, *node, true)
             }
             TableChange::RemoveLagging { partition, epoch, node, sound } => {
-                self.primary_is_live(*partition) && self.remove_copy(*partition, *epoch, *node, *sound)
+                self.primary_is_live(*partition) && self.remove_replica(*partition, *epoch, *node, *sound)
             }
             TableChange::Failover { partition, epoch, primary, isr, last } => {
                 self.failover(*partition, *epoch, *primary, isr, *last)
@@ -141,9 +141,9 @@ impl Table {
             TableChange::Resume { partition, epoch, isr, last, absent } => {
                 self.resume(*partition, *epoch, isr, *last, absent)
             }
-            TableChange::SetCopies(copies) => {
-                let CopyCounts { replicas, min_copies } = *copies;
-                let fits = *copies != self.settings.copies()
+            TableChange::SetReplicas(counts) => {
+                let CopyCounts { replicas, min_copies } = *counts;
+                let fits = *counts != self.settings.copies()
                     && (1..=REPLICAS_MAX).contains(&replicas)
                     && (1..=replicas).contains(&min_copies);
                 if fits {
@@ -157,12 +157,12 @@ impl Table {
     /// Removes eligible replicas that can no longer be recovered from: a write may now be acknowledged, or a read
     /// served, without any learner, and no live node would know of it. Checked once per entry: primaries see only
     /// whole entries.
-    pub(super) fn forget_former(&mut self) {
-        let needed = self.copies_needed();
+    pub(super) fn forget_eligible(&mut self) {
+        let needed = self.replicas_needed();
         for assignment in &mut self.partitions {
             let enough = assignment.isr.len() >= needed || assignment.learners.is_empty();
-            if enough && !assignment.former.is_empty() {
-                Arc::make_mut(assignment).former.clear();
+            if enough && !assignment.eligible.is_empty() {
+                Arc::make_mut(assignment).eligible.clear();
             }
         }
     }
@@ -267,9 +267,9 @@ impl Table {
 
     /// Starts a partition empty on `primary` and `backups`, at the epoch after `epoch`.
     fn begin(&mut self, partition: PartitionId, epoch: Epoch, primary: NodeId, backups: &[NodeId]) -> bool {
-        let mut owners = Vec::with_capacity(1 + backups.len().min(COPIES_MAX));
+        let mut owners = Vec::with_capacity(1 + backups.len().min(HOLDERS_MAX));
         for &node in std::iter::once(&primary).chain(backups) {
-            if !self.is_live(node) || owners.contains(&node) || owners.len() == COPIES_MAX {
+            if !self.is_live(node) || owners.contains(&node) || owners.len() == HOLDERS_MAX {
                 return false;
             }
             owners.push(node);
@@ -287,17 +287,17 @@ impl Table {
     fn complete(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, since: TableVersion) -> bool {
         // Ignore a report from a dead primary: the learner may already have been asked to seal.
         let vouched = self.primary_is_live(partition) && self.is_live(node);
-        let needed = self.copies_needed();
+        let needed = self.replicas_needed();
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
             let fits =
                 vouched && assignment.attachment(node) == Some(since) && take_learner(assignment, node);
             if fits {
                 assignment.isr.push(node);
-                assignment.former.retain(|former| former.node != node);
+                assignment.eligible.retain(|eligible| eligible.node != node);
                 if assignment.isr.len() >= needed {
                     // Clear them now instead of at the end of the entry. The new replica has received writes that they
                     // lack, and the same entry may remove it again.
-                    assignment.former.clear();
+                    assignment.eligible.clear();
                 }
             }
             fits
@@ -313,11 +313,11 @@ impl Table {
     }
 
     /// Removes a replica other than the primary from the in-sync set. If it is `sound`, it becomes an eligible replica.
-    fn remove_copy(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, sound: bool) -> bool {
+    fn remove_replica(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, sound: bool) -> bool {
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
             let removed = assignment.primary != node && take(&mut assignment.isr, node);
             if removed && sound {
-                assignment.former.push(Former { node, shared_until: Sequence::MAX });
+                assignment.eligible.push(EligibleReplica { node, shared_until: Sequence::MAX });
             }
             removed
         })
@@ -341,11 +341,11 @@ impl Table {
                 assignment.epoch = assignment.epoch.next();
                 assignment.primary = primary;
                 let left_out = std::mem::replace(&mut assignment.isr, isr.to_vec());
-                for former in &mut assignment.former {
-                    former.shared_until = former.shared_until.min(last);
+                for eligible in &mut assignment.eligible {
+                    eligible.shared_until = eligible.shared_until.min(last);
                 }
                 let left_out = left_out.into_iter().filter(|node| !isr.contains(node));
-                assignment.former.extend(left_out.map(|node| Former { node, shared_until: last }));
+                assignment.eligible.extend(left_out.map(|node| EligibleReplica { node, shared_until: last }));
             }
             fits
         })
@@ -354,8 +354,8 @@ impl Table {
     fn recover(&mut self, partition: PartitionId, epoch: Epoch, primary: NodeId, accepted: bool) -> bool {
         let orphaned = self.is_dead(partition) && self.is_live(primary);
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
-            let counted_on = !assignment.former.is_empty()
-                && (assignment.former.iter().any(|former| former.node == primary)
+            let counted_on = !assignment.eligible.is_empty()
+                && (assignment.eligible.iter().any(|eligible| eligible.node == primary)
                     || assignment.learners.contains(&primary));
             let fits = orphaned && (accepted || counted_on);
             if fits {
@@ -364,7 +364,7 @@ impl Table {
                 assignment.isr = vec![primary];
                 assignment.learners.clear();
                 assignment.since.clear();
-                assignment.former.clear();
+                assignment.eligible.clear();
             }
             fits
         })
@@ -374,7 +374,7 @@ impl Table {
     fn bring_back(&mut self, partition: PartitionId, epoch: Epoch, isr: &[NodeId]) -> bool {
         let is_back = self.level >= Level(3)
             && self.is_dead(partition)
-            && isr.len() <= COPIES_MAX
+            && isr.len() <= HOLDERS_MAX
             && is_distinct(isr)
             && isr.iter().all(|&node| self.is_live(node));
         let [primary, ..] = *isr else { return false };
@@ -402,7 +402,9 @@ impl Table {
             && self.assignment(partition).is_some_and(were_in_sync)
             && self.bring_back(partition, epoch, isr);
         if fits && let Some(assignment) = self.in_epoch(partition, epoch.next()) {
-            assignment.former.extend(absent.iter().map(|&node| Former { node, shared_until: last }));
+            assignment
+                .eligible
+                .extend(absent.iter().map(|&node| EligibleReplica { node, shared_until: last }));
         }
         fits
     }
@@ -411,7 +413,7 @@ impl Table {
     fn swap(&mut self, swap: &Swap, by: NodeId, epochs: &[Epoch; 2]) -> bool {
         let &Swap { number, databases } = swap;
         let is_new = self.members.contains_key(&by) && self.swaps.get(&by).is_none_or(|&last| last < number);
-        if !is_new || self.level < Level(3) || !Places::may_swap(databases) {
+        if !is_new || self.level < Level(3) || !DatabaseMaps::may_swap(databases) {
             return false;
         }
         let partitions = self.places.partitions_of(databases, self.settings.partitions);

@@ -4,7 +4,7 @@
 use super::apply::is_distinct;
 use super::stores::VOTERS_MAX;
 use super::{
-    COPIES_MAX, MAP_COUNT_MAX, MEMBER_COUNT_MAX, NAME_BYTES_MAX, RETIRED_COUNT_MAX, Survival, Table,
+    HOLDERS_MAX, MAP_COUNT_MAX, MEMBER_COUNT_MAX, NAME_BYTES_MAX, RETIRED_COUNT_MAX, Survival, Table,
 };
 use crate::ids::{Epoch, Level, PARTITION_COUNT_MAX, PartitionId};
 use crate::limits::NUMBER_MAX;
@@ -68,17 +68,17 @@ impl Table {
         if !is_distinct(&holders) {
             return fail("two copies on one node");
         }
-        if holders.len() > COPIES_MAX {
+        if holders.len() > HOLDERS_MAX {
             return fail("too many copies");
         }
         let named = |learner| assignment.since.contains_key(learner);
         if assignment.since.len() != assignment.learners.len() || !assignment.learners.iter().all(named) {
             return fail("a learner without an attachment");
         }
-        if !assignment.former.is_empty() && assignment.learners.is_empty() {
+        if !assignment.eligible.is_empty() && assignment.learners.is_empty() {
             return fail("eligible replicas without a learner");
         }
-        if assignment.former.len() > COPIES_MAX {
+        if assignment.eligible.len() > HOLDERS_MAX {
             return fail("too many eligible replicas");
         }
         if !holders.iter().all(|node| self.members.contains_key(node)) {

@@ -66,7 +66,7 @@ impl Table {
             let epoch = self.partitions[partition.index()].epoch;
             self.apply_change(&TableChange::CancelHandover { partition, epoch });
         }
-        self.forget_former();
+        self.forget_eligible();
         debug_assert_eq!(self.checks(), Ok(()));
         self
     }

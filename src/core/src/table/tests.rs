@@ -147,7 +147,7 @@ fn a_leaver_is_not_counted_on() {
     assert!(one(&mut table, TableChange::SetStatus(node(2), MemberStatus::Leaving)));
     assert!(!one(&mut table, TableChange::SetStatus(node(2), MemberStatus::Up)));
     assert_eq!(table.replicas_wanted(), 1);
-    assert_eq!(table.copies_needed(), 1);
+    assert_eq!(table.replicas_needed(), 1);
     assert!(one(&mut table, remove(2)));
     assert!(one(&mut table, TableChange::RemoveMember(node(2))));
     assert!(!one(&mut table, TableChange::PutMember(member(2))), "an id is never used again");
@@ -360,10 +360,13 @@ fn exposed(last: Sequence, by_failover: bool) -> Table {
 #[test]
 fn who_is_counted_out_is_remembered_while_only_learners_take_writes() {
     let table = exposed(Sequence(9), false);
-    let former = &table.partitions[0].former;
-    assert_eq!(former[..], [Former { node: node(2), shared_until: Sequence(u64::MAX) }]);
+    let eligible = &table.partitions[0].eligible;
+    assert_eq!(eligible[..], [EligibleReplica { node: node(2), shared_until: Sequence(u64::MAX) }]);
     let table = exposed(Sequence(9), true);
-    assert_eq!(table.partitions[0].former[..], [Former { node: node(1), shared_until: Sequence(9) }]);
+    assert_eq!(
+        table.partitions[0].eligible[..],
+        [EligibleReplica { node: node(1), shared_until: Sequence(9) }]
+    );
     // A live replica that only lags becomes eligible too, but not one that has diverged from its primary.
     for sound in [true, false] {
         let mut table = self::table(3);
@@ -372,8 +375,9 @@ fn who_is_counted_out_is_remembered_while_only_learners_take_writes() {
             TableChange::AddLearner { partition: P, epoch: Epoch(1), node: node(3) },
         ];
         assert_eq!(table.apply(&swap).applied, 2);
-        let former: Vec<NodeId> = table.partitions[0].former.iter().map(|former| former.node).collect();
-        assert_eq!(former, if sound { vec![node(2)] } else { vec![] });
+        let eligible: Vec<NodeId> =
+            table.partitions[0].eligible.iter().map(|eligible| eligible.node).collect();
+        assert_eq!(eligible, if sound { vec![node(2)] } else { vec![] });
     }
 }
 
@@ -382,7 +386,7 @@ fn a_former_copy_is_forgotten_once_writes_may_be_missing_from_it() {
     // No learner has the writes since then.
     let mut table = exposed(Sequence(9), false);
     assert!(one(&mut table, TableChange::RemoveLearner { partition: P, epoch: Epoch(1), node: node(3) }));
-    assert!(table.partitions[0].former.is_empty());
+    assert!(table.partitions[0].eligible.is_empty());
     // The same if another learner follows at once: it lacks the records of the first one.
     let mut table = exposed(Sequence(9), false);
     let swap = [
@@ -390,12 +394,12 @@ fn a_former_copy_is_forgotten_once_writes_may_be_missing_from_it() {
         TableChange::AddLearner { partition: P, epoch: Epoch(1), node: node(3) },
     ];
     assert_eq!(table.apply(&swap).applied, 2);
-    assert!(table.partitions[0].former.is_empty());
+    assert!(table.partitions[0].eligible.is_empty());
     // Two complete copies acknowledge writes without any other node.
     let mut table = exposed(Sequence(9), false);
     let change = complete(&table, 3);
     assert!(one(&mut table, change));
-    assert!(table.partitions[0].former.is_empty());
+    assert!(table.partitions[0].eligible.is_empty());
     // The same if the new replica is removed again in the same entry, because it received writes before.
     let mut table = exposed(Sequence(9), false);
     let swap = [
@@ -404,12 +408,12 @@ fn a_former_copy_is_forgotten_once_writes_may_be_missing_from_it() {
         TableChange::AddLearner { partition: P, epoch: Epoch(1), node: node(3) },
     ];
     assert_eq!(table.apply(&swap).applied, 3);
-    assert!(table.partitions[0].former.is_empty());
+    assert!(table.partitions[0].eligible.is_empty());
     // A replica that is removed without a new learner in the same entry.
     let mut alone = self::table(3);
     assert!(one(&mut alone, down(2)));
     assert!(one(&mut alone, TableChange::RemoveReplica { partition: P, epoch: Epoch(1), node: node(2) }));
-    assert!(alone.partitions[0].former.is_empty());
+    assert!(alone.partitions[0].eligible.is_empty());
 }
 
 #[test]

@@ -7,7 +7,7 @@
 use super::draft::Draft;
 use super::goal::Goal;
 use super::message::{Order, Sealed};
-use super::resender::{Asking, Unanswered};
+use super::resender::{Resender, Unanswered};
 use super::{ControllerConfig, ControllerOutput};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
@@ -19,19 +19,19 @@ use std::collections::{BTreeMap, VecDeque};
 /// The seals asked for and the answers so far.
 #[derive(Debug, Default)]
 pub(super) struct Seals {
-    asked: BTreeMap<PartitionId, Sealing>,
-    asking: Asking,
+    asked: BTreeMap<PartitionId, SealRound>,
+    asking: Resender,
 }
 
 #[derive(Debug)]
-struct Sealing {
+struct SealRound {
     /// The dead primary's epoch.
     epoch: Epoch,
     since_us: u64,
     answers: BTreeMap<NodeId, Sequence>,
 }
 
-impl Sealing {
+impl SealRound {
     /// The promises to proceed with: those of all live in-sync replicas or, after `timeout_us`, those received so far.
     /// One promise is enough for safety. Each in-sync replica holds every acknowledged write, and the old primary can't
     /// get another write acknowledged without that replica.
@@ -78,7 +78,7 @@ impl Seals {
                 continue;
             }
             let epoch = assignment.epoch;
-            let fresh = || Sealing { epoch, since_us: now.mono_us, answers: BTreeMap::new() };
+            let fresh = || SealRound { epoch, since_us: now.mono_us, answers: BTreeMap::new() };
             let sealing = self.asked.entry(partition).or_insert_with(fresh);
             if sealing.epoch != epoch {
                 *sealing = fresh();

@@ -90,7 +90,7 @@ fn holders(assignment: &Assignment, returned: &BTreeMap<NodeId, NodeId>) -> Vec<
         return Vec::new();
     }
     let backups = assignment.isr.iter().copied().filter(|&node| node != assignment.primary);
-    let back = assignment.former.iter().filter_map(|former| returned.get(&former.node).copied());
+    let back = assignment.eligible.iter().filter_map(|eligible| returned.get(&eligible.node).copied());
     let back: Vec<NodeId> = back.collect();
     let learners = if back.is_empty() { &assignment.learners[..] } else { &back };
     std::iter::once(assignment.primary).chain(backups).chain(learners.iter().copied()).collect()

@@ -8,8 +8,8 @@ use super::handover::{Handovers, successor};
 use super::message::{Order, Report, Sealed};
 use super::observed::Observed;
 use super::pace::Pace;
-use super::reconcile::{assign, attach, complete_copies, prune, retire, trim};
-use super::recovery::Salvage;
+use super::reconcile::{assign, attach, complete_replicas, prune, retire, trim};
+use super::recovery::OfflineRecovery;
 use super::requests::{Pauses, Requests, Urgency};
 use super::swaps::Swaps;
 use super::{ControllerConfig, ControllerOutput, ControllerStatus};
@@ -31,12 +31,12 @@ const BURIED_US: u64 = 20_000_000;
 
 /// The state of a leader. The next leader needs none of it.
 #[derive(Debug)]
-pub(super) struct Leading {
+pub(super) struct LeaderState {
     table: Arc<Table>,
     goal: Goal,
     seals: Seals,
     swaps: Swaps,
-    salvage: Salvage,
+    recovery: OfflineRecovery,
     handovers: Handovers,
     requests: Requests,
     /// Members that are about to stop, and return with their data.
@@ -65,14 +65,14 @@ pub(super) struct Leading {
     status: OnceCell<ControllerStatus>,
 }
 
-impl Leading {
-    pub(super) fn new(now: Now, table: Arc<Table>) -> Leading {
-        let mut leading = Leading {
+impl LeaderState {
+    pub(super) fn new(now: Now, table: Arc<Table>) -> LeaderState {
+        let mut leading = LeaderState {
             table,
             goal: Goal::default(),
             seals: Seals::default(),
             swaps: Swaps::default(),
-            salvage: Salvage::default(),
+            recovery: OfflineRecovery::default(),
             handovers: Handovers::default(),
             requests: Requests::default(),
             stopping: BTreeSet::new(),
@@ -167,13 +167,13 @@ impl Leading {
         }
         match report {
             Report::AcceptLoss => {
-                self.salvage.accept(now, &self.table, |_| true);
+                self.recovery.accept(now, &self.table, |_| true);
                 self.orders_stale = true;
                 self.wake(now, config.coalesce_ms);
                 return;
             }
             Report::Held(held) => {
-                self.salvage.held(from, &held);
+                self.recovery.held(from, &held);
                 self.orders_stale = true;
                 self.wake(now, config.coalesce_ms);
                 return;
@@ -194,7 +194,7 @@ impl Leading {
                 return;
             }
             Report::Merged { partition, epoch, learner } => {
-                self.salvage.merged(from, learner, partition, epoch);
+                self.recovery.merged(from, learner, partition, epoch);
                 self.wake(now, config.coalesce_ms);
                 return;
             }
@@ -246,7 +246,7 @@ impl Leading {
         if alarm || std::mem::take(&mut self.orders_stale) {
             self.seals.follow(now, config, &self.table, outputs);
             self.swaps.follow(now, config, &self.table, outputs);
-            self.salvage.follow(now, config, &self.table, observed, outputs);
+            self.recovery.follow(now, config, &self.table, observed, outputs);
             self.handovers.follow(now, config, &self.table, &self.goal, &self.stopping, outputs);
             self.alarm_us = self.next_alarm_us(now, config, observed);
         }
@@ -255,7 +255,7 @@ impl Leading {
     /// Answers the stopping members that have nothing left to hand over. No entry may be in flight: it could hand them a
     /// partition.
     fn confirm_stops(&mut self, voters: &[NodeId], outputs: &mut VecDeque<ControllerOutput>) {
-        let Leading { table, goal, stopping, unconfirmed, .. } = self;
+        let LeaderState { table, goal, stopping, unconfirmed, .. } = self;
         let is_done = |node: &NodeId| {
             let mut led = table.partition_ids().zip(&table.partitions).filter(|(_, it)| it.primary == *node);
             // A voter that is being replaced is needed until that is committed.
@@ -293,9 +293,9 @@ impl Leading {
         self.swaps.conclude(&mut draft);
         // An earlier leader may have removed the member that held an eligible replica. Only a data directory can bring
         // that replica back.
-        let is_removed = |node| !self.table.members.contains_key(&node) && !observed.knows_folders();
-        self.salvage.mourn(now, &self.table, |node| observed.is_given_up(now, node) || is_removed(node));
-        for (partition, epoch) in self.salvage.conclude(now, config, observed, &mut draft) {
+        let is_removed = |node| !self.table.members.contains_key(&node) && !observed.knows_directories();
+        self.recovery.mourn(now, &self.table, |node| observed.is_given_up(now, node) || is_removed(node));
+        for (partition, epoch) in self.recovery.conclude(now, config, observed, &mut draft) {
             if let [primary, backups @ ..] = self.goal.of(partition) {
                 let (primary, backups) = (*primary, backups.to_vec());
                 draft.push(TableChange::AcceptLoss { partition, epoch, primary, backups });
@@ -423,7 +423,8 @@ impl Leading {
             let since = self.since_us.get(&node);
             let has_returned = self.table.has_successor(node)
                 || observed.returns().get(&node).is_some_and(|&now| self.table.is_live(now));
-            let is_former = |held: &Arc<Assignment>| held.former.iter().any(|former| former.node == node);
+            let is_eligible =
+                |held: &Arc<Assignment>| held.eligible.iter().any(|eligible| eligible.node == node);
             // Forget a member early if its data is lost and the next process at its address is a member.
             let quic = self.table.members.get(&node).map(|member| member.quic);
             let mut live = self.table.live_members();
@@ -432,7 +433,7 @@ impl Leading {
             let is_replaced = observed.is_lost(now, node)
                 && !still_votes
                 && live.any(|member| member.node != node && Some(member.quic) == quic);
-            (has_returned || is_replaced) && !self.table.partitions.iter().any(is_former)
+            (has_returned || is_replaced) && !self.table.partitions.iter().any(is_eligible)
                 || may_forget && since.is_some_and(|&(_, since_us)| now.mono_us >= since_us + forget_us)
         };
         retire(expired, observed.expects_successors, observed.voters(), draft);
@@ -453,7 +454,7 @@ impl Leading {
         });
         members
             .chain(self.seals.alarms_us(config))
-            .chain(self.salvage.alarms_us(config))
+            .chain(self.recovery.alarms_us(config))
             .chain(self.swaps.alarms_us(config))
             .chain(self.handovers.alarms_us(config))
             .chain(self.pauses.alarms_us())
@@ -492,7 +493,7 @@ impl Leading {
         for (partition, assignment) in table.partition_ids().zip(&table.partitions) {
             if table.is_dead(partition) {
                 status.dead.push(partition);
-            } else if complete_copies(table, assignment) < wanted {
+            } else if complete_replicas(table, assignment) < wanted {
                 status.under_replicated.push(partition);
             }
             let owners = self.goal.of(partition);

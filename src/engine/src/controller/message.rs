@@ -52,7 +52,7 @@ pub enum Report {
     DefineMap(MapDefinition),
     /// An operator accepts the loss of every partition that is offline now.
     AcceptLoss,
-    /// The answer to [`Order::Salvage`]. It may come in parts.
+    /// The answer to [`Order::SealEligible`]. It may come in parts.
     Held(Vec<Held>),
     /// The answer to [`Order::Merge`], from the node that applied the records.
     Merged {
@@ -64,7 +64,7 @@ pub enum Report {
         learner: NodeId,
     },
     /// An operator changes the replica counts. From level 3 on.
-    SetCopies(CopyCounts),
+    SetReplicas(CopyCounts),
     /// A client sets which classes of keyspace notifications are published. From level 3 on.
     Notify(Classes),
     /// A client swaps two databases. From level 3 on.
@@ -78,7 +78,7 @@ impl Report {
     /// The first level that has this report.
     pub fn since(&self) -> Level {
         match self {
-            Report::SetCopies(_) | Report::Notify(_) | Report::Swap(_) | Report::Stop => Level(3),
+            Report::SetReplicas(_) | Report::Notify(_) | Report::Swap(_) | Report::Stop => Level(3),
             _ => Level::FIRST,
         }
     }
@@ -92,7 +92,7 @@ pub struct Held {
     /// The promised epoch, as in the order.
     pub epoch: Epoch,
     /// If the member has a complete replica: the last epoch in which the replica was used, and its last sequence.
-    pub copy: Option<(Epoch, Sequence)>,
+    pub replica: Option<(Epoch, Sequence)>,
     /// True if the replica is a learner's that became complete in the epoch that has just ended, before the table could
     /// record that.
     pub current: bool,
@@ -138,7 +138,7 @@ pub enum Order {
     },
     /// For an offline partition, to its eligible replicas and learners, or to all live members once
     /// the loss is accepted: promise as for [`Order::Seal`], and answer with [`Report::Held`].
-    Salvage {
+    SealEligible {
         /// The dead primary.
         deposed: NodeId,
         /// Partitions and the epochs to promise: one above the table's.

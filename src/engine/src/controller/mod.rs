@@ -30,7 +30,7 @@ mod voters;
 pub use message::{Held, Order, Report, Sealed, SealedPartition, Taken};
 pub use voters::{may_take_over, pending_voters, voters};
 
-use leader::Leading;
+use leader::LeaderState;
 use observed::Observed;
 use ringdove_core::ids::{Level, NodeId, PartitionId, VoterId};
 use ringdove_core::mutants::Mutation;
@@ -148,7 +148,7 @@ pub struct ControllerStatus {
 pub struct Controller {
     config: ControllerConfig,
     observed: Observed,
-    leading: Option<Leading>,
+    leading: Option<LeaderState>,
     outputs: VecDeque<ControllerOutput>,
 }
 
@@ -165,7 +165,7 @@ impl Controller {
     pub fn lead(&mut self, now: Now, table: Arc<Table>) {
         self.outputs.clear();
         self.observed.retain(|node| table.members.contains_key(&node));
-        let mut leading = Leading::new(now, table);
+        let mut leading = LeaderState::new(now, table);
         leading.wake(now, self.config.coalesce_ms);
         self.leading = Some(leading);
         self.turn(now);
@@ -210,7 +210,7 @@ impl Controller {
 
     /// The level of this leader's partition table; `Level::FIRST` if this node doesn't lead.
     pub fn level(&self) -> Level {
-        self.leading.as_ref().map_or(Level::FIRST, Leading::level)
+        self.leading.as_ref().map_or(Level::FIRST, LeaderState::level)
     }
 
     /// Drops the join requests of nodes that can no longer become members.
@@ -322,7 +322,7 @@ impl Controller {
 
     /// Whether this node leads and needs to know which members [answer](Controller::answered).
     pub fn awaits_answers(&self) -> bool {
-        self.leading.as_ref().is_some_and(Leading::awaits_answers)
+        self.leading.as_ref().is_some_and(LeaderState::awaits_answers)
     }
 
     /// Records that `node` has answered a message that was sent to it at `sent_us`.
@@ -393,7 +393,7 @@ impl Controller {
 
     /// When to call [`Controller::tick`] next, in microseconds of the boot-time clock.
     pub fn next_wake(&self) -> Option<u64> {
-        self.leading.as_ref().and_then(Leading::next_wake)
+        self.leading.as_ref().and_then(LeaderState::next_wake)
     }
 
     /// The next output.

@@ -149,14 +149,14 @@ impl Observed {
     }
 
     /// Whether any node is known to have a data directory.
-    pub(super) fn knows_folders(&self) -> bool {
+    pub(super) fn knows_directories(&self) -> bool {
         !self.keepers.is_empty()
     }
 
     /// Whether a member's data may be given up even if it includes the last complete replicas. This waits longer than
     /// `is_lost`, because a data directory may still return at another address, as happens in Kubernetes.
     pub(super) fn is_given_up(&self, now: Now, node: NodeId) -> bool {
-        let may_move = self.knows_folders()
+        let may_move = self.knows_directories()
             && self.replaced_us.get(&node).is_some_and(|since_us| now.mono_us < since_us + MOVES_WITHIN_US);
         self.is_lost(now, node) && !may_move
     }

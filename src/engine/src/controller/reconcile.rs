@@ -38,7 +38,7 @@ pub(super) fn prune(hesitates: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draf
         let gone = |nodes: &[NodeId]| -> Vec<NodeId> {
             nodes.iter().copied().filter(|&node| !draft.table.is_live(node)).collect()
         };
-        let are_needed = draft.table.is_dead(partition) && !assignment.former.is_empty();
+        let are_needed = draft.table.is_dead(partition) && !assignment.eligible.is_empty();
         let learners = if are_needed { Vec::new() } else { gone(&assignment.learners) };
         let replicas = if is_served(&draft.table, assignment) { gone(&assignment.isr) } else { Vec::new() };
         let primary = assignment.primary;
@@ -52,12 +52,12 @@ pub(super) fn prune(hesitates: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draf
 }
 
 /// Live members of an ack set.
-fn live_copies(table: &Table, assignment: &Assignment) -> usize {
+fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.ack_set().filter(|&node| table.is_live(node)).count()
 }
 
 /// Live complete copies.
-pub(super) fn complete_copies(table: &Table, assignment: &Assignment) -> usize {
+pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.isr.iter().filter(|&&node| table.is_live(node)).count()
 }
 
@@ -86,11 +86,11 @@ pub(super) fn attach(
             *receiving.entry(learner).or_default() += 1;
             *sending.entry(assignment.primary).or_default() += 1;
         }
-        let live = live_copies(&draft.table, assignment);
-        if awaits_return && (draft.table.copies_needed()..wanted).contains(&live) {
+        let live = live_replicas(&draft.table, assignment);
+        if awaits_return && (draft.table.replicas_needed()..wanted).contains(&live) {
             continue;
         }
-        let complete = complete_copies(&draft.table, assignment);
+        let complete = complete_replicas(&draft.table, assignment);
         let absent = goal
             .of(partition)
             .iter()
@@ -98,7 +98,8 @@ pub(super) fn attach(
         for (index, &node) in absent.enumerate() {
             // Adding back a node that has returned with its replica is not a move for balance: the learners only stand
             // in for it.
-            let is_back = assignment.former.iter().any(|former| returned.get(&former.node) == Some(&node));
+            let is_back =
+                assignment.eligible.iter().any(|eligible| returned.get(&eligible.node) == Some(&node));
             missing.push((live + index >= wanted && !is_back, complete, partition, node));
         }
     }
@@ -138,8 +139,8 @@ pub(super) fn trim(goal: &Goal, mut live: impl FnMut(PartitionId, &[NodeId]) -> 
         let replicas = if reached { surplus(&assignment.isr) } else { Vec::new() };
         // Keep the learners while there are eligible replicas, which are useless without the writes that the learners
         // have received.
-        let spare = match assignment.former.is_empty() {
-            true => live_copies(&draft.table, assignment).saturating_sub(wanted),
+        let spare = match assignment.eligible.is_empty() {
+            true => live_replicas(&draft.table, assignment).saturating_sub(wanted),
             false => 0,
         };
         let learners = surplus(&assignment.learners);

@@ -3,9 +3,9 @@
 //! remaining replica if the loss was accepted.
 //!
 //! **Why an eligible replica loses nothing.** Let X be a replica that was removed from the in-sync set
-//! (`Assignment::former`) while P continued as primary. X has every write that was acknowledged before its removal.
-//! Each later write needed `copies_needed` replicas, more than were left in sync, so a learner has it too. That learner
-//! is still listed, because removing a learner also removes X from `former`. Recovery makes all listed learners promise
+//! (`Assignment::eligible`) while P continued as primary. X has every write that was acknowledged before its removal.
+//! Each later write needed `replicas_needed` replicas, more than were left in sync, so a learner has it too. That learner
+//! is still listed, because removing a learner also removes X from `eligible`. Recovery makes all listed learners promise
 //! the next epoch, so P can acknowledge nothing more. They also let their leases to P expire, so P can serve no more
 //! reads (P needs the leases of all of them, see `Primary::leased`).
 //!
@@ -22,11 +22,11 @@
 use super::draft::Draft;
 use super::message::{Held, Order, Taken};
 use super::observed::Observed;
-use super::resender::{Asking, Unanswered};
+use super::resender::{Resender, Unanswered};
 use super::{ControllerConfig, ControllerOutput};
 use ringdove_core::ids::{Epoch, Level, NodeId, PartitionId, Sequence};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::{Assignment, Former, Table, TableChange};
+use ringdove_core::table::{Assignment, EligibleReplica, Table, TableChange};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -36,9 +36,9 @@ const OFFLINE_US: u64 = 5_000_000;
 
 /// The members that were asked for their data of offline partitions, and their answers.
 #[derive(Debug, Default)]
-pub(super) struct Salvage {
+pub(super) struct OfflineRecovery {
     asked: BTreeMap<PartitionId, Asked>,
-    asking: Asking,
+    asking: Resender,
 }
 
 #[derive(Debug)]
@@ -99,8 +99,8 @@ impl Asked {
         if !back.is_empty() {
             return back;
         }
-        let former = assignment.former.iter().map(|former| former.node);
-        let processes = former.chain(assignment.learners.iter().copied());
+        let eligible = assignment.eligible.iter().map(|eligible| eligible.node);
+        let processes = eligible.chain(assignment.learners.iter().copied());
         let nodes: BTreeSet<NodeId> =
             processes.filter_map(|process| holder(table, observed, process)).collect();
         nodes.into_iter().collect()
@@ -116,22 +116,22 @@ impl Asked {
         assignment: &Assignment,
         observed: &Observed,
     ) -> Option<(Vec<NodeId>, Sequence)> {
-        let copy_of =
-            |node: &NodeId| self.answers.get(node)?.copy.filter(|(epoch, _)| *epoch >= assignment.origin);
+        let replica_of =
+            |node: &NodeId| self.answers.get(node)?.replica.filter(|(epoch, _)| *epoch >= assignment.origin);
         let back: BTreeSet<NodeId> = returned(table, assignment, observed).collect();
         let is_known = |process: &NodeId| match observed.returns().get(process) {
             Some(node) => self.answers.contains_key(node),
             None => observed.is_lost(now, *process),
         };
         let is_complete = assignment.isr.iter().all(is_known);
-        let is_whole = |node: &NodeId| copy_of(node).is_some() && !observed.is_shortened(*node);
+        let is_whole = |node: &NodeId| replica_of(node).is_some() && !observed.is_shortened(*node);
         let patience_ms =
             if back.iter().any(is_whole) { config.return_ms } else { config.shortened_return_ms };
         if !is_complete && now.mono_us < self.since_us + patience_ms * 1_000 {
             return None;
         }
-        let best = back.iter().filter_map(copy_of).max()?;
-        Some((back.into_iter().filter(|node| copy_of(node) == Some(best)).collect(), best.1))
+        let best = back.iter().filter_map(replica_of).max()?;
+        Some((back.into_iter().filter(|node| replica_of(node) == Some(best)).collect(), best.1))
     }
 
     /// Whether all in-sync replicas ended before they learned of the partition's assignment, so that nothing was
@@ -139,7 +139,7 @@ impl Asked {
     fn has_never_begun(&self, assignment: &Assignment, observed: &Observed) -> bool {
         let knew_nothing = |process: &NodeId| {
             let node = observed.returns().get(process).filter(|&&node| !observed.is_shortened(node));
-            node.and_then(|node| self.answers.get(node)).is_some_and(|held| held.copy.is_none())
+            node.and_then(|node| self.answers.get(node)).is_some_and(|held| held.replica.is_none())
         };
         assignment.epoch == assignment.origin && assignment.isr.iter().all(knew_nothing)
     }
@@ -161,7 +161,7 @@ impl Asked {
                 .answers
                 .iter()
                 .filter(|(node, _)| table.is_live(**node))
-                .filter_map(|(&node, held)| held.copy.map(|copy| (held.current, copy, node)))
+                .filter_map(|(&node, held)| held.replica.map(|replica| (held.current, replica, node)))
                 .max();
             return match best {
                 _ if !complete && before_timeout => Verdict::Wait,
@@ -198,20 +198,21 @@ impl Asked {
         // A learner that was already complete needs no other copy.
         let became_complete = taken.iter().filter_map(|&(node, _)| {
             let held = self.answers.get(&node).filter(|held| held.current)?;
-            held.copy.map(|(_, last)| (last, node, None))
+            held.replica.map(|(_, last)| (last, node, None))
         });
-        let former = assignment.former.iter().filter_map(|former| {
-            let node = holder(table, observed, former.node).filter(|&node| counts(node))?;
-            let (epoch, last) = self.answers.get(&node)?.copy?;
+        let eligible = assignment.eligible.iter().filter_map(|eligible| {
+            let node = holder(table, observed, eligible.node).filter(|&node| counts(node))?;
+            let (epoch, last) = self.answers.get(&node)?.replica?;
             // A primary that returns with its data directory commits its whole log at once, including final records
             // that the absent replicas may never have received. Recovery must therefore reach `shared_until`.
-            let has_store = node != former.node || table.has_store(node);
-            let needed = Some(former.shared_until).filter(|&until| has_store && until != Sequence::MAX);
-            (epoch >= assignment.origin).then_some((last.min(former.shared_until), node, needed))
+            let has_store = node != eligible.node || table.has_store(node);
+            let needed = Some(eligible.shared_until).filter(|&until| has_store && until != Sequence::MAX);
+            (epoch >= assignment.origin).then_some((last.min(eligible.shared_until), node, needed))
         });
-        let mut copies: Vec<(Sequence, NodeId, Option<Sequence>)> = former.chain(became_complete).collect();
-        copies.sort_unstable();
-        for &(clean, node, needed) in copies.iter().rev() {
+        let mut replicas: Vec<(Sequence, NodeId, Option<Sequence>)> =
+            eligible.chain(became_complete).collect();
+        replicas.sort_unstable();
+        for &(clean, node, needed) in replicas.iter().rev() {
             let mut reached = clean;
             loop {
                 if reach.max(needed).is_none_or(|reach| reach <= reached) {
@@ -228,8 +229,8 @@ impl Asked {
             }
         }
         // A member that is down may come back with a better copy.
-        let is_back = |former: &Former| holder(table, observed, former.node).is_some_and(counts);
-        if assignment.former.iter().all(is_back) { Verdict::Nothing } else { Verdict::Wait }
+        let is_back = |eligible: &EligibleReplica| holder(table, observed, eligible.node).is_some_and(counts);
+        if assignment.eligible.iter().all(is_back) { Verdict::Nothing } else { Verdict::Wait }
     }
 }
 
@@ -250,16 +251,16 @@ fn holder(table: &Table, observed: &Observed, process: NodeId) -> Option<NodeId>
     table.is_live(node).then_some(node)
 }
 
-impl Salvage {
+impl OfflineRecovery {
     /// Accepts the loss without an operator where waiting can't help: the partition can't be recovered without loss,
     /// and all its in-sync replicas were in processes that are `gone` for good.
     pub(super) fn mourn(&mut self, now: Now, table: &Table, gone: impl Fn(NodeId) -> bool) {
         let hopeless = |id: PartitionId, assignment: &Assignment| {
-            let former = || assignment.former.iter().map(|former| former.node);
+            let eligible = || assignment.eligible.iter().map(|eligible| eligible.node);
             table.is_dead(id)
                 && assignment.isr.iter().all(|&node| gone(node))
-                && former().all(|node| gone(node) || table.is_live(node))
-                && (former().all(&gone) || self.asked.get(&id).is_some_and(|asked| asked.told))
+                && eligible().all(|node| gone(node) || table.is_live(node))
+                && (eligible().all(&gone) || self.asked.get(&id).is_some_and(|asked| asked.told))
                 && self.asked.get(&id).is_some_and(|asked| !asked.accepted)
         };
         let partitions = table.partition_ids().zip(&table.partitions);
@@ -309,7 +310,7 @@ impl Salvage {
             }
             let epoch = assignment.epoch;
             let asked = self.asked.entry(partition).or_insert_with(|| {
-                tracing::debug!(%partition, %epoch, former = ?assignment.former, "partition offline");
+                tracing::debug!(%partition, %epoch, eligible = ?assignment.eligible, "partition offline");
                 Asked::new(epoch, now_us, false)
             });
             if asked.epoch != epoch {
@@ -324,7 +325,7 @@ impl Salvage {
                 asked.answers.remove(&node);
             }
             let has_returned = returned(table, assignment, observed).next().is_some();
-            if !asked.accepted && assignment.former.is_empty() && !has_returned {
+            if !asked.accepted && assignment.eligible.is_empty() && !has_returned {
                 continue;
             }
             for node in asked.concerned(table, assignment, observed) {
@@ -377,7 +378,7 @@ impl Salvage {
         if revived > 0 {
             tracing::info!(partitions = revived, "partitions online again");
         }
-        let order = |deposed, partitions| Order::Salvage { deposed, partitions };
+        let order = |deposed, partitions| Order::SealEligible { deposed, partitions };
         self.asking.send(now, config, orders, order, outputs);
     }
 
@@ -441,7 +442,7 @@ impl Salvage {
                 lost.push((partition, epoch));
                 continue;
             }
-            if !asked.accepted && assignment.former.is_empty() {
+            if !asked.accepted && assignment.eligible.is_empty() {
                 continue;
             }
             let accepted = asked.accepted;
@@ -453,7 +454,7 @@ impl Salvage {
                 }
                 Verdict::Nothing | Verdict::Wait | Verdict::Merge { .. } => continue,
             };
-            let is_listed = assignment.former.iter().any(|former| former.node == primary)
+            let is_listed = assignment.eligible.iter().any(|eligible| eligible.node == primary)
                 || assignment.learners.contains(&primary);
             let change = match accepted || is_listed || draft.table.level < Level(3) {
                 true => TableChange::Recover { partition, epoch, primary, accepted: accepted || !is_listed },
@@ -518,13 +519,18 @@ mod tests {
             isr: vec![NodeId(1)],
             learners: learners.to_vec(),
             since: learners.iter().map(|&node| (node, TableVersion(1))).collect(),
-            former: vec![Former { node: X, shared_until: Sequence(shared_until) }],
+            eligible: vec![EligibleReplica { node: X, shared_until: Sequence(shared_until) }],
         };
         let mut asked = Asked::new(Epoch(5), 0, false);
         for &(node, last, taken) in answers {
-            let copy = last.map(|last| (Epoch(5), Sequence(last)));
-            let held =
-                Held { partition: P, epoch: Epoch(6), copy, current: node != X && copy.is_some(), taken };
+            let replica = last.map(|last| (Epoch(5), Sequence(last)));
+            let held = Held {
+                partition: P,
+                epoch: Epoch(6),
+                replica,
+                current: node != X && replica.is_some(),
+                taken,
+            };
             asked.answers.insert(node, held);
         }
         let config = ControllerConfig::new(NodeId(1));
@@ -548,7 +554,7 @@ mod tests {
     }
 
     #[test]
-    fn a_copy_that_no_record_is_beyond_goes_on() {
+    fn a_replica_that_no_record_is_beyond_goes_on() {
         let x = (X, Some(10), Taken::Nothing);
         assert_eq!(verdict(u64::MAX, &[L], &[x, (L, None, Taken::Nothing)]), Verdict::Recover(X));
         assert_eq!(verdict(u64::MAX, &[L], &[x, (L, None, took(8, 10))]), Verdict::Recover(X));

@@ -29,7 +29,7 @@ pub(super) struct Requests {
     /// The flag is true if the replica's log is a prefix of the primary's.
     lagging: BTreeMap<(PartitionId, NodeId), (Epoch, bool)>,
     maps: Vec<MapDefinition>,
-    copies: Option<CopyCounts>,
+    replicas: Option<CopyCounts>,
     notifications: Option<Classes>,
 }
 
@@ -93,8 +93,8 @@ impl Requests {
                 self.maps.push(definition);
                 Urgency::Soon
             }
-            Report::SetCopies(copies) => {
-                self.copies = Some(copies);
+            Report::SetReplicas(replicas) => {
+                self.replicas = Some(replicas);
                 Urgency::Soon
             }
             Report::Notify(classes) => {
@@ -220,8 +220,8 @@ impl Requests {
         for map in &self.maps {
             draft.push(TableChange::DefineMap(map.clone()));
         }
-        if let Some(copies) = self.copies.take().filter(|_| draft.table.level >= Level(3)) {
-            draft.push(TableChange::SetCopies(copies));
+        if let Some(replicas) = self.replicas.take().filter(|_| draft.table.level >= Level(3)) {
+            draft.push(TableChange::SetReplicas(replicas));
         }
         if let Some(classes) = self.notifications.take().filter(|_| draft.table.level >= Level(3)) {
             draft.push(TableChange::Notify(classes));

@@ -1,4 +1,4 @@
-//! Resends `Seal` and `Salvage` orders to each member until it has answered.
+//! Resends `Seal` and `SealEligible` orders to each member until it has answered.
 
 use super::message::Order;
 use super::{ControllerConfig, ControllerOutput};
@@ -11,11 +11,11 @@ pub(super) type Unanswered = BTreeMap<(NodeId, NodeId), Vec<(PartitionId, Epoch)
 
 /// When each member was last asked about each dead primary.
 #[derive(Debug, Default)]
-pub(super) struct Asking {
+pub(super) struct Resender {
     sent_us: BTreeMap<(NodeId, NodeId), u64>,
 }
 
-impl Asking {
+impl Resender {
     /// Sends the orders that are due: one per member and dead primary, built by `order`.
     pub(super) fn send(
         &mut self,

@@ -7,7 +7,7 @@
 
 use super::draft::Draft;
 use super::message::{Order, Sealed};
-use super::resender::{Asking, Unanswered};
+use super::resender::{Resender, Unanswered};
 use super::{ControllerConfig, ControllerOutput};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::table::{Swap, Table, TableChange};
@@ -24,7 +24,7 @@ pub(super) struct Swaps {
     wanted: BTreeMap<NodeId, (Swap, u64)>,
     /// The promises received for the next swap.
     promised: BTreeMap<PartitionId, Epoch>,
-    asking: Asking,
+    asking: Resender,
 }
 
 impl Swaps {

@@ -2,7 +2,7 @@
 //! operation timeout, operations on the partition are refused at once instead of being parked.
 
 use super::Engine;
-use crate::lane::Facts;
+use crate::lane::NodeView;
 use ringdove_core::ids::{Epoch, PartitionId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::outcome::Unavailable;
@@ -11,18 +11,18 @@ impl Engine {
     /// Updates the record of partitions that this node cannot serve.
     pub(super) fn look_for_outages(&mut self) {
         let node = &mut self.node;
-        node.router.relays.retain(|to| node.facts.table.is_live(to) && !node.peers.linked(to));
+        node.router.relays.retain(|to| node.view.table.is_live(to) && !node.peers.linked(to));
         let looked_at: Vec<PartitionId> = match node.reaches_all() {
             // If all members are reachable, a partition can only be unavailable if it has parked operations or was
             // unavailable before.
             true => node.outages.partitions().chain(node.router.parked_partitions()).collect(),
-            false => node.facts.table.partition_ids().collect(),
+            false => node.view.table.partition_ids().collect(),
         };
         // This call updates the lanes' facts, on which `obstacle` depends.
         self.lanes();
         let unserved = looked_at.iter().filter_map(|&id| Some((id, self.obstacle(id)?)));
         let unserved: Vec<(PartitionId, Unavailable)> = unserved.collect();
-        self.node.outages.look(self.node.facts.now.mono_us, unserved);
+        self.node.outages.look(self.node.view.now.mono_us, unserved);
         for id in looked_at {
             let gives_up = self.given_up(id) == Some(Unavailable::NoPrimary);
             if let Some((partition, _)) = self.enter(id) {
@@ -36,14 +36,14 @@ impl Engine {
     pub(super) fn expect_service(&mut self) {
         let node = &mut self.node;
         node.live_members_changed();
-        let table = &node.facts.table;
+        let table = &node.view.table;
         node.outages.retain(|id| table.assignment(id).is_some_and(|held| !table.is_live(held.primary)));
         self.look_for_outages();
     }
 
     /// The reason why operations on a partition can't be served, as far as this node can tell.
     fn obstacle(&self, id: PartitionId) -> Option<Unavailable> {
-        let Facts { me, ref table, .. } = self.node.facts;
+        let NodeView { me, ref table, .. } = self.node.view;
         let assignment = table.assignment(id)?;
         let primary = assignment.primary;
         if assignment.epoch > Epoch(0) && primary == me {
@@ -58,8 +58,8 @@ impl Engine {
     /// for at least the operation timeout.
     pub(super) fn given_up(&self, id: PartitionId) -> Option<Unavailable> {
         let reason = self.obstacle(id)?;
-        let Facts { config, .. } = &self.node.facts;
-        let is_long = self.node.outages.lasted_us(id, reason) >= self.node.facts.present_timeout_us();
+        let NodeView { config, .. } = &self.node.view;
+        let is_long = self.node.outages.lasted_us(id, reason) >= self.node.view.present_timeout_us();
         (is_long && !config.mutation.is(Mutant::WaitForEachRequest)).then_some(reason)
     }
 }

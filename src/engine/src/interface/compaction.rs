@@ -3,7 +3,7 @@
 
 use super::Engine;
 use crate::journal::compaction::Turn;
-use crate::journal::{Position, Rewriting};
+use crate::journal::{Compaction, Position};
 use crate::message::Message;
 use ringdove_core::ids::NodeId;
 
@@ -16,8 +16,8 @@ const FULL_FOR_US: u64 = 2_000_000;
 impl Engine {
     /// The partitions, in the order in which compaction rewrites them if the driver calls [`Engine::turn_to_oldest`].
     pub fn compaction_turns(&self) -> Vec<Turn> {
-        self.rewriting.turns(self.lanes.iter().map(|partition| match &partition.copy {
-            Some(copy) => (copy.shard.bytes() + PARTITION_BYTES, copy.is_saved),
+        self.compaction.turns(self.lanes.iter().map(|partition| match &partition.replica {
+            Some(replica) => (replica.shard.bytes() + PARTITION_BYTES, replica.is_saved),
             None => (0, true),
         }))
     }
@@ -28,62 +28,62 @@ impl Engine {
         if self.lanes.is_empty() {
             return false;
         }
-        if self.rewriting.partitions() != self.lanes.len() {
+        if self.compaction.partitions() != self.lanes.len() {
             // The node has joined its first cluster, or one with another number of partitions.
-            self.rewriting = Rewriting::new(vec![Position::default(); self.lanes.len()]);
+            self.compaction = Compaction::new(vec![Position::default(); self.lanes.len()]);
         }
-        self.rewriting.turn_to_oldest();
+        self.compaction.turn_to_oldest();
         true
     }
 
     /// The number of bytes that compaction has written for its current partition. They would be written again after a
     /// restart.
     pub fn compacted_of_partition(&self) -> u64 {
-        self.rewriting.done_bytes()
+        self.compaction.done_bytes()
     }
 
     /// Sets whether the disk is full. While it is full, only commands that need no space are executed, both by this
     /// node and by the primaries of this node's replicas.
     pub fn set_disk_full(&mut self, is_full: bool) {
-        if self.node.facts.is_disk_full != is_full {
-            self.node.facts.is_disk_full = is_full;
+        if self.node.view.is_disk_full != is_full {
+            self.node.view.is_disk_full = is_full;
             self.node.has_news = true;
             self.tell_disk_full();
         }
     }
 
     fn tell_disk_full(&mut self) {
-        let (facts, peers) = (&self.node.facts, &mut self.node.peers);
-        for &member in facts.table.members.keys() {
-            peers.send_control(member, &Message::DiskFull(facts.is_disk_full));
+        let (view, peers) = (&self.node.view, &mut self.node.peers);
+        for &member in view.table.members.keys() {
+            peers.send_control(member, &Message::DiskFull(view.is_disk_full));
         }
     }
 
     /// Handles another node's report on whether its disk is full.
     pub(super) fn told_disk_full(&mut self, from: NodeId, is_full: bool) {
-        let facts = &mut self.node.facts;
-        facts.full_disks.retain(|(node, _)| *node != from);
+        let view = &mut self.node.view;
+        view.full_disks.retain(|(node, _)| *node != from);
         if is_full {
-            facts.full_disks.push((from, facts.now.mono_us + FULL_FOR_US));
+            view.full_disks.push((from, view.now.mono_us + FULL_FOR_US));
         }
         self.node.has_news = true;
     }
 
     /// Repeats the report that this node's disk is full, and expires the reports that other nodes have not repeated.
     pub(super) fn tick_full_disks(&mut self) {
-        if self.node.facts.is_disk_full {
+        if self.node.view.is_disk_full {
             self.tell_disk_full();
         }
-        let facts = &mut self.node.facts;
-        let (before, now_us) = (facts.full_disks.len(), facts.now.mono_us);
-        facts.full_disks.retain(|(_, until_us)| *until_us > now_us);
-        self.node.has_news |= facts.full_disks.len() != before;
+        let view = &mut self.node.view;
+        let (before, now_us) = (view.full_disks.len(), view.now.mono_us);
+        view.full_disks.retain(|(_, until_us)| *until_us > now_us);
+        self.node.has_news |= view.full_disks.len() != before;
     }
 
     /// Sets the length of the longest write for which the disk has room; `None` if it has room for any.
     pub fn set_disk_room(&mut self, bytes: Option<u64>) {
-        if self.node.facts.disk_room_bytes != bytes {
-            self.node.facts.disk_room_bytes = bytes;
+        if self.node.view.disk_room_bytes != bytes {
+            self.node.view.disk_room_bytes = bytes;
             self.node.has_news = true;
         }
     }

@@ -54,8 +54,8 @@ impl Engine {
         let mut counts = BTreeMap::<MapId, Count>::new();
         let mut entry_bytes = 0;
         for partition in self.lanes.iter() {
-            let (Some(copy), is_led) = (&partition.copy, partition.is_primary()) else { continue };
-            let shard = &copy.shard;
+            let (Some(replica), is_led) = (&partition.replica, partition.is_primary()) else { continue };
+            let shard = &replica.shard;
             for map in shard.named_maps().chain([MapId(0)]) {
                 let (count, keys) = (counts.entry(map).or_default(), shard.len_of(map) as u64);
                 count.held += keys;
@@ -88,9 +88,9 @@ impl Engine {
                 let spread = Spread { map, partitions: self.table().settings.partitions };
                 let together = spread.together().map(|slot| {
                     let partition = slot.partition(spread.partitions);
-                    let copy =
-                        self.lanes.get(partition.index()).and_then(|partition| partition.copy.as_ref());
-                    (partition, copy.map_or(0, |copy| copy.shard.bytes()))
+                    let replica =
+                        self.lanes.get(partition.index()).and_then(|partition| partition.replica.as_ref());
+                    (partition, replica.map_or(0, |replica| replica.shard.bytes()))
                 });
                 let (number, keys, bytes) = (number as u8, count.led, bytes + count.index_bytes);
                 Led { map, load: DatabaseLoad { number, keys, bytes, room: None }, together }
@@ -104,7 +104,7 @@ impl Engine {
         let mut expiring = [0; DATABASES as usize];
         for lane in self.lanes.lanes() {
             let led = lane.partitions().iter().filter(|partition| partition.is_primary());
-            for shard in led.filter_map(|partition| Some(&partition.copy.as_ref()?.shard)) {
+            for shard in led.filter_map(|partition| Some(&partition.replica.as_ref()?.shard)) {
                 for map in shard.named_maps() {
                     if let Some(number) = self.table().places.number_of(map) {
                         expiring[usize::from(number)] += expiring_in(shard, &lane.state.memory.arena, map);

@@ -6,7 +6,7 @@ use ringdove_core::ids::Incarnation;
 /// A notice that this node discards its data, because another incarnation of the cluster replaces its own. It is
 /// possible that no other node has this data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct GivingWay {
+pub struct DiscardedData {
     /// The incarnation in which the data was written.
     pub former: Incarnation,
     /// The incarnation that this node joins.
@@ -21,16 +21,16 @@ impl Engine {
     /// Returns the notice of discarded data, if there has been one since the last call. A driver must call this before
     /// it writes the [unwritten](Engine::unwritten) items, because those items delete the data from the journal.
     #[inline]
-    pub fn take_giving_way(&mut self) -> Option<GivingWay> {
-        self.giving_way.take()
+    pub fn take_discarded_data(&mut self) -> Option<DiscardedData> {
+        self.discarded_data.take()
     }
 
     /// Notes that the replicas on this node are about to be dropped for those of the incarnation `next`.
     pub(super) fn gives_way(&mut self, former: Incarnation, next: Incarnation, reason: &'static str) {
-        let copies = self.lanes.iter().filter_map(|partition| partition.copy.as_ref());
-        let keys: u64 = copies.map(|copy| copy.shard.len() as u64).sum();
+        let replicas = self.lanes.iter().filter_map(|partition| partition.replica.as_ref());
+        let keys: u64 = replicas.map(|replica| replica.shard.len() as u64).sum();
         if keys > 0 {
-            self.giving_way = Some(GivingWay { former, next, keys, reason });
+            self.discarded_data = Some(DiscardedData { former, next, keys, reason });
         }
     }
 }

@@ -27,11 +27,11 @@ impl Engine {
             }
             for id in runnable {
                 let mut queue = self.node.router.unpark(id);
-                if queue.len() > 1 && self.node.facts.config.mutation.is(Mutant::LoseLastQueued) {
+                if queue.len() > 1 && self.node.view.config.mutation.is(Mutant::LoseLastQueued) {
                     queue.pop_back();
                 }
                 for parked in queue {
-                    if self.node.facts.now.mono_us >= parked.deadline_us {
+                    if self.node.view.now.mono_us >= parked.deadline_us {
                         self.node.expire(parked.reply_to, parked.op.encoded(), parked.reason);
                     } else if self.node.router.has_parked(id) {
                         // An earlier operation still waits: keep the order.
@@ -52,7 +52,7 @@ impl Engine {
                 ControllerOutput::Propose(entry) => {
                     self.node.outputs.push_back(super::Output::Propose(entry))
                 }
-                ControllerOutput::Send { to, order } if to == self.node.facts.me => self.order(to, order),
+                ControllerOutput::Send { to, order } if to == self.node.view.me => self.order(to, order),
                 ControllerOutput::Send { to, order } => {
                     let term = self.node.peers.term;
                     self.node.peers.send_control(to, &Message::Order { term, order })

@@ -2,7 +2,7 @@
 //! handled one at a time. Each batch of records gets one acknowledgement.
 
 use super::Engine;
-use crate::message::{self, Message, Refusal};
+use crate::message::{self, AppendError, Message};
 use arrayvec::ArrayVec;
 use bytes::Bytes;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
@@ -15,7 +15,7 @@ impl Engine {
     /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation, are counted and
     /// dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         let Some((incarnation, mut rest)) = message::open(frame) else {
             self.node.stats.frames_broken += 1;
             return;
@@ -26,8 +26,8 @@ impl Engine {
         // If the sender's data directory is stale, its history has forked from this node's. Only the messages in which
         // the sender describes itself are handled then.
         let is_refused = incarnation.0 != 0 && self.node.directories.refuses(from);
-        let foreign = incarnation != self.node.facts.table.incarnation;
-        let mut batch: Option<(message::Batch, Vec<(PartitionId, Refusal)>)> = None;
+        let foreign = incarnation != self.node.view.table.incarnation;
+        let mut batch: Option<(message::Batch, Vec<(PartitionId, AppendError)>)> = None;
         let mut ahead = ArrayVec::new();
         while !rest.is_empty() {
             let broken = decode_ahead(&mut rest, &mut ahead);
@@ -63,7 +63,7 @@ impl Engine {
         frame: &Bytes,
         foreign: Option<Incarnation>,
         message: Message<'_>,
-        batch: &mut Option<(message::Batch, Vec<(PartitionId, Refusal)>)>,
+        batch: &mut Option<(message::Batch, Vec<(PartitionId, AppendError)>)>,
     ) {
         if !message.is_possible() {
             self.node.stats.refused.sequence += 1;
@@ -79,16 +79,16 @@ impl Engine {
                     | Message::Returned(_)
                     | Message::Store(_)
                     | Message::DiskLate(_)
-                    | Message::Unite { .. }
+                    | Message::ProposeIncarnation { .. }
                     | Message::TimePull { .. }
                     | Message::Time { .. }
             )
         {
             if let Message::Batch(message::Batch { load: Some(load), .. }) = &message {
-                self.node.peers.runs_for(from, self.node.facts.now.mono_us, load.uptime_s);
+                self.node.peers.runs_for(from, self.node.view.now.mono_us, load.uptime_s);
             }
             self.node.stats.refused.incarnation += 1;
-            if incarnation > self.node.facts.table.incarnation || self.node.is_provisional() {
+            if incarnation > self.node.view.table.incarnation || self.node.is_provisional() {
                 self.node.pull_table(from);
             }
             return;
@@ -96,13 +96,13 @@ impl Engine {
         match message {
             Message::Batch(head) => {
                 if let Some((head, refused)) = batch.take() {
-                    self.node.peers.grant(from, self.node.facts.now.mono_us, &head, refused);
+                    self.node.peers.grant(from, self.node.view.now.mono_us, &head, refused);
                 }
                 if self.node.is_unheard_of(head.table_version) {
                     self.node.stats.refused.sequence += 1;
                     return;
                 }
-                if head.table_version > self.node.facts.table.version {
+                if head.table_version > self.node.view.table.version {
                     self.node.pull_table(from);
                 }
                 if let Some(load) = &head.load
@@ -119,7 +119,7 @@ impl Engine {
                     Some((partition, lane)) => partition.records(lane, from, frame, &records).err(),
                     None => {
                         self.node.stats.refused.partition += 1;
-                        Some(Refusal::Unknown)
+                        Some(AppendError::Unknown)
                     }
                 };
                 if let (Some(refusal), Some((_, refused))) = (refusal, batch) {

@@ -11,7 +11,7 @@ use ringdove_core::pubsub::Publication;
 
 impl Engine {
     pub(super) fn message(&mut self, from: NodeId, message: Message<'_>) {
-        let now = self.node.facts.now;
+        let now = self.node.view.now;
         let partition_of = |message: &Message<'_>| match message {
             Message::Attach { partition, .. }
             | Message::Attached { partition, .. }
@@ -20,17 +20,17 @@ impl Engine {
             | Message::SnapshotEnd { partition, .. }
             | Message::SnapshotDone { partition, .. }
             | Message::Base { partition, .. }
-            | Message::Outline { partition, .. }
-            | Message::Lacks { partition, .. }
+            | Message::Manifest { partition, .. }
+            | Message::MissingKeys { partition, .. }
             | Message::Digest { partition, .. }
             | Message::DigestMismatch { partition, .. }
-            | Message::Overlay { partition, .. }
-            | Message::OverlayAck { partition, .. } => Some(*partition),
+            | Message::Delta { partition, .. }
+            | Message::DeltaAck { partition, .. } => Some(*partition),
             _ => None,
         };
         if let Some(id) = partition_of(&message) {
             if let Message::SnapshotChunk { entries, .. } = &message {
-                self.lanes().lane_of(id).make_room_for_copy(entries.len());
+                self.lanes().lane_of(id).make_room_for_replica(entries.len());
             }
             let Some((partition, lane)) = self.enter(id) else {
                 self.node.stats.refused.partition += 1;
@@ -44,8 +44,7 @@ impl Engine {
                 let arrival = self.node.peers.arrived(from, id);
                 let (reply_to, op, patience_us) =
                     (ReplyTo::Node(from, id), EncodedOp(op), u64::from(patience_ms) * 1_000);
-                let patience_us_max =
-                    if op.waits() { u64::MAX } else { self.node.facts.config.op_timeout_us };
+                let patience_us_max = if op.waits() { u64::MAX } else { self.node.view.config.op_timeout_us };
                 let deadline_us = now.mono_us + patience_us.min(patience_us_max);
                 match arrival {
                     Arrival::Again => self.node.stats.refused.sequence += 1,
@@ -92,13 +91,13 @@ impl Engine {
                 self.node.stats.refused.sender += 1;
             }
             Message::Returned(returned) => self.node.told_processes(from, *returned),
-            Message::Unite { asked_us, incarnation, agreed: false } => {
-                if self.node.asked_to_unite(from, asked_us, incarnation) {
+            Message::ProposeIncarnation { asked_us, incarnation, agreed: false } => {
+                if self.node.incarnation_proposed(from, asked_us, incarnation) {
                     self.journal_promise();
                 }
             }
-            Message::Unite { asked_us, incarnation, agreed: true } => {
-                self.node.agreed_to_unite(from, asked_us, incarnation);
+            Message::ProposeIncarnation { asked_us, incarnation, agreed: true } => {
+                self.node.accepted_incarnation(from, asked_us, incarnation);
             }
             Message::Store(news) => self.store_news(from, news),
             Message::DiskFull(is_full) => self.told_disk_full(from, is_full),
@@ -147,12 +146,12 @@ impl Engine {
             | Message::SnapshotEnd { .. }
             | Message::SnapshotDone { .. }
             | Message::Base { .. }
-            | Message::Outline { .. }
-            | Message::Lacks { .. }
+            | Message::Manifest { .. }
+            | Message::MissingKeys { .. }
             | Message::Digest { .. }
             | Message::DigestMismatch { .. }
-            | Message::Overlay { .. }
-            | Message::OverlayAck { .. } => {}
+            | Message::Delta { .. }
+            | Message::DeltaAck { .. } => {}
         }
     }
 
@@ -162,9 +161,9 @@ impl Engine {
             self.node.stats.refused.oversize += 1;
             return;
         }
-        let marks = match self.node.peers.acked(from, self.node.facts.now.mono_us, &ack) {
+        let marks = match self.node.peers.acked(from, self.node.view.now.mono_us, &ack) {
             Err(AckFault::Impossible) => return self.node.stats.refused.sequence += 1,
-            Err(AckFault::Unasked) => return self.node.stats.refused.unasked += 1,
+            Err(AckFault::UnexpectedAnswer) => return self.node.stats.refused.unasked += 1,
             Ok(marks) => marks,
         };
         prefetch(&self.lanes, &marks);

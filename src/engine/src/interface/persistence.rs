@@ -2,7 +2,7 @@
 //! the node runs, the driver takes the items to write, drives compaction, and reports what has been synced.
 
 use super::Engine;
-use crate::journal::{Buffer, Item, Position, ReplayError, Rewriting};
+use crate::journal::{Buffer, Compaction, Item, Position, ReplayError};
 use crate::node::Marks;
 use crate::partition::Partition;
 use ringdove_core::ids::{Level, PartitionId};
@@ -32,7 +32,7 @@ impl Engine {
     /// # Errors
     /// See [`ReplayError`]. The node can't start with this journal.
     pub fn replay(&mut self, now: Now, at: Position, items: &[u8]) -> Result<(), ReplayError> {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         match &mut self.replay {
             Some(replay) => replay.apply(&mut self.lanes, now, at, items),
             None => Ok(()),
@@ -89,7 +89,7 @@ impl Engine {
         for lane in self.lanes.lanes_mut() {
             lane.journal_table();
         }
-        let members = &self.node.facts.table.members;
+        let members = &self.node.view.table.members;
         let earlier = self.node.processes().iter().filter(|process| members.contains_key(process));
         for node in earlier.copied().collect::<Vec<_>>() {
             if let Some(journal) = self.journal() {
@@ -153,41 +153,41 @@ impl Engine {
     /// Runs one step of compaction: appends about `bytes_max` bytes of the partition whose turn it is. `at` is the
     /// current end of the journal.
     pub fn rewrite(&mut self, at: Position, bytes_max: usize) {
-        if self.rewriting.turn().is_none() {
-            self.rewriting = Rewriting::new(vec![Position::default(); self.lanes.len()]);
+        if self.compaction.turn().is_none() {
+            self.compaction = Compaction::new(vec![Position::default(); self.lanes.len()]);
         }
         if !self.is_saving()
             && let Some(unsaved) =
                 self.lanes.lanes_mut().iter_mut().find_map(|lane| lane.state.unsaved.pop_front())
         {
-            self.rewriting.turn_to(unsaved);
+            self.compaction.turn_to(unsaved);
         }
-        let Some(turn) = self.rewriting.turn() else { return };
+        let Some(turn) = self.compaction.turn() else { return };
         let Some((partition, lane)) = self.lanes.enter(PartitionId(turn as u16)) else { return };
         let Some(journal) = &mut lane.journal else { return };
         if lane.rewritten != Some(partition.id) {
-            self.rewriting.start_again();
+            self.compaction.start_again();
         }
-        self.rewriting.add(lane.shared.drain(..));
-        let is_written = self.rewriting.step(partition, &lane.memory.arena, at, bytes_max, journal);
-        lane.rewritten = self.rewriting.reads().then_some(partition.id);
-        if let Some(copy) = partition.copy.as_mut().filter(|copy| is_written && !copy.is_saved) {
-            copy.kept = None;
-            self.written.push((at, partition.id, copy.attempt));
+        self.compaction.add(lane.shared.drain(..));
+        let is_written = self.compaction.step(partition, &lane.memory.arena, at, bytes_max, journal);
+        lane.rewritten = self.compaction.reads().then_some(partition.id);
+        if let Some(replica) = partition.replica.as_mut().filter(|replica| is_written && !replica.is_saved) {
+            replica.kept = None;
+            self.written.push((at, partition.id, replica.attempt));
         }
     }
 
     /// True if the oldest segments hold data that compaction cannot rewrite, such as records that a learner has
     /// received. Further compaction would not free these segments.
     pub fn needs_segments(&self) -> bool {
-        let partition = self.rewriting.earliest().and_then(|index| self.lanes.get(index));
+        let partition = self.compaction.earliest().and_then(|index| self.lanes.get(index));
         partition.is_some_and(Partition::needs_segments)
     }
 
     /// Drops from the journal the data that keeps the oldest segments alive (see `needs_segments`), because disk space
     /// is more important.
     pub fn let_segments_go(&mut self) {
-        let Some(index) = self.rewriting.earliest() else { return };
+        let Some(index) = self.compaction.earliest() else { return };
         if let Some((partition, lane)) = self.lanes.enter(PartitionId(index as u16)) {
             partition.let_segments_go(lane);
         }
@@ -195,9 +195,9 @@ impl Engine {
 
     /// True if compaction is writing a replica that was received from another node.
     fn is_saving(&self) -> bool {
-        let turn = self.rewriting.turn().filter(|_| self.rewriting.reads());
+        let turn = self.compaction.turn().filter(|_| self.compaction.reads());
         let partition = turn.and_then(|turn| self.lanes.get(turn));
-        partition.is_some_and(|partition| partition.copy.as_ref().is_some_and(|copy| !copy.is_saved))
+        partition.is_some_and(|partition| partition.replica.as_ref().is_some_and(|replica| !replica.is_saved))
     }
 
     /// True if replicas that were received from other nodes have yet to be written to the journal. Their senders wait
@@ -215,14 +215,17 @@ impl Engine {
     /// Tells the engine that the journal is synced up to this position.
     pub fn synced(&mut self, synced: Position) {
         for (_, id, attempt) in self.written.extract_if(.., |(at, ..)| *at < synced) {
-            let copy = self.lanes.enter(id).and_then(|(partition, _)| partition.copy.as_mut());
-            copy.filter(|copy| copy.attempt == attempt).into_iter().for_each(|copy| copy.is_saved = true);
+            let replica = self.lanes.enter(id).and_then(|(partition, _)| partition.replica.as_mut());
+            replica
+                .filter(|replica| replica.attempt == attempt)
+                .into_iter()
+                .for_each(|replica| replica.is_saved = true);
         }
     }
 
     /// The oldest journal position that is still needed once everything written so far is synced.
     pub fn needed_from(&self) -> Position {
-        self.rewriting.needed_from()
+        self.compaction.needed_from()
     }
 
     /// Tells the other nodes whether this node's disk is falling behind with the journal. Returns true if the disk is

@@ -3,7 +3,7 @@
 use super::Engine;
 use super::frames::AHEAD_MAX;
 use crate::message::{Message, Records};
-use crate::partition::{Copy, Partition};
+use crate::partition::{Partition, Replica};
 use arrayvec::ArrayVec;
 use ringdove_commands::op::{EncodedOp, Lookup};
 use ringdove_core::ids::PartitionId;
@@ -50,40 +50,41 @@ impl Engine {
     }
 
     fn elements_of(&self, (id, hash): (PartitionId, u64)) -> Option<&Elements> {
-        let copy = self.lanes.get(id.index()).filter(|partition| partition.is_primary())?.copy.as_ref()?;
-        copy.shard.elements_of(self.lanes.arena_of(id), hash)
+        let replica =
+            self.lanes.get(id.index()).filter(|partition| partition.is_primary())?.replica.as_ref()?;
+        replica.shard.elements_of(self.lanes.arena_of(id), hash)
     }
 
     fn prefetch_where(&self, keys: &[(PartitionId, u64)], writes: bool, of: impl Fn(&Partition) -> bool) {
         const AT_A_TIME: usize = 64;
         for keys in keys.chunks(AT_A_TIME) {
             let mut read = 0u64;
-            let mut found: ArrayVec<(&Partition, &Copy, u64), AT_A_TIME> = ArrayVec::new();
+            let mut found: ArrayVec<(&Partition, &Replica, u64), AT_A_TIME> = ArrayVec::new();
             for &(partition, hash) in keys {
                 if let Some(partition) = self.lanes.get(partition.index())
                     && of(partition)
-                    && let Some(copy) = &partition.copy
+                    && let Some(replica) = &partition.replica
                 {
-                    read ^= partition.promised.0 ^ copy.shard.prefetch();
-                    found.push((partition, copy, hash));
+                    read ^= partition.promised.0 ^ replica.shard.prefetch();
+                    found.push((partition, replica, hash));
                 }
             }
             // The addresses are computed first, then read in loops that do nothing else: the fewer
             // instructions between two misses, the more of them overlap.
             let mut slots = [&[][..]; AT_A_TIME];
-            for (slots, (partition, copy, hash)) in slots.iter_mut().zip(&found) {
-                *slots = copy.shard.slots_of(*hash);
+            for (slots, (partition, replica, hash)) in slots.iter_mut().zip(&found) {
+                *slots = replica.shard.slots_of(*hash);
                 read ^= partition.prefetch_role();
                 if writes {
-                    read ^= copy.tail.bytes() as u64;
+                    read ^= replica.tail.bytes() as u64;
                 }
             }
             for slots in &slots[..found.len()] {
                 read ^= slots.first().unwrap_or(&0) ^ slots.last().unwrap_or(&0);
             }
             let mut entries = [&[][..]; AT_A_TIME];
-            for (entry, (partition, copy, hash)) in entries.iter_mut().zip(&found) {
-                *entry = copy.shard.entry_of(self.lanes.arena_of(partition.id), *hash);
+            for (entry, (partition, replica, hash)) in entries.iter_mut().zip(&found) {
+                *entry = replica.shard.entry_of(self.lanes.arena_of(partition.id), *hash);
             }
             for entry in &entries[..found.len()] {
                 read ^= prefetch_entry(entry);
@@ -110,7 +111,7 @@ impl Engine {
                     let op = EncodedOp(op);
                     writes |= op.writes();
                     keys.extend(
-                        op.first_key(&self.node.facts.table.places).map(|key| (op.partition(), key.hash)),
+                        op.first_key(&self.node.view.table.places).map(|key| (op.partition(), key.hash)),
                     );
                 }
                 _ => {}

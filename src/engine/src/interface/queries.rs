@@ -7,8 +7,8 @@ use crate::lane::Lanes;
 use crate::membership::MembershipCounters;
 use crate::message::Load;
 use crate::node::bootstrap::Reason;
-use crate::node::{LevelObstacle, OnlyHere, only_here};
-use crate::partition::Copy;
+use crate::node::{LevelObstacle, UnreplicatedData, unreplicated};
+use crate::partition::Replica;
 use crate::peers::Peers;
 use crate::stats::Stats;
 use ringdove_core::database::DATABASES;
@@ -22,7 +22,7 @@ use std::sync::Arc;
 impl Engine {
     /// This node.
     pub fn me(&self) -> NodeId {
-        self.node.facts.me
+        self.node.view.me
     }
     /// This node's description of itself.
     pub fn member(&self) -> &Member {
@@ -30,7 +30,7 @@ impl Engine {
     }
     /// The current partition table of this node. Its incarnation is 0 until the node is part of a cluster.
     pub fn table(&self) -> &Arc<Table> {
-        &self.node.facts.table
+        &self.node.view.table
     }
     /// The incarnation that is announced to other nodes: 0 while this node would abandon its cluster for theirs.
     pub fn settled_incarnation(&self) -> Incarnation {
@@ -87,11 +87,11 @@ impl Engine {
     }
     /// The memory usage in bytes up to which a node with the limit `bytes_max` accepts new writes.
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
-        self.node.facts.bytes_writable(bytes_max)
+        self.node.view.bytes_writable(bytes_max)
     }
     /// Limits and timeouts in force.
     pub fn config(&self) -> &EngineConfig {
-        &self.node.facts.config
+        &self.node.view.config
     }
     /// The load that this node last reported.
     pub fn load(&self) -> &Load {
@@ -99,14 +99,14 @@ impl Engine {
     }
     /// The load that this node would report now. The others receive it with the next heartbeat.
     pub fn current_load(&self) -> Load {
-        let keys = self.sum_led(|copy| copy.shard.len());
+        let keys = self.sum_led(|replica| replica.shard.len());
         let (bytes, bytes_max) = (self.bytes_used(), self.config().bytes_max);
         Load { keys, bytes, bytes_max, ..*self.load() }
     }
     /// Keys of each database in the partitions that this node is the primary of.
     pub fn keys_of_databases(&self) -> [u64; DATABASES as usize] {
         let mut keys = [0; DATABASES as usize];
-        for shard in self.led().map(|copy| &copy.shard) {
+        for shard in self.led().map(|replica| &replica.shard) {
             for map in shard.named_maps().chain([MapId(0)]) {
                 if let Some(number) = self.table().places.number_of(map) {
                     keys[usize::from(number)] += shard.len_of(map) as u64;
@@ -117,17 +117,17 @@ impl Engine {
     }
     /// The number of keys with an expiry time, in the partitions that this node is the primary of.
     pub fn keys_expiring(&self) -> u64 {
-        self.sum_led(|copy| copy.shard.expiring())
+        self.sum_led(|replica| replica.shard.expiring())
     }
 
-    fn sum_led(&self, of: impl Fn(&Copy) -> usize) -> u64 {
-        self.led().map(|copy| of(copy) as u64).sum()
+    fn sum_led(&self, of: impl Fn(&Replica) -> usize) -> u64 {
+        self.led().map(|replica| of(replica) as u64).sum()
     }
 
     /// This node's replicas of the partitions that it is the primary of.
-    fn led(&self) -> impl Iterator<Item = &Copy> {
+    fn led(&self) -> impl Iterator<Item = &Replica> {
         let led = self.lanes.iter().filter(|partition| partition.is_primary());
-        led.filter_map(|partition| partition.copy.as_ref())
+        led.filter_map(|partition| partition.replica.as_ref())
     }
 
     /// Operations forwarded or parked.
@@ -136,7 +136,7 @@ impl Engine {
     }
     /// Whether a majority of the members answers, if this cluster needs one.
     pub fn sees_majority(&self) -> bool {
-        self.node.facts.sees_majority()
+        self.node.view.sees_majority()
     }
     /// Whether a Raft leader can commit entries. This stays true for a short time without a leader, to allow for an
     /// election.
@@ -205,8 +205,8 @@ impl Engine {
     }
     /// The data that would be lost with this node, because no other member that is up and not leaving has a complete
     /// replica.
-    pub fn only_here(&self) -> OnlyHere {
-        only_here(&self.node, &self.lanes)
+    pub fn unreplicated(&self) -> UnreplicatedData {
+        unreplicated(&self.node, &self.lanes)
     }
 
     /// Whether every replica that this node should hold is in sync. Just after a cluster has restarted, this is also
@@ -220,19 +220,19 @@ impl Engine {
             && table.partitions.iter().zip(self.lanes.iter()).all(|(assignment, partition)| {
                 assignment.epoch == Epoch(0)
                     || ((!assignment.learners.contains(&me) || self.awaits_member(assignment))
-                        && (!assignment.isr.contains(&me) || partition.copy.is_some()))
+                        && (!assignment.isr.contains(&me) || partition.replica.is_some()))
             })
             && table.partitions.iter().all(|assignment| assignment.epoch.0 > 0)
     }
 
     /// Whether learners are rebuilding missing replicas of a partition that is being served. Stand-ins for a member
     /// that is expected back with its data directory don't count, because their snapshots are deferred for a long time.
-    pub fn restores_copies(&self) -> bool {
+    pub fn restores_replicas(&self) -> bool {
         self.table().restoring().any(|held| !self.awaits_member(held))
     }
 
     fn awaits_member(&self, held: &Assignment) -> bool {
-        held.former.iter().any(|former| self.node.is_away(former.node))
+        held.eligible.iter().any(|former| self.node.is_away(former.node))
     }
 
     /// Whether some lanes don't have the newest table yet.

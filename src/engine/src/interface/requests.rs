@@ -5,13 +5,13 @@ use super::Engine;
 use crate::config::EngineConfig;
 use crate::lane::LaneState;
 use crate::node::bootstrap::Outlook;
-use crate::node::{Seeds, SwapRefusal};
+use crate::node::{Seeds, SwapError};
 use crate::partition::Partition;
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::notifications::Classes;
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Publication, Registry};
 use ringdove_core::table::{ClusterSettings, CopyCounts, MapDefinition, Member};
 use ringdove_core::time::Now;
@@ -19,7 +19,7 @@ use ringdove_core::time::Now;
 impl Engine {
     /// Changes limits and timeouts at run time.
     pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
-        change(&mut self.node.facts.config);
+        change(&mut self.node.view.config);
         self.node.has_news = true;
         // Update the lanes now, because the very next write must be checked against the new memory limit.
         self.inform();
@@ -59,7 +59,7 @@ impl Engine {
 
     /// Another process was found at the address of a peer.
     pub fn replaced(&mut self, now: Now, peer: NodeId) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         if self.node.is_replaced(now, peer) {
             self.settle();
         }
@@ -73,15 +73,15 @@ impl Engine {
     /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::takes_map)
     /// it. The map appears in the table once it is defined.
     pub fn define_map(&mut self, now: Now, definition: MapDefinition) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.node.define_map(definition);
         self.settle();
     }
 
     /// Requests new replica counts, which appear in the partition table once they are committed. Returns false if some
     /// member doesn't support this yet, or if there is currently no Raft leader.
-    pub fn set_copies(&mut self, copies: CopyCounts) -> bool {
-        let can = self.node.set_copies(copies);
+    pub fn set_replicas(&mut self, replicas: CopyCounts) -> bool {
+        let can = self.node.set_replicas(replicas);
         self.settle();
         can
     }
@@ -110,8 +110,8 @@ impl Engine {
     /// table records that number for this node.
     ///
     /// # Errors
-    /// See [`SwapRefusal`].
-    pub fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapRefusal> {
+    /// See [`SwapError`].
+    pub fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapError> {
         let number = self.node.swap(databases);
         self.settle();
         number
@@ -145,7 +145,7 @@ impl Engine {
     /// Starts to leave the cluster. The node hands over its partitions, and then emits
     /// [`Output::Left`](super::Output::Left).
     pub fn leave(&mut self, now: Now) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.node.begin_leaving();
         self.tick_membership(now);
     }
@@ -154,7 +154,7 @@ impl Engine {
     /// partitions. Returns the number of handovers and answers that are outstanding. Call this every few milliseconds.
     /// Once it returns 0, the node can stop without affecting the clients of other nodes.
     pub fn prepare_stop(&mut self, now: Now) -> usize {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         let left = self.node.prepare_stop();
         self.node.tick_voters(now);
         self.settle();
@@ -163,7 +163,7 @@ impl Engine {
 
     /// Announces through gossip that this node is stopping, so that the other nodes need not wait for a timeout.
     pub fn says_goodbye(&mut self, now: Now) {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         self.node.membership.leave(now);
         self.node.drain_membership();
         self.settle();
@@ -192,11 +192,11 @@ impl Engine {
     /// quorum. If the other members are still running, there are two separate clusters from then on.
     ///
     /// # Errors
-    /// [`LossRefusal`]: nothing has changed.
-    pub fn accept_loss(&mut self, now: Now, loss: Loss) -> Result<usize, LossRefusal> {
-        self.node.facts.now = now;
+    /// [`AcceptLossError`]: nothing has changed.
+    pub fn accept_loss(&mut self, now: Now, loss: Loss) -> Result<usize, AcceptLossError> {
+        self.node.view.now = now;
         if self.is_reading() {
-            return Err(LossRefusal::TooEarly);
+            return Err(AcceptLossError::TooEarly);
         }
         // The new incarnation starts from the node's current table, so no lane may have a later one.
         self.finish_installing();
@@ -219,11 +219,11 @@ impl Engine {
     pub fn publish(
         &mut self,
         now: Now,
-        ticket: Ticket,
+        request_id: RequestId,
         publication: &Publication<'_>,
         out: &mut Vec<u8>,
     ) -> Submitted {
-        self.node.publish(now, ticket, publication, out)
+        self.node.publish(now, request_id, publication, out)
     }
 
     /// A partition and its lane's shared state, for tests that tamper with it.

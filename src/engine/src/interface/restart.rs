@@ -3,10 +3,10 @@
 
 use super::Engine;
 use crate::journal::marks::{Mark, OwnNote, Standing};
-use crate::journal::{Buffer, Condition, Item, Position, Replay, Rewriting};
+use crate::journal::{Buffer, Compaction, Condition, Item, Position, Replay};
 use crate::node::directories::StoreNews;
 use crate::node::recovery::{Home, StoredLog};
-use crate::node::{GivingWay, Marks};
+use crate::node::{DiscardedData, Marks};
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -44,11 +44,11 @@ impl Engine {
     /// Finishes the replay of the journal. If the journal records a cluster that this node belongs to, the node
     /// continues or rejoins that cluster, and the result is true. Otherwise the node looks for a cluster as usual.
     pub fn resume(&mut self, now: Now, arrival: Arrival) -> bool {
-        self.node.facts.now = now;
+        self.node.view.now = now;
         let Arrival { condition, end, log, is_moved } = arrival;
         let Some(replay) = self.replay.as_deref_mut() else { return false };
         replay.is_read = true;
-        let node = self.node.facts.me;
+        let node = self.node.view.me;
         let originals = replay.originals.clone();
         let processes = [&originals[..], &replay.processes].concat();
         let is_whole = condition == Condition::Whole || replay.is_stopped;
@@ -78,8 +78,10 @@ impl Engine {
             // Keep the ids of earlier processes, because a cluster may have admitted one of them without that process
             // learning of it.
             self.journal_processes([node]);
-            self.node
-                .begins_folder(if condition == Condition::Copied { Vec::new() } else { processes }, standing);
+            self.node.begins_directory(
+                if condition == Condition::Copied { Vec::new() } else { processes },
+                standing,
+            );
             return false;
         };
         let log =
@@ -133,31 +135,31 @@ impl Engine {
     }
 
     /// Moves the replayed replicas into the newly created partitions, before the partitions are given their roles.
-    pub(super) fn restore_copies(&mut self, table: &Table) {
-        if table.incarnation.0 == 0 || self.node.facts.table.incarnation.0 != 0 {
+    pub(super) fn restore_replicas(&mut self, table: &Table) {
+        if table.incarnation.0 == 0 || self.node.view.table.incarnation.0 != 0 {
             return;
         }
         let loss = self.node.has_entered(table);
         let Some(replay) = self.replay.take() else { return };
-        self.rewriting = Rewriting::new(replay.needed_from());
+        self.compaction = Compaction::new(replay.needed_from());
         if let Some((former, reason)) = loss.filter(|_| replay.keys() > 0) {
             let keys = replay.keys() as u64;
             tracing::warn!(%former, now = %table.incarnation, keys, "this node gives way, and its own writes may be lost: {reason}");
-            self.giving_way = Some(GivingWay { former, next: table.incarnation, keys, reason });
+            self.discarded_data = Some(DiscardedData { former, next: table.incarnation, keys, reason });
         }
-        let now = self.node.facts.now;
-        for (id, mut copy, is_whole, learnt) in replay.into_copies() {
+        let now = self.node.view.now;
+        for (id, mut replica, is_whole, learner_state) in replay.into_replicas() {
             let Some((partition, lane)) = self.lanes.enter(id) else { continue };
-            (partition.learnt, partition.learnt_since) = learnt;
+            (partition.learner_state, partition.learnt_since) = learner_state;
             match is_whole {
                 true => {
                     // It is unknown when the entries were last used before the restart, so idle times count from now.
                     lane.memory.arena.begin_uses(now);
-                    copy.is_back = true;
-                    partition.copy = Some(copy);
+                    replica.is_back = true;
+                    partition.replica = Some(replica);
                 }
                 // The replica is incomplete, because it was still being received from another node.
-                false => lane.condemn(copy.shard),
+                false => lane.condemn(replica.shard),
             }
         }
     }
@@ -180,7 +182,7 @@ impl Engine {
                     self.with_marks(|marks, journal| marks.write_own(journal));
                 }
                 self.journal_entry();
-                self.node.tick_recovery(self.node.facts.now);
+                self.node.tick_recovery(self.node.view.now);
             }
             StoreNews::IsSeed => self.node.is_seed_of(from),
             StoreNews::Reached(progress) => {
@@ -229,6 +231,6 @@ impl Engine {
             is_written &= buffer.is_empty();
         }
         let node = &mut self.node;
-        node.marks.report(&mut node.peers, node.facts.now.mono_us, written, synced, is_written);
+        node.marks.report(&mut node.peers, node.view.now.mono_us, written, synced, is_written);
     }
 }

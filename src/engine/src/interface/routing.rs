@@ -9,7 +9,7 @@ use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
 use ringdove_commands::op::{EncodedOp, Op, OpenedOp, ReplyBytes};
 use ringdove_core::ids::PartitionId;
-use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 /// The largest reply buffer that is kept for reuse, in bytes.
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
@@ -28,7 +28,7 @@ impl Engine {
             Some((partition, lane)) if partition.is_primary() => {
                 match partition.execute(lane, op, reply_to, deadline_us, out) {
                     Executed::Done => Attempt::Answered,
-                    Executed::Failed(fate) => Attempt::Failed(fate),
+                    Executed::Failed(outcome) => Attempt::Failed(outcome),
                     Executed::Waiting(bytes) => Attempt::Waiting(bytes),
                     Executed::NotNow(reason) => Attempt::NotNow(reason),
                     Executed::Full => self.attempt_with_room(op, reply_to, deadline_us, out),
@@ -38,11 +38,11 @@ impl Engine {
             None => {
                 if self.is_loading() {
                     append_error(out, "LOADING ringdove is loading the dataset in memory");
-                    return Attempt::Failed(Fate::NotRun(Unavailable::ChangingHands));
+                    return Attempt::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
                 }
-                if self.node.facts.table.incarnation.0 == 0 {
+                if self.node.view.table.incarnation.0 == 0 {
                     append_error(out, "CLUSTERDOWN This node has not joined a cluster yet");
-                    return Attempt::Failed(Fate::NotRun(Unavailable::NoPrimary));
+                    return Attempt::Failed(OpOutcome::NotRun(Unavailable::NoPrimary));
                 }
                 append_error(out, "ERR no such partition");
                 Attempt::Answered
@@ -71,13 +71,13 @@ impl Engine {
     /// Retries a parked operation, which is then answered or parked again.
     pub(super) fn run(&mut self, mut parked: Parked) {
         if let ReplyTo::Local(_) = parked.reply_to
-            && let Some(partition) = parked.op.encoded().moved_to(&self.node.facts.table)
+            && let Some(partition) = parked.op.encoded().moved_to(&self.node.view.table)
         {
             parked.op.set_partition(partition);
         }
         let Parked { reply_to, ref op, deadline_us, .. } = parked;
         let reason = match reply_to {
-            ReplyTo::Node(node, _) if !self.node.peers.has_room(node) => Some(Unavailable::ChangingHands),
+            ReplyTo::Node(node, _) if !self.node.peers.has_room(node) => Some(Unavailable::TryAgain),
             _ => self.run_encoded(op.encoded(), reply_to, deadline_us),
         };
         if let Some(reason) = reason {
@@ -90,9 +90,9 @@ impl Engine {
         let parked = |reason| Parked { reply_to, op: op.to_owned(), deadline_us, reason };
         let router = &self.node.router;
         let has_to_wait =
-            router.has_parked(op.partition()) && router.len() < self.node.facts.config.waiting_max;
-        if has_to_wait && op.open(&self.node.facts.table.places).is_some_and(|opened| self.fits(&opened)) {
-            self.node.router.park(parked(Unavailable::ChangingHands));
+            router.has_parked(op.partition()) && router.len() < self.node.view.config.waiting_max;
+        if has_to_wait && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened)) {
+            self.node.router.park(parked(Unavailable::TryAgain));
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
             self.not_now(parked(reason));
         }
@@ -102,7 +102,7 @@ impl Engine {
     pub(super) fn run_held(&mut self) {
         for node in self.node.router.held_nodes() {
             loop {
-                let (now_us, has_room) = (self.node.facts.now.mono_us, self.node.peers.has_room(node));
+                let (now_us, has_room) = (self.node.view.now.mono_us, self.node.peers.has_room(node));
                 let next = self.node.router.next_held(node, |next| has_room || now_us >= next.deadline_us);
                 let Some(Parked { reply_to, op, deadline_us, reason }) = next else { break };
                 match now_us >= deadline_us {
@@ -118,7 +118,7 @@ impl Engine {
     }
 
     fn fits(&self, opened: &OpenedOp<'_>) -> bool {
-        opened.fits(self.node.facts.table.settings.partitions)
+        opened.fits(self.node.view.table.settings.partitions)
     }
 
     /// Runs an operation and answers it, unless the reply waits for its commit. Returns the reason if it
@@ -127,13 +127,13 @@ impl Engine {
         if matches!(reply_to, ReplyTo::Node(..)) && op.wants_relay() && !self.leads(op.partition()) {
             return self.node.relay(op, reply_to, deadline_us);
         }
-        if op.moved_to(&self.node.facts.table).is_some() {
+        if op.moved_to(&self.node.view.table).is_some() {
             // The node that sent it may not know yet that its database was swapped.
-            let stale = ForwardOutcome::Stale(self.node.facts.table.version);
+            let stale = ForwardOutcome::Stale(self.node.view.table.version);
             self.node.answer(reply_to, stale, &[]);
             return None;
         }
-        let Some(opened) = op.open(&self.node.facts.table.places) else {
+        let Some(opened) = op.open(&self.node.view.table.places) else {
             self.node.stats.refused.malformed += 1;
             self.node.answer(reply_to, ForwardOutcome::Done, b"-ERR malformed operation\r\n");
             return None;
@@ -146,8 +146,8 @@ impl Engine {
         let mut out = std::mem::take(&mut self.scratch);
         let attempt = self.attempt(&opened.as_op(), reply_to, deadline_us, &mut out);
         match (&attempt, reply_to) {
-            (&Attempt::Failed(fate), ReplyTo::Local(ticket)) => {
-                self.node.complete(ticket, ReplyBytes::of(fate, out.clone()));
+            (&Attempt::Failed(outcome), ReplyTo::Local(request_id)) => {
+                self.node.complete(request_id, ReplyBytes::of(outcome, out.clone()));
             }
             (Attempt::Answered | Attempt::Failed(_), _) => {
                 self.node.answer(reply_to, ForwardOutcome::Done, &out);
@@ -173,18 +173,18 @@ impl Engine {
         // A node that forwarded an operation routes it again by itself. Only two nodes park an operation on behalf of
         // another node: the primary, and a relay whose link to the primary is full.
         let parks_for_others =
-            self.leads(partition) || (wants_relay && parked.reason == Unavailable::ChangingHands);
+            self.leads(partition) || (wants_relay && parked.reason == Unavailable::TryAgain);
         let given_up = self.given_up(partition);
         let node = &mut self.node;
         match parked.reply_to {
             ReplyTo::Node(..) if !parks_for_others => {
                 let no_link = wants_relay && parked.reason == Unavailable::NoPrimary;
-                let version = if no_link { NO_LINK } else { node.facts.table.version };
+                let version = if no_link { NO_LINK } else { node.view.table.version };
                 node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
             }
             _ if given_up.is_some()
-                || node.facts.is_overdue(parked.deadline_us)
-                || node.router.len() >= node.facts.config.waiting_max =>
+                || node.view.is_overdue(parked.deadline_us)
+                || node.router.len() >= node.view.config.waiting_max =>
             {
                 node.expire(parked.reply_to, parked.op.encoded(), given_up.unwrap_or(parked.reason));
             }

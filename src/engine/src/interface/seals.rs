@@ -4,7 +4,7 @@
 
 use super::Engine;
 use crate::controller::{Order, Report, Sealed, SealedPartition};
-use crate::lane::Facts;
+use crate::lane::NodeView;
 use crate::message::Message;
 use crate::node::PendingSeal;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
@@ -13,15 +13,15 @@ use ringdove_core::mutants::Mutant;
 impl Engine {
     pub(super) fn order(&mut self, from: NodeId, order: Order) {
         match order {
-            Order::Seal { ref partitions, .. } | Order::Salvage { ref partitions, .. }
+            Order::Seal { ref partitions, .. } | Order::SealEligible { ref partitions, .. }
                 if partitions.len() > self.lanes.len() =>
             {
                 self.node.stats.refused.oversize += 1;
             }
             Order::Seal { deposed, partitions } => self.seal(from, deposed, partitions, false),
-            Order::Salvage { deposed, partitions } => self.seal(from, deposed, partitions, true),
+            Order::SealEligible { deposed, partitions } => self.seal(from, deposed, partitions, true),
             Order::Merge { partition, epoch, to } => match self.enter(partition) {
-                Some((partition, lane)) => partition.pass_overlay(lane, epoch, to),
+                Some((partition, lane)) => partition.pass_delta(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,
             },
             Order::Stop(version) => self.node.stop_confirmed(from, version),
@@ -37,7 +37,7 @@ impl Engine {
         controller: NodeId,
         deposed: NodeId,
         mut partitions: Vec<(PartitionId, Epoch)>,
-        salvage: bool,
+        recovery: bool,
     ) {
         let Engine { lanes, node, .. } = self;
         // Promise at most the next epoch, because a promise of an epoch that is never reached would close the partition
@@ -56,33 +56,33 @@ impl Engine {
                 continue;
             }
             partition.seal(lane, epoch);
-            let Facts { me, config, .. } = &self.node.facts;
+            let NodeView { me, config, .. } = &self.node.view;
             if deposed != *me && !config.mutation.is(Mutant::LeaseDespiteSeal) {
                 self.node.peers.seal(deposed, id, epoch);
             }
         }
         // The promise is reported once the lease that was granted to the old primary has run out.
         let node = &mut self.node;
-        let ready_us = node.peers.granted_until_us(deposed).max(node.facts.now.mono_us);
+        let ready_us = node.peers.granted_until_us(deposed).max(node.view.now.mono_us);
         let ready_us = ready_us.max(node.earlier_leases_end_us());
         node.pending_seals.retain(|pending| {
-            (pending.deposed, pending.controller, pending.salvage) != (deposed, controller, salvage)
+            (pending.deposed, pending.controller, pending.recovery) != (deposed, controller, recovery)
         });
-        node.pending_seals.push(PendingSeal { controller, deposed, salvage, partitions, ready_us });
+        node.pending_seals.push(PendingSeal { controller, deposed, recovery, partitions, ready_us });
         self.tick_seals();
     }
 
     /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
-        let (me, now) = (self.node.facts.me, self.node.facts.now);
+        let (me, now) = (self.node.view.me, self.node.view.now);
         let ready: Vec<PendingSeal> =
             self.node.pending_seals.extract_if(.., |pending| pending.ready_us <= now.mono_us).collect();
-        for PendingSeal { controller, deposed, salvage, partitions, .. } in ready {
-            if salvage {
+        for PendingSeal { controller, deposed, recovery, partitions, .. } in ready {
+            if recovery {
                 let mut held = Vec::new();
                 for (id, epoch) in partitions {
                     let Some((partition, lane)) = self.enter(id) else { continue };
-                    held.extend(partition.salvage(lane, epoch));
+                    held.extend(partition.recovery(lane, epoch));
                 }
                 let report = Report::Held(held);
                 if controller == me {
@@ -143,14 +143,14 @@ mod tests {
             let member = Member::up(me, "n1".to_owned(), ([127, 0, 0, 1], 7_000).into());
             let mut engine = Engine::new(member, config, MembershipConfig::default(), 1);
             engine.tick(start);
-            engine.node.begins_folder(earlier, Default::default());
+            engine.node.begins_directory(earlier, Default::default());
             engine.order(me, Order::Seal { deposed: NodeId(2), partitions: Vec::new() });
             engine
         };
         assert!(sealed(Vec::new()).node.pending_seals.is_empty(), "the first process reports at once");
         let mut engine = sealed(vec![NodeId(3)]);
         for (after_us, pending) in [(config.peers.lease_us - 1, 1), (config.peers.lease_us, 0)] {
-            engine.node.facts.now = start.plus_us(after_us);
+            engine.node.view.now = start.plus_us(after_us);
             engine.tick_seals();
             assert_eq!(engine.node.pending_seals.len(), pending, "after {after_us} µs");
         }

@@ -23,7 +23,7 @@ impl Engine {
         self.finish_installing();
         let Some(is_foreign) = self.node.wants_table(from, &table) else { return };
         if is_foreign {
-            let keys = self.only_here().keys;
+            let keys = self.unreplicated().keys;
             if keys > 0 {
                 tracing::warn!(
                     keys,
@@ -54,7 +54,7 @@ impl Engine {
 
     /// Installs a table if it supersedes the current one.
     pub(super) fn install(&mut self, table: Arc<Table>) {
-        let is_next = table.supersedes(&self.node.facts.table) && !self.node.is_too_late(&table);
+        let is_next = table.supersedes(&self.node.view.table) && !self.node.is_too_late(&table);
         if self.node.is_foreign(table.incarnation) || is_next {
             self.install_other(table);
         }
@@ -63,7 +63,7 @@ impl Engine {
     /// Installs a table without comparing it with the current one.
     fn install_other(&mut self, table: Arc<Table>) {
         self.finish_installing();
-        let before = self.node.facts.table.clone();
+        let before = self.node.view.table.clone();
         if table.incarnation != before.incarnation {
             self.enter_incarnation(&table);
         }
@@ -76,16 +76,16 @@ impl Engine {
         if has_ended {
             self.node.peers.epochs_end(table.version);
         }
-        let mutation = self.node.facts.config.mutation;
+        let mutation = self.node.view.config.mutation;
         if mutation.is(Mutant::AnnounceTableEarly) {
             self.node.peers.table_version = table.version;
         }
-        let now_us = self.node.facts.now.mono_us;
+        let now_us = self.node.view.now.mono_us;
         // Operations are mapped to databases by the node's table, so no lane may install a swap of databases before the
         // node does.
         let may_lag = before.incarnation == table.incarnation && before.places == table.places;
         let lag_us = match may_lag {
-            true => self.node.facts.config.lane_lag_us_max,
+            true => self.node.view.config.lane_lag_us_max,
             false => 0,
         };
         let mut due_us = |_| match lag_us {
@@ -104,7 +104,7 @@ impl Engine {
 
     /// Installs the table in the lanes that are due; the node uses it once all of them have it.
     pub(super) fn tick_installing(&mut self) {
-        let now_us = self.node.facts.now.mono_us;
+        let now_us = self.node.view.now.mono_us;
         self.install_until(now_us);
     }
 
@@ -133,9 +133,9 @@ impl Engine {
     }
 
     fn enter_incarnation(&mut self, table: &Table) {
-        let keeps_copies = self.node.turns_to(table);
-        let former = self.node.facts.table.incarnation;
-        if former.0 != 0 && !keeps_copies {
+        let keeps_replicas = self.node.turns_to(table);
+        let former = self.node.view.table.incarnation;
+        if former.0 != 0 && !keeps_replicas {
             self.gives_way(
                 former,
                 table.incarnation,
@@ -161,7 +161,7 @@ impl Engine {
                 self.node.stats.divergent += divergent;
             }
         }
-        if keeps_copies {
+        if keeps_replicas {
             // Replies that are still held back belong to the previous incarnation. A fencing token in them may be
             // smaller than one that the other side of a network split has issued since.
             for lane in self.lanes().lanes_mut() {
@@ -169,7 +169,7 @@ impl Engine {
                     partition.flush(state);
                     partition.step_down(state);
                     let epoch = table.assignment(partition.id).map_or(Epoch(0), |held| held.epoch);
-                    if !table.members.contains_key(&state.facts.me) || partition.epoch > epoch {
+                    if !table.members.contains_key(&state.view.me) || partition.epoch > epoch {
                         partition.return_in_place(state);
                     }
                 });
@@ -177,13 +177,13 @@ impl Engine {
         }
         // Messages of the previous incarnation are dropped with the links' queues.
         self.collect_all();
-        self.node.enter_incarnation(table, keeps_copies);
+        self.node.enter_incarnation(table, keeps_replicas);
         if self.lanes.len() != table.partitions.len() {
             self.lanes.replace_partitions(table.settings.partitions);
         }
-        self.restore_copies(table);
+        self.restore_replicas(table);
         // Write the time to the journal before the table, because a node that restarts from this table needs both.
-        let now = self.node.facts.now;
+        let now = self.node.view.now;
         self.journal_time(now, 1);
     }
 

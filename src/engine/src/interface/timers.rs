@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::lane::Survey;
 use crate::message::Load;
-use crate::node::only_here;
+use crate::node::unreplicated;
 use crate::partition::Partition;
 use ringdove_core::ids::NodeId;
 use ringdove_core::time::Now;
@@ -27,7 +27,7 @@ impl Engine {
         self.look_at_databases();
         self.look_for_outages();
         let Load { bytes, bytes_max, .. } = *self.node.load();
-        self.share_room(self.node.facts.me, bytes, bytes_max);
+        self.share_room(self.node.view.me, bytes, bytes_max);
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick_digests());
         self.node.tick_forwarded(now);
         let parked = self.node.router.parked_partitions();
@@ -42,10 +42,10 @@ impl Engine {
         }
         self.node.tick_availability(now);
         self.node.tick_level(now);
-        if self.node.facts.config.keeps_journal {
+        if self.node.view.config.keeps_journal {
             self.tick_journal(now);
         }
-        let table = self.node.facts.table.clone();
+        let table = self.node.view.table.clone();
         self.node.peers.retain(now.mono_us, |node| table.members.contains_key(&node));
         self.node.tick_directories(now);
     }
@@ -55,7 +55,7 @@ impl Engine {
     pub(super) fn tick_membership(&mut self, now: Now) {
         let Engine { node, lanes, .. } = self;
         node.tick_wishes(now);
-        node.tick_leaving(now, |node| only_here(node, lanes));
+        node.tick_leaving(now, |node| unreplicated(node, lanes));
         node.tick_voters(now);
     }
 
@@ -87,20 +87,20 @@ impl Engine {
     /// same. If only the full node evicted entries, it would evict its own keys in favour of its replicas of other
     /// primaries' keys, until none of its own were left.
     pub(super) fn share_room(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
-        let me = self.node.facts.me;
+        let me = self.node.view.me;
         if node == me {
             self.node.look_for_full();
             self.tick_full_disks();
         }
-        let goal = self.node.facts.bytes_writable(bytes_max) - bytes_max / 32;
-        if bytes_max == 0 || bytes <= goal || self.node.facts.config.eviction == Eviction::NoEviction {
+        let goal = self.node.view.bytes_writable(bytes_max) - bytes_max / 32;
+        if bytes_max == 0 || bytes <= goal || self.node.view.config.eviction == Eviction::NoEviction {
             return;
         }
         let is_concerned =
             |partition: &Partition| partition.is_primary() && (node == me || partition.is_followed_by(node));
         if node == me {
             self.node.peers.send_heartbeats_now();
-        } else if !self.node.peers.may_evict_for(node, self.node.facts.now.mono_us) {
+        } else if !self.node.peers.may_evict_for(node, self.node.view.now.mono_us) {
             return;
         }
         for lane in self.lanes().lanes_mut() {

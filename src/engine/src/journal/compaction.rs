@@ -26,7 +26,7 @@ pub struct Turn {
 /// The progress of compaction: the partition being rewritten, and the part of the journal that each partition still
 /// needs.
 #[derive(Debug, Default)]
-pub struct Rewriting {
+pub struct Compaction {
     /// The partition whose turn it is.
     turn: usize,
     /// The scan of that partition, and the journal position at which its rewrite began.
@@ -37,12 +37,12 @@ pub struct Rewriting {
     needed_from: Vec<Position>,
 }
 
-impl Rewriting {
+impl Compaction {
     /// Takes the earliest journal position that each partition needs. Compaction starts with the partition that was
     /// rewritten least recently.
-    pub fn new(needed_from: Vec<Position>) -> Rewriting {
+    pub fn new(needed_from: Vec<Position>) -> Compaction {
         let turn = (0..needed_from.len()).min_by_key(|&index| needed_from[index]).unwrap_or_default();
-        Rewriting { turn, reading: None, done_bytes: 0, needed_from }
+        Compaction { turn, reading: None, done_bytes: 0, needed_from }
     }
 
     /// The position before which nothing is needed any more.
@@ -136,11 +136,11 @@ impl Rewriting {
             // Without this item, a restarted node couldn't tell whether it had lost the learner's records.
             buffer.push(&Item::Learns { partition: id, after: Sequence::MAX });
         }
-        let Some(copy) = &partition.copy else {
+        let Some(replica) = &partition.replica else {
             self.end_turn((!partition.needs_segments()).then_some(at));
             return false;
         };
-        if copy.is_used_up || (!self.reads() && partition.needs_segments()) {
+        if replica.is_used_up || (!self.reads() && partition.needs_segments()) {
             // The old segments must stay: the next replica refers to this replica's entries in them, or they hold a
             // learner's records, which are never rewritten.
             self.end_turn(None);
@@ -153,7 +153,7 @@ impl Rewriting {
         });
         let (mut records, mut kept) = (Vec::new(), Vec::new());
         let is_to_write = |entry: &EntryView<'_>| {
-            let Some(known) = &copy.kept else { return true };
+            let Some(known) = &replica.kept else { return true };
             let hash = KeyRef::new(entry.map, entry.key).hash;
             let is_known = known.has(hash, entry.version);
             if is_known {
@@ -163,32 +163,32 @@ impl Rewriting {
             !is_known
         };
         let kept_max = bytes_max / KEPT_BYTES;
-        reader.read_some(&copy.shard, arena, bytes_max, kept_max, is_to_write, &mut records);
+        reader.read_some(&replica.shard, arena, bytes_max, kept_max, is_to_write, &mut records);
         self.done_bytes += records.len() as u64;
         if !kept.is_empty() {
             buffer.push(&Item::Kept { partition: id, entries: &kept });
         }
         if !records.is_empty() {
-            buffer.push(&Item::Entries { partition: id, as_of: copy.last, records: &records });
+            buffer.push(&Item::Entries { partition: id, as_of: replica.last, records: &records });
         }
         if !reader.is_at_end() {
             return false;
         }
         let mut state = Vec::new();
-        copy.dedup.encode(&mut state);
+        replica.dedup.encode(&mut state);
         buffer.push(&Item::Replies { partition: id, state: &state });
         buffer.push(&Item::Ends {
             partition: id,
-            last: copy.last,
-            entries: copy.shard.len() as u64,
-            digest: copy.shard.digest(),
-            clock: copy.hlc.last(),
+            last: replica.last,
+            entries: replica.shard.len() as u64,
+            digest: replica.shard.digest(),
+            clock: replica.hlc.last(),
         });
-        if copy.is_spoilt {
-            buffer.push_joined(&Item::spoilt(id, copy.last));
+        if replica.is_inconsistent {
+            buffer.push_joined(&Item::inconsistent(id, replica.last));
         }
         // A replica that reuses entries still needs the earlier segments that contain them.
-        let begun_at = copy.kept.is_none().then_some(*begun_at);
+        let begun_at = replica.kept.is_none().then_some(*begun_at);
         self.end_turn(begun_at);
         true
     }

@@ -84,14 +84,14 @@ impl Rebuilding {
         let processes = [&replay.originals[..], &replay.processes].concat();
         let mut coverage = Coverage { partitions: table.partitions.len(), ..Coverage::default() };
         let mut shards = Vec::new();
-        for (id, copy, is_whole, ..) in replay.into_copies() {
+        for (id, replica, is_whole, ..) in replay.into_replicas() {
             if is_whole {
                 let in_sync = table.assignment(id).map(|assignment| &assignment.isr[..]).unwrap_or_default();
                 coverage.held += 1;
                 coverage.stale += usize::from(!in_sync.iter().any(|node| processes.contains(node)));
-                shards.push((id, copy.shard));
+                shards.push((id, replica.shard));
             } else {
-                coverage.incomplete += usize::from(!copy.shard.is_empty());
+                coverage.incomplete += usize::from(!replica.shard.is_empty());
             }
         }
         Some(Export {

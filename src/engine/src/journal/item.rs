@@ -88,7 +88,7 @@ pub enum Item<'a> {
     },
     /// Entries of a partition. Replaying the entry of a collection keeps the elements that are already present, because
     /// the journal may end before the rest of a large collection. An item without records is the marker made by
-    /// [`Item::spoilt`].
+    /// [`Item::inconsistent`].
     Entries {
         /// The partition.
         partition: PartitionId,
@@ -224,7 +224,7 @@ pub enum ItemError {
 impl<'a> Item<'a> {
     /// A marker for a replica whose collections may lack elements that their versions imply, so that learners must not
     /// reuse its entries. The marker applies until the next [`Item::Reached`] or [`Item::Ends`].
-    pub fn spoilt(partition: PartitionId, as_of: Sequence) -> Item<'a> {
+    pub fn inconsistent(partition: PartitionId, as_of: Sequence) -> Item<'a> {
         Item::Entries { partition, as_of, records: &[] }
     }
 

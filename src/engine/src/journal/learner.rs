@@ -2,62 +2,62 @@
 
 use crate::lane::LaneState;
 use crate::message::Records;
-use crate::partition::learner_log::Learnt;
+use crate::partition::learner_log::LearnerState;
 use crate::partition::snapshot::Staging;
 use ringdove_core::ids::{Epoch, NodeId, Sequence, TableVersion};
 
 /// The records of one partition that a learner has received, as far as the journal has been read.
 #[derive(Default)]
-pub(super) struct Learning {
-    learnt: Option<Learnt>,
+pub(super) struct LearnerReplay {
+    learner_state: Option<LearnerState>,
     /// True if the learner's replica has replaced an earlier one, and the replay has not reached its end yet.
     is_written: bool,
     /// The table version that identifies the learner's attachment.
     since: Option<TableVersion>,
 }
 
-impl Learning {
+impl LearnerReplay {
     /// Starts collecting the records that follow `after`. `Sequence::MAX` means that the learner is not attached yet.
     pub fn begin(&mut self, state: &mut LaneState, epoch: Epoch, after: Sequence) {
         self.end(state);
         self.is_written = false;
-        self.learnt = Some(match after {
-            Sequence::MAX => Learnt::Nothing,
-            _ => Learnt::Records(Box::new(Staging::new(epoch, NodeId(0), 0, after))),
+        self.learner_state = Some(match after {
+            Sequence::MAX => LearnerState::Nothing,
+            _ => LearnerState::Records(Box::new(Staging::new(epoch, NodeId(0), 0, after))),
         });
     }
 
     /// Adds records. If they don't continue the records collected so far, all records are discarded.
     pub fn take(&mut self, state: &mut LaneState, message: &Records<'_>) {
-        let Some(Learnt::Records(staging)) = &mut self.learnt else { return };
+        let Some(LearnerState::Records(staging)) = &mut self.learner_state else { return };
         if staging.records(state, message).is_err() {
             return self.end(state);
         }
-        while staging.copy.shard.free_cut(&mut state.memory.arena) {}
+        while staging.replica.shard.lazy_free_step(&mut state.memory.arena) {}
     }
 
     /// Notes that the replica which follows in the journal is the one that the learner received.
     pub fn replace(&mut self) {
-        self.is_written = self.learnt.is_some();
+        self.is_written = self.learner_state.is_some();
     }
 
     /// True if the learner has state that was rebuilt from earlier journal items.
     pub fn has_records(&self) -> bool {
-        self.learnt.is_some()
+        self.learner_state.is_some()
     }
 
     /// Notes that the whole replica has been read. If it is the learner's, it supersedes the collected records.
     pub fn complete(&mut self, state: &mut LaneState) {
         if std::mem::take(&mut self.is_written) {
             self.end(state);
-            self.learnt = Some(Learnt::All);
+            self.learner_state = Some(LearnerState::All);
         }
     }
 
     /// Discards the collected records.
     pub fn end(&mut self, state: &mut LaneState) {
-        if let Some(Learnt::Records(staging)) = self.learnt.take() {
-            state.memory.condemn(staging.copy.shard);
+        if let Some(LearnerState::Records(staging)) = self.learner_state.take() {
+            state.memory.condemn(staging.replica.shard);
         }
     }
 
@@ -70,7 +70,7 @@ impl Learning {
     }
 
     /// The learner's records, and the attachment that it knew of.
-    pub fn into_learnt(self) -> (Option<Learnt>, Option<TableVersion>) {
-        (self.learnt, self.since)
+    pub fn into_learnt(self) -> (Option<LearnerState>, Option<TableVersion>) {
+        (self.learner_state, self.since)
     }
 }

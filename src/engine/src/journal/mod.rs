@@ -6,7 +6,7 @@
 //! partition tables, and parts of partitions.
 //!
 //! Compaction keeps the journal from growing forever. It appends the full contents of each partition in turn, in small
-//! steps between the records of operations ([`Rewriting`]). Once every partition has been rewritten after some
+//! steps between the records of operations ([`Compaction`]). Once every partition has been rewritten after some
 //! position, the segments before that position are no longer needed. There is no separate snapshot file, and the data
 //! is never copied all at once.
 //!
@@ -47,7 +47,7 @@ pub enum Condition {
 }
 
 pub use buffer::Buffer;
-pub use compaction::Rewriting;
+pub use compaction::Compaction;
 pub use frame::{Frame, FrameFault, Position, SegmentHead, StoreId};
 pub use item::{Item, ItemError};
 pub use replay::{Replay, ReplayError};

@@ -3,12 +3,12 @@
 use super::Position;
 use super::compaction::KEPT_BYTES;
 use super::item::{Item, ItemError};
-use super::learner::Learning;
+use super::learner::LearnerReplay;
 use super::marks::{OwnNote, PeerNote};
 use crate::lane::Lanes;
 use crate::message::Records;
-use crate::partition::Copy;
-use crate::partition::learner_log::Learnt;
+use crate::partition::Replica;
+use crate::partition::learner_log::LearnerState;
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version, VoterId};
 use ringdove_core::key::KeyRef;
@@ -47,10 +47,10 @@ pub struct Replay {
 }
 
 struct Restored {
-    copy: Copy,
+    replica: Replica,
     /// The previous replica, kept while the new one may still reuse its entries.
-    replaced: Option<Copy>,
-    learning: Learning,
+    replaced: Option<Replica>,
+    learning: LearnerReplay,
     /// True if all items of the replica have been read, because none of them was in a removed segment.
     is_known: bool,
     /// True if the replica reused entries from a previous replica whose segments were removed.
@@ -68,9 +68,9 @@ struct Restored {
 impl Restored {
     fn empty(epoch: Epoch) -> Restored {
         Restored {
-            copy: Copy::empty(epoch),
+            replica: Replica::empty(epoch),
             replaced: None,
-            learning: Learning::default(),
+            learning: LearnerReplay::default(),
             is_known: false,
             lacks_kept: false,
             is_whole: false,
@@ -164,7 +164,7 @@ impl Replay {
         let keys = std::iter::from_fn(|| Item::decode(items).ok()).filter_map(|item| {
             let Item::Records { partition, mut records, .. } = item else { return None };
             let key = record::decode(&mut records).ok()?.key_ref()?;
-            Some((&self.partitions.get(partition.index())?.copy.shard, key.hash))
+            Some((&self.partitions.get(partition.index())?.replica.shard, key.hash))
         });
         Shard::prefetch_heads(&lane.state.memory.arena, keys);
     }
@@ -208,41 +208,44 @@ impl Replay {
                 (restored.begun_at, restored.origin) = (Some(at), origin);
             }
             Item::Records { partition, epoch, first, count, records } => {
-                let Restored { copy, learning, .. } = self.partition(partition)?;
+                let Restored { replica, learning, .. } = self.partition(partition)?;
                 let state = &mut lanes.lane_of(partition).state;
                 // The first records may start at any sequence number, because compaction may have removed earlier ones.
-                let is_next = first > copy.last && (copy.last == Sequence(0) || first == copy.last.next());
+                let is_next =
+                    first > replica.last && (replica.last == Sequence(0) || first == replica.last.next());
                 if !is_next && !accepts_gaps {
-                    return Err(ReplayError::Order { partition, last: copy.last, found: first });
+                    return Err(ReplayError::Order { partition, last: replica.last, found: first });
                 }
-                copy.replay(&mut state.memory.arena, now, records)
+                replica
+                    .replay(&mut state.memory.arena, now, records)
                     .map_err(|error| ReplayError::Record(partition, error))?;
-                copy.last = Sequence(first.0.saturating_add(u64::from(count)).saturating_sub(1));
-                copy.epoch = copy.epoch.max(epoch);
+                replica.last = Sequence(first.0.saturating_add(u64::from(count)).saturating_sub(1));
+                replica.epoch = replica.epoch.max(epoch);
                 // The learner's records are needed until the new replica is completely written.
                 learning.take(state, &received(partition, epoch, first, count, records));
             }
             Item::Entries { partition, records, .. } => {
-                let Restored { copy, begun_at, .. } = self.partition(partition)?;
+                let Restored { replica, begun_at, .. } = self.partition(partition)?;
                 // Entries outside a rewrite come from another node's replica and may be incomplete. Older builds wrote
-                // no `Item::spoilt` marker before them.
-                copy.is_spoilt |= records.is_empty() || begun_at.is_none();
-                copy.replay(&mut lanes.lane_of(partition).state.memory.arena, now, records)
+                // no `Item::inconsistent` marker before them.
+                replica.is_inconsistent |= records.is_empty() || begun_at.is_none();
+                replica
+                    .replay(&mut lanes.lane_of(partition).state.memory.arena, now, records)
                     .map_err(|error| ReplayError::Record(partition, error))?;
             }
             Item::Replies { partition, state } => {
                 let state = DedupTable::decode(state, DedupLimits::default());
-                self.partition(partition)?.copy.dedup = state.map_err(|_| ItemError::Truncated)?;
+                self.partition(partition)?.replica.dedup = state.map_err(|_| ItemError::Truncated)?;
             }
             Item::Reached { partition, last, clock } => {
-                let copy = &mut self.partition(partition)?.copy;
-                copy.hlc.observe(clock);
-                copy.last = copy.last.max(last);
-                copy.is_spoilt = false;
+                let replica = &mut self.partition(partition)?.replica;
+                replica.hlc.observe(clock);
+                replica.last = replica.last.max(last);
+                replica.is_inconsistent = false;
             }
             Item::Ends { partition, last, entries, digest, clock } => {
                 let Restored {
-                    copy,
+                    replica,
                     replaced,
                     learning,
                     is_whole,
@@ -252,20 +255,20 @@ impl Replay {
                     origin,
                     needed_from,
                 } = self.partition(partition)?;
-                let found = copy.shard.len() as u64;
+                let found = replica.shard.len() as u64;
                 let replaced = replaced.take();
                 if let Some(begun_at) = begun_at.take() {
-                    let is_equal = found == entries && copy.shard.digest() == digest;
+                    let is_equal = found == entries && replica.shard.digest() == digest;
                     let may_differ = replaced.is_some() || std::mem::take(lacks_kept);
                     if !is_equal && (*is_known || !may_differ) && !accepts_gaps {
                         return Err(ReplayError::Differs { partition, found, written: entries });
                     }
                     // If the reused entries were in removed segments, the whole partition follows again later.
                     (*is_whole, *is_known) = (is_equal, is_equal);
-                    copy.is_spoilt = false;
+                    replica.is_inconsistent = false;
                     // The items don't record the replica's epoch. Unless the node is in sync, we only know that the
                     // replica is not older than the partition's origin.
-                    copy.epoch = copy.epoch.max(*origin);
+                    replica.epoch = replica.epoch.max(*origin);
                     if is_equal {
                         learning.complete(&mut lanes.lane_of(partition).state);
                     }
@@ -273,8 +276,8 @@ impl Replay {
                         *needed_from = begun_at;
                     }
                 }
-                copy.hlc.observe(clock);
-                copy.last = copy.last.max(last);
+                replica.hlc.observe(clock);
+                replica.last = replica.last.max(last);
                 if let Some(replaced) = replaced {
                     lanes.lane_of(partition).state.memory.condemn(replaced.shard);
                 }
@@ -325,10 +328,10 @@ impl Replay {
             }
         }
         let memory = &mut lanes.lane_of(id).state.memory;
-        [Some(former.copy), former.replaced]
+        [Some(former.replica), former.replaced]
             .into_iter()
             .flatten()
-            .for_each(|copy| memory.condemn(copy.shard));
+            .for_each(|replica| memory.condemn(replica.shard));
         Ok(())
     }
 
@@ -336,7 +339,7 @@ impl Replay {
     fn replace(&mut self, lanes: &mut Lanes, id: PartitionId) -> Result<(), ReplayError> {
         let epoch = self.epoch_of(id);
         let restored = self.partition(id)?;
-        let old = std::mem::replace(&mut restored.copy, Copy::empty(epoch));
+        let old = std::mem::replace(&mut restored.replica, Replica::empty(epoch));
         (restored.is_whole, restored.begun_at) = (false, None);
         restored.learning.replace();
         if let Some(older) = restored.replaced.replace(old) {
@@ -347,19 +350,19 @@ impl Replay {
 
     /// Moves the listed entries from the replaced replica to the new one.
     fn keep(&mut self, lanes: &mut Lanes, id: PartitionId, entries: &[u8]) -> Result<(), ReplayError> {
-        let Restored { copy, replaced: Some(replaced), .. } = self.partition(id)? else {
+        let Restored { replica, replaced: Some(replaced), .. } = self.partition(id)? else {
             self.partition(id)?.lacks_kept = true;
             return Ok(());
         };
         let arena = &mut lanes.lane_of(id).state.memory.arena;
         let (entries, _) = entries.as_chunks::<KEPT_BYTES>();
         for (at, entry) in entries.iter().enumerate() {
-            replaced.shard.prefetch_outlined(arena, entries, at);
+            replaced.shard.prefetch_listed(arena, entries, at);
             let &[hash, version] = entry.as_chunks::<8>().0 else { continue };
             let (hash, version) = (u64::from_le_bytes(hash), Version(u64::from_le_bytes(version)));
             if let Some((map, key)) = replaced.shard.key_of(arena, hash, |held| held == version) {
-                copy.shard.adopt(arena, &mut replaced.shard, &KeyRef::new(map, &key));
-                copy.hlc.observe(version);
+                replica.shard.adopt(arena, &mut replaced.shard, &KeyRef::new(map, &key));
+                replica.hlc.observe(version);
             }
         }
         Ok(())
@@ -374,8 +377,8 @@ impl Replay {
             // The node was in another cluster before.
             for (id, mut former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
                 former.learning.end(&mut lanes.lane_of(id).state);
-                let copies = [Some(former.copy), former.replaced].into_iter().flatten();
-                copies.for_each(|copy| lanes.lane_of(id).state.memory.condemn(copy.shard));
+                let replicas = [Some(former.replica), former.replaced].into_iter().flatten();
+                replicas.for_each(|replica| lanes.lane_of(id).state.memory.condemn(replica.shard));
             }
         }
         self.partitions.resize_with(count, || Restored::empty(Epoch(0)));
@@ -386,17 +389,18 @@ impl Replay {
         // The node has been in the cluster again since the data was copied.
         self.originals.clear();
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {
-            let Restored { copy, is_whole, .. } = &mut self.partitions[id.index()];
+            let Restored { replica, is_whole, .. } = &mut self.partitions[id.index()];
             let is_in_sync = assignment.isr.iter().any(|holder| self.processes.contains(holder));
-            let is_void = copy.epoch != Epoch(0) && copy.epoch < assignment.origin;
-            let is_unknown = copy.epoch == Epoch(0) && copy.last == Sequence(0) && copy.shard.is_empty();
+            let is_void = replica.epoch != Epoch(0) && replica.epoch < assignment.origin;
+            let is_unknown =
+                replica.epoch == Epoch(0) && replica.last == Sequence(0) && replica.shard.is_empty();
             if is_void || is_unknown {
                 // The partition started or restarted empty. An earlier process may still be listed as in sync although
                 // its replica is gone.
-                let had_copy = is_void || assignment.isr.contains(&node);
-                let void = std::mem::replace(copy, Copy::empty(Epoch(0)));
+                let had_replica = is_void || assignment.isr.contains(&node);
+                let void = std::mem::replace(replica, Replica::empty(Epoch(0)));
                 lanes.lane_of(id).state.memory.condemn(void.shard);
-                *is_whole = is_in_sync && had_copy && assignment.epoch == assignment.origin;
+                *is_whole = is_in_sync && had_replica && assignment.epoch == assignment.origin;
             }
         }
         self.table = Some(table);
@@ -411,18 +415,18 @@ impl Replay {
     fn take_assignments(&mut self, lanes: &mut Lanes) {
         let Some(table) = &self.table else { return };
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {
-            let Restored { copy, learning, .. } = &mut self.partitions[id.index()];
+            let Restored { replica, learning, .. } = &mut self.partitions[id.index()];
             let since = self.processes.iter().find_map(|&process| assignment.attachment(process));
             learning.attached(&mut lanes.lane_of(id).state, since);
             if assignment.isr.iter().any(|holder| self.processes.contains(holder)) {
-                copy.epoch = assignment.epoch;
+                replica.epoch = assignment.epoch;
             }
         }
     }
 
     /// The cluster's time at the latest write, in milliseconds.
     pub fn latest_ms(&self) -> u64 {
-        let clocks = self.partitions.iter().map(|restored| restored.copy.hlc.last().wall_ms());
+        let clocks = self.partitions.iter().map(|restored| restored.replica.hlc.last().wall_ms());
         clocks.max().unwrap_or_default()
     }
 
@@ -433,21 +437,22 @@ impl Replay {
 
     /// The number of entries rebuilt so far.
     pub fn keys(&self) -> usize {
-        self.partitions.iter().map(|restored| restored.copy.shard.len()).sum()
+        self.partitions.iter().map(|restored| restored.replica.shard.len()).sum()
     }
 
     /// Returns the rebuilt replicas, with all their records marked as committed. Each comes with a flag that is true if
     /// it has everything that the node had, and with what the node had received as a learner.
-    pub(crate) fn into_copies(
+    pub(crate) fn into_replicas(
         self,
-    ) -> impl Iterator<Item = (PartitionId, Copy, bool, (Option<Learnt>, Option<TableVersion>))> {
+    ) -> impl Iterator<Item = (PartitionId, Replica, bool, (Option<LearnerState>, Option<TableVersion>))>
+    {
         let accepts_gaps = self.accepts_gaps;
         (0..).map(PartitionId).zip(self.partitions).flat_map(move |(id, restored)| {
-            let Restored { mut copy, replaced, learning, is_whole, .. } = restored;
-            copy.commit = copy.last;
+            let Restored { mut replica, replaced, learning, is_whole, .. } = restored;
+            replica.commit = replica.last;
             // The journal ended while entries were still being moved out of a replaced replica.
-            let replaced = replaced.map(|copy| (id, copy, false, (None, None)));
-            replaced.into_iter().chain([(id, copy, is_whole || accepts_gaps, learning.into_learnt())])
+            let replaced = replaced.map(|replica| (id, replica, false, (None, None)));
+            replaced.into_iter().chain([(id, replica, is_whole || accepts_gaps, learning.into_learnt())])
         })
     }
 }

@@ -1,16 +1,16 @@
 //! Tests a single node with an in-memory journal, which is truncated at arbitrary bytes before the node restarts.
 
-use super::{Buffer, Condition, Frame, Item, Position, Replay, Rewriting, StoreId};
+use super::{Buffer, Compaction, Condition, Frame, Item, Position, Replay, StoreId};
 use crate::config::EngineConfig;
 use crate::lane::Lanes;
 use crate::membership::MembershipConfig;
 use crate::node::{Arrival, Engine, Output};
-use crate::partition::{Copy, Partition};
+use crate::partition::{Partition, Replica};
 use ringdove_commands::command::resolve;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Sequence, Version};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::quorum::{Leadership, Voters};
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Member, Survival, Table};
@@ -126,8 +126,10 @@ impl Lone {
     }
 
     fn contents(&self) -> Contents {
-        let copies = self.engine.partitions().iter().map(|partition| partition.copy.as_ref());
-        copies.map(|copy| copy.map_or((0, 0), |copy| (copy.shard.len(), copy.shard.digest()))).collect()
+        let replicas = self.engine.partitions().iter().map(|partition| partition.replica.as_ref());
+        replicas
+            .map(|replica| replica.map_or((0, 0), |replica| (replica.shard.len(), replica.shard.digest())))
+            .collect()
     }
 
     fn end(&self) -> usize {
@@ -152,8 +154,8 @@ impl Lone {
         let spec = resolve(&args).expect("a command");
         let partition = Spread { map: MapId(0), partitions: PARTITIONS }.partition(args[1]);
         let op = Op::new(spec, partition, MapId(0), Proto::Resp3, &args);
-        let (now, ticket, mut out) = (self.now(), Ticket { sink: 1, number: 0 }, Vec::new());
-        assert_eq!(self.engine.submit(now, ticket, &op, &mut out), Submitted::Done, "{command}");
+        let (now, request_id, mut out) = (self.now(), RequestId { sink: 1, number: 0 }, Vec::new());
+        assert_eq!(self.engine.submit(now, request_id, &op, &mut out), Submitted::Done, "{command}");
         self.write();
         String::from_utf8_lossy(&out).replace("\r\n", " ")
     }
@@ -335,24 +337,24 @@ fn entry(now: Now) -> (Vec<u8>, Item<'static>) {
     let (map, kind, clock) = (MapId(0), EntryKind::String, Version(9));
     let put = Effect::Put { map, key: b"key", value: b"value", kind, expire_at_ms: 0, version: clock };
     record::encode(&put, &mut records);
-    let (mut arena, mut copy) = (Arena::new(), Copy::empty(Epoch(1)));
-    copy.replay(&mut arena, now, &records).expect("a record");
-    let (partition, last, digest) = (PartitionId(0), Sequence(1), copy.shard.digest());
+    let (mut arena, mut replica) = (Arena::new(), Replica::empty(Epoch(1)));
+    replica.replay(&mut arena, now, &records).expect("a record");
+    let (partition, last, digest) = (PartitionId(0), Sequence(1), replica.shard.digest());
     (records, Item::Ends { partition, last, entries: 1, digest, clock })
 }
 
 /// Regression: a segment begins with the partition table, and then names the earlier processes of the node.
 #[test]
-fn a_copy_of_an_earlier_process_has_its_epoch() {
+fn a_replica_of_an_earlier_process_has_its_epoch() {
     let lone = Lone::new(1);
     let assignment = &lone.engine.table().partitions[0];
-    assert_eq!(epoch_of_copy(&lone, NodeId(1)), assignment.epoch);
+    assert_eq!(epoch_of_replica(&lone, NodeId(1)), assignment.epoch);
     // Regression: the replica of an out-of-sync node was discarded as void, although it might be the only one left.
-    assert_eq!(epoch_of_copy(&lone, NodeId(4)), assignment.origin);
+    assert_eq!(epoch_of_replica(&lone, NodeId(4)), assignment.origin);
 }
 
 /// The epoch that a compacted replica has after replay, if the journal contains the partition table of `lone`.
-fn epoch_of_copy(lone: &Lone, process: NodeId) -> Epoch {
+fn epoch_of_replica(lone: &Lone, process: NodeId) -> Epoch {
     let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
     let partition = PartitionId(0);
     let (records, ends) = entry(lone.now);
@@ -369,44 +371,44 @@ fn epoch_of_copy(lone: &Lone, process: NodeId) -> Epoch {
     let mut replay = Replay::default();
     let mut lanes = Lanes::new(NodeId(3), EngineConfig::default(), 1);
     replay.apply(&mut lanes, lone.now, Position(0), &items).expect("a sound journal");
-    let (_, copy, is_whole, _) = replay.into_copies().next().expect("a copy");
+    let (_, replica, is_whole, _) = replay.into_replicas().next().expect("a copy");
     assert!(is_whole);
-    copy.epoch
+    replica.epoch
 }
 
 /// Regression: a replica that had applied part of an overlay was compacted. After a restart, a learner reused a hash
 /// from it that had the latest version but only half of the fields.
 #[test]
-fn a_spoilt_copy_is_still_spoilt_after_a_restart() {
+fn a_inconsistent_replica_is_still_inconsistent_after_a_restart() {
     let lone = Lone::new(1);
     let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
-    let is_spoilt_after = |mut buffer: Buffer| {
+    let is_inconsistent_after = |mut buffer: Buffer| {
         let frame = Frame::read(buffer.seal(STORE, Position(0), Position(0)), STORE, Position(0));
         let mut items = Vec::new();
         Item::Table { node: NodeId(1), table: &table }.encode(&mut items);
         items.extend_from_slice(frame.expect("a frame").items);
         let (mut replay, mut lanes) = (Replay::default(), Lanes::new(NodeId(2), EngineConfig::default(), 1));
         replay.apply(&mut lanes, lone.now, Position(0), &items).expect("a sound journal");
-        replay.into_copies().next().expect("a copy").1.is_spoilt
+        replay.into_replicas().next().expect("a copy").1.is_inconsistent
     };
     let mut partition = Partition::new(PartitionId(0));
-    for is_spoilt in [false, true] {
+    for is_inconsistent in [false, true] {
         let mut buffer = Buffer::default();
-        partition.copy.insert(Copy::empty(Epoch(1))).is_spoilt = is_spoilt;
-        Rewriting::new(vec![Position(0)]).step(&partition, &Arena::new(), Position(0), 1_000, &mut buffer);
-        assert_eq!(is_spoilt_after(buffer), is_spoilt);
+        partition.replica.insert(Replica::empty(Epoch(1))).is_inconsistent = is_inconsistent;
+        Compaction::new(vec![Position(0)]).step(&partition, &Arena::new(), Position(0), 1_000, &mut buffer);
+        assert_eq!(is_inconsistent_after(buffer), is_inconsistent);
     }
     // An overlay begins while the copy is being written.
     let mut buffer = Buffer::default();
     buffer.push(&Item::Begins { partition: partition.id });
-    buffer.push(&Item::spoilt(partition.id, Sequence(0)));
-    assert!(is_spoilt_after(buffer));
+    buffer.push(&Item::inconsistent(partition.id, Sequence(0)));
+    assert!(is_inconsistent_after(buffer));
 }
 
 /// Regression: the node refused to start if a replica had reused entries from an older replica whose segment was
 /// removed.
 #[test]
-fn entries_of_a_copy_in_a_removed_segment_follow_again() {
+fn entries_of_a_replica_in_a_removed_segment_follow_again() {
     let lone = Lone::new(1);
     let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
     let (partition, as_of) = (PartitionId(0), Sequence(1));

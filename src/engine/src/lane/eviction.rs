@@ -17,8 +17,8 @@ impl Lane {
 
     /// Makes room for a part of a replica that is being built here. The sender cannot do this, because it does not know
     /// what else this node receives.
-    pub fn make_room_for_copy(&mut self, bytes: usize) {
-        let bytes_max = self.state.facts.config.bytes_max;
+    pub fn make_room_for_replica(&mut self, bytes: usize) {
+        let bytes_max = self.state.view.config.bytes_max;
         if bytes_max > 0 && self.state.memory.bytes_held() + bytes as u64 > bytes_max {
             self.free_cleared(bytes);
             self.make_room(bytes);
@@ -35,7 +35,7 @@ impl Lane {
     fn free_cleared(&mut self, bytes: usize) {
         while !self.state.room_now(bytes) && self.state.memory.reclaim(FREED_AT_A_TIME) {}
         // Freeing cuts is slow, so skip it for a write that would not fit anyway.
-        while self.state.room_for(bytes) && !self.state.room_now(bytes) && self.free_cut() {}
+        while self.state.room_for(bytes) && !self.state.room_now(bytes) && self.lazy_free_step() {}
         let arena = &self.state.memory.arena;
         if arena.bytes_held() == arena.bytes_used() {
             return;
@@ -43,10 +43,10 @@ impl Lane {
         let count = self.partitions.len();
         let mut fruitless = 0;
         while fruitless < count && !self.state.room_now(bytes) {
-            let copy = self.partitions[self.cursor % count].copy.as_mut();
-            match copy.filter(|copy| copy.shard.has_trash()) {
-                Some(copy) => {
-                    copy.shard.free_some(&mut self.state.memory.arena, FREED_AT_A_TIME);
+            let replica = self.partitions[self.cursor % count].replica.as_mut();
+            match replica.filter(|replica| replica.shard.has_trash()) {
+                Some(replica) => {
+                    replica.shard.free_some(&mut self.state.memory.arena, FREED_AT_A_TIME);
                     fruitless = 0;
                 }
                 None => {
@@ -59,7 +59,7 @@ impl Lane {
 
     /// Deletes expired entries until `bytes` more fit, or none are left: the housekeeping may be behind.
     fn delete_expired(&mut self, bytes: usize) {
-        let now_s = self.state.facts.now.wall_ms / 1_000;
+        let now_s = self.state.view.now.wall_ms / 1_000;
         if self.state.room_for(bytes) || self.nothing_due_at_s == now_s {
             return;
         }
@@ -96,20 +96,20 @@ impl Lane {
     /// Whether `bytes` would fit after evicting all entries of this node's primaries. Without this check, a large value
     /// could evict everything and still be refused.
     fn may_make_room(&self, bytes: usize) -> bool {
-        let bytes_max = self.state.facts.config.bytes_max;
+        let bytes_max = self.state.view.config.bytes_max;
         if bytes as u64 <= bytes_max / 64 {
             return true;
         }
         let evictable = self.led_bytes(Partition::is_primary);
-        let bytes_max = self.state.facts.bytes_writable(bytes_max);
+        let bytes_max = self.state.view.bytes_writable(bytes_max);
         self.state.memory.bytes_used() + bytes as u64 <= bytes_max + evictable
     }
 
     /// Bytes of the entries in the partitions that `which` selects. Memory of cuts counts as free.
     pub fn led_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
         let led = self.partitions.iter().filter(|partition| which(partition));
-        let shards = led.filter_map(|partition| partition.copy.as_ref()).map(|copy| &copy.shard);
-        shards.map(|shard| shard.bytes() - shard.cut_bytes(&self.state.memory.arena)).sum()
+        let shards = led.filter_map(|partition| partition.replica.as_ref()).map(|replica| &replica.shard);
+        shards.map(|shard| shard.bytes() - shard.lazy_free_bytes(&self.state.memory.arena)).sum()
     }
 
     /// Evicts up to `bytes` from the partitions that `which` selects.

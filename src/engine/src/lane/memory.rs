@@ -57,7 +57,7 @@ impl Memory {
     pub fn is_tidy(&self) -> bool {
         self.to_free.is_empty()
             && !self.arena.is_freeing()
-            && !self.arena.has_cuts()
+            && !self.arena.needs_lazy_free()
             && !self.arena.has_draining()
     }
 }

@@ -1,7 +1,7 @@
 //! A lane is a group of partitions that share memory and an outbox. A lane is used by one thread at a time, and that
 //! thread touches no other lane meanwhile.
 //!
-//! A lane and the node exchange only values. The lane receives [`Facts`], and [`PeerFacts`] about the other nodes. Its
+//! A lane and the node exchange only values. The lane receives [`NodeView`], and [`PeerViews`] about the other nodes. Its
 //! messages, reports and replies leave through its [`Outbox`]. It has no access to links, membership or the controller.
 //!
 //! - [`state`](LaneState): state that the partitions of a lane share.
@@ -19,10 +19,10 @@ mod state;
 mod timers;
 
 pub use memory::Memory;
-pub use node_view::Facts;
+pub use node_view::NodeView;
 pub(crate) use outbox::forward_reply;
 pub use outbox::{ForNode, Outbox, Parked, ToPeer};
-pub use peer_view::{PeerFact, PeerFacts, Returns};
+pub use peer_view::{PeerView, PeerViews, Returns};
 pub use snapshots::SnapshotPace;
 pub use state::LaneState;
 pub use timers::Survey;
@@ -88,12 +88,12 @@ impl Lane {
 
     /// Writes the current partition table to the journal, if there is one.
     pub fn journal_table(&mut self) {
-        let LaneState { journal, facts, .. } = &mut self.state;
+        let LaneState { journal, view, .. } = &mut self.state;
         if let Some(journal) = journal
-            && facts.table.incarnation.0 != 0
-            && let Ok(table) = postcard::to_stdvec(&*facts.table)
+            && view.table.incarnation.0 != 0
+            && let Ok(table) = postcard::to_stdvec(&*view.table)
         {
-            journal.push(&Item::Table { node: facts.me, table: &table });
+            journal.push(&Item::Table { node: view.me, table: &table });
         }
     }
 
@@ -102,7 +102,7 @@ impl Lane {
         // Release committed notifications first, because a demoted primary discards its notifications.
         self.release_notifications();
         self.observe(table.notifications);
-        self.state.facts.set_table(table.clone());
+        self.state.view.set_table(table.clone());
         // From level `STAND_INS` on, a primary completes no replica before the learners of earlier epochs have
         // attached.
         let is_known = table.version == before.version.next() || before.level >= Level::STAND_INS;
@@ -114,7 +114,7 @@ impl Lane {
             let is_unchanged = before.incarnation == table.incarnation
                 && before.partitions.get(partition.id.index()) == Some(assignment);
             // An old replica may have become unnecessary through a change elsewhere in the table.
-            let is_kept = matches!(partition.role, Role::Unassigned) && partition.copy.is_some();
+            let is_kept = matches!(partition.role, Role::Unassigned) && partition.replica.is_some();
             if !is_unchanged || is_kept {
                 partition.install(&mut self.state, assignment);
                 self.state.outbox.wake(partition.id);

@@ -5,7 +5,7 @@ use ringdove_commands::op::Failure;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{Incarnation, MapId, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::table::{Assignment, ClusterSettings, MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
 use ringdove_store::Eviction;
@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 /// Node-wide state of which each lane has a copy. The node passes changes on to the lanes.
 #[derive(Clone)]
-pub struct Facts {
+pub struct NodeView {
     /// This node.
     pub me: NodeId,
     /// The time of the current call into the engine.
@@ -43,17 +43,17 @@ pub struct Facts {
     /// True if a write may be refused because a peer's memory is full, a database is too large, or a disk is short of
     /// space.
     pub is_tight: bool,
-    copies_min: usize,
+    replicas_min: usize,
     /// The fraction `1 / reserved_part` of the memory is kept free for rebuilding a lost node's replicas.
     reserved_part: u64,
 }
 
-impl Facts {
+impl NodeView {
     /// The facts of a node that doesn't know any other node yet.
-    pub fn new(me: NodeId, config: EngineConfig) -> Facts {
+    pub fn new(me: NodeId, config: EngineConfig) -> NodeView {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
-        Facts {
+        NodeView {
             me,
             now: Now::default(),
             config,
@@ -67,7 +67,7 @@ impl Facts {
             disk_room_bytes: None,
             full_disks: SmallVec::new(),
             is_tight: false,
-            copies_min: 1,
+            replicas_min: 1,
             reserved_part: u64::MAX,
         }
     }
@@ -75,7 +75,7 @@ impl Facts {
     /// Replaces the current table, and returns the previous one.
     pub fn set_table(&mut self, table: Arc<Table>) -> Arc<Table> {
         let before = std::mem::replace(&mut self.table, table);
-        self.copies_min = self.table.copies_needed();
+        self.replicas_min = self.table.replicas_needed();
         let owners = self.table.owners().count();
         let takes_over = owners > usize::from(self.table.settings.replicas);
         self.reserved_part = if takes_over { owners as u64 } else { u64::MAX };
@@ -83,7 +83,7 @@ impl Facts {
     }
 
     /// Copies everything from the node's facts except the time and the table, which are set separately.
-    pub fn learn(&mut self, others: &Facts) {
+    pub fn learn(&mut self, others: &NodeView) {
         self.config = others.config;
         self.majority_until_us = others.majority_until_us;
         self.live_since_us = others.live_since_us;
@@ -100,8 +100,8 @@ impl Facts {
 
     /// The number of replicas that a write needs under the current table.
     #[inline]
-    pub fn copies_min(&self) -> usize {
-        self.copies_min
+    pub fn replicas_min(&self) -> usize {
+        self.replicas_min
     }
 
     /// The error for a client whose operation on a partition did not run.
@@ -119,7 +119,7 @@ impl Facts {
             }
             _ => reason.resp_error(),
         };
-        Failure { fate: Fate::NotRun(reason), error }
+        Failure { outcome: OpOutcome::NotRun(reason), error }
     }
 
     /// Whether the current table names this node as the partition's primary.
@@ -167,7 +167,7 @@ impl Facts {
 
     /// Whether the table lists the full number of in-sync replicas on live nodes, so that this node's replica is not
     /// needed. This node counts itself as an available member even if the table does not list it as up yet.
-    pub fn enough_copies(&self, assignment: &Assignment) -> bool {
+    pub fn enough_replicas(&self, assignment: &Assignment) -> bool {
         // If the table still lists an earlier process of this node, it may list other dead processes too.
         if assignment.isr.iter().any(|node| self.processes.contains(node)) {
             return false;

@@ -10,7 +10,7 @@ use ringdove_core::frame::empty;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::limits::{BATCH_BYTES_MAX, OPERATION_BYTES_MAX};
 use ringdove_core::notifications::Event;
-use ringdove_core::outcome::{Ticket, Unavailable};
+use ringdove_core::outcome::{RequestId, Unavailable};
 use std::collections::{BTreeSet, VecDeque};
 
 /// Held-back replies shorter than this are not counted towards a peer's limit. Longer replies are rare.
@@ -32,8 +32,8 @@ pub struct Parked {
 
 impl Parked {
     /// Parks a local client's operation.
-    pub fn new(ticket: Ticket, op: OwnedOp, deadline_us: u64) -> Parked {
-        Parked { reply_to: ReplyTo::Local(ticket), op, deadline_us, reason: Unavailable::ChangingHands }
+    pub fn new(request_id: RequestId, op: OwnedOp, deadline_us: u64) -> Parked {
+        Parked { reply_to: ReplyTo::Local(request_id), op, deadline_us, reason: Unavailable::TryAgain }
     }
 }
 
@@ -47,7 +47,7 @@ pub struct Outbox {
     /// Records, encoded once for all receivers.
     scratch: Vec<u8>,
     /// Replies for local clients.
-    pub completions: VecDeque<(Ticket, ReplyBytes)>,
+    pub completions: VecDeque<(RequestId, ReplyBytes)>,
     for_node: ForNode,
     /// True if there is any output other than replies for local clients.
     has_mail: bool,
@@ -187,13 +187,13 @@ impl Outbox {
     }
 
     /// Hands a reply to a local client.
-    pub fn complete(&mut self, ticket: Ticket, reply: ReplyBytes) {
-        self.completions.push_back((ticket, reply));
+    pub fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
+        self.completions.push_back((request_id, reply));
     }
 
     /// Hands an error to a local client.
-    pub fn complete_error(&mut self, ticket: Ticket, failure: Failure) {
-        self.complete(ticket, failure.into());
+    pub fn complete_error(&mut self, request_id: RequestId, failure: Failure) {
+        self.complete(request_id, failure.into());
     }
 
     /// Reports to the controller.

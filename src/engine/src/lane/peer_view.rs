@@ -21,7 +21,7 @@ pub enum Returns {
 
 /// A lane's knowledge of another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PeerFact {
+pub struct PeerView {
     /// Whether a link to it is up.
     pub linked: bool,
     /// Whether the peer can come back with its replicas after its process ends.
@@ -38,21 +38,21 @@ pub struct PeerFact {
 
 /// A lane's knowledge of the other nodes, as received from the node.
 #[derive(Clone, Debug, Default)]
-pub struct PeerFacts {
+pub struct PeerViews {
     /// Sorted by node.
-    peers: Vec<(NodeId, PeerFact)>,
+    peers: Vec<(NodeId, PeerView)>,
     /// The Raft leader.
     pub leader: Option<NodeId>,
     /// The latest partition table that ended an epoch.
     pub epochs_version: TableVersion,
 }
 
-impl PeerFacts {
+impl PeerViews {
     /// Updates a peer; `None` removes it.
-    pub fn tell(&mut self, node: NodeId, fact: Option<PeerFact>) {
-        match (self.place(node), fact) {
-            (Ok(at), Some(fact)) => self.peers[at].1 = fact,
-            (Err(at), Some(fact)) => self.peers.insert(at, (node, fact)),
+    pub fn tell(&mut self, node: NodeId, peer_view: Option<PeerView>) {
+        match (self.place(node), peer_view) {
+            (Ok(at), Some(peer_view)) => self.peers[at].1 = peer_view,
+            (Err(at), Some(peer_view)) => self.peers.insert(at, (node, peer_view)),
             (Ok(at), None) => drop(self.peers.remove(at)),
             (Err(_), None) => {}
         }
@@ -69,7 +69,7 @@ impl PeerFacts {
 
     /// A peer, if it was ever linked.
     #[inline]
-    pub fn get(&self, node: NodeId) -> Option<&PeerFact> {
+    pub fn get(&self, node: NodeId) -> Option<&PeerView> {
         self.place(node).ok().map(|at| &self.peers[at].1)
     }
 
@@ -117,12 +117,12 @@ mod tests {
 
     #[test]
     fn each_peer_is_known_as_it_was_last_told() {
-        let mut peers = PeerFacts::default();
-        let fact = |until| PeerFact { linked: true, lease_until_us: until, ..PeerFact::default() };
+        let mut peers = PeerViews::default();
+        let peer_view = |until| PeerView { linked: true, lease_until_us: until, ..PeerView::default() };
         for node in [5, 1, 9, 3] {
-            peers.tell(NodeId(node), Some(fact(node)));
+            peers.tell(NodeId(node), Some(peer_view(node)));
         }
-        peers.tell(NodeId(3), Some(fact(33)));
+        peers.tell(NodeId(3), Some(peer_view(33)));
         peers.tell(NodeId(9), None);
         peers.tell(NodeId(7), None);
         let leases: Vec<u64> = (0..10).map(|node| peers.lease_until_us(NodeId(node))).collect();

@@ -28,17 +28,16 @@ impl Lane {
     #[inline]
     pub fn has_chunk_due(&self, now_us: u64) -> bool {
         let pace = &self.state.snapshots;
-        !pace.waiting.is_empty() && pace.next_due(now_us, &self.state.facts.config).is_some()
+        !pace.waiting.is_empty() && pace.next_due(now_us, &self.state.view.config).is_some()
     }
 
     /// Gives a turn to a waiting snapshot that the window and the budget allow. Returns whether there was one.
     pub fn send_chunk(&mut self) -> bool {
         let Lane { partitions, state, .. } = self;
-        let Some((node, id)) = state.snapshots.begin_turn(state.facts.now.mono_us, &state.facts.config)
-        else {
+        let Some((node, id)) = state.snapshots.begin_turn(state.view.now.mono_us, &state.view.config) else {
             return false;
         };
-        partitions[id.index() / state.facts.config.lanes.max(1)].pump_to(state, node);
+        partitions[id.index() / state.view.config.lanes.max(1)].pump_to(state, node);
         state.snapshots.end_turn(node, id);
         true
     }
@@ -88,7 +87,7 @@ impl SnapshotPace {
 
     /// Like [`SnapshotPace::may_send`], but for an overlay. An overlay goes before all snapshots, because its partition
     /// is offline until it completes.
-    pub fn may_send_overlay(&mut self, node: NodeId, partition: PartitionId) -> bool {
+    pub fn may_send_delta(&mut self, node: NodeId, partition: PartitionId) -> bool {
         if !self.is_turn {
             let queue = self.waiting.entry(node).or_default();
             queue.retain(|&other| other != partition);
@@ -156,13 +155,13 @@ mod tests {
     }
 
     #[test]
-    fn receivers_take_turns_and_overlays_come_before_their_snapshots() {
+    fn receivers_take_turns_and_deltas_come_before_their_snapshots() {
         let (config, mut pace) = (EngineConfig::default(), SnapshotPace::default());
         let mut chunks_left = BTreeMap::from([((2, 10), 3), ((2, 11), 1), ((3, 12), 2), ((3, 13), 1)]);
         for (node, partition) in [(2, 10), (2, 11), (2, 10), (3, 12)] {
             assert!(!pace.may_send(NodeId(node), PartitionId(partition)));
         }
-        assert!(!pace.may_send_overlay(NodeId(3), PartitionId(13)));
+        assert!(!pace.may_send_delta(NodeId(3), PartitionId(13)));
         let mut order = Vec::new();
         while let Some((node, partition)) = pace.begin_turn(0, &config) {
             let left = chunks_left.get_mut(&(node.0, partition.0)).expect("it waits");

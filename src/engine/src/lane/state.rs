@@ -1,6 +1,6 @@
 //! State that the partitions of a lane share.
 
-use super::{Facts, Memory, Outbox, PeerFact, PeerFacts, Returns, SnapshotPace};
+use super::{Memory, NodeView, Outbox, PeerView, PeerViews, Returns, SnapshotPace};
 use crate::config::EngineConfig;
 use crate::journal::Buffer;
 use crate::partition::partition_set::PartitionSet;
@@ -23,9 +23,9 @@ const DOWN_WITHIN_US: u64 = 10_000_000;
 /// State that the partitions of a lane share.
 pub struct LaneState {
     /// Facts that the node and its lanes share.
-    pub facts: Facts,
+    pub view: NodeView,
     /// The other nodes.
-    pub peers: PeerFacts,
+    pub peers: PeerViews,
     /// Memory of the entries.
     pub memory: Memory,
     /// Outgoing messages, reports and replies.
@@ -73,7 +73,7 @@ impl LaneState {
     pub(crate) fn entries_to_restore(&mut self, wanted: usize) -> usize {
         const PERIOD_US: u64 = 100_000;
         const PER_PERIOD_MAX: usize = 50_000;
-        let now_us = self.facts.now.mono_us;
+        let now_us = self.view.now.mono_us;
         if now_us >= self.restored.0 + PERIOD_US {
             self.restored = (now_us, 0);
         }
@@ -85,8 +85,8 @@ impl LaneState {
     /// The state of a lane without partitions. `entropy` seeds its random numbers.
     pub fn new(me: NodeId, config: EngineConfig, entropy: u64) -> LaneState {
         LaneState {
-            facts: Facts::new(me, config),
-            peers: PeerFacts::default(),
+            view: NodeView::new(me, config),
+            peers: PeerViews::default(),
             memory: Memory::new(),
             outbox: Outbox::default(),
             stats: Stats::default(),
@@ -137,7 +137,7 @@ impl LaneState {
 
     /// Returns a number for a snapshot attempt that is higher than all earlier ones.
     pub fn next_attempt(&mut self) -> u64 {
-        self.attempts = (self.attempts + 1).max(self.facts.now.mono_us);
+        self.attempts = (self.attempts + 1).max(self.view.now.mono_us);
         self.attempts
     }
 
@@ -159,8 +159,8 @@ impl LaneState {
     /// this node.
     pub fn reaches_controller(&self) -> bool {
         let linked =
-            self.peers.leader.is_some_and(|leader| leader == self.facts.me || self.peers.linked(leader));
-        linked || (self.facts.table.goes_by_majority() && self.facts.sees_majority())
+            self.peers.leader.is_some_and(|leader| leader == self.view.me || self.peers.linked(leader));
+        linked || (self.view.table.goes_by_majority() && self.view.sees_majority())
     }
 
     /// Discards a replica's entries. Their memory is freed in bounded steps.
@@ -171,12 +171,12 @@ impl LaneState {
     /// Whether an eligible replica of the partition is expected to return on a node other than `learner`. `since_us` is
     /// when the replica left the in-sync set.
     pub fn expects_return(&self, partition: PartitionId, learner: NodeId, since_us: u64) -> bool {
-        let Some(assignment) = self.facts.table.assignment(partition) else { return false };
-        let (now_us, config) = (self.facts.now.mono_us, &self.facts.config);
+        let Some(assignment) = self.view.table.assignment(partition) else { return false };
+        let (now_us, config) = (self.view.now.mono_us, &self.view.config);
         // A dead node leaves the in-sync set some time before it is marked as down.
-        let is_dying = |peer: &PeerFact| !peer.linked && now_us < since_us + DOWN_WITHIN_US;
+        let is_dying = |peer: &PeerView| !peer.linked && now_us < since_us + DOWN_WITHIN_US;
         let may_return = |node: NodeId| {
-            let away = self.peers.get(node).filter(|peer| !self.facts.table.is_live(node) || is_dying(peer));
+            let away = self.peers.get(node).filter(|peer| !self.view.table.is_live(node) || is_dying(peer));
             away.is_some_and(|peer| match peer.returns {
                 Returns::Never => false,
                 Returns::Perhaps => true,
@@ -187,23 +187,23 @@ impl LaneState {
                 }
             })
         };
-        !assignment.former.is_empty()
+        !assignment.eligible.is_empty()
             && now_us < since_us + config.rebuild_after_us
-            && assignment.former.iter().any(|former| may_return(former.node))
+            && assignment.eligible.iter().any(|eligible| may_return(eligible.node))
     }
 
     /// Whether a write of `bytes` fits within the memory limit.
     #[inline]
     pub fn room_for(&self, bytes: usize) -> bool {
-        let (bytes, bytes_max) = (bytes as u64, self.facts.config.bytes_max);
-        (bytes_max == 0 || self.memory.bytes_used() + bytes <= self.facts.bytes_writable(bytes_max))
+        let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
+        (bytes_max == 0 || self.memory.bytes_used() + bytes <= self.view.bytes_writable(bytes_max))
             && self.memory.arena.bytes_left() > bytes
     }
 
     /// Like [`LaneState::room_for`], but also counts cleared entries that are not freed yet.
     #[inline]
     pub fn room_now(&self, bytes: usize) -> bool {
-        let (bytes, bytes_max) = (bytes as u64, self.facts.config.bytes_max);
+        let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
         (bytes_max == 0 || self.memory.bytes_held() + bytes <= bytes_max)
             && self.memory.arena.bytes_left() > bytes
     }
@@ -211,9 +211,9 @@ impl LaneState {
     /// The number of bytes to evict so that `bytes` more fit, with a small margin below the limit. Returns 0 if
     /// eviction is off, or if `bytes` could never fit.
     pub fn eviction_goal(&self, bytes: usize) -> u64 {
-        let bytes_max = self.facts.config.bytes_max;
-        let target = self.facts.bytes_writable(bytes_max) - bytes_max / 64;
-        if bytes as u64 >= target || self.facts.config.eviction == Eviction::NoEviction {
+        let bytes_max = self.view.config.bytes_max;
+        let target = self.view.bytes_writable(bytes_max) - bytes_max / 64;
+        if bytes as u64 >= target || self.view.config.eviction == Eviction::NoEviction {
             return 0;
         }
         (self.memory.bytes_used() + bytes as u64).saturating_sub(target)
@@ -221,7 +221,7 @@ impl LaneState {
 
     /// Accounts for a chunk of `sent` bytes that was sent to `node`. It takes `bytes` in the send window.
     pub fn snapshot_sent(&mut self, node: NodeId, bytes: usize, sent: usize) {
-        self.snapshots.sent(self.facts.now.mono_us, &self.facts.config, node, bytes, sent);
+        self.snapshots.sent(self.view.now.mono_us, &self.view.config, node, bytes, sent);
         self.stats.snapshot_bytes_sent += sent as u64;
     }
 

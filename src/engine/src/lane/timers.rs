@@ -32,7 +32,7 @@ impl Lane {
     /// Runs the timers of the partitions that need it, and frees some memory of discarded replicas.
     pub fn tick(&mut self) {
         let Lane { partitions, state, .. } = self;
-        let (lanes, now_us) = (state.facts.config.lanes.max(1), state.facts.now.mono_us);
+        let (lanes, now_us) = (state.view.config.lanes.max(1), state.view.now.mono_us);
         if now_us > state.ticked_us + PAUSE_US {
             state.runs_since_us = now_us;
         }
@@ -53,30 +53,31 @@ impl Lane {
 
     /// Frees a little memory of deleted collections, discarded replicas or cuts. Returns whether there was any.
     pub fn free_some(&mut self) -> bool {
-        self.state.memory.free_some() || self.free_cut()
+        self.state.memory.free_some() || self.lazy_free_step()
     }
 
     /// Frees a little memory of a cut. Returns whether there was any.
-    pub(super) fn free_cut(&mut self) -> bool {
+    pub(super) fn lazy_free_step(&mut self) -> bool {
         let (arena, count) = (&mut self.state.memory.arena, self.partitions.len());
-        if !arena.has_cuts() {
+        if !arena.needs_lazy_free() {
             return false;
         }
-        let has_cut = |&at: &usize| {
-            let Partition { copy, staging, .. } = &mut self.partitions[at];
-            let mut copies = copy.iter_mut().chain(staging.iter_mut().map(|staging| &mut staging.copy));
-            copies.any(|copy| copy.shard.free_cut(arena))
+        let needs_lazy_free = |&at: &usize| {
+            let Partition { replica, staging, .. } = &mut self.partitions[at];
+            let mut replicas =
+                replica.iter_mut().chain(staging.iter_mut().map(|staging| &mut staging.replica));
+            replicas.any(|replica| replica.shard.lazy_free_step(arena))
         };
-        let found = (0..count).map(|step| (self.cut_cursor + step) % count).find(has_cut);
+        let found = (0..count).map(|step| (self.cut_cursor + step) % count).find(needs_lazy_free);
         self.cut_cursor = found.unwrap_or(0);
-        arena.set_has_cuts(found.is_some());
+        arena.set_needs_lazy_free(found.is_some());
         found.is_some()
     }
 
     /// Sends the executed effects to the followers.
     pub fn flush(&mut self) {
         let Lane { partitions, state, .. } = self;
-        let lanes = state.facts.config.lanes.max(1);
+        let lanes = state.view.config.lanes.max(1);
         while let Some(id) = state.dirty.pop() {
             partitions[id.index() / lanes].flush(state);
         }
@@ -89,11 +90,11 @@ impl Lane {
     #[cold]
     pub(super) fn release_notifications(&mut self) {
         let Lane { partitions, state, .. } = self;
-        let lanes = state.facts.config.lanes.max(1);
+        let lanes = state.view.config.lanes.max(1);
         let Some(notifications) = &mut state.notifications else { return };
         let committed = |id: PartitionId| {
             let partition = partitions.get(id.index() / lanes).filter(|partition| partition.is_primary())?;
-            partition.copy.as_ref().map(|copy| copy.commit)
+            partition.replica.as_ref().map(|replica| replica.commit)
         };
         notifications.release(committed, |event| state.outbox.notify(event));
     }
@@ -105,17 +106,17 @@ impl Lane {
         const SLICES: usize = 40;
         let count = self.partitions.len();
         let slice = count.div_ceil(SLICES);
-        let budget = self.state.facts.config.sweep_budget / self.state.facts.config.lanes.max(1);
+        let budget = self.state.view.config.sweep_budget / self.state.view.config.lanes.max(1);
         let share = budget / slice.max(1);
         let mut left = budget;
-        let maps_bounded = self.state.facts.table.maps.iter().any(|map| map.defaults.bytes_max > 0);
+        let maps_bounded = self.state.view.table.maps.iter().any(|map| map.defaults.bytes_max > 0);
         for turn in 0..slice {
             self.cursor = (self.cursor + 1) % count.max(1);
             let Lane { partitions, state, .. } = self;
             let partition = &mut partitions[self.cursor];
-            if let Some(copy) = &mut partition.copy {
-                let now_ms = copy.hlc.last().wall_ms().max(state.facts.now.wall_ms);
-                copy.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
+            if let Some(replica) = &mut partition.replica {
+                let now_ms = replica.hlc.last().wall_ms().max(state.view.now.wall_ms);
+                replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
             }
             if partition.is_primary() {
                 // Later partitions may use the budget that earlier ones leave.
@@ -123,22 +124,22 @@ impl Lane {
                 if maps_bounded {
                     partition.evict(state, 0);
                 }
-            } else if state.facts.config.mutation.is(Mutant::BackupsExpire) {
+            } else if state.view.config.mutation.is(Mutant::BackupsExpire) {
                 partition.expire_by_own_clock(state, share);
-            } else if let Some(copy) = &mut partition.copy {
-                copy.shard.tidy(&mut state.memory.arena, share);
+            } else if let Some(replica) = &mut partition.replica {
+                replica.shard.tidy(&mut state.memory.arena, share);
             }
         }
     }
 
     /// Sends the digests of the partitions that are due to be compared.
     pub fn tick_digests(&mut self) {
-        let (now_us, count) = (self.state.facts.now.mono_us, self.partitions.len());
+        let (now_us, count) = (self.state.view.now.mono_us, self.partitions.len());
         if count == 0 {
             return;
         }
         // The comparisons are spread evenly over the period.
-        let per_partition_us = (self.state.facts.config.digest_period_us / count as u64).max(1);
+        let per_partition_us = (self.state.view.config.digest_period_us / count as u64).max(1);
         if self.digest_owed_us == 0 {
             self.digest_owed_us = now_us;
         }
@@ -154,18 +155,18 @@ impl Lane {
         let Lane { partitions, state, .. } = self;
         let mut survey = Survey::default();
         for partition in partitions.iter() {
-            let Some(copy) = &partition.copy else { continue };
-            let expiring = copy.shard.expiring() + copy.shard.with_expiring_elements();
-            survey.wants_tick |= expiring > 0 || copy.shard.has_trash();
+            let Some(replica) = &partition.replica else { continue };
+            let expiring = replica.shard.expiring() + replica.shard.with_expiring_elements();
+            survey.wants_tick |= expiring > 0 || replica.shard.has_trash();
             let Role::Primary(primary) = &partition.role else { continue };
             // This is only a fallback, because busy partitions schedule their own ticks.
             if partition.wants_tick() {
                 state.needs_tick.insert(partition.id);
             }
-            survey.keys += copy.shard.len() as u64;
+            survey.keys += replica.shard.len() as u64;
             for sending in primary.followers.iter().filter_map(|follower| follower.sending()) {
                 survey.migrations += 1;
-                survey.copy_left_bytes += sending.left_bytes(copy);
+                survey.copy_left_bytes += sending.left_bytes(replica);
             }
         }
         survey

@@ -118,8 +118,8 @@ impl Network {
             let to = index(to);
             assert_eq!(addr, gossip_id(to).quic);
             assert_ne!(to, i, "sends to itself");
-            let copies = if self.random.random_bool(self.duplication) { 2 } else { 1 };
-            for _ in 0..copies {
+            let replicas = if self.random.random_bool(self.duplication) { 2 } else { 1 };
+            for _ in 0..replicas {
                 if self.sides[i] != self.sides[to] || self.random.random_bool(self.loss) {
                     continue;
                 }

@@ -6,7 +6,7 @@ use super::effects::{Effect, Effects};
 use super::health::LocalHealth;
 use super::identity::GossipId;
 use super::roster::{Change, MemberState, MemberView, Roster};
-use super::suspicion::{Senses, Suspicion, Verdict};
+use super::suspicion::{Evidence, Suspicion, Verdict};
 use super::timers::Timers;
 use super::wire::{self, Body, Datagram, SWIM_BYTES_MAX};
 use bytes::Bytes;
@@ -423,7 +423,7 @@ impl Membership {
             self.counters.dropped_refuted += 1;
             return;
         };
-        let senses = Senses {
+        let senses = Evidence {
             now_us: now.mono_us,
             due_us,
             heard_us: self.heard_us,

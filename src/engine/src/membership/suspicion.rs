@@ -17,7 +17,7 @@ pub(super) struct Suspicion {
 
 /// The evidence for judging a suspicion when its timer fires: mainly, what this node has received recently.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Senses {
+pub(super) struct Evidence {
     /// The current time.
     pub(super) now_us: u64,
     /// When the timer should have fired.
@@ -63,7 +63,7 @@ impl Suspicion {
         &self,
         config: &MembershipConfig,
         suspect: Option<&Entry>,
-        senses: Senses,
+        senses: Evidence,
     ) -> Verdict {
         let since_us = |then_us: u64| senses.now_us.saturating_sub(then_us);
         let ms = |ms: u64| ms.saturating_mul(1_000);
@@ -100,8 +100,8 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     /// A suspicion of node 1 at incarnation 4, due at 100 s, while datagrams arrive as usual.
-    fn senses() -> Senses {
-        Senses {
+    fn senses() -> Evidence {
+        Evidence {
             now_us: 100 * SECOND_US,
             due_us: 100 * SECOND_US,
             heard_us: 100 * SECOND_US - 50_000,
@@ -112,7 +112,7 @@ mod tests {
         }
     }
 
-    fn judge(senses: Senses, state: State, incarnation: u16) -> Verdict {
+    fn judge(senses: Evidence, state: State, incarnation: u16) -> Verdict {
         let quic = ([127, 0, 0, 1], 1).into();
         let id = GossipId { node: NodeId(1), generation: 0, quic };
         let mut roster = Roster::default();
@@ -136,27 +136,27 @@ mod tests {
 
     #[test]
     fn a_live_link_postpones() {
-        let live = Senses { link_heard_us: Some(100 * SECOND_US - 300_000), ..senses() };
+        let live = Evidence { link_heard_us: Some(100 * SECOND_US - 300_000), ..senses() };
         assert!(matches!(judge(live, State::Suspect, 4), Verdict::Linked { .. }));
-        let stale = Senses { link_heard_us: Some(98 * SECOND_US), ..senses() };
+        let stale = Evidence { link_heard_us: Some(98 * SECOND_US), ..senses() };
         assert_eq!(judge(stale, State::Suspect, 4), Verdict::Declare);
     }
 
     #[test]
     fn deafness_postpones_until_we_have_listened_for_a_whole_period_again() {
-        let silent = Senses { heard_us: 98 * SECOND_US, ..senses() };
+        let silent = Evidence { heard_us: 98 * SECOND_US, ..senses() };
         assert!(matches!(judge(silent, State::Suspect, 4), Verdict::Deaf { .. }));
-        let just_back = Senses { hearing_since_us: 99 * SECOND_US, ..senses() };
+        let just_back = Evidence { hearing_since_us: 99 * SECOND_US, ..senses() };
         assert!(matches!(judge(just_back, State::Suspect, 4), Verdict::Deaf { .. }));
-        let given_up = Senses { now_us: 111 * SECOND_US, due_us: 111 * SECOND_US, ..silent };
+        let given_up = Evidence { now_us: 111 * SECOND_US, due_us: 111 * SECOND_US, ..silent };
         assert_eq!(judge(given_up, State::Suspect, 4), Verdict::Declare);
-        let of_two = Senses { active: 1, ..silent };
+        let of_two = Evidence { active: 1, ..silent };
         assert_eq!(judge(of_two, State::Suspect, 4), Verdict::Declare);
     }
 
     #[test]
     fn a_pause_of_ours_gives_the_suspect_its_whole_time_again() {
-        let paused = Senses { due_us: 95 * SECOND_US, active: 1, ..senses() };
+        let paused = Evidence { due_us: 95 * SECOND_US, active: 1, ..senses() };
         assert_eq!(judge(paused, State::Suspect, 4), Verdict::Deaf { again_us: 1_500_000 });
     }
 }

@@ -1,7 +1,7 @@
 //! Checks that the numbers of a message are possible. Numbers that only ever grow by one, or with
 //! the clock, have a maximum that no cluster reaches. Beyond it, the next number would overflow.
 
-use super::{Ack, Batch, DatabaseLoad, Load, Message, Refusal};
+use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
 use crate::node::directories::PROCESSES_MAX;
 use ringdove_core::database::DATABASES;
@@ -23,9 +23,9 @@ impl Message<'_> {
             Message::Batch(batch) => batch.is_possible(),
             Message::Ack(ack) => ack.is_possible(),
             Message::Attach { epoch, attempt, after, .. } => can_be(&[epoch.0, *attempt, after.0]),
-            Message::SnapshotChunk { as_of, .. } | Message::Outline { as_of, .. } => can_be(&[as_of.0]),
+            Message::SnapshotChunk { as_of, .. } | Message::Manifest { as_of, .. } => can_be(&[as_of.0]),
             Message::SnapshotEnd { sequence, clock, .. } => can_be(&[sequence.0, clock.0]),
-            Message::Overlay { epoch, end, .. } => {
+            Message::Delta { epoch, end, .. } => {
                 can_be(&[epoch.0]) && end.is_none_or(|end| can_be(&[end.last.0, end.clock.0]))
             }
             Message::Order { term, order } => can_be(&[*term]) && is_possible_order(order),
@@ -45,7 +45,9 @@ impl Message<'_> {
             }),
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
-            Message::TimePull { asked_us } | Message::Unite { asked_us, .. } => can_be(&[*asked_us]),
+            Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {
+                can_be(&[*asked_us])
+            }
             Message::Time { asked_us, wall_ms, .. } => {
                 can_be(&[*asked_us]) && *wall_ms <= Version::MAX.wall_ms()
             }
@@ -58,9 +60,9 @@ impl Message<'_> {
             | Message::Attached { .. }
             | Message::SnapshotAck { .. }
             | Message::Base { .. }
-            | Message::Lacks { .. }
+            | Message::MissingKeys { .. }
             | Message::SnapshotDone { .. }
-            | Message::OverlayAck { .. }
+            | Message::DeltaAck { .. }
             | Message::Digest { .. }
             | Message::DigestMismatch { .. }
             | Message::Table(_)
@@ -91,16 +93,16 @@ impl Ack {
     fn is_possible(&self) -> bool {
         can_be(&[self.number, self.echo_us, self.table_version.0])
             && self.refused.iter().all(|(_, refusal)| match refusal {
-                Refusal::Gap(Sequence(number)) => can_be(&[*number]),
-                Refusal::Fenced(epoch) => can_be(&[epoch.0]),
-                Refusal::Unknown => true,
+                AppendError::Gap(Sequence(number)) => can_be(&[*number]),
+                AppendError::Fenced(epoch) => can_be(&[epoch.0]),
+                AppendError::Unknown => true,
             })
     }
 }
 
 fn is_possible_order(order: &Order) -> bool {
     match order {
-        Order::Seal { partitions, .. } | Order::Salvage { partitions, .. } => {
+        Order::Seal { partitions, .. } | Order::SealEligible { partitions, .. } => {
             partitions.iter().all(|(_, epoch)| can_be(&[epoch.0]))
         }
         Order::Handover { epoch, .. } | Order::Merge { epoch, .. } => can_be(&[epoch.0]),
@@ -113,5 +115,5 @@ fn is_possible_copy(held: &Held) -> bool {
         Taken::Records { after, last } => can_be(&[after.0, last.0]),
         Taken::Nothing | Taken::Lost => true,
     };
-    taken && held.copy.is_none_or(|(epoch, last)| can_be(&[epoch.0, last.0]))
+    taken && held.replica.is_none_or(|(epoch, last)| can_be(&[epoch.0, last.0]))
 }

@@ -7,9 +7,9 @@ use ringdove_core::table::MemberStatus;
 impl Node {
     /// Whether every member is up and answers.
     pub(crate) fn reaches_all(&self) -> bool {
-        let (me, now_us, peers) = (self.facts.me, self.facts.now.mono_us, &self.peers);
-        self.facts.sees_majority()
-            && self.facts.table.members.values().all(|member| {
+        let (me, now_us, peers) = (self.view.me, self.view.now.mono_us, &self.peers);
+        self.view.sees_majority()
+            && self.view.table.members.values().all(|member| {
                 member.node == me
                     || (member.status != MemberStatus::Down
                         && peers.linked(member.node)

@@ -66,13 +66,13 @@ impl Node {
     /// Requires leases to be renewed before the next read, because time has passed that the boot-time clock didn't
     /// count.
     fn distrust_leases(&mut self, now: Now) {
-        self.facts.now = now;
+        self.view.now = now;
         self.peers.distrust_leases(now.mono_us);
         self.look_for_majority();
     }
 
     pub(crate) fn ask_time(&mut self, node: NodeId) {
-        let now_us = self.facts.now.mono_us;
+        let now_us = self.view.now.mono_us;
         if self.peers.level(node) >= Level::TIME && self.time.asks(now_us, node) {
             self.peers.send_control(node, &Message::TimePull { asked_us: now_us });
         }
@@ -80,14 +80,14 @@ impl Node {
 
     /// Answers a node that asks for the time.
     pub(crate) fn tell_time(&mut self, to: NodeId, asked_us: u64) {
-        let incarnation = if self.time.is_settled() { self.facts.table.incarnation } else { Incarnation(0) };
-        let wall_ms = self.facts.now.wall_ms;
+        let incarnation = if self.time.is_settled() { self.view.table.incarnation } else { Incarnation(0) };
+        let wall_ms = self.view.now.wall_ms;
         self.peers.send_control(to, &Message::Time { asked_us, incarnation, wall_ms });
     }
 
     /// Initializes the time of a cluster that this node forms.
     pub(crate) fn begin_time(&mut self, incarnation: Incarnation) {
-        self.time.begin(self.facts.now, incarnation);
+        self.time.begin(self.view.now, incarnation);
         self.went_over(
             "this machine's wall clock differs from those of most nodes; the new cluster uses their time",
         );
@@ -97,20 +97,20 @@ impl Node {
     /// table came from the Raft log. Returns false if the table can't be installed because the time is not known yet; a
     /// linked sender is then asked for both again.
     pub(crate) fn takes_time_with(&mut self, from: Option<NodeId>, table: &Table) -> bool {
-        let mine = &self.facts.table;
+        let mine = &self.view.table;
         let enters = mine.incarnation.0 == 0 || self.is_foreign(table.incarnation);
-        if self.is_survived_by(table) || self.facts.config.mutation.is(Mutant::KeepOwnTime) {
+        if self.is_survived_by(table) || self.view.config.mutation.is(Mutant::KeepOwnTime) {
             return true;
         }
         // Other members have started a new incarnation, perhaps with the time from a data directory.
         let is_renewed = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
             && mine.goes_by_majority()
-            && table.carried_by != Some(self.facts.me);
+            && table.carried_by != Some(self.view.me);
         if !is_renewed && (!enters || self.time.is_of(table.incarnation)) {
             return true;
         }
-        let now = self.facts.now;
+        let now = self.view.now;
         if !self.time.join(now, table.incarnation) {
             // Without a link to the sender, neither its level nor its time is known.
             let Some(from) = from.filter(|&from| self.peers.linked(from)) else { return false };
@@ -128,8 +128,8 @@ impl Node {
     }
 
     fn went_over(&mut self, what: &str) {
-        self.facts.now = self.time.read(self.facts.now);
-        let cluster_ahead_ms = self.time.ahead_ms(self.facts.now);
+        self.view.now = self.time.read(self.view.now);
+        let cluster_ahead_ms = self.time.ahead_ms(self.view.now);
         if cluster_ahead_ms.unsigned_abs() >= NOTED_MS {
             tracing::warn!(cluster_ahead_ms, "{what}");
         }
@@ -137,7 +137,7 @@ impl Node {
 
     /// Compares the time with that of the other members, one after the other.
     pub(crate) fn tick_time(&mut self) {
-        let now = self.facts.now;
+        let now = self.view.now;
         if now.mono_us < self.time_asked_us + COMPARE_US {
             return;
         }
@@ -146,18 +146,18 @@ impl Node {
             self.time_asked = node;
             self.ask_time(node);
         }
-        let incarnation = self.facts.table.incarnation;
-        if incarnation.0 == 0 || self.is_provisional() || self.facts.config.mutation.is(Mutant::KeepOwnTime) {
+        let incarnation = self.view.table.incarnation;
+        if incarnation.0 == 0 || self.is_provisional() || self.view.config.mutation.is(Mutant::KeepOwnTime) {
             return;
         }
         let behind_ms = self.time.compare(now, incarnation);
         if behind_ms > 0 {
-            self.facts.now = self.time.read(now);
+            self.view.now = self.time.read(now);
             tracing::warn!(
                 behind_ms,
                 "this node's time was behind the others' and is set forward; its machine may have been frozen"
             );
-            self.distrust_leases(self.facts.now);
+            self.distrust_leases(self.view.now);
         }
     }
 }

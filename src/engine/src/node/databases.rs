@@ -33,7 +33,7 @@ impl Node {
     /// Whether the databases are to be measured now.
     pub(crate) fn measures_databases(&mut self) -> bool {
         const EVERY_US: u64 = 1_000_000;
-        let now_us = self.facts.now.mono_us;
+        let now_us = self.view.now.mono_us;
         let is_due = now_us >= self.databases.due_us;
         if is_due {
             self.databases.due_us = now_us + EVERY_US;
@@ -55,8 +55,8 @@ impl Node {
             self.warn_of(*map, load);
         }
         self.databases.warned.retain(|map| led.iter().any(|led| led.map == *map));
-        if outgrown != self.facts.outgrown {
-            self.facts.outgrown = outgrown;
+        if outgrown != self.view.outgrown {
+            self.view.outgrown = outgrown;
             self.has_news = true;
         }
         let loads: Vec<DatabaseLoad> = led.into_iter().map(|led| led.load).collect();
@@ -77,19 +77,19 @@ impl Node {
     /// Returns two limits for a partition that now has `bytes` bytes: the size that it can reach on its current
     /// replicas, and the free memory of the spare node with the most room. `None` means unlimited.
     fn room_of(&self, partition: PartitionId, bytes: u64) -> (Option<u64>, Option<u64>) {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         let Some(assignment) = table.assignment(partition) else { return (None, None) };
-        if self.facts.config.eviction == Eviction::AllKeysLru {
+        if self.view.config.eviction == Eviction::AllKeysLru {
             return (None, None);
         }
         let load_of = |node: NodeId| match self.peers.get(node) {
-            _ if node == self.facts.me => self.peers.load,
+            _ if node == self.view.me => self.peers.load,
             peer => peer.map_or(Load::default(), |peer| peer.load),
         };
         let bounded = assignment.ack_set().map(load_of).filter(|load| load.bytes_max > 0);
         let here = bounded.map(|load| {
             let others = load.bytes.saturating_sub(bytes);
-            self.facts.bytes_writable(load.bytes_max).saturating_sub(others)
+            self.view.bytes_writable(load.bytes_max).saturating_sub(others)
         });
         let is_replaced = table.owners().count() > usize::from(table.settings.replicas);
         let others = table.owners().filter(|member| is_replaced && !assignment.holds(member.node));

@@ -2,7 +2,7 @@
 //! another node to take them over, provided that one can be expected.
 
 use super::{Node, Output};
-use crate::lane::{Facts, Lanes};
+use crate::lane::{Lanes, NodeView};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::MemberStatus;
@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 
 /// The data for which this node has the only in-sync replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct OnlyHere {
+pub struct UnreplicatedData {
     /// Partitions.
     pub partitions: usize,
     /// Their keys.
@@ -58,12 +58,12 @@ impl Node {
 
     /// The number of partitions that still have a replica on this node. Shows the progress of leaving.
     pub fn held(&self) -> usize {
-        self.facts.table.partitions.iter().filter(|assignment| assignment.holds(self.facts.me)).count()
+        self.view.table.partitions.iter().filter(|assignment| assignment.holds(self.view.me)).count()
     }
 
     /// Leaves once everything is handed over, or there is no other node to wait for.
-    pub(crate) fn tick_leaving(&mut self, now: Now, only_here: impl FnOnce(&Node) -> OnlyHere) {
-        let (me, table) = (self.facts.me, self.facts.table.clone());
+    pub(crate) fn tick_leaving(&mut self, now: Now, unreplicated: impl FnOnce(&Node) -> UnreplicatedData) {
+        let (me, table) = (self.view.me, self.view.table.clone());
         if table.members.len() > 1 {
             self.departure.accompanied_us = Some(now.mono_us);
         }
@@ -103,7 +103,7 @@ impl Node {
         let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
         let stranger = !table.members.contains_key(&me);
-        if (stranger || alone) && !self.waits_for_successors(now, only_here(self)) {
+        if (stranger || alone) && !self.waits_for_successors(now, unreplicated(self)) {
             self.left = true;
             self.outputs.push_back(Output::Left);
         }
@@ -111,14 +111,14 @@ impl Node {
 
     /// Whether any member is known to hold keys.
     fn cluster_has_keys(&self) -> bool {
-        let others = self.facts.table.members.keys().filter_map(|&node| self.peers.get(node));
+        let others = self.view.table.members.keys().filter_map(|&node| self.peers.get(node));
         self.load().keys > 0 || others.into_iter().any(|peer| peer.linked && peer.load.keys > 0)
     }
 
     /// Whether to keep waiting for a new node that could take over the data of the last members. Replacements often
     /// start a moment later.
     fn hopes_for_successors(&mut self, now: Now, has_keys: bool) -> bool {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         let newcomer = self.peers.iter().any(|(node, peer)| {
             let fits =
                 peer.stated.is_some_and(|stated| stated.0 == 0 || stated.same_lineage(table.incarnation));
@@ -132,10 +132,10 @@ impl Node {
 
     /// Whether a leaving node that reaches no successor keeps waiting to hand over its data. An absent member may
     /// return or be replaced. `--drain-timeout` limits the wait.
-    fn waits_for_successors(&mut self, now: Now, only: OnlyHere) -> bool {
-        let me = self.facts.me;
+    fn waits_for_successors(&mut self, now: Now, only: UnreplicatedData) -> bool {
+        let me = self.view.me;
         let successors = self
-            .facts
+            .view
             .table
             .successors()
             .any(|member| member.node != me && !self.departure.fellows.contains(&member.node));
@@ -146,7 +146,7 @@ impl Node {
         let waits = successors && (only.keys > 0 || decides);
         if only.keys > 0 && (!waits || now.mono_us >= self.departure.warned_us + WARN_REPEAT_US) {
             self.departure.warned_us = now.mono_us;
-            let OnlyHere { partitions, keys } = only;
+            let UnreplicatedData { partitions, keys } = only;
             match waits {
                 true => tracing::warn!(
                     partitions,
@@ -166,15 +166,15 @@ impl Node {
     /// Begins to leave.
     pub(crate) fn begin_leaving(&mut self) {
         if !std::mem::replace(&mut self.leaving, true) {
-            self.departure.began_us = self.facts.now.mono_us;
+            self.departure.began_us = self.view.now.mono_us;
         }
         self.last_report_us = 0;
     }
 }
 
 /// The data that would be lost with this node, because no other reachable, `Up` member has an in-sync replica.
-pub(crate) fn only_here(node: &Node, lanes: &Lanes) -> OnlyHere {
-    let Facts { me, ref table, ref config, .. } = node.facts;
+pub(crate) fn unreplicated(node: &Node, lanes: &Lanes) -> UnreplicatedData {
+    let NodeView { me, ref table, ref config, .. } = node.view;
     let relies = config.mutation.is(Mutant::RelyOnLeavers);
     let stays = |member: NodeId| match table.members.get(&member).map(|member| member.status) {
         Some(MemberStatus::Up) => true,
@@ -184,12 +184,12 @@ pub(crate) fn only_here(node: &Node, lanes: &Lanes) -> OnlyHere {
     let is_reached = |member: NodeId| {
         member != me && stays(member) && (node.membership.is_alive(member) || node.peers.linked(member))
     };
-    let mut only = OnlyHere::default();
+    let mut only = UnreplicatedData::default();
     for (assignment, partition) in table.partitions.iter().zip(lanes.iter()) {
-        let Some(copy) = &partition.copy else { continue };
+        let Some(replica) = &partition.replica else { continue };
         if assignment.isr.contains(&me) && !assignment.isr.iter().any(|&member| is_reached(member)) {
             only.partitions += 1;
-            only.keys += copy.shard.len() as u64;
+            only.keys += replica.shard.len() as u64;
         }
     }
     only

@@ -183,8 +183,8 @@ impl Directories {
 impl Node {
     /// Sets the announcement of this node's directory, and sends it to all linked peers.
     pub(super) fn uses_directory(&mut self, returned: Returned, store: Store) {
-        let (now, me) = (self.facts.now, self.facts.me);
-        self.facts.processes = returned.processes.as_slice().into();
+        let (now, me) = (self.view.now, self.view.me);
+        self.view.processes = returned.processes.as_slice().into();
         self.has_news = true;
         self.controller.keeps_data(me);
         self.controller.keeps_store(now, me, store.voter);
@@ -212,8 +212,8 @@ impl Node {
     pub(crate) fn earlier_leases_end_us(&self) -> u64 {
         match self.processes() {
             [] => 0,
-            _ if self.facts.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
-            _ => self.started_us + self.facts.config.peers.lease_us,
+            _ if self.view.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
+            _ => self.started_us + self.view.config.peers.lease_us,
         }
     }
 
@@ -248,7 +248,7 @@ impl Node {
             return;
         }
         self.directories.asked_us = now.mono_us;
-        let table = &self.facts.table;
+        let table = &self.view.table;
         let is_needed = now.mono_us >= self.directories.told_us + TELL_AGAIN_US
             && (self.is_returning() || table.partition_ids().any(|id| table.is_dead(id)));
         if is_needed {
@@ -264,7 +264,7 @@ impl Node {
 
     /// Handles a peer's list of the earlier processes that have used its directory.
     pub(crate) fn told_processes(&mut self, from: NodeId, returned: Returned) {
-        let now = self.facts.now;
+        let now = self.view.now;
         tracing::debug!(%from, ?returned, "a node has a data directory");
         let other = self.directories.others.entry(from).or_default();
         let before = std::mem::replace(&mut other.returned, returned.clone());
@@ -289,7 +289,7 @@ impl Node {
         let Some(other) = self.directories.others.get_mut(&from) else { return };
         let was_stale = other.is_stale;
         other.store = Some(store);
-        other.is_stale = !self.facts.config.mutation.is(Mutant::TrustCopies)
+        other.is_stale = !self.view.config.mutation.is(Mutant::TrustReplicas)
             && self.marks.finds_stale(from, &other.returned.processes, &store);
         let is_stale = other.is_stale;
         if is_stale && !was_stale {
@@ -299,13 +299,13 @@ impl Node {
                 "the data directory of another node lacks writes that it had reported: it was set back to an older state"
             );
         }
-        self.controller.keeps_store(self.facts.now, from, store.voter);
+        self.controller.keeps_store(self.view.now, from, store.voter);
         // Raft may have named the leader before this node knew which process has that voter id.
         if self.voting.told.leader == Some(store.voter) {
-            self.follow_leader(self.facts.now);
+            self.follow_leader(self.view.now);
         }
         // A node that is about to take over must not let its peer resume the old incarnation.
-        if self.facts.now.mono_us >= self.begins_until_us {
+        if self.view.now.mono_us >= self.begins_until_us {
             self.peers.send_control(from, &Message::Store(StoreNews::Checked { is_stale }));
         }
     }
@@ -337,11 +337,11 @@ impl Node {
     /// Whether every partition for which this node is in sync has another in-sync replica that is linked and whose disk
     /// keeps up. Each write then soon reaches another node's disk.
     pub(crate) fn others_keep_up(&self) -> bool {
-        let me = self.facts.me;
+        let me = self.view.me;
         let keeps_up = |&node: &NodeId| {
             self.peers.linked(node) && self.directories.of(node).is_some_and(|other| !other.is_late)
         };
-        let mut own = self.facts.table.partitions.iter().filter(|held| held.isr.contains(&me));
+        let mut own = self.view.table.partitions.iter().filter(|held| held.isr.contains(&me));
         own.all(|held| held.isr.iter().any(keeps_up))
     }
 
@@ -362,7 +362,7 @@ impl Node {
         if own.had_other_address {
             // Exclude `from` too, because it repeats its announcement after it has become a member.
             let processes = [&own.processes[..], &[from]].concat();
-            return self.displace(quic, &processes, &self.facts.table.clone());
+            return self.displace(quic, &processes, &self.view.table.clone());
         }
         let was_there = |&(node, peer): &(NodeId, &Peer)| {
             node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
@@ -378,7 +378,7 @@ impl Node {
     pub(super) fn displace(&mut self, quic: SocketAddr, own: &[NodeId], table: &Table) {
         let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
         for member in table.members.values().filter(was_there) {
-            self.controller.displaced(self.facts.now, member.node);
+            self.controller.displaced(self.view.now, member.node);
         }
     }
 
@@ -390,9 +390,9 @@ impl Node {
         let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
         // If both nodes have restarted from the same directory, the one that is in the cluster stays. If that doesn't
         // decide it, the one with the original directory stays.
-        let both_returned = is_same && !returned.processes.contains(&self.facts.me);
-        let comes_second = (own.was_moved, self.facts.me) > (returned.was_moved, other);
-        let is_out = self.facts.table.incarnation.0 == 0;
+        let both_returned = is_same && !returned.processes.contains(&self.view.me);
+        let comes_second = (own.was_moved, self.view.me) > (returned.was_moved, other);
+        let is_out = self.view.table.incarnation.0 == 0;
         own.processes.contains(&other)
             || (is_out && self.directories.disowned.contains(&other))
             || (both_returned && if is_member == is_out { is_out } else { comes_second })
@@ -421,12 +421,12 @@ impl Node {
 
     /// Whether a member is down, and is expected back with its data directory.
     pub(crate) fn is_away(&self, node: NodeId) -> bool {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         !table.is_live(node)
             && (table.has_store(node) || self.may_return(node))
             && !self.processes().contains(&node)
             && self.holder_of(node).is_none()
-            && !self.controller.is_lost(self.facts.now, node)
+            && !self.controller.is_lost(self.view.now, node)
     }
 
     /// Whether `node` has announced a directory that held a cluster's data when its process started.

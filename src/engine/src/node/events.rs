@@ -19,8 +19,8 @@ impl Node {
         if listeners == 0 || before.incarnation != table.incarnation {
             return;
         }
-        let timestamp_ns = self.facts.now.wall_ms.saturating_mul(1_000_000);
-        for event in changes(before, table, self.facts.me) {
+        let timestamp_ns = self.view.now.wall_ms.saturating_mul(1_000_000);
+        for event in changes(before, table, self.view.me) {
             let payload = format!("{{\"timestamp\":{timestamp_ns},{event}}}");
             let event = Publication { sharded: false, channel: CHANNEL, payload: payload.as_bytes() };
             self.deliver_to(&event, |delivery| delivery.kind == Kind::Channel);
@@ -87,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn members_and_copies_that_come_and_go_are_told_of() {
+    fn members_and_replicas_that_come_and_go_are_told_of() {
         use MemberStatus::{Down, Leaving, Up};
         let alone = table(&[(1, Up)], &[1], &[]);
         let two = table(&[(1, Up), (2, Up)], &[1], &[2]);

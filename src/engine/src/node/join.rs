@@ -37,7 +37,7 @@ const FOUNDER_SILENCE_US: u64 = 5_000_000;
 
 /// The result of dialling a seed's address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Dialled {
+pub enum DialResult {
     /// A link is up.
     Linked(NodeId),
     /// One of the two nodes refused the link.
@@ -50,7 +50,7 @@ pub enum Dialled {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seeds {
     /// The addresses that the seeds resolve to.
-    pub found: Vec<(SocketAddr, Dialled)>,
+    pub found: Vec<(SocketAddr, DialResult)>,
     /// Seeds that don't resolve.
     pub unresolved: usize,
     /// Whether there are no seeds but this node's own literal address: it is meant to run alone.
@@ -118,12 +118,13 @@ impl Node {
     /// Handles a round of dialing the seeds while this node has no cluster. Forms a cluster if the rules allow it, and
     /// returns the next step.
     pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> Outlook {
-        self.facts.now = now;
+        self.view.now = now;
         if let Some(recovery) = &mut self.recovery {
-            let is_linked = |&(_, dialled): &(SocketAddr, Dialled)| matches!(dialled, Dialled::Linked(_));
+            let is_linked =
+                |&(_, dialled): &(SocketAddr, DialResult)| matches!(dialled, DialResult::Linked(_));
             recovery.seeds_answered(seeds.unresolved == 0 && seeds.found.iter().all(is_linked));
             for &(_, dialled) in &seeds.found {
-                if let Dialled::Linked(node) = dialled {
+                if let DialResult::Linked(node) = dialled {
                     self.peers.send_control(node, &Message::Store(StoreNews::IsSeed));
                 }
             }
@@ -134,20 +135,20 @@ impl Node {
         let names_others = !found.is_empty() || seeds.unresolved > 0;
         self.joining.seeds = names_others.then_some(found);
         for &(_, dialled) in &seeds.found {
-            if let Dialled::Linked(node) = dialled {
+            if let DialResult::Linked(node) = dialled {
                 self.joining.seed_nodes.insert(node);
             }
         }
         let mut others: BTreeMap<SocketAddr, Answer> = BTreeMap::new();
         for &(addr, dialled) in &seeds.found {
             match dialled {
-                Dialled::Linked(node) => {
+                DialResult::Linked(node) => {
                     // Identify the node by its advertised address, whichever address the seed resolves to.
                     let known = self.peers.get(node).and_then(|peer| peer.quic);
                     others.insert(known.unwrap_or(addr), self.answer_of(node));
                 }
-                Dialled::Refused => drop(others.insert(addr, Answer::Refuses)),
-                Dialled::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
+                DialResult::Refused => drop(others.insert(addr, Answer::Refuses)),
+                DialResult::Silent => drop(others.entry(addr).or_insert(Answer::Silent)),
             }
         }
         // Only count linked nodes beyond the seeds if this node is meant to run alone or knows how many nodes to
@@ -168,7 +169,7 @@ impl Node {
             linked: linked.filter_map(|(_, peer)| peer.quic).collect(),
             others: others.into_iter().collect(),
             unresolved: seeds.unresolved,
-            alone: seeds.alone || self.facts.config.mutation.is(Mutant::FormUnanswered),
+            alone: seeds.alone || self.view.config.mutation.is(Mutant::FormUnanswered),
             expected: seeds.expected,
         };
         let outlook = self.joining.forming.decide(now.mono_us, own, &answers);
@@ -180,7 +181,7 @@ impl Node {
             && !self.leaving
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
             && !self.time.awaits_answers(now.mono_us)
-            && self.facts.table.incarnation.0 == 0
+            && self.view.table.incarnation.0 == 0
             && self.joining.founded.is_none_or(|(_, at_us)| now.mono_us >= at_us + FOUNDING_US)
         {
             let entropy = self.random();
@@ -192,7 +193,7 @@ impl Node {
     /// Handles the news that `node`, which has returned with its data directory, has this node as a seed. The operator
     /// intends both for the same cluster, so `node` counts as a seed of this node too.
     pub(crate) fn is_seed_of(&mut self, node: NodeId) {
-        if self.facts.table.incarnation.0 == 0 && self.has_home(node) {
+        if self.view.table.incarnation.0 == 0 && self.has_home(node) {
             self.joining.seed_nodes.insert(node);
         }
     }
@@ -215,13 +216,13 @@ impl Node {
     /// A cluster formed for a single node serves at once. It is still provisional for a minute, while no other node
     /// joins: so a node that is restarted with the options of its first start returns to its cluster.
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
-        self.facts.now = now;
+        self.view.now = now;
         self.begin_time(incarnation);
         self.founded(incarnation);
         self.needed = needed;
         self.controller.hold_back(needed > 1);
         // A cluster that is written to disk is never abandoned.
-        let is_final = needed > 1 || self.facts.config.keeps_journal;
+        let is_final = needed > 1 || self.view.config.keeps_journal;
         self.alone_until_us = if is_final { 0 } else { now.mono_us + PROVISIONAL_US };
         let mut table = Table::new(incarnation, settings);
         table.apply(&[TableChange::PutMember(self.member.clone())]);
@@ -232,13 +233,13 @@ impl Node {
 
     /// Records that this node is forming the cluster of `incarnation`.
     pub(crate) fn founded(&mut self, incarnation: Incarnation) {
-        self.joining.founded = Some((incarnation, self.facts.now.mono_us));
+        self.joining.founded = Some((incarnation, self.view.now.mono_us));
         self.joining.asked = None;
     }
 
     /// Whether a node without a cluster may accept this table from its Raft log.
     pub(crate) fn awaits_table(&self, table: &Table) -> bool {
-        let me = self.facts.me;
+        let me = self.view.me;
         let founded =
             self.has_founded(table.incarnation) || self.recovery.as_ref().is_some_and(Recovery::is_entering);
         let asked = self.joining.asked.is_some_and(|(asked, _)| asked.same_lineage(table.incarnation));
@@ -265,7 +266,7 @@ impl Node {
     }
 
     fn shuns(&self, incarnation: Incarnation) -> bool {
-        let now_us = self.facts.now.mono_us;
+        let now_us = self.view.now.mono_us;
         self.joining.shunned.is_some_and(|(shunned, until_us)| shunned == incarnation && now_us < until_us)
     }
 
@@ -297,7 +298,7 @@ impl Node {
     /// Asks to join, if a linked node is in a cluster.
     pub(crate) fn tick_joining(&mut self, now: Now) {
         let now_us = now.mono_us;
-        if self.facts.table.incarnation.0 != 0
+        if self.view.table.incarnation.0 != 0
             || self.leaving
             || self.recovery.as_ref().is_some_and(|recovery| !recovery.may_join())
             || now_us < self.last_join_us.saturating_add(JOIN_REPEAT_US) && self.last_join_us != 0
@@ -353,12 +354,12 @@ impl Node {
         if self.leaving || self.shuns(table.incarnation) || !self.is_confirmed(table.incarnation) {
             return false;
         }
-        let (now_us, incarnation) = (self.facts.now.mono_us, table.incarnation);
+        let (now_us, incarnation) = (self.view.now.mono_us, table.incarnation);
         let asked = self.joining.asked.filter(|&(_, until_us)| now_us < until_us);
         if asked.is_some_and(|(asked, _)| !asked.same_lineage(incarnation)) {
             return false;
         }
-        if table.members.contains_key(&self.facts.me) {
+        if table.members.contains_key(&self.view.me) {
             return self.recovery.as_ref().is_none_or(|recovery| recovery.accepts(table));
         }
         let seen = Seen { version: table.version, is_lone: table.has_begun() && table.members.len() == 1 };
@@ -379,31 +380,31 @@ impl Node {
     /// Whether this node would abandon its cluster for another: its cluster doesn't serve yet, or this node has
     /// just formed it for itself alone.
     pub(crate) fn is_provisional(&self) -> bool {
-        let now_us = self.facts.now.mono_us;
-        self.facts.table.incarnation.0 == 0 || !self.has_begun || now_us < self.alone_until_us
+        let now_us = self.view.now.mono_us;
+        self.view.table.incarnation.0 == 0 || !self.has_begun || now_us < self.alone_until_us
     }
 
     /// Whether this node may switch to the cluster `other`, whose table `from` has sent. A node that joined a cluster
     /// which is still forming stays until the founder has switched, because the founder relies on it. A member of this
     /// cluster can't pass on another cluster's table unless it has itself switched.
     pub(crate) fn may_turn_to(&self, from: NodeId, other: Incarnation) -> bool {
-        if self.facts.table.members.contains_key(&from) && !self.strays(from) {
+        if self.view.table.members.contains_key(&from) && !self.strays(from) {
             return false;
         }
-        let founded = self.has_founded(self.facts.table.incarnation);
+        let founded = self.has_founded(self.view.table.incarnation);
         self.is_provisional() && (founded || self.alone_until_us > 0) && self.is_confirmed(other)
     }
 
     /// Whether all frames from `node` have named another cluster, or none, for the duration of a lease.
     fn strays(&self, node: NodeId) -> bool {
-        let now_us = self.facts.now.mono_us;
-        let long = |since_us: u64| now_us >= since_us + self.facts.config.peers.lease_us;
+        let now_us = self.view.now.mono_us;
+        let long = |since_us: u64| now_us >= since_us + self.view.config.peers.lease_us;
         self.peers.get(node).is_some_and(|peer| peer.linked && peer.astray_us.is_some_and(long))
     }
 
     /// Sets `lone_founder` from the first table that this node installs in a cluster.
     pub(crate) fn note_first_table(&mut self, table: &Table) {
-        let me = self.facts.me;
+        let me = self.view.me;
         let mut others = table.members.values().filter(|member| member.node != me);
         self.joining.lone_founder = match (others.next(), others.next()) {
             (Some(other), None) if other.status == MemberStatus::Up && table.carried_by.is_none() => {
@@ -420,19 +421,19 @@ impl Node {
     /// Whether `node` has answered since this node entered the current incarnation.
     fn has_answered(&self, node: NodeId) -> bool {
         let peers = &self.peers;
-        node != self.facts.me && peers.linked(node) && peers.answered_us(node) > self.entered_us
+        node != self.view.me && peers.linked(node) && peers.answered_us(node) > self.entered_us
     }
 
     /// The number of members that have answered since this node entered the current incarnation, including itself.
     fn answering(&self) -> usize {
-        1 + self.facts.table.members.keys().filter(|&&node| self.has_answered(node)).count()
+        1 + self.view.table.members.keys().filter(|&&node| self.has_answered(node)).count()
     }
 
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer
     /// in this one.
     pub(crate) fn tell_of_strays(&mut self, now: Now) {
         let strays: Vec<(NodeId, bool)> = self
-            .facts
+            .view
             .table
             .members
             .keys()
@@ -449,7 +450,7 @@ impl Node {
 
     /// The reason why this node is in no cluster yet, or in one that doesn't serve yet.
     pub fn waits_for(&self) -> Option<Reason> {
-        if self.facts.table.incarnation.0 == 0 {
+        if self.view.table.incarnation.0 == 0 {
             return self.joining.waits_for;
         }
         let answered = self.answering();
@@ -461,11 +462,11 @@ impl Node {
     /// Checks whether the cluster that this node is in can still begin to serve. If not, returns the reason
     /// for leaving it.
     pub(crate) fn tick_provisional(&mut self, now: Now) -> Option<&'static str> {
-        let table = self.facts.table.clone();
+        let table = self.view.table.clone();
         if table.incarnation.0 == 0 {
             return None;
         }
-        let me = self.facts.me;
+        let me = self.view.me;
         let is_young = now.mono_us < self.entered_us + YOUNG_US;
         if self.alone_until_us > 0
             && ((self.answering() > 1 && !is_young) || now.mono_us >= self.alone_until_us)
@@ -485,7 +486,7 @@ impl Node {
             return None;
         }
         if self.leading {
-            let lately_us = now.mono_us.saturating_sub(self.facts.config.peers.lease_us);
+            let lately_us = now.mono_us.saturating_sub(self.view.config.peers.lease_us);
             let answers = |node: NodeId| self.has_answered(node) && self.peers.answered_us(node) >= lately_us;
             let answering = 1 + table.members.keys().filter(|&&node| answers(node)).count();
             if answering >= self.needed && self.controller.holds_back() {
@@ -518,13 +519,13 @@ impl Node {
     /// This node leaves its cluster, and looks for one as after its start. Returns the empty table of a node without
     /// a cluster.
     pub(crate) fn forgets_cluster(&mut self, reason: &str) -> Table {
-        let former = self.facts.table.clone();
+        let former = self.view.table.clone();
         tracing::warn!(incarnation = %former.incarnation, reason, "leaving the cluster; looking for another one");
         if self.has_founded(former.incarnation) {
             self.joining.given_up = Some(former.incarnation);
         }
         self.time.leave();
-        self.joining.shunned = Some((former.incarnation, self.facts.now.mono_us + SHUNNED_US));
+        self.joining.shunned = Some((former.incarnation, self.view.now.mono_us + SHUNNED_US));
         self.joining.founded = None;
         self.joining.asked = None;
         self.joining.seen.clear();

@@ -5,7 +5,7 @@ use super::{Node, Output};
 use crate::controller::Report;
 use crate::peers::Peer;
 use ringdove_core::ids::NodeId;
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::table::Table;
 
 /// The members of a cluster that has lost its quorum, by whether they answer.
@@ -17,21 +17,25 @@ pub(crate) struct Remaining {
 }
 
 impl Node {
-    fn accept_loss_of_partitions(&mut self) -> Result<usize, LossRefusal> {
+    fn accept_loss_of_partitions(&mut self) -> Result<usize, AcceptLossError> {
         if self.waits_for_members() {
-            return Err(LossRefusal::NoMajority);
+            return Err(AcceptLossError::NoMajority);
         }
         self.ask_a_member()?;
-        let table = &self.facts.table;
-        if !self.is_led() || !self.facts.sees_majority() {
-            return Err(if self.can_decide() { LossRefusal::TooEarly } else { LossRefusal::NoMajority });
+        let table = &self.view.table;
+        if !self.is_led() || !self.view.sees_majority() {
+            return Err(if self.can_decide() {
+                AcceptLossError::TooEarly
+            } else {
+                AcceptLossError::NoMajority
+            });
         }
         // Nodes that have returned with their data directories are about to join, and may bring the data back.
         let is_returning = |(node, peer): (NodeId, &Peer)| {
             peer.linked && self.has_home(node) && !table.members.contains_key(&node)
         };
         if self.peers.iter().any(is_returning) {
-            return Err(LossRefusal::TooEarly);
+            return Err(AcceptLossError::TooEarly);
         }
         let dead = table.partition_ids().filter(|&id| table.is_dead(id)).count();
         self.report(Report::AcceptLoss);
@@ -39,25 +43,25 @@ impl Node {
     }
 
     /// Succeeds on a member. A non-member redirects the operator to a linked member.
-    fn ask_a_member(&self) -> Result<(), LossRefusal> {
-        if self.facts.table.members.contains_key(&self.facts.me) {
+    fn ask_a_member(&self) -> Result<(), AcceptLossError> {
+        if self.view.table.members.contains_key(&self.view.me) {
             return Ok(());
         }
         if self.is_returning() {
-            return Err(LossRefusal::TooEarly);
+            return Err(AcceptLossError::TooEarly);
         }
         let member = self.linked_members().find_map(|(node, _)| self.peers.get(node)?.quic);
-        Err(member.map_or(LossRefusal::NoMember, |quic| LossRefusal::Another { resp: None, quic }))
+        Err(member.map_or(AcceptLossError::NoMember, |quic| AcceptLossError::Another { resp: None, quic }))
     }
 
-    fn accept_loss_of_members(&mut self) -> Result<usize, LossRefusal> {
+    fn accept_loss_of_members(&mut self) -> Result<usize, AcceptLossError> {
         if let Some(outcome) = self.continue_without_missing() {
             return outcome;
         }
         self.ask_a_member()?;
         self.look_for_majority();
-        if !self.facts.in_minority() && self.can_decide() {
-            return Err(if self.is_led() { LossRefusal::Majority } else { LossRefusal::TooEarly });
+        if !self.view.in_minority() && self.can_decide() {
+            return Err(if self.is_led() { AcceptLossError::Majority } else { AcceptLossError::TooEarly });
         }
         let lost = self.carry_on()?;
         tracing::warn!(
@@ -71,13 +75,13 @@ impl Node {
     ///
     /// # Errors
     /// It is too early, or another member must decide.
-    pub(crate) fn carry_on(&mut self) -> Result<usize, LossRefusal> {
+    pub(crate) fn carry_on(&mut self) -> Result<usize, AcceptLossError> {
         let Remaining { there, gone } = self.remaining()?;
         // A member that gossip still considers alive would rejoin at once.
         if gone.iter().any(|&node| self.membership.is_alive(node) && !self.has_ended(node)) {
-            return Err(LossRefusal::TooEarly);
+            return Err(AcceptLossError::TooEarly);
         }
-        let (me, table) = (self.facts.me, self.facts.table.clone());
+        let (me, table) = (self.view.me, self.view.table.clone());
         let incarnation = table.incarnation.offshoot(me);
         tracing::warn!(
             %incarnation, survivors = there.len(), gone = gone.len(),
@@ -92,14 +96,14 @@ impl Node {
     ///
     /// # Errors
     /// It is too early, or another member must decide.
-    pub(crate) fn remaining(&self) -> Result<Remaining, LossRefusal> {
-        let (me, table, peers) = (self.facts.me, &self.facts.table, &self.peers);
-        let now_us = self.facts.now.mono_us;
+    pub(crate) fn remaining(&self) -> Result<Remaining, AcceptLossError> {
+        let (me, table, peers) = (self.view.me, &self.view.table, &self.peers);
+        let now_us = self.view.now.mono_us;
         // Go by recent answers, because the link to a dead node stays up for a while.
         let answers = |node| self.answers(node);
         if self.voting.voters.have_majority(answers) {
             // The voters that answer elect a leader.
-            return Err(LossRefusal::TooEarly);
+            return Err(AcceptLossError::TooEarly);
         }
         let (there, mut gone): (Vec<NodeId>, Vec<NodeId>) =
             table.members.keys().partition(|&&node| answers(node));
@@ -107,13 +111,13 @@ impl Node {
         if let Some(&first) = there.iter().min()
             && let Some(member) = table.members.get(&first).filter(|_| first != me)
         {
-            return Err(LossRefusal::Another { resp: Some(member.resp), quic: member.quic });
+            return Err(AcceptLossError::Another { resp: Some(member.resp), quic: member.quic });
         }
         let is_newer = |node| peers.get(node).is_some_and(|peer| peer.table_version > table.version);
         // Leases given to the lost members must have run out, as they may still serve reads on them.
         let lingers = |node| now_us < peers.granted_until_us(node) || peers.linked(node);
         if there.iter().any(|&node| is_newer(node)) || gone.iter().any(|&node| lingers(node)) {
-            return Err(LossRefusal::TooEarly);
+            return Err(AcceptLossError::TooEarly);
         }
         Ok(Remaining { there, gone })
     }
@@ -122,20 +126,20 @@ impl Node {
     pub(crate) fn begin_incarnation(&mut self, table: Table) {
         /// Longer than forming takes. If it fails, the node follows its cluster again.
         const FORMED_WITHIN_US: u64 = 2_000_000;
-        self.begins_until_us = self.facts.now.mono_us + FORMED_WITHIN_US;
+        self.begins_until_us = self.view.now.mono_us + FORMED_WITHIN_US;
         self.outputs.push_back(Output::Form(Box::new(table)));
     }
 
     /// Whether `table` must be ignored because this node is starting a new incarnation from its current table.
     pub(crate) fn is_too_late(&self, table: &Table) -> bool {
-        self.facts.now.mono_us < self.begins_until_us && table.incarnation == self.facts.table.incarnation
+        self.view.now.mono_us < self.begins_until_us && table.incarnation == self.view.table.incarnation
     }
 
     /// An operator accepts a loss; see [`Engine::accept_loss`](crate::node::Engine::accept_loss).
     ///
     /// # Errors
-    /// [`LossRefusal`]: nothing has changed.
-    pub(crate) fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal> {
+    /// [`AcceptLossError`]: nothing has changed.
+    pub(crate) fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
         match loss {
             Loss::Partitions => self.accept_loss_of_partitions(),
             Loss::Members => self.accept_loss_of_members(),

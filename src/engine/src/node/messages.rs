@@ -27,7 +27,7 @@ impl Node {
 
     /// Whether `from` may speak for `node`: it is that node, or a member that relays.
     pub(crate) fn speaks(&self, from: NodeId, node: NodeId, relayed: bool) -> bool {
-        if relayed { self.facts.table.is_live(from) } else { from == node }
+        if relayed { self.view.table.is_live(from) } else { from == node }
     }
 
     /// Counts a report that the controller can't use: its epoch is over, or its sender isn't the primary.
@@ -40,7 +40,7 @@ impl Node {
             return;
         };
         let refused = &mut self.stats.refused;
-        match self.facts.table.assignment(partition) {
+        match self.view.table.assignment(partition) {
             None => refused.partition += 1,
             Some(assignment) if assignment.epoch != epoch => refused.epoch += 1,
             Some(assignment) if assignment.primary != reporter => refused.sender += 1,

@@ -12,7 +12,7 @@ const MESSAGE_BYTES_MAX: usize = 256 << 10;
 impl Node {
     /// Publishes the events of committed writes to local subscribers, and sends them to the other nodes.
     pub(super) fn notify(&mut self, events: &[Event]) {
-        let table = self.facts.table.clone();
+        let table = self.view.table.clone();
         let others: Vec<NodeId> =
             self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect();
         let mut encoded = Vec::new();

@@ -9,10 +9,10 @@ const RELAYS_MAX: usize = 3;
 
 impl Node {
     pub(crate) fn send_reports(&mut self) {
-        let me = self.facts.me;
+        let me = self.view.me;
         for report in std::mem::take(&mut self.reports) {
             if self.leading {
-                self.controller.report(self.facts.now, me, report);
+                self.controller.report(self.view.now, me, report);
                 continue;
             }
             let report = Message::Report { from: me, report: Box::new(report), relayed: false };

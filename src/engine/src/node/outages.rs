@@ -25,7 +25,7 @@ struct Outage {
 }
 
 fn only_writes(reason: Unavailable) -> bool {
-    reason == Unavailable::CopiesShort
+    reason == Unavailable::NoReplicas
 }
 
 impl Outages {
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn an_outage_lasts_from_look_to_look_and_a_pause_counts_for_little() {
-        let (none, short) = (Unavailable::NoPrimary, Unavailable::CopiesShort);
+        let (none, short) = (Unavailable::NoPrimary, Unavailable::NoReplicas);
         let both = [(PartitionId(1), none), (PartitionId(2), none)];
         let mut outages = Outages::default();
         let lasted_us = |outages: &Outages| both.map(|(id, reason)| outages.lasted_us(id, reason));

@@ -8,7 +8,7 @@ use crate::peers::Arrival;
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::NodeId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
-use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::{Delivery, NAME_BYTES_MAX, Publication, Registry, Waiting};
 use ringdove_core::resp::{Proto, ReplyWriter};
 use ringdove_core::time::Now;
@@ -47,25 +47,25 @@ impl Node {
     pub fn publish(
         &mut self,
         now: Now,
-        ticket: Ticket,
+        request_id: RequestId,
         publication: &Publication<'_>,
         out: &mut Vec<u8>,
     ) -> Submitted {
         const AROUND: usize = 64;
-        self.facts.now = now;
+        self.view.now = now;
         let &Publication { sharded, channel, payload } = publication;
         if channel.len() > NAME_BYTES_MAX || channel.len() + payload.len() + AROUND > OPERATION_BYTES_MAX {
             append_error(out, "ERR The channel's name or the message is too long");
             return Submitted::Done;
         }
-        let Node { facts, peers, stats, router, publications, .. } = self;
+        let Node { view, peers, stats, router, publications, .. } = self;
         let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::new());
-        let mut has_room = publications.len() + router.len() < facts.config.waiting_max;
+        let mut has_room = publications.len() + router.len() < view.config.waiting_max;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.linked) {
             let is_heard_of = now.mono_us < peer.heard_us + SILENCE_US;
             // A joining node has subscribers as soon as it has a partition table, which may be before the
             // table here lists it.
-            if is_heard_of && facts.table.members.contains_key(&node) {
+            if is_heard_of && view.table.members.contains_key(&node) {
                 awaited.push(node);
             }
             // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but
@@ -78,7 +78,7 @@ impl Node {
         if !has_room {
             // No subscriber has received it: the publisher may send it again.
             append_error(out, CROWDED);
-            return Submitted::Failed(Fate::NotRun(Unavailable::ChangingHands));
+            return Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
         }
         stats.published += 1;
         if !linked.is_empty() {
@@ -86,9 +86,9 @@ impl Node {
             let message = Message::Publish { number, sharded, channel, payload };
             linked.iter().for_each(|&node| peers.send(node, &message));
             if !awaited.is_empty() {
-                let deadline_us = now.mono_us + PATIENCE_US.min(facts.config.op_timeout_us);
+                let deadline_us = now.mono_us + PATIENCE_US.min(view.config.op_timeout_us);
                 let receivers = self.deliver(publication);
-                self.publications.begin(number, Waiting { ticket, receivers, awaited, deadline_us });
+                self.publications.begin(number, Waiting { request_id, receivers, awaited, deadline_us });
                 return Submitted::Pending(payload.len());
             }
         }
@@ -151,11 +151,11 @@ impl Node {
         if self.publications.is_empty() {
             return;
         }
-        let Node { facts, peers, publications, .. } = self;
-        let now_us = facts.now.mono_us;
+        let Node { view, peers, publications, .. } = self;
+        let now_us = view.now.mono_us;
         let ended = publications.give_up(now_us, |node| {
             let peer = peers.get(node).filter(|peer| peer.linked);
-            !facts.table.members.contains_key(&node)
+            !view.table.members.contains_key(&node)
                 || peer.is_none_or(|peer| now_us >= peer.heard_us + SILENCE_US)
         });
         ended.iter().for_each(|ended| self.publication_ended(ended));
@@ -164,6 +164,6 @@ impl Node {
     fn publication_ended(&mut self, ended: &Waiting) {
         let mut reply = Vec::new();
         ReplyWriter::new(&mut reply, Proto::default()).count(ended.receivers);
-        self.complete(ended.ticket, reply.into());
+        self.complete(ended.request_id, reply.into());
     }
 }

@@ -12,10 +12,10 @@ const UNDECIDED_US: u64 = 5_000_000;
 impl Node {
     /// Whether `node` has answered within the time of a lease.
     pub(crate) fn answers(&self, node: NodeId) -> bool {
-        let (peers, lease_us) = (&self.peers, self.facts.config.peers.lease_us);
-        node == self.facts.me
+        let (peers, lease_us) = (&self.peers, self.view.config.peers.lease_us);
+        node == self.view.me
             || (peers.linked(node)
-                && self.facts.now.mono_us < peers.answered_us(node).saturating_add(lease_us))
+                && self.view.now.mono_us < peers.answered_us(node).saturating_add(lease_us))
     }
 
     /// Whether there is a reachable Raft leader that is in contact with a quorum.
@@ -42,9 +42,9 @@ impl Node {
 
     /// Whether a Raft leader can commit entries, or could within the last `UNDECIDED_US`, which allows for an election.
     pub fn can_decide(&self) -> bool {
-        if self.facts.config.mutation.is(Mutant::CountMembersForVoters) {
-            return self.facts.sees_majority();
+        if self.view.config.mutation.is(Mutant::CountMembersForVoters) {
+            return self.view.sees_majority();
         }
-        self.undecided_us.is_none_or(|since_us| self.facts.now.mono_us < since_us + UNDECIDED_US)
+        self.undecided_us.is_none_or(|since_us| self.view.now.mono_us < since_us + UNDECIDED_US)
     }
 }

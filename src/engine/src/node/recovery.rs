@@ -125,7 +125,7 @@ impl Node {
 
     /// The current incarnation or, while this node is returning, the one in its directory.
     pub(crate) fn former_incarnation(&self) -> Incarnation {
-        self.recovery.as_ref().map_or(&self.facts.table, |recovery| &recovery.home.table).incarnation
+        self.recovery.as_ref().map_or(&self.view.table, |recovery| &recovery.home.table).incarnation
     }
 
     /// Takes the next step, if the node is not in its cluster yet.
@@ -192,7 +192,7 @@ impl Node {
 
     /// Whether the cluster's voters keep their Raft logs across restarts: this directory or that of a peer has seen level 4.
     pub(super) fn is_durable(&self, table: &Table) -> bool {
-        let mutation = self.facts.config.mutation;
+        let mutation = self.view.config.mutation;
         let has_seen = |&(node, other): &(NodeId, &super::directories::Other)| {
             let stated = self.peers.get(node).and_then(|peer| peer.stated).filter(|stated| stated.0 != 0);
             stated.unwrap_or(other.returned.incarnation) == table.incarnation
@@ -296,7 +296,7 @@ impl Node {
 
     /// Gives up the voter id and the earlier processes of a stale directory, so that the node joins as a new member.
     fn give_up_identity(&mut self) {
-        let (former, voter) = (self.voter(), self.facts.me.as_voter());
+        let (former, voter) = (self.voter(), self.view.me.as_voter());
         self.voting.me = voter;
         self.directories.disowned = self.processes().to_vec();
         self.change_directory(|own, store| {
@@ -315,19 +315,19 @@ impl Node {
     /// Whether this node entered the current incarnation within the last 15 s.
     pub(crate) fn has_just_entered(&self) -> bool {
         const MOMENT_US: u64 = 15_000_000;
-        self.facts.now.mono_us < self.entered_us + MOMENT_US
+        self.view.now.mono_us < self.entered_us + MOMENT_US
     }
 
     /// Whether this node waits for members of its cluster that may never return.
     pub(crate) fn waits_for_members(&self) -> bool {
-        self.recovery.as_ref().is_some_and(|recovery| recovery.has_lasted(self.facts.now, PATIENCE_US))
+        self.recovery.as_ref().is_some_and(|recovery| recovery.has_lasted(self.view.now, PATIENCE_US))
             && matches!(self.waits_for(), Some(Reason::Members { .. }))
     }
 
     /// The members that may have later data and have not returned, for humans.
     pub fn missing_members(&self) -> Vec<String> {
         let Some(recovery) = &self.recovery else { return Vec::new() };
-        let roll = self.roll_call(self.facts.now, recovery);
+        let roll = self.roll_call(self.view.now, recovery);
         let absent = roll.absent().filter_map(|node| recovery.latest.members.get(&node));
         absent.map(|member| format!("{} ({})", member.name, member.quic)).collect()
     }

@@ -11,7 +11,7 @@ use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::table::Assignment;
 
 /// The reply to an operation whose keys don't belong to the partition that it names.
@@ -37,22 +37,22 @@ impl Node {
         deadline_us: u64,
         out: &mut Vec<u8>,
     ) -> Attempt {
-        let assignment = self.facts.table.assignment(op.partition).filter(|owned| owned.epoch > Epoch(0));
+        let assignment = self.view.table.assignment(op.partition).filter(|owned| owned.epoch > Epoch(0));
         let Some(&Assignment { primary, .. }) = assignment else {
             return Attempt::NotNow(Unavailable::NoPrimary);
         };
         // If the table names this node as primary, a lane with a newer table has already given the partition up.
-        let is_here = primary == self.facts.me;
-        if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.facts.table.is_live(primary) {
+        let is_here = primary == self.view.me;
+        if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.view.table.is_live(primary) {
             return Attempt::NotNow(Unavailable::NoPrimary);
         }
         let Some(to) = self.way_to(primary, op.partition) else {
             return Attempt::NotNow(Unavailable::NoPrimary);
         };
         if !self.peers.has_room(to) {
-            return Attempt::NotNow(Unavailable::ChangingHands);
+            return Attempt::NotNow(Unavailable::TryAgain);
         }
-        let mut op = OwnedOp::new(op, &self.facts.table.places);
+        let mut op = OwnedOp::new(op, &self.view.table.places);
         if op.encoded().0.len() > OPERATION_BYTES_MAX {
             append_error(out, COMMAND_TOO_LONG);
             return Attempt::Answered;
@@ -64,7 +64,7 @@ impl Node {
 
     fn send_forward(&mut self, forwarded: Forwarded) {
         let Forwarded { to, deadline_us, .. } = forwarded;
-        let patience_ms = (deadline_us.saturating_sub(self.facts.now.mono_us) / 1_000) as u32;
+        let patience_ms = (deadline_us.saturating_sub(self.view.now.mono_us) / 1_000) as u32;
         let (id, op) = self.router.forward(forwarded);
         self.stats.forwarded += 1;
         self.peers.send(to, &Message::Forward { id, patience_ms, op: op.encoded().0 });
@@ -73,17 +73,17 @@ impl Node {
     /// The next hop for an operation to `primary`: the primary itself or, without a link to it, a member that may
     /// have one.
     fn way_to(&mut self, primary: NodeId, partition: PartitionId) -> Option<NodeId> {
-        let Node { facts, peers, router, .. } = self;
+        let Node { view, peers, router, .. } = self;
         let is_linked = |node| peers.linked(node);
         let under_way = router.relayed_over(partition).filter(|&over| is_linked(over));
         if under_way.is_some() || is_linked(primary) {
             return under_way.or(Some(primary));
         }
-        if facts.config.mutation.is(Mutant::NoRelays) {
+        if view.config.mutation.is(Mutant::NoRelays) {
             return None;
         }
-        let (me, now_us) = (facts.me, facts.now.mono_us);
-        let others = facts.table.members.keys().copied().filter(|&node| node != me && node != primary);
+        let (me, now_us) = (view.me, view.now.mono_us);
+        let others = view.table.members.keys().copied().filter(|&node| node != me && node != primary);
         router.relays.choose(primary, now_us, others.filter(|&node| is_linked(node)))
     }
 
@@ -95,17 +95,17 @@ impl Node {
         reply_to: ReplyTo,
         deadline_us: u64,
     ) -> Option<Unavailable> {
-        let Node { facts, peers, .. } = self;
-        let assignment = facts.table.assignment(op.partition()).filter(|owned| owned.epoch > Epoch(0));
+        let Node { view, peers, .. } = self;
+        let assignment = view.table.assignment(op.partition()).filter(|owned| owned.epoch > Epoch(0));
         let Some(&Assignment { primary, .. }) = assignment else { return Some(Unavailable::NoPrimary) };
         // Don't relay to a primary that may just have died, because the outcome would be in doubt. It is better for the
         // client to wait for the next primary.
-        let answers = facts.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US;
-        if !peers.linked(primary) || !answers || !facts.table.is_live(primary) {
+        let answers = view.now.mono_us < peers.answered_us(primary) + ANSWERED_LATELY_US;
+        if !peers.linked(primary) || !answers || !view.table.is_live(primary) {
             return Some(Unavailable::NoPrimary);
         }
         if !peers.has_room(primary) {
-            return Some(Unavailable::ChangingHands);
+            return Some(Unavailable::TryAgain);
         }
         let mut op = op.to_owned();
         op.set_relay(false);
@@ -115,8 +115,8 @@ impl Node {
 
     /// Holds an operation of `node` back until earlier replies have arrived there.
     pub(crate) fn hold(&mut self, node: NodeId, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
-        let reason = Unavailable::ChangingHands;
-        if self.router.len() >= self.facts.config.waiting_max {
+        let reason = Unavailable::TryAgain;
+        if self.router.len() >= self.view.config.waiting_max {
             return self.expire(reply_to, op, reason);
         }
         self.stats.parked += 1;
@@ -155,7 +155,7 @@ impl Node {
 
     pub(crate) fn answer(&mut self, reply_to: ReplyTo, outcome: ForwardOutcome, reply: &[u8]) {
         match reply_to {
-            ReplyTo::Local(ticket) => self.complete(ticket, ReplyBytes::from_slice(reply)),
+            ReplyTo::Local(request_id) => self.complete(request_id, ReplyBytes::from_slice(reply)),
             ReplyTo::Node(node, id) => self.peers.reply(node, id, outcome, reply),
             ReplyTo::Nobody => {}
         }
@@ -164,28 +164,33 @@ impl Node {
     pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: Unavailable) {
         self.stats.expired_patience += 1;
         match reply_to {
-            ReplyTo::Local(ticket) => self.refuse(ticket, op, reason),
+            ReplyTo::Local(request_id) => self.refuse(request_id, op, reason),
             _ => self.answer(reply_to, ForwardOutcome::Expired(reason), &[]),
         }
     }
 
     /// Tells a local client that its operation didn't run, unless an earlier attempt may have.
-    fn refuse(&mut self, ticket: Ticket, op: EncodedOp<'_>, reason: Unavailable) {
+    fn refuse(&mut self, request_id: RequestId, op: EncodedOp<'_>, reason: Unavailable) {
         let error = self.refusal(op.partition(), op.may_have_run(), reason);
-        self.complete_error(ticket, error);
+        self.complete_error(request_id, error);
     }
 
     /// As [`Node::refuse`], for an operation that has only just arrived.
-    pub(crate) fn refuse_at_once(&mut self, op: &Op<'_>, reason: Unavailable, out: &mut Vec<u8>) -> Fate {
+    pub(crate) fn refuse_at_once(
+        &mut self,
+        op: &Op<'_>,
+        reason: Unavailable,
+        out: &mut Vec<u8>,
+    ) -> OpOutcome {
         self.stats.expired_patience += 1;
-        let Failure { fate, error } = self.refusal(op.partition, op.may_have_run, reason);
+        let Failure { outcome, error } = self.refusal(op.partition, op.may_have_run, reason);
         append_error(out, error);
-        fate
+        outcome
     }
 
     fn refusal(&mut self, partition: PartitionId, may_have_run: bool, reason: Unavailable) -> Failure {
         self.stats.in_doubt += u64::from(may_have_run);
-        if may_have_run { IN_DOUBT } else { self.facts.refusal(partition, reason) }
+        if may_have_run { IN_DOUBT } else { self.view.refusal(partition, reason) }
     }
 
     /// Ends the operations that were sent to `node` and not answered: reads and exactly-once writes
@@ -198,14 +203,14 @@ impl Node {
 
     fn give_up(&mut self, mut forwarded: Forwarded) {
         let writes = forwarded.op.encoded().writes();
-        let ReplyTo::Local(ticket) = forwarded.reply_to else {
-            let stale = ForwardOutcome::Stale(self.facts.table.version);
+        let ReplyTo::Local(request_id) = forwarded.reply_to else {
+            let stale = ForwardOutcome::Stale(self.view.table.version);
             let outcome = if writes { ForwardOutcome::InDoubt } else { stale };
             return self.answer(forwarded.reply_to, outcome, &[]);
         };
         if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
             self.stats.in_doubt += 1;
-            self.complete_error(ticket, IN_DOUBT);
+            self.complete_error(request_id, IN_DOUBT);
         } else {
             if writes {
                 forwarded.op.set_may_have_run();
@@ -225,45 +230,45 @@ impl Node {
             return;
         };
         if let ForwardOutcome::Stale(version) = outcome
-            && version > self.facts.table.version
+            && version > self.view.table.version
         {
             self.pull_table(from);
         }
-        let ReplyTo::Local(ticket) = forwarded.reply_to else {
+        let ReplyTo::Local(request_id) = forwarded.reply_to else {
             return self.answer(forwarded.reply_to, outcome, reply);
         };
         let has_no_link = outcome == ForwardOutcome::Stale(NO_LINK);
         match (from == forwarded.primary, has_no_link) {
             (true, _) => {}
-            (false, true) => self.router.relays.refused(forwarded.primary, from, self.facts.now.mono_us),
+            (false, true) => self.router.relays.refused(forwarded.primary, from, self.view.now.mono_us),
             (false, false) => self.router.relays.passed(forwarded.primary),
         }
         match outcome {
-            ForwardOutcome::Done => self.complete(ticket, ReplyBytes::from_node(reply)),
+            ForwardOutcome::Done => self.complete(request_id, ReplyBytes::from_node(reply)),
             // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
-                self.refuse(ticket, forwarded.op.encoded(), Unavailable::ChangingHands);
+                self.refuse(request_id, forwarded.op.encoded(), Unavailable::TryAgain);
             }
             ForwardOutcome::Stale(_) => {
                 let Forwarded { reply_to, op, deadline_us, primary, .. } = forwarded;
                 let id = op.encoded().partition();
-                let moved = self.facts.table.assignment(id).is_some_and(|owned| owned.primary != primary);
-                let is_swapped = op.encoded().moved_to(&self.facts.table).is_some();
+                let moved = self.view.table.assignment(id).is_some_and(|owned| owned.primary != primary);
+                let is_swapped = op.encoded().moved_to(&self.view.table).is_some();
                 if moved || has_no_link || is_swapped {
                     // Retry at once, because there is another node to ask: the table names a different primary by now,
                     // or another relay may have a link.
                     self.runnable.insert(id);
                 }
                 self.stats.parked += 1;
-                self.router.park(Parked { reply_to, op, deadline_us, reason: Unavailable::ChangingHands });
+                self.router.park(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain });
             }
-            ForwardOutcome::Expired(reason) => self.refuse(ticket, forwarded.op.encoded(), reason),
+            ForwardOutcome::Expired(reason) => self.refuse(request_id, forwarded.op.encoded(), reason),
             ForwardOutcome::InDoubt => {
                 if forwarded.op.encoded().may_repeat() {
                     self.give_up(forwarded);
                 } else {
                     self.stats.in_doubt += 1;
-                    self.complete_error(ticket, IN_DOUBT);
+                    self.complete_error(request_id, IN_DOUBT);
                 }
             }
         }

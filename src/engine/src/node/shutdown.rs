@@ -28,7 +28,7 @@ pub(super) struct Stop {
 impl Node {
     /// See [`Engine::prepare_stop`](super::Engine::prepare_stop).
     pub(crate) fn prepare_stop(&mut self) -> usize {
-        let (me, now_us, table) = (self.facts.me, self.facts.now.mono_us, self.facts.table.clone());
+        let (me, now_us, table) = (self.view.me, self.view.now.mono_us, self.view.table.clone());
         let others = table.live_members().map(|member| member.node);
         let mut others: Vec<NodeId> = others.filter(|&node| node != me && self.peers.linked(node)).collect();
         let stop = self.stop.get_or_insert_default();
@@ -60,7 +60,7 @@ impl Node {
     /// Records that the controller on `from` has confirmed the stop. A confirmation from this node's own controller is
     /// ignored, because another node has to become leader first.
     pub(crate) fn stop_confirmed(&mut self, from: NodeId, version: TableVersion) {
-        if let Some(stop) = self.stop.as_mut().filter(|_| from != self.facts.me) {
+        if let Some(stop) = self.stop.as_mut().filter(|_| from != self.view.me) {
             stop.confirmed = Some((self.peers.term, version));
         }
     }

@@ -27,7 +27,7 @@ fn taken_over(table: &Table, mine: &Table) -> Result<(), String> {
 
 impl Node {
     pub(crate) fn is_foreign(&self, incarnation: Incarnation) -> bool {
-        let mine = self.facts.table.incarnation;
+        let mine = self.view.table.incarnation;
         mine.0 != 0 && !mine.same_lineage(incarnation)
     }
 
@@ -35,23 +35,23 @@ impl Node {
     /// [`Engine::accept_loss`](crate::node::Engine::accept_loss)), and lists this node. This node may have been
     /// away at the time.
     pub(crate) fn is_survived_by(&self, table: &Table) -> bool {
-        let (me, mine) = (self.facts.me, &self.facts.table);
+        let (me, mine) = (self.view.me, &self.view.table);
         mine.incarnation.0 != 0
             && table.version > mine.version
             && table.members.contains_key(&me)
             && table.carried_by.is_some_and(|survivor| {
                 table.incarnation.same_lineage(mine.incarnation.offshoot(survivor))
-                    && (survivor == me || !self.facts.sees_majority() || !self.can_decide())
+                    && (survivor == me || !self.view.sees_majority() || !self.can_decide())
             })
     }
 
     /// Whether `table`, from a new incarnation that other members started, relies on replicas that this node holds.
     /// That is never so in a small cluster (see [`Table::after_takeover`]).
     fn is_counted_on(&self, table: &Table) -> bool {
-        let mine = &self.facts.table;
-        let is_own = |process: &NodeId| *process == self.facts.me || self.processes().contains(process);
+        let mine = &self.view.table;
+        let is_own = |process: &NodeId| *process == self.view.me || self.processes().contains(process);
         let counts = |(theirs, mine): (&Arc<Assignment>, &Arc<Assignment>)| {
-            let former = theirs.former.iter().map(|former| &former.node);
+            let former = theirs.eligible.iter().map(|former| &former.node);
             theirs.isr.iter().chain(former).any(is_own)
                 // The table may also rely on records that this node has received as a learner.
                 || theirs.since.iter().any(|(node, since)| is_own(node) && mine.since.get(node) == Some(since))
@@ -66,7 +66,7 @@ impl Node {
     /// except with a member that was away when an operator accepted its loss.
     pub fn accepts_link(&self, theirs: Incarnation) -> bool {
         let mine = self.settled_incarnation();
-        let carried = self.facts.table.carried_by;
+        let carried = self.view.table.carried_by;
         mine.0 == 0
             || theirs.0 == 0
             || mine.same_lineage(theirs)
@@ -84,10 +84,10 @@ impl Node {
         incarnation: Incarnation,
         version: TableVersion,
     ) -> Option<Arc<Table>> {
-        let mine = &self.facts.table;
+        let mine = &self.view.table;
         let greater = (mine.incarnation, mine.version) > (incarnation, version);
         let other = incarnation.0 != 0 && self.is_foreign(incarnation);
-        match mine.members.contains_key(&self.facts.me) && (greater || (other && !self.is_provisional())) {
+        match mine.members.contains_key(&self.view.me) && (greater || (other && !self.is_provisional())) {
             true => Some(mine.clone()),
             false => self.table_lacked(incarnation, version),
         }
@@ -100,13 +100,13 @@ impl Node {
 
     /// Whether `version` is implausibly far ahead of this node's table in the same incarnation.
     pub(crate) fn is_unheard_of(&self, version: TableVersion) -> bool {
-        let mine = &self.facts.table;
+        let mine = &self.view.table;
         mine.incarnation.0 != 0 && version.0 > mine.version.0.saturating_add(VERSIONS_AHEAD_MAX)
     }
 
     /// Keeps a link to another node at this address.
     pub(crate) fn maintain(&mut self, node: NodeId, quic: SocketAddr) {
-        if node != self.facts.me && self.maintained.get(&node) != Some(&quic) {
+        if node != self.view.me && self.maintained.get(&node) != Some(&quic) {
             self.maintained.insert(node, quic);
             self.outputs.push_back(Output::Maintain(node, quic));
         }
@@ -115,7 +115,7 @@ impl Node {
     /// Sends the current table to all members that are not down, as a delta from `before` if a delta can express all
     /// changes. Members that were just removed get it too, because a leaving node waits for that table before it stops.
     pub(crate) fn push_table(&mut self, before: Option<&Table>, table: &Table) {
-        let me = self.facts.me;
+        let me = self.view.me;
         let step = before.and_then(|before| TableStep::between(before, table));
         let message = match step {
             Some(step) => Message::TableStep(step),
@@ -136,10 +136,10 @@ impl Node {
         let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
         if table.incarnation.0 == 0 || (is_foreign && !self.may_turn_to(from, table.incarnation)) {
             self.stats.refused.incarnation += 1;
-            let now_us = self.facts.now.mono_us;
+            let now_us = self.view.now.mono_us;
             if self.stranger_told_us.is_none_or(|told_us| now_us >= told_us + STRANGER_TOLD_EVERY_US) {
                 self.stranger_told_us = Some(now_us);
-                let (theirs, own) = (table.incarnation, self.facts.table.incarnation);
+                let (theirs, own) = (table.incarnation, self.view.table.incarnation);
                 tracing::warn!(
                     %from, %theirs, %own,
                     "rejected a linked node's partition table: it is of another cluster, and neither node leaves its own"
@@ -156,15 +156,15 @@ impl Node {
 
     /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
     pub(crate) fn takes_table(&mut self, table: &Table) -> bool {
-        let is_first = self.facts.table.incarnation.0 == 0;
+        let is_first = self.view.table.incarnation.0 == 0;
         (!is_first || self.takes_first_table(table))
-            && (self.is_foreign(table.incarnation) || table.supersedes(&self.facts.table))
+            && (self.is_foreign(table.incarnation) || table.supersedes(&self.view.table))
     }
 
     /// Applies the delta `step` to a clone of the current table. Requests the whole table instead if earlier deltas are
     /// missing.
     pub(crate) fn step_of(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
-        let mine = &self.facts.table;
+        let mine = &self.view.table;
         if step.version <= mine.version {
             return None;
         }
@@ -188,7 +188,7 @@ impl Node {
 
     /// Whether a newer table from a member is valid.
     pub(crate) fn checks_table(&mut self, from: NodeId, table: &Table) -> bool {
-        let mine = &self.facts.table;
+        let mine = &self.view.table;
         let same = table.incarnation == mine.incarnation;
         if same && self.is_unheard_of(table.version) {
             self.stats.refused.sequence += 1;
@@ -213,7 +213,7 @@ impl Node {
         if let Some(recovery) = &mut self.recovery {
             recovery.applied(table);
         }
-        let is_expected = self.facts.table.incarnation.0 != 0 || self.awaits_table(table);
+        let is_expected = self.view.table.incarnation.0 != 0 || self.awaits_table(table);
         is_expected
             && (!self.is_foreign(table.incarnation) || self.is_survived_by(table))
             && self.takes_time_with(None, table)
@@ -222,12 +222,12 @@ impl Node {
     /// Prepares for `table`, which is about to be installed.
     pub(crate) fn prepares_for(&mut self, table: &Table) {
         self.has_begun = table.has_begun();
-        if self.facts.table.incarnation.0 == 0 {
+        if self.view.table.incarnation.0 == 0 {
             self.note_first_table(table);
             // Join the members' gossip, because until now this node may have gossiped with another cluster.
             for member in table.members.values().filter(|member| self.peers.linked(member.node)) {
                 let id = GossipId { node: member.node, generation: 0, quic: member.quic };
-                self.membership.join(self.facts.now, id);
+                self.membership.join(self.view.now, id);
             }
         }
     }
@@ -237,7 +237,7 @@ impl Node {
     pub(crate) fn goes_by(&mut self, before: &Table, table: Arc<Table>) -> bool {
         self.peers.table_version = table.version;
         self.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
-        self.facts.set_table(table.clone());
+        self.view.set_table(table.clone());
         for (&node, member) in &table.members {
             // Keep dialing members that are down: another process answering at their address proves that they have
             // ended.
@@ -255,23 +255,23 @@ impl Node {
             self.outputs.push_back(Output::Forget(node));
             self.unanswered(node);
         }
-        self.copies_wanted = self.copies_wanted.filter(|wanted| *wanted != table.settings.copies());
-        let last_swap = table.swaps.get(&self.facts.me).copied().unwrap_or_default();
+        self.replicas_wanted = self.replicas_wanted.filter(|wanted| *wanted != table.settings.copies());
+        let last_swap = table.swaps.get(&self.view.me).copied().unwrap_or_default();
         self.swap_wanted = self.swap_wanted.filter(|wanted| wanted.number > last_swap);
         self.notifications_wanted = self.notifications_wanted.filter(|wanted| *wanted != table.notifications);
         self.map_wanted
             .retain(|wanted| table.map_id(&wanted.name).is_none() && table.takes_map(&wanted.name));
         if before.incarnation == table.incarnation
-            && before.is_short_of_copies()
-            && !table.is_short_of_copies()
+            && before.is_short_of_replicas()
+            && !table.is_short_of_replicas()
         {
             tracing::info!(members = table.members.len(), "every partition has all its copies");
         }
-        let me = self.facts.me;
+        let me = self.view.me;
         if self.leaving && !self.left && before.members.contains_key(&me) && !table.members.contains_key(&me)
         {
             self.left = true;
-            self.membership.leave(self.facts.now);
+            self.membership.leave(self.view.now);
             self.outputs.push_back(Output::Left);
         }
         if !self.leaving && table.is_retired(me) && !before.is_retired(me) {
@@ -281,7 +281,7 @@ impl Node {
         self.marks.retain_notes(|voter| table.member_of(voter).is_some());
         // Announce the level, from which returning nodes learn whether voters resume their Raft logs.
         self.change_directory(|_, store| store.level = table.level);
-        let now = self.facts.now;
+        let now = self.view.now;
         self.controller.table_installed(now, &table);
         if before.incarnation != table.incarnation {
             self.look_for_replaced(now);
@@ -296,9 +296,9 @@ impl Node {
     /// Leaves the current incarnation for that of `table`. Returns whether this node keeps its replicas. Survivors of a
     /// takeover keep them, while a node that was left behind starts without data.
     pub(crate) fn turns_to(&mut self, table: &Table) -> bool {
-        let former = self.facts.table.incarnation;
-        let begins = table.carried_by == Some(self.facts.me);
-        let keeps_copies =
+        let former = self.view.table.incarnation;
+        let begins = table.carried_by == Some(self.view.me);
+        let keeps_replicas =
             former.0 != 0 && (begins || self.is_survived_by(table) || self.is_counted_on(table));
         if former.0 != 0 {
             // This node has no part in the Raft log of the previous incarnation any more.
@@ -307,27 +307,27 @@ impl Node {
         if std::mem::take(&mut self.leading) {
             self.controller.resign();
         }
-        self.entered_us = self.facts.now.mono_us;
-        if former.0 != 0 && !keeps_copies && table.incarnation.0 != 0 {
+        self.entered_us = self.view.now.mono_us;
+        if former.0 != 0 && !keeps_replicas && table.incarnation.0 != 0 {
             tracing::warn!(
                 %former, now = %table.incarnation,
                 "joining another incarnation as a new member; the data of this node is discarded"
             );
         }
-        keeps_copies
+        keeps_replicas
     }
 
     /// Enters the incarnation of `table`.
-    pub(crate) fn enter_incarnation(&mut self, table: &Table, keeps_copies: bool) {
+    pub(crate) fn enter_incarnation(&mut self, table: &Table, keeps_replicas: bool) {
         self.begins_until_us = 0;
         self.undecided_us = None;
         self.pending_seals.clear();
         self.peers.new_incarnation(table.incarnation);
         self.may_have_missed();
         (self.peers.term, self.peers.leader) = (0, None);
-        match keeps_copies {
-            true => self.membership.set_incarnation(self.facts.now, table.incarnation),
-            false => self.membership.change_cluster(self.facts.now, table.incarnation),
+        match keeps_replicas {
+            true => self.membership.set_incarnation(self.view.now, table.incarnation),
+            false => self.membership.change_cluster(self.view.now, table.incarnation),
         }
     }
 }

@@ -6,7 +6,7 @@
 
 use super::Node;
 use ringdove_core::ids::NodeId;
-use ringdove_core::loss::LossRefusal;
+use ringdove_core::loss::AcceptLossError;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{MemberStatus, Survival};
 use ringdove_core::time::Now;
@@ -19,9 +19,9 @@ impl Node {
     /// Whether this node is a member of a cluster without a working leader, and needs proof about the other members to
     /// continue. With [`Survival::Takeover`], no proof is needed: see [`Node::tick_availability`].
     pub(super) fn lacks_leader(&self) -> bool {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         table.settings.survival != Survival::Takeover
-            && table.members.contains_key(&self.facts.me)
+            && table.members.contains_key(&self.view.me)
             && !self.leaving
             && !self.can_decide()
             // The survivor of two may just have taken over.
@@ -32,9 +32,9 @@ impl Node {
     /// [`Engine::accept_loss`](crate::node::Engine::accept_loss). They only do so if their replicas are certain
     /// to be current, or they have none.
     pub(crate) fn tick_survival(&mut self, now: Now) {
-        let table = self.facts.table.clone();
+        let table = self.view.table.clone();
         self.replaced.retain(|node| table.members.contains_key(node));
-        if (self.replaced.is_empty() && !self.facts.config.mutation.is(Mutant::TakeSilenceForDeath))
+        if (self.replaced.is_empty() && !self.view.config.mutation.is(Mutant::TakeSilenceForDeath))
             || !self.lacks_leader()
         {
             return;
@@ -45,7 +45,7 @@ impl Node {
             .filter(|member| member.status != MemberStatus::Down && !self.answers(member.node))
             .map(|member| member.node)
             .peekable();
-        let silence = self.facts.config.mutation.is(Mutant::TakeSilenceForDeath);
+        let silence = self.view.config.mutation.is(Mutant::TakeSilenceForDeath);
         // Wait for members that may return with their data directories. With three or more voters, only an operator can
         // give up a member that had a directory, even if it was emptied.
         let is_voted_on = |node| table.has_store(node) && table.stores.voters.len() >= 3;
@@ -75,7 +75,7 @@ impl Node {
         };
         // If fewer members are absent than a write needs replicas, they can't have acknowledged any write on their own.
         let away = table.members.values().filter(|member| member.weight > 0 && !self.answers(member.node));
-        let could_write = away.count() >= table.copies_needed();
+        let could_write = away.count() >= table.replicas_needed();
         if holds && could_write && !self.replaced.iter().all(was_in_sync) {
             return;
         }
@@ -84,19 +84,19 @@ impl Node {
                 lost,
                 "too many voters were restarted; the other members continue with their copies, which are current"
             ),
-            Err(LossRefusal::Another { .. } | LossRefusal::TooEarly) => {}
+            Err(AcceptLossError::Another { .. } | AcceptLossError::TooEarly) => {}
             Err(refusal) => tracing::debug!(?refusal, "not continuing without the lost members yet"),
         }
-        self.facts.now = now;
+        self.view.now = now;
     }
 
     /// With [`Survival::Takeover`], the survivors continue with their replicas, without a majority or an operator. If
     /// the other members are in fact alive, the cluster splits in two.
     pub(crate) fn tick_availability(&mut self, now: Now) {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         if table.settings.survival != Survival::Takeover
             || self.leaving
-            || !table.members.contains_key(&self.facts.me)
+            || !table.members.contains_key(&self.view.me)
             || self.can_decide()
         {
             return;
@@ -107,16 +107,16 @@ impl Node {
                 "too many members are lost to decide anything; the others continue without them"
             );
         }
-        self.facts.now = now;
+        self.view.now = now;
     }
 
     /// Another process was found at the address of a peer. Returns whether that proves a member's death.
     pub(crate) fn is_replaced(&mut self, now: Now, peer: NodeId) -> bool {
-        if !self.facts.table.members.contains_key(&peer) || self.peers.linked(peer) {
+        if !self.view.table.members.contains_key(&peer) || self.peers.linked(peer) {
             return false;
         }
         if self.replaced.insert(peer) {
-            let name = self.facts.table.name_of(peer);
+            let name = self.view.table.name_of(peer);
             tracing::info!(%peer, name, "another process answers at this member's address: its own process has ended");
         }
         self.controller.replaced(now, peer);

@@ -19,9 +19,9 @@ impl Node {
     /// partition table.
     pub(crate) fn tick_parked(&mut self) {
         for id in self.router.parked_partitions() {
-            let Some(assignment) = self.facts.table.assignment(id) else { continue };
+            let Some(assignment) = self.view.table.assignment(id) else { continue };
             let primary = assignment.primary;
-            if primary == self.facts.me || (self.facts.table.is_live(primary) && self.reaches(primary)) {
+            if primary == self.view.me || (self.view.table.is_live(primary) && self.reaches(primary)) {
                 self.runnable.insert(id);
             }
         }
@@ -30,8 +30,8 @@ impl Node {
     /// Repeats joining and reporting until the table shows the result.
     pub(crate) fn tick_wishes(&mut self, now: Now) {
         let now_us = now.mono_us;
-        let me = self.facts.me;
-        let table = self.facts.table.clone();
+        let me = self.view.me;
+        let table = self.view.table.clone();
         let in_cluster = table.incarnation.0 != 0;
         let listed = table.members.get(&me);
         if in_cluster && listed.is_none() && !self.leaving && now_us >= self.last_join_us + JOIN_REPEAT_US {
@@ -51,14 +51,14 @@ impl Node {
                 self.report(Report::Leave);
             }
             // A node that is cut off drops the request, which would be outdated by the time the node is reconnected.
-            self.copies_wanted = self.copies_wanted.filter(|_| self.facts.sees_majority());
-            if let Some(copies) = self.copies_wanted {
-                self.report(Report::SetCopies(copies));
+            self.replicas_wanted = self.replicas_wanted.filter(|_| self.view.sees_majority());
+            if let Some(replicas) = self.replicas_wanted {
+                self.report(Report::SetReplicas(replicas));
                 // If the table already has these counts, one report is enough. It is needed to override an earlier
                 // request.
-                self.copies_wanted = Some(copies).filter(|wanted| *wanted != table.settings.copies());
+                self.replicas_wanted = Some(replicas).filter(|wanted| *wanted != table.settings.copies());
             }
-            self.notifications_wanted = self.notifications_wanted.filter(|_| self.facts.sees_majority());
+            self.notifications_wanted = self.notifications_wanted.filter(|_| self.view.sees_majority());
             if let Some(classes) = self.notifications_wanted {
                 self.report(Report::Notify(classes));
                 self.notifications_wanted = Some(classes).filter(|wanted| *wanted != table.notifications);
@@ -88,20 +88,20 @@ impl Node {
 
     /// Logs when this node loses the majority that it needs, and when it has one again.
     pub(crate) fn tell_of_majority(&mut self) {
-        let Node { facts, peers, .. } = self;
-        if !facts.table.members.contains_key(&facts.me) {
+        let Node { view, peers, .. } = self;
+        if !view.table.members.contains_key(&view.me) {
             self.has_majority = None;
-        } else if self.has_majority != Some(true) && facts.sees_majority() {
+        } else if self.has_majority != Some(true) && view.sees_majority() {
             if self.has_majority.replace(true).is_some() {
                 tracing::info!("a majority of the members answers again; reads and writes are served");
             }
-        } else if self.has_majority == Some(true) && facts.in_minority() {
-            let since_us = facts.now.mono_us.saturating_sub(facts.config.peers.lease_us);
-            let members = facts.table.members.values().filter(|member| member.status != MemberStatus::Down);
+        } else if self.has_majority == Some(true) && view.in_minority() {
+            let since_us = view.now.mono_us.saturating_sub(view.config.peers.lease_us);
+            let members = view.table.members.values().filter(|member| member.status != MemberStatus::Down);
             // A member that has just joined has had no time to answer.
             let is_silent = |node| (1..since_us).contains(&peers.answered_us(node));
             let silent = members
-                .filter(|member| member.node != facts.me && is_silent(member.node))
+                .filter(|member| member.node != view.me && is_silent(member.node))
                 .map(|member| member.name.as_str());
             let silent: Vec<&str> = silent.collect();
             if silent.is_empty() {
@@ -119,8 +119,8 @@ impl Node {
     /// Lets the survivor of a small cluster take over as a new incarnation. Returns whether a takeover has begun or is
     /// pending.
     pub(crate) fn tick_takeover(&mut self, now: Now) -> bool {
-        let me = self.facts.me;
-        let table = self.facts.table.clone();
+        let me = self.view.me;
+        let table = self.view.table.clone();
         // Never take over after asking to stop or leave, because the other node may then write alone.
         let is_ending = self.leaving || self.stop.is_some();
         if table.incarnation.0 == 0 || self.leading || !table.members.contains_key(&me) || is_ending {
@@ -141,7 +141,7 @@ impl Node {
         }
         let since = *self.leader_lost_us.get_or_insert(now.mono_us);
         // The lost voter may still serve reads on its lease from this node: wait until that has run out.
-        if now.mono_us < since + self.facts.config.peers.lease_us {
+        if now.mono_us < since + self.view.config.peers.lease_us {
             return true;
         }
         self.leader_lost_us = None;
@@ -159,15 +159,15 @@ impl Node {
     /// Gives up forwarded operations whose answer is overdue.
     pub(crate) fn tick_forwarded(&mut self, now: Now) {
         for forwarded in self.router.expired(now.mono_us) {
-            let ReplyTo::Local(ticket) = forwarded.reply_to else { continue };
+            let ReplyTo::Local(request_id) = forwarded.reply_to else { continue };
             self.stats.expired_patience += 1;
             if forwarded.op.encoded().writes() {
                 self.stats.in_doubt += 1;
-                self.complete_error(ticket, IN_DOUBT);
+                self.complete_error(request_id, IN_DOUBT);
             } else {
                 let partition = forwarded.op.encoded().partition();
-                let error = self.facts.refusal(partition, Unavailable::NoPrimary);
-                self.complete_error(ticket, error);
+                let error = self.view.refusal(partition, Unavailable::NoPrimary);
+                self.complete_error(request_id, error);
             }
         }
     }
@@ -183,27 +183,27 @@ impl Node {
         load.copy_left_bytes = survey.copy_left_bytes;
         load.moves_wanted = moves.try_into().unwrap_or(u32::MAX);
         load.bytes = bytes;
-        load.bytes_max = self.facts.config.bytes_max;
+        load.bytes_max = self.view.config.bytes_max;
         load.operations = stats.operations;
-        load.uptime_s = (self.facts.now.mono_us - self.started_us) / 1_000_000;
+        load.uptime_s = (self.view.now.mono_us - self.started_us) / 1_000_000;
         load.snapshot_bytes = stats.snapshot_bytes_sent;
     }
 
     /// Updates the list of peers whose memory is too full for writes. Partitions with a replica on such a peer count as
     /// full too.
     pub(crate) fn look_for_full(&mut self) {
-        let Node { facts, peers, .. } = self;
+        let Node { view, peers, .. } = self;
         let is_full = |bytes: u64, bytes_max: u64| {
             // Writes that were in flight when the node reached its bound may take it a little beyond.
-            bytes_max > 0 && bytes > facts.bytes_writable(bytes_max) + bytes_max / 32
+            bytes_max > 0 && bytes > view.bytes_writable(bytes_max) + bytes_max / 32
         };
         let full = peers.iter().filter(|(_, peer)| is_full(peer.load.bytes, peer.load.bytes_max));
-        let full: SmallVec<[NodeId; 4]> = match facts.config.eviction {
+        let full: SmallVec<[NodeId; 4]> = match view.config.eviction {
             Eviction::AllKeysLru => SmallVec::new(),
             Eviction::NoEviction | Eviction::VolatileTtl => full.map(|(node, _)| node).collect(),
         };
-        if full != facts.full {
-            facts.full = full;
+        if full != view.full {
+            view.full = full;
             self.has_news = true;
         }
     }

@@ -26,7 +26,7 @@ pub enum LevelObstacle {
 impl Node {
     /// Sets whether this node keeps the cluster at its level.
     pub fn hold_level(&mut self, holds: bool) {
-        self.facts.config.holds_level = holds;
+        self.view.config.holds_level = holds;
         let linked = self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
         for node in linked.collect::<Vec<_>>() {
             self.tell_build(node);
@@ -34,7 +34,7 @@ impl Node {
     }
 
     pub(crate) fn tell_build(&mut self, node: NodeId) {
-        let holds_level = self.facts.config.holds_level;
+        let holds_level = self.view.config.holds_level;
         self.peers.send_control(node, &Message::Build { version: VERSION, holds_level });
     }
 
@@ -42,7 +42,7 @@ impl Node {
     /// `incarnation` is the other node's. There is no obstacle if this node may still abandon its own cluster for the
     /// other node's.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
-        let mine = &self.facts.table;
+        let mine = &self.view.table;
         let may_turn = incarnation.0 != 0 && self.is_provisional();
         let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !may_turn;
         is_outdated.then(|| mine.level.outdates(level_max))
@@ -50,23 +50,23 @@ impl Node {
 
     /// The newest level that this node supports.
     pub fn level_max(&self) -> Level {
-        self.facts.config.peers.level_max
+        self.view.config.peers.level_max
     }
 
     /// What prevents raising the cluster to the next level. `None` if nothing does, or if this node supports no higher
     /// level.
     pub fn level_obstacle(&self) -> Option<LevelObstacle> {
-        let next = self.facts.table.level.next();
+        let next = self.view.table.level.next();
         if next > self.level_max() {
             return None;
         }
-        if self.facts.config.holds_level {
-            return Some(LevelObstacle::Held(self.facts.me));
+        if self.view.config.holds_level {
+            return Some(LevelObstacle::Held(self.view.me));
         }
-        if self.facts.config.mutation.is(Mutant::RaiseUnasked) {
+        if self.view.config.mutation.is(Mutant::RaiseUnasked) {
             return None;
         }
-        let others = self.facts.table.members.values().filter(|member| member.node != self.facts.me);
+        let others = self.view.table.members.values().filter(|member| member.node != self.view.me);
         let mut obstacles = others.filter_map(|member| {
             let node = member.node;
             // A process that has ended never comes back; another build may run in its place.
@@ -88,7 +88,7 @@ impl Node {
 
     /// The initial level of a new cluster of this node and its linked peers.
     pub(crate) fn first_level(&self) -> Level {
-        if self.facts.config.holds_level {
+        if self.view.config.holds_level {
             return Level::FIRST;
         }
         let linked = self.peers.iter().filter(|(_, peer)| peer.linked);
@@ -97,7 +97,7 @@ impl Node {
 
     /// Raises the level once all members have supported the next one for long enough.
     pub(crate) fn tick_level(&mut self, now: Now) {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         let next = table.level.next();
         // Raise the level without delay if a node has already resumed its Raft log, because it found an earlier
         // leader's entry for level 4 there.
@@ -121,7 +121,7 @@ impl Node {
             return;
         }
         let since_us = *self.level_ready_us.get_or_insert(now.mono_us);
-        if now.mono_us >= since_us + self.facts.config.level_after_us {
+        if now.mono_us >= since_us + self.view.config.level_after_us {
             let members: BTreeSet<NodeId> = table.members.keys().copied().collect();
             self.controller.raise_level(Some((next, members)));
         }
@@ -129,7 +129,7 @@ impl Node {
 
     /// Whether a node is known to run a program that can't be in this cluster.
     pub(crate) fn is_outdated(&self, node: NodeId) -> bool {
-        let level = self.facts.table.level.max(self.controller.level());
+        let level = self.view.table.level.max(self.controller.level());
         self.peers.builds.get(node).is_some_and(|build| build.level_max < level)
     }
 
@@ -137,7 +137,7 @@ impl Node {
     /// build is merely unknown will ask again.
     pub(crate) fn drop_outdated_joins(&mut self, from: Level, to: Level) {
         if to > from {
-            let (me, builds) = (self.facts.me, &self.peers.builds);
+            let (me, builds) = (self.view.me, &self.peers.builds);
             self.controller.drop_joins(|node| node != me && builds.level(node) < to);
         }
     }

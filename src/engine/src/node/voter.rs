@@ -47,7 +47,7 @@ impl Node {
 
     /// The voters, as the members that have their ids. A node without a Raft log knows them from the partition table.
     pub fn voters(&self) -> Voters {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         let noted = &table.stores.voters;
         match noted.is_empty() || noted.contains(&self.voting.me) && !self.voting.voters.all().is_empty() {
             true => self.voting.voters.clone(),
@@ -59,7 +59,7 @@ impl Node {
     /// whose directory is refused as stale is never chosen.
     pub fn process_of(&self, voter: VoterId) -> NodeId {
         if voter == self.voting.me {
-            return self.facts.me;
+            return self.view.me;
         }
         let holders = self.linked_directories().filter(|(_, other)| {
             !other.is_refused() && other.store.is_some_and(|store| store.voter == voter)
@@ -70,14 +70,14 @@ impl Node {
     }
 
     fn member_behind(&self, voter: VoterId) -> NodeId {
-        self.facts.table.member_of(voter).map_or(voter.first_process(), |member| member.node)
+        self.view.table.member_of(voter).map_or(voter.first_process(), |member| member.node)
     }
 
     /// Makes this node's Raft log take part in `incarnation`, which is at `level`, and in no other. Below level 4, the
     /// node votes under its process id, because the other members only know it by that.
     pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
         if level < Level::DURABLE && incarnation.0 != 0 {
-            self.voting.me = self.facts.me.as_voter();
+            self.voting.me = self.view.me.as_voter();
         }
         let voter = self.voting.me;
         self.change_directory(|_, store| store.voter = voter);
@@ -93,8 +93,8 @@ impl Node {
     /// Acts on the leader and the voters that Raft has reported, if they belong to the current incarnation.
     pub(crate) fn follow_leader(&mut self, now: Now) {
         self.map_voters(now);
-        let (me, Leadership { incarnation, term, leader, .. }) = (self.facts.me, &self.voting.told);
-        let (term, is_current) = (*term, *incarnation == self.facts.table.incarnation);
+        let (me, Leadership { incarnation, term, leader, .. }) = (self.view.me, &self.voting.told);
+        let (term, is_current) = (*term, *incarnation == self.view.table.incarnation);
         let leader = leader.filter(|_| is_current).map(|leader| self.process_of(leader));
         let leading = leader == Some(me);
         // If this node was elected, that overrides the leader that others have reported.
@@ -113,7 +113,7 @@ impl Node {
             self.voting.ordered = (Vec::new(), 0);
             self.voting.absent_us.clear();
             self.voting.three_since = None;
-            let table = self.facts.table.clone();
+            let table = self.view.table.clone();
             self.controller.lead(now, table.clone());
             for node in self.linked() {
                 self.controller.link(now, node, true);
@@ -130,7 +130,7 @@ impl Node {
     pub(super) fn map_voters(&mut self, now: Now) {
         let told = &self.voting.told;
         let none = Voters::default();
-        let voters = if told.incarnation == self.facts.table.incarnation { &told.voters } else { &none };
+        let voters = if told.incarnation == self.view.table.incarnation { &told.voters } else { &none };
         let settled = voters.settled().map(<[VoterId]>::to_vec);
         self.voting.voters = voters.map(|voter| self.member_behind(voter));
         self.controller.settle_voters(settled);
@@ -141,20 +141,20 @@ impl Node {
     /// out, no voters are added: a sole voter waits for all members after a restart, but a majority of three voters
     /// would not.
     fn may_be_taken_over(&mut self) -> bool {
-        let table = &self.facts.table;
+        let table = &self.view.table;
         if !table.ever_three || table.stores.of.is_empty() {
             self.voting.three_since = None;
             return false;
         }
         let since = *self.voting.three_since.get_or_insert(table.version);
         let knows = |node: NodeId| self.peers.get(node).is_some_and(|peer| peer.table_version >= since);
-        table.live_members().any(|member| member.node != self.facts.me && !knows(member.node))
+        table.live_members().any(|member| member.node != self.view.me && !knows(member.node))
     }
 
     /// Orders changes of the voters, if this node is the Raft leader.
     pub(crate) fn tick_voters(&mut self, now: Now) {
-        let (now_us, me) = (now.mono_us, self.facts.me);
-        let table = self.facts.table.clone();
+        let (now_us, me) = (now.mono_us, self.view.me);
+        let table = self.view.table.clone();
         if !self.leading || self.controller.holds_back() || table.voter_of(me) != self.voting.me {
             return;
         }
@@ -165,7 +165,7 @@ impl Node {
             return;
         }
         // A node that died a moment ago is still linked: a set of voters must not depend on it.
-        let lately_us = now_us.saturating_sub(self.facts.config.peers.lease_us);
+        let lately_us = now_us.saturating_sub(self.view.config.peers.lease_us);
         // A stopping leader hands its vote over if it is the only voter, because no other could lead in its place.
         // There are two voters while that change is in progress.
         let stays = self.stop.is_none() || current.len() > 2;
@@ -184,7 +184,7 @@ impl Node {
         absent_us = absent.map(|&node| table.voter_of(node)).map(|voter| (voter, since_us(voter))).collect();
         let expected = |node: NodeId| {
             node != me
-                && !self.facts.config.mutation.is(Mutant::ContinueWithoutOne)
+                && !self.view.config.mutation.is(Mutant::ContinueWithoutOne)
                 && (table.has_store(node) || table.level >= Level::DURABLE && self.may_return(node))
                 && table.members.get(&node).is_some_and(|member| member.status != MemberStatus::Leaving)
                 && absent_us.get(&table.voter_of(node)).is_some_and(|since_us| now_us < since_us + RESTART_US)

@@ -3,14 +3,14 @@
 //! The surviving cluster never received these writes. They are never merged. This module counts them and logs their
 //! keys before they are dropped.
 
-use super::{Copy, Partition, Role};
+use super::{Partition, Replica, Role};
 use crate::lane::LaneState;
 use ringdove_core::ids::{NodeId, Sequence, Version};
 use ringdove_store::record;
 
 /// The point in the log up to which another replica is known to have every record.
 #[derive(Clone, Copy, Debug)]
-pub struct Parted {
+pub struct DivergencePoint {
     /// The last record that the replica acknowledged.
     sequence: Sequence,
     /// All later writes have a higher version than this.
@@ -27,7 +27,7 @@ pub struct Led {
     until: Sequence,
 }
 
-impl Copy {
+impl Replica {
     /// Notes that this node becomes primary at the replica's last record.
     pub(super) fn lead_from_here(&mut self) {
         let (from, version) = (self.last, self.hlc.last());
@@ -47,13 +47,13 @@ impl Copy {
         self.parted.entry(node).or_insert(parted);
     }
 
-    fn parting(&self, acked: Sequence) -> Parted {
+    fn parting(&self, acked: Sequence) -> DivergencePoint {
         let first = self.tail.from(acked.next()).and_then(|mut groups| groups.next()).and_then(|group| {
             let mut rest = &group.records[..];
             record::decode(&mut rest).ok().map(|effect| effect.version())
         });
         let version = first.map_or(self.hlc.last(), |first| Version(first.0.saturating_sub(1)));
-        Parted { sequence: acked, version }
+        DivergencePoint { sequence: acked, version }
     }
 }
 
@@ -62,23 +62,23 @@ impl Partition {
     /// the node that took over the cluster without this node. If it is unknown, every record that some other replica
     /// lacks is counted.
     pub fn divergent_writes(&self, lane: &LaneState, survivor: Option<NodeId>) -> u64 {
-        let Some(copy) = &self.copy else { return 0 };
-        let Some(led) = copy.led else { return 0 };
+        let Some(replica) = &self.replica else { return 0 };
+        let Some(led) = replica.led else { return 0 };
         // A node that never followed this one has none of the records executed here.
-        let apart = Parted { sequence: led.from, version: led.version };
+        let apart = DivergencePoint { sequence: led.from, version: led.version };
         let is_meant = |node: NodeId| survivor.is_none_or(|survivor| survivor == node);
-        let known = copy.parted.iter().filter(|(node, _)| is_meant(**node)).map(|(_, parted)| *parted);
+        let known = replica.parted.iter().filter(|(node, _)| is_meant(**node)).map(|(_, parted)| *parted);
         let known = known.min_by_key(|parted| parted.sequence);
         let (parted, until) = match &self.role {
             Role::Primary(primary) => {
                 let mut followers = primary.followers.iter();
                 let followed = followers.find(|it| it.is_in_sync() && survivor == Some(it.node));
-                let parting = followed.map(|it| copy.parting(it.acked));
-                (known.or(parting).unwrap_or(apart), copy.last)
+                let parting = followed.map(|it| replica.parting(it.acked));
+                (known.or(parting).unwrap_or(apart), replica.last)
             }
             // The current primary reports the records that this node did not execute.
             Role::Follower { .. } | Role::Unassigned => {
-                let assignment = lane.facts.table.assignment(self.id);
+                let assignment = lane.view.table.assignment(self.id);
                 let in_sync = assignment.is_some_and(|known| known.isr.iter().any(|node| is_meant(*node)));
                 match known {
                     Some(parted) => (parted, led.until),
@@ -91,7 +91,7 @@ impl Partition {
         if count > 0 && tracing::enabled!(tracing::Level::DEBUG) {
             let mut cursor = 0;
             loop {
-                cursor = copy.shard.scan(&lane.memory.arena, cursor, 1_024, |entry| {
+                cursor = replica.shard.scan(&lane.memory.arena, cursor, 1_024, |entry| {
                     if entry.version > parted.version {
                         let key = entry.key.escape_ascii();
                         tracing::debug!(partition = %self.id, map = %entry.map, %key, "divergent write dropped");

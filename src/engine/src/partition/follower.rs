@@ -4,7 +4,7 @@
 use super::log::Group;
 use super::{Partition, Role, check_records};
 use crate::lane::LaneState;
-use crate::message::{Records, Refusal};
+use crate::message::{AppendError, Records};
 use bytes::Bytes;
 use ringdove_core::ids::{Epoch, NodeId, Sequence};
 use ringdove_core::limits::NUMBER_MAX;
@@ -27,30 +27,30 @@ impl Partition {
         from: NodeId,
         frame: &Bytes,
         message: &Records<'_>,
-    ) -> Result<(), Refusal> {
-        let checked = !lane.facts.config.mutation.is(Mutant::SkipEpochCheck);
+    ) -> Result<(), AppendError> {
+        let checked = !lane.view.config.mutation.is(Mutant::SkipEpochCheck);
         if checked && message.epoch < self.promised {
             lane.stats.refused.epoch += 1;
-            return Err(Refusal::Fenced(self.promised));
+            return Err(AppendError::Fenced(self.promised));
         }
         if checked && message.epoch != self.epoch {
             lane.stats.refused.epoch += 1;
-            return Err(Refusal::Unknown);
+            return Err(AppendError::Unknown);
         }
         if checked && !self.follows(from) {
             lane.stats.refused.sender += 1;
-            return Err(Refusal::Unknown);
+            return Err(AppendError::Unknown);
         }
         // Every record is at least one byte long, so `count` cannot exceed `bytes`.
         let bytes = message.records.len();
         let is_full = bytes as u64 > lane.memory.arena.bytes_left();
-        if is_full || bytes > lane.facts.config.records_bytes_max() || message.count as usize > bytes {
+        if is_full || bytes > lane.view.config.records_bytes_max() || message.count as usize > bytes {
             lane.stats.refused.oversize += 1;
-            return Err(Refusal::Unknown);
+            return Err(AppendError::Unknown);
         }
         if message.first.0 == 0 || message.first.0.max(message.commit.0) > NUMBER_MAX {
             lane.stats.refused.sequence += 1;
-            return Err(Refusal::Unknown);
+            return Err(AppendError::Unknown);
         }
         if message.goes_on || !self.unfinished.is_empty() {
             return self.take_part(lane, frame, message);
@@ -64,46 +64,46 @@ impl Partition {
         lane: &mut LaneState,
         frame: &Bytes,
         message: &Records<'_>,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), AppendError> {
         if let Some(staging) = &mut self.staging
-            && staging.copy.epoch == self.epoch
+            && staging.replica.epoch == self.epoch
         {
-            let before = staging.copy.last;
+            let before = staging.replica.last;
             let taken = staging.records(lane, message);
-            let is_kept = staging.is_journaled && !lane.facts.config.mutation.is(Mutant::ForgetReceived);
-            if staging.copy.last > before && is_kept {
+            let is_kept = staging.is_journaled && !lane.view.config.mutation.is(Mutant::ForgetReceived);
+            if staging.replica.last > before && is_kept {
                 lane.journal_learned(message);
             }
-            staging.take_early_chunks(lane, self.copy.as_mut(), self.id);
+            staging.take_early_chunks(lane, self.replica.as_mut(), self.id);
             return taken;
         }
-        let Some(copy) = &mut self.copy else { return Err(Refusal::Unknown) };
-        if !copy.is_current(self.epoch) {
+        let Some(replica) = &mut self.replica else { return Err(AppendError::Unknown) };
+        if !replica.is_current(self.epoch) {
             // This is an old replica that is only kept until it is replaced. It does not follow this epoch's log.
-            return Err(Refusal::Unknown);
+            return Err(AppendError::Unknown);
         }
         let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
-        if message.first > copy.last.next() {
-            return Err(Refusal::Gap(copy.last.next()));
+        if message.first > replica.last.next() {
+            return Err(AppendError::Gap(replica.last.next()));
         }
-        if last < copy.last && message.count == 0 {
+        if last < replica.last && message.count == 0 {
             // The probe shows that the primary's log is shorter than this replica's, so the logs have diverged.
-            return Err(Refusal::Gap(copy.last.next()));
+            return Err(AppendError::Gap(replica.last.next()));
         }
-        if message.count > 0 && last > copy.last {
-            if message.first != copy.last.next() {
-                return Err(Refusal::Gap(copy.last.next()));
+        if message.count > 0 && last > replica.last {
+            if message.first != replica.last.next() {
+                return Err(AppendError::Gap(replica.last.next()));
             }
-            copy.apply(&mut lane.memory.arena, lane.facts.now, message.count, message.records).inspect_err(
-                |_| {
+            replica
+                .apply(&mut lane.memory.arena, lane.view.now, message.count, message.records)
+                .inspect_err(|_| {
                     lane.stats.refused.malformed += 1;
-                },
-            )?;
-            copy.tail.push(Group { records: kept(message.records, frame), ..Group::of(message) });
+                })?;
+            replica.tail.push(Group { records: kept(message.records, frame), ..Group::of(message) });
             lane.journal_records(message);
             lane.stats.records_applied += u64::from(message.count);
         }
-        copy.committed(message.commit);
+        replica.committed(message.commit);
         Ok(())
     }
 
@@ -115,28 +115,28 @@ impl Partition {
         lane: &mut LaneState,
         frame: &Bytes,
         message: &Records<'_>,
-    ) -> Result<(), Refusal> {
-        let copy = match (&self.staging, &self.copy) {
-            (Some(staging), _) if staging.copy.epoch == self.epoch => &staging.copy,
-            (_, Some(copy)) if copy.is_current(self.epoch) => copy,
-            _ => return Err(Refusal::Unknown),
+    ) -> Result<(), AppendError> {
+        let replica = match (&self.staging, &self.replica) {
+            (Some(staging), _) if staging.replica.epoch == self.epoch => &staging.replica,
+            (_, Some(replica)) if replica.is_current(self.epoch) => replica,
+            _ => return Err(AppendError::Unknown),
         };
-        let held = self.unfinished.last().unwrap_or(copy.last);
+        let held = self.unfinished.last().unwrap_or(replica.last);
         let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
         let is_probe = message.count == 0;
         if message.first > held.next() || (is_probe && last < held) {
-            return Err(Refusal::Gap(held.next()));
+            return Err(AppendError::Gap(held.next()));
         }
         if is_probe || last <= held {
             return Ok(());
         }
         if message.first != held.next() {
-            return Err(Refusal::Gap(held.next()));
+            return Err(AppendError::Gap(held.next()));
         }
         check_records(message.count, message.records).inspect_err(|_| lane.stats.refused.malformed += 1)?;
         if (self.unfinished.bytes() + message.records.len()) as u64 > lane.memory.arena.bytes_left() {
             lane.stats.refused.oversize += 1;
-            return Err(Refusal::Unknown);
+            return Err(AppendError::Unknown);
         }
         self.unfinished.push(Group { records: kept(message.records, frame), ..Group::of(message) });
         if message.goes_on {
@@ -172,19 +172,19 @@ impl Partition {
         if self.may_be_read_elsewhere(lane) {
             return None;
         }
-        let copy = self.copy.as_ref()?;
-        copy.is_current(self.epoch).then_some(copy.last)
+        let replica = self.replica.as_ref()?;
+        replica.is_current(self.epoch).then_some(replica.last)
     }
 
     /// Compares the primary's digest with this follower's, for anti-entropy. Returns whether they are equal, or `None`
     /// if they cannot be compared now.
     pub fn compare_digest(&self, epoch: Epoch, sequence: Sequence, digest: u64) -> Option<bool> {
-        let copy = self.copy.as_ref()?;
+        let replica = self.replica.as_ref()?;
         let comparable = epoch == self.epoch
-            && copy.is_current(epoch)
+            && replica.is_current(epoch)
             && self.staging.is_none()
             && matches!(self.role, Role::Follower { .. })
-            && copy.last == sequence;
-        comparable.then(|| copy.shard.digest() == digest)
+            && replica.last == sequence;
+        comparable.then(|| replica.shard.digest() == digest)
     }
 }

@@ -30,12 +30,12 @@ impl Handover {
     /// Whether a report to the controller is due, either the first or a repeated one.
     fn is_due(&self, lane: &LaneState) -> bool {
         self.told.is_none_or(|told| {
-            lane.facts.now.mono_us >= told.at_us + REPEAT_US || told.leader != lane.peers.leader
+            lane.view.now.mono_us >= told.at_us + REPEAT_US || told.leader != lane.peers.leader
         })
     }
 
     fn note_told(&mut self, lane: &LaneState) {
-        self.told = Some(Told { at_us: lane.facts.now.mono_us, leader: lane.peers.leader });
+        self.told = Some(Told { at_us: lane.view.now.mono_us, leader: lane.peers.leader });
     }
 }
 
@@ -55,12 +55,12 @@ impl Partition {
             return;
         }
         // If nothing has been written, the target has acknowledged nothing, and may not know yet that it is a replica.
-        let is_empty = self.copy.as_ref().is_some_and(|copy| copy.last == Sequence(0));
+        let is_empty = self.replica.as_ref().is_some_and(|replica| replica.last == Sequence(0));
         if is_empty && !lane.peers.knows_epochs(to) {
             lane.outbox.send_heartbeat_now(to);
             return;
         }
-        let handover = Handover { to, started_us: lane.facts.now.mono_us, told: None, cancelled: false };
+        let handover = Handover { to, started_us: lane.view.now.mono_us, told: None, cancelled: false };
         primary.handover = Some(Box::new(handover));
         tracing::debug!(partition = %self.id, %epoch, %to, "handover started");
         lane.mark_for_tick(self.id);
@@ -70,12 +70,12 @@ impl Partition {
     /// Reports to the controller once all writes are committed.
     pub(super) fn advance_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
-        let (Role::Primary(primary), Some(copy)) = (&mut self.role, &self.copy) else { return };
+        let (Role::Primary(primary), Some(replica)) = (&mut self.role, &self.replica) else { return };
         let drained = primary.unsent() == 0
-            && copy.commit == copy.last
+            && replica.commit == replica.last
             && primary.handover.as_ref().is_some_and(|handover| {
                 primary.followers.iter().any(|follower| {
-                    follower.node == handover.to && follower.is_in_sync() && follower.acked == copy.last
+                    follower.node == handover.to && follower.is_in_sync() && follower.acked == replica.last
                 })
             });
         let Some(handover) = &mut primary.handover else { return };
@@ -86,9 +86,9 @@ impl Partition {
         tracing::debug!(%partition, %epoch, "drained; another replica may take over");
         let report = Report::HandoverReady { partition, epoch, to: handover.to };
         lane.outbox.report(report);
-        if lane.facts.config.mutation.is(Mutant::DropSourceEarly) {
+        if lane.view.config.mutation.is(Mutant::DropSourceEarly) {
             self.step_down(lane);
-            self.discard_copy(lane);
+            self.discard_replica(lane);
         }
     }
 
@@ -96,7 +96,7 @@ impl Partition {
     pub(super) fn stop_serving(&mut self, lane: &mut LaneState) {
         let Role::Primary(primary) = &mut self.role else { return };
         primary.hand_over_blocked(lane);
-        primary.sealed_us = Some(lane.facts.now.mono_us);
+        primary.sealed_us = Some(lane.view.now.mono_us);
         lane.mark_for_tick(self.id);
     }
 
@@ -110,7 +110,7 @@ impl Partition {
     /// that requested the promise is gone, or has dropped its plan.
     pub(super) fn tick_seal(&mut self, lane: &mut LaneState) {
         const PATIENCE_US: u64 = 2_000_000;
-        let (partition, epoch, now_us) = (self.id, self.epoch, lane.facts.now.mono_us);
+        let (partition, epoch, now_us) = (self.id, self.epoch, lane.view.now.mono_us);
         let Role::Primary(primary) = &mut self.role else { return };
         if primary.sealed_us.is_some_and(|sealed_us| now_us >= sealed_us + PATIENCE_US) {
             // Wait `REPEAT_US` for the answer before asking again.
@@ -123,11 +123,11 @@ impl Partition {
     /// starts, so a late `HandoverReady` cannot overtake the withdrawal.
     pub(super) fn tick_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
-        let now_us = lane.facts.now.mono_us;
+        let now_us = lane.view.now.mono_us;
         self.advance_handover(lane);
         let Role::Primary(primary) = &mut self.role else { return };
         let Some(handover) = &mut primary.handover else { return };
-        if now_us < handover.started_us + lane.facts.config.handover_us_max {
+        if now_us < handover.started_us + lane.view.config.handover_us_max {
             return;
         }
         if handover.told.is_none() {

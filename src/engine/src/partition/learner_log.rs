@@ -11,7 +11,7 @@ use ringdove_core::ids::{Sequence, TableVersion};
 use ringdove_core::table::Assignment;
 
 /// The state of a learner at the time its process ended.
-pub enum Learnt {
+pub enum LearnerState {
     /// The primary had not attached the learner yet.
     Nothing,
     /// The records that the learner had received since it attached.
@@ -22,7 +22,7 @@ pub enum Learnt {
 
 /// The attachment versions of those earlier processes of this node that `assignment` lists as learners.
 fn attachments(lane: &LaneState, assignment: &Assignment) -> impl Iterator<Item = TableVersion> {
-    lane.facts.processes.iter().filter_map(|&process| assignment.attachment(process))
+    lane.view.processes.iter().filter_map(|&process| assignment.attachment(process))
 }
 
 /// Whether this node reports the records that its `earlier` process received as a learner, instead of its `own`.
@@ -43,11 +43,11 @@ pub(super) fn counts_instead(earlier: Taken, own: Taken) -> bool {
 /// own.
 pub(super) fn reported<'a>(
     staging: &'a Option<Box<Staging>>,
-    learnt: &'a Option<Learnt>,
+    learner_state: &'a Option<LearnerState>,
     is_learnt: bool,
 ) -> Option<&'a Staging> {
-    match learnt {
-        Some(Learnt::Records(earlier)) if is_learnt => Some(earlier),
+    match learner_state {
+        Some(LearnerState::Records(earlier)) if is_learnt => Some(earlier),
         _ => staging.as_deref(),
     }
 }
@@ -56,44 +56,44 @@ impl Partition {
     /// Describes the records that an earlier process of this node received as a learner; `None` if the table lists no
     /// earlier process as a learner.
     pub(super) fn taken_earlier(&self, lane: &LaneState) -> Option<Taken> {
-        let assignment = lane.facts.table.assignment(self.id)?;
+        let assignment = lane.view.table.assignment(self.id)?;
         let mut attachments = attachments(lane, assignment).peekable();
         attachments.peek()?;
-        let last = self.copy.as_ref().map_or(Sequence(0), |copy| copy.last);
+        let last = self.replica.as_ref().map_or(Sequence(0), |replica| replica.last);
         // A process accepts no records from a primary before it knows that it is a learner.
         let knew = attachments.any(|since| Some(since) == self.learnt_since);
-        Some(match &self.learnt {
+        Some(match &self.learner_state {
             _ if !knew => Taken::Nothing,
-            Some(Learnt::Records(staging)) => {
-                Taken::Records { after: staging.after(), last: staging.copy.last }
+            Some(LearnerState::Records(staging)) => {
+                Taken::Records { after: staging.after(), last: staging.replica.last }
             }
-            Some(Learnt::Nothing) => Taken::Nothing,
-            Some(Learnt::All) => Taken::Records { after: last, last },
+            Some(LearnerState::Nothing) => Taken::Nothing,
+            Some(LearnerState::All) => Taken::Records { after: last, last },
             None => Taken::Lost,
         })
     }
 
     /// The records that this learner has received or, without a staging replica, those of an earlier process.
     pub(crate) fn received(&self) -> Option<&Staging> {
-        reported(&self.staging, &self.learnt, self.staging.is_none())
+        reported(&self.staging, &self.learner_state, self.staging.is_none())
     }
 
     /// Whether old journal segments contain data that compaction does not rewrite: records that this learner has
     /// received, or an old replica whose entries a learner has reused.
     pub(crate) fn needs_segments(&self) -> bool {
         self.received().is_some_and(|staging| staging.is_journaled)
-            || self.copy.as_ref().is_some_and(|copy| copy.is_used_up)
+            || self.replica.as_ref().is_some_and(|replica| replica.is_used_up)
     }
 
     /// Stops keeping the learner's records in the journal, because the journal has grown too long. The records would no
     /// longer survive a restart, so the learner asks for its snapshot.
     pub(crate) fn let_segments_go(&mut self, lane: &mut LaneState) {
-        let learnt = match &mut self.learnt {
-            Some(Learnt::Records(staging)) => Some(staging),
+        let learner_state = match &mut self.learner_state {
+            Some(LearnerState::Records(staging)) => Some(staging),
             _ => None,
         };
         let mut had_any = false;
-        for staging in self.staging.iter_mut().chain(learnt) {
+        for staging in self.staging.iter_mut().chain(learner_state) {
             had_any |= std::mem::take(&mut staging.is_journaled);
         }
         if had_any {
@@ -107,20 +107,20 @@ impl Partition {
     /// Whether this node is listed as a learner, and has never been attached.
     pub(crate) fn is_unattached(&self) -> bool {
         let learns = matches!(self.role, Role::Follower { in_sync: false, .. });
-        matches!(self.learnt, Some(Learnt::Nothing)) || (learns && !self.took)
+        matches!(self.learner_state, Some(LearnerState::Nothing)) || (learns && !self.took)
     }
 
     /// Drops what an earlier process received, once the partition table no longer lists that process as a learner.
     pub(super) fn forget_learnt(&mut self, lane: &mut LaneState, assignment: &Assignment) {
-        if self.learnt.is_some() && attachments(lane, assignment).next().is_none() {
+        if self.learner_state.is_some() && attachments(lane, assignment).next().is_none() {
             self.drop_learnt(lane);
         }
     }
 
     pub(super) fn drop_learnt(&mut self, lane: &mut LaneState) {
-        let Some(learnt) = self.learnt.take() else { return };
-        if let Learnt::Records(staging) = learnt {
-            lane.condemn(staging.copy.shard);
+        let Some(learner_state) = self.learner_state.take() else { return };
+        if let LearnerState::Records(staging) = learner_state {
+            lane.condemn(staging.replica.shard);
         }
         lane.journal_unlearned(self.id);
     }

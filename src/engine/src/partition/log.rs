@@ -32,39 +32,39 @@ pub struct GroupLimits {
 pub fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
     let rest = Bytes::from(log.take_bytes());
     let boundaries = log.boundaries();
-    let mut cutter = Cutter { rest, first, start: 0, count: 0, groups: SmallVec::new() };
+    let mut splitter = GroupSplitter { rest, first, start: 0, count: 0, groups: SmallVec::new() };
     let part_bytes = limits.bytes.min(limits.together_bytes);
     // The record index and the byte offset at which the next operation begins.
     let (mut index, mut begin) = (0, 0);
     while index < boundaries.len() {
         let joined = boundaries[index + 1..].iter().take_while(|boundary| boundary.is_joined).count();
         let (inner, last) = (&boundaries[index..index + joined], boundaries[index + joined]);
-        if last.end - cutter.start > limits.together_bytes {
-            cutter.cut(begin, false);
+        if last.end - splitter.start > limits.together_bytes {
+            splitter.cut(begin, false);
         }
         if last.end - begin > limits.together_bytes {
             for boundary in inner {
-                cutter.count += 1;
-                if boundary.end - cutter.start >= part_bytes {
-                    cutter.cut(boundary.end, limits.spans);
+                splitter.count += 1;
+                if boundary.end - splitter.start >= part_bytes {
+                    splitter.cut(boundary.end, limits.spans);
                 }
             }
-            cutter.count += 1;
+            splitter.count += 1;
         } else {
-            cutter.count += joined as u32 + 1;
+            splitter.count += joined as u32 + 1;
         }
         (index, begin) = (index + joined + 1, last.end);
-        if cutter.count as usize >= limits.count || begin - cutter.start >= limits.bytes {
-            cutter.cut(begin, false);
+        if splitter.count as usize >= limits.count || begin - splitter.start >= limits.bytes {
+            splitter.cut(begin, false);
         }
     }
-    cutter.cut(begin, false);
+    splitter.cut(begin, false);
     log.clear();
-    cutter.groups
+    splitter.groups
 }
 
 /// Splits records into groups.
-struct Cutter {
+struct GroupSplitter {
     /// Records that are in no group yet.
     rest: Bytes,
     /// The sequence of the next group's first record.
@@ -76,7 +76,7 @@ struct Cutter {
     groups: SmallVec<[Group; 1]>,
 }
 
-impl Cutter {
+impl GroupSplitter {
     /// Ends the next group, if it has records.
     fn cut(&mut self, end: usize, goes_on: bool) {
         if self.count > 0 {

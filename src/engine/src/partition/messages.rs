@@ -1,7 +1,7 @@
 //! Dispatches messages about one partition that arrive from its other replicas.
 
 use super::Partition;
-use super::recovery::OverlayPart;
+use super::recovery::DeltaPart;
 use crate::controller::Report;
 use crate::lane::LaneState;
 use crate::message::Message;
@@ -24,14 +24,16 @@ impl Partition {
                 self.snapshot_done(lane, from, attempt, verdict)
             }
             Message::Base { attempt, .. } => self.has_base(lane, from, attempt),
-            Message::Outline { attempt, number, as_of, entries, .. } => {
-                self.outline(lane, from, attempt, number, as_of, entries);
+            Message::Manifest { attempt, number, as_of, entries, .. } => {
+                self.manifest(lane, from, attempt, number, as_of, entries);
             }
-            Message::Lacks { attempt, number, hashes, .. } => self.lacks(lane, from, attempt, number, hashes),
-            Message::Overlay { epoch, number, crc, records, end, .. } => {
-                self.overlay(lane, from, epoch, OverlayPart { number, crc, records, end });
+            Message::MissingKeys { attempt, number, hashes, .. } => {
+                self.lacks(lane, from, attempt, number, hashes)
             }
-            Message::OverlayAck { epoch, number, .. } => self.overlay_acked(lane, from, epoch, number),
+            Message::Delta { epoch, number, crc, records, end, .. } => {
+                self.delta(lane, from, epoch, DeltaPart { number, crc, records, end });
+            }
+            Message::DeltaAck { epoch, number, .. } => self.delta_acked(lane, from, epoch, number),
             Message::Digest { .. } if !self.follows(from) => lane.stats.refused.sender += 1,
             Message::Digest { epoch, .. } if epoch != self.epoch => lane.stats.refused.epoch += 1,
             Message::Digest { epoch, sequence, digest, .. } => {

@@ -31,12 +31,12 @@ mod stand_in;
 mod unfinished;
 
 use crate::lane::LaneState;
-use crate::message::Refusal;
-use divergence::{Led, Parted};
-use learner_log::Learnt;
+use crate::message::AppendError;
+use divergence::{DivergencePoint, Led};
+use learner_log::LearnerState;
 use log::Tail;
 use primary::{OldLease, Primary};
-use recovery::{EarlyPart, Merging, Passing};
+use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::hlc::Hlc;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, TableVersion, Version};
@@ -47,7 +47,7 @@ use ringdove_store::{Arena, Shard};
 use snapshot::Staging;
 use stand_in::{Absences, Attachment};
 use std::collections::BTreeMap;
-use unfinished::Unfinished;
+use unfinished::PartialGroup;
 
 /// A node's replica of one partition, and the node's role in that partition.
 ///
@@ -64,17 +64,17 @@ pub struct Partition {
     pub id: PartitionId,
     /// The complete replica. It is either in use by a primary or follower, or an old replica that is kept until enough
     /// other replicas are complete.
-    pub copy: Option<Copy>,
+    pub replica: Option<Replica>,
     /// The staging replica, which a learner is still building.
     pub staging: Option<Box<Staging>>,
     /// What an earlier process of this node received as a learner, restored from the journal.
-    pub learnt: Option<Learnt>,
+    pub learner_state: Option<LearnerState>,
     /// The table version that identifies the learner attachment that the earlier process knew of.
     pub learnt_since: Option<TableVersion>,
-    /// True if the recovery report to the controller described `learnt` instead of `staging`.
+    /// True if the recovery report to the controller described `learner_state` instead of `staging`.
     reports_learnt: bool,
     /// The parts received so far of an operation that spans several messages.
-    unfinished: Unfinished,
+    unfinished: PartialGroup,
     /// True if this node has attached since the table made it a learner, so writes may have depended on its acks.
     took: bool,
     /// What this learner knows about the records that it has received.
@@ -82,11 +82,11 @@ pub struct Partition {
     /// When each eligible replica left the in-sync set.
     absences: Absences,
     /// The overlay that this eligible replica is receiving.
-    merging: Option<Merging>,
+    merging: Option<DeltaReceiver>,
     /// Overlay parts that arrived out of order, by part number.
     early_parts: BTreeMap<u32, EarlyPart>,
     /// The overlay that this learner is sending to an eligible replica.
-    passing: Option<Box<Passing>>,
+    passing: Option<Box<DeltaSender>>,
     /// The primary according to this node's current partition table.
     primary: NodeId,
     /// Earlier primaries that may not know yet that their epoch is over, and may hold leases from this node.
@@ -133,7 +133,7 @@ impl Kept {
 
 /// A complete replica of a partition.
 #[repr(C)]
-pub struct Copy {
+pub struct Replica {
     /// The clock that versions the entries.
     pub hlc: Hlc,
     /// The last record applied.
@@ -151,7 +151,7 @@ pub struct Copy {
     /// The snapshot attempt that built this replica; 0 if the replica was already complete when the epoch began.
     pub attempt: u64,
     /// True if this replica no longer receives writes, whatever its epoch. It is kept until it is replaced.
-    pub former: bool,
+    pub eligible: bool,
     /// True if this replica was restored from disk and has not taken part in replication since.
     pub is_back: bool,
     /// True if a learner has moved entries out of this old replica, which is therefore incomplete.
@@ -159,7 +159,7 @@ pub struct Copy {
     /// True if some of the entries that were moved out can no longer be returned.
     pub has_lost: bool,
     /// True if a learner must not reuse entries of this old replica, because their values may not match their versions.
-    pub is_spoilt: bool,
+    pub is_inconsistent: bool,
     /// True if the journal contains the whole replica, or if there is no journal.
     pub is_saved: bool,
     /// Entries that the journal already contains from the previous replica. Set until the other entries have been
@@ -167,16 +167,16 @@ pub struct Copy {
     pub kept: Option<Box<Kept>>,
     /// In-sync replicas that were removed from this primary's ack set, each with the last record
     /// that it acknowledged.
-    parted: BTreeMap<NodeId, Parted>,
+    parted: BTreeMap<NodeId, DivergencePoint>,
     /// The records that this node executed as primary, from the start of its first term with this replica to the end of
     /// its last term.
     led: Option<Led>,
 }
 
-impl Copy {
+impl Replica {
     /// Creates an empty replica at the start of an epoch.
-    pub fn empty(epoch: Epoch) -> Copy {
-        Copy {
+    pub fn empty(epoch: Epoch) -> Replica {
+        Replica {
             shard: Shard::new(),
             hlc: Hlc::default(),
             last: Sequence(0),
@@ -185,10 +185,10 @@ impl Copy {
             dedup: DedupTable::new(DedupLimits::default()),
             epoch,
             attempt: 0,
-            former: false,
+            eligible: false,
             is_back: false,
             has_lost: false,
-            is_spoilt: false,
+            is_inconsistent: false,
             is_used_up: false,
             is_saved: true,
             kept: None,
@@ -199,7 +199,7 @@ impl Copy {
 
     /// Whether this replica takes part in replication at `epoch`.
     pub fn is_current(&self, epoch: Epoch) -> bool {
-        !self.former && !self.is_back && self.epoch == epoch
+        !self.eligible && !self.is_back && self.epoch == epoch
     }
 
     /// Notes that everything up to `commit` is committed.
@@ -213,10 +213,10 @@ impl Copy {
 
     /// Applies one or more records that follow `last`. All records are validated first, so either all or none are
     /// applied.
-    fn apply(&mut self, arena: &mut Arena, now: Now, count: u32, records: &[u8]) -> Result<(), Refusal> {
+    fn apply(&mut self, arena: &mut Arena, now: Now, count: u32, records: &[u8]) -> Result<(), AppendError> {
         // Usually there is only one record, which is checked by decoding it.
         let mut rest = records;
-        let first = record::decode(&mut rest).map_err(|_| Refusal::Unknown)?;
+        let first = record::decode(&mut rest).map_err(|_| AppendError::Unknown)?;
         check_records(count - 1, rest)?;
         apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &first);
         while !rest.is_empty() {
@@ -228,7 +228,7 @@ impl Copy {
     }
 }
 
-impl Copy {
+impl Replica {
     /// Applies records from the journal that follow those already replayed.
     ///
     /// # Errors
@@ -243,7 +243,7 @@ impl Copy {
             let effect = record::decode(&mut records)?;
             apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &effect);
             // Free removed elements now, or replay would keep every element that was ever cut in memory.
-            while matches!(effect, Effect::Cut { .. }) && self.shard.free_cut(arena) {}
+            while matches!(effect, Effect::RangeDelete { .. }) && self.shard.lazy_free_step(arena) {}
             while matches!(effect, Effect::Clear { .. }) && self.shard.has_trash() {
                 self.shard.free_some(arena, 1_024);
             }
@@ -253,14 +253,14 @@ impl Copy {
 }
 
 /// Whether `records` decodes to exactly `count` records.
-fn check_records(count: u32, records: &[u8]) -> Result<(), Refusal> {
+fn check_records(count: u32, records: &[u8]) -> Result<(), AppendError> {
     let mut rest = records;
     let mut seen = 0u32;
     while !rest.is_empty() {
-        record::decode(&mut rest).map_err(|_| Refusal::Unknown)?;
+        record::decode(&mut rest).map_err(|_| AppendError::Unknown)?;
         seen += 1;
     }
-    if seen == count { Ok(()) } else { Err(Refusal::Unknown) }
+    if seen == count { Ok(()) } else { Err(AppendError::Unknown) }
 }
 
 /// Applies one record in log order.
@@ -289,12 +289,12 @@ impl Partition {
             epoch: Epoch(0),
             promised: Epoch(0),
             role: Role::Unassigned,
-            copy: None,
+            replica: None,
             staging: None,
-            learnt: None,
+            learner_state: None,
             learnt_since: None,
             reports_learnt: false,
-            unfinished: Unfinished::default(),
+            unfinished: PartialGroup::default(),
             took: false,
             attachment: Attachment::default(),
             absences: Absences::default(),
@@ -326,14 +326,14 @@ impl Partition {
         // True if the partition started empty in an epoch that this node has not seen yet. If this node is in sync, no
         // write was acknowledged without it, so an empty replica is complete.
         let is_news = self.epoch < assignment.origin;
-        let has_restarted =
-            assignment.isr.contains(&lane.facts.me) && self.copy.as_ref().is_some_and(|copy| copy.is_back);
-        self.absences.update(assignment, lane.facts.now.mono_us, has_restarted);
+        let has_restarted = assignment.isr.contains(&lane.view.me)
+            && self.replica.as_ref().is_some_and(|replica| replica.is_back);
+        self.absences.update(assignment, lane.view.now.mono_us, has_restarted);
         self.follow_attachment(lane, assignment);
         if new_epoch {
             self.enter_epoch(lane, assignment);
         }
-        self.keep_or_void_copy(lane, assignment, is_news);
+        self.keep_or_void_replica(lane, assignment, is_news);
         self.merging = None;
         self.early_parts.clear();
         self.forget_learnt(lane, assignment);
@@ -353,22 +353,22 @@ impl Partition {
 
     /// Keeps, retires or discards the local replica according to the new assignment. An in-sync node without a replica
     /// gets an empty one.
-    fn keep_or_void_copy(&mut self, lane: &mut LaneState, assignment: &Assignment, is_news: bool) {
+    fn keep_or_void_replica(&mut self, lane: &mut LaneState, assignment: &Assignment, is_news: bool) {
         // If the partition has restarted empty, replicas from earlier epochs are invalid.
-        if self.copy.as_ref().is_some_and(|copy| copy.epoch < assignment.origin) {
-            self.discard_copy(lane);
+        if self.replica.as_ref().is_some_and(|replica| replica.epoch < assignment.origin) {
+            self.discard_replica(lane);
         }
-        let in_sync = assignment.isr.contains(&lane.facts.me);
+        let in_sync = assignment.isr.contains(&lane.view.me);
         let was_in_sync = matches!(self.role, Role::Follower { in_sync: true, .. } | Role::Primary(_));
-        if !in_sync && (was_in_sync || !assignment.holds(lane.facts.me)) {
+        if !in_sync && (was_in_sync || !assignment.holds(lane.view.me)) {
             // From now on, writes are acknowledged without this replica, possibly in the same epoch.
             self.unfinished.clear();
-            self.copy.iter_mut().for_each(|copy| copy.former = true);
+            self.replica.iter_mut().for_each(|replica| replica.eligible = true);
         }
         // A replica restored from disk is also out of sync if the first table that this node sees already lists it as a
         // learner.
-        self.copy.iter_mut().for_each(|copy| copy.former |= copy.is_back && !in_sync);
-        if in_sync && self.copy.is_none() {
+        self.replica.iter_mut().for_each(|replica| replica.eligible |= replica.is_back && !in_sync);
+        if in_sync && self.replica.is_none() {
             if !is_news {
                 tracing::error!(
                     partition = %self.id,
@@ -377,7 +377,7 @@ impl Partition {
                 );
                 lane.stats.invariant_alarms += 1;
             }
-            self.copy = Some(Copy::empty(assignment.epoch));
+            self.replica = Some(Replica::empty(assignment.epoch));
             self.journal_empty(lane);
         }
     }
@@ -385,12 +385,12 @@ impl Partition {
     /// Becomes primary, follower or neither, as the table says.
     fn take_role(&mut self, lane: &mut LaneState, assignment: &Assignment, new_epoch: bool) {
         self.primary = assignment.primary;
-        let in_sync = assignment.isr.contains(&lane.facts.me);
-        if in_sync && assignment.primary == lane.facts.me {
-            if let Some(copy) = &mut self.copy {
+        let in_sync = assignment.isr.contains(&lane.view.me);
+        if in_sync && assignment.primary == lane.view.me {
+            if let Some(replica) = &mut self.replica {
                 // This eligible replica was chosen for recovery.
-                lane.stats.recovered += u64::from(copy.former);
-                copy.former = false;
+                lane.stats.recovered += u64::from(replica.eligible);
+                replica.eligible = false;
             }
             self.took = false;
             self.drop_staging(lane);
@@ -405,10 +405,10 @@ impl Partition {
             self.step_down(lane);
             let learned = matches!(self.role, Role::Follower { in_sync: false, .. });
             self.took &= learned;
-            if !learned && assignment.learners.contains(&lane.facts.me) {
+            if !learned && assignment.learners.contains(&lane.view.me) {
                 lane.journal_learns(self.id, Sequence::MAX);
             }
-            self.role = if in_sync || assignment.learners.contains(&lane.facts.me) {
+            self.role = if in_sync || assignment.learners.contains(&lane.view.me) {
                 Role::Follower { primary: assignment.primary, in_sync }
             } else {
                 Role::Unassigned
@@ -417,25 +417,25 @@ impl Partition {
                 self.drop_staging(lane);
             }
         }
-        if in_sync && let Some(copy) = &mut self.copy {
-            if copy.epoch != assignment.epoch {
+        if in_sync && let Some(replica) = &mut self.replica {
+            if replica.epoch != assignment.epoch {
                 // Each primary numbers its own attempts, so an earlier primary's number is meaningless now.
-                copy.attempt = 0;
+                replica.attempt = 0;
             }
-            copy.epoch = assignment.epoch;
-            if std::mem::take(&mut copy.is_back) {
-                copy.former = false;
+            replica.epoch = assignment.epoch;
+            if std::mem::take(&mut replica.is_back) {
+                replica.eligible = false;
             }
         }
     }
 
     /// Drops this node's data for a partition that is assigned only to other nodes.
     fn drop_surplus(&mut self, lane: &mut LaneState, assignment: &Assignment) {
-        if !assignment.holds(lane.facts.me) {
+        if !assignment.holds(lane.view.me) {
             self.drop_staging(lane);
             // Never delete a replica before it is replaced, that is, before enough other replicas are complete.
-            if self.copy.is_some() && lane.facts.enough_copies(assignment) {
-                self.discard_copy(lane);
+            if self.replica.is_some() && lane.view.enough_replicas(assignment) {
+                self.discard_replica(lane);
             }
         }
     }
@@ -454,7 +454,7 @@ impl Partition {
             // This node has missed epochs: any node may have been primary in them.
             false => lane.peers.nodes().collect(),
         };
-        for node in others.into_iter().filter(|&node| node != lane.facts.me && node != assignment.primary) {
+        for node in others.into_iter().filter(|&node| node != lane.view.me && node != assignment.primary) {
             let old_lease = OldLease::of(lane, node);
             if old_lease.may_read(lane) {
                 self.earlier_leases.retain(|known| known.node != node);
@@ -464,9 +464,9 @@ impl Partition {
     }
 
     /// Drops the replica. Its memory is reclaimed in bounded steps.
-    fn discard_copy(&mut self, lane: &mut LaneState) {
-        if let Some(copy) = self.copy.take() {
-            lane.condemn(copy.shard);
+    fn discard_replica(&mut self, lane: &mut LaneState) {
+        if let Some(replica) = self.replica.take() {
+            lane.condemn(replica.shard);
             lane.journal_gone(self.id);
         }
     }
@@ -476,7 +476,7 @@ impl Partition {
         self.give_up_records(lane, Sequence::MAX);
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
-            lane.condemn(staging.copy.shard);
+            lane.condemn(staging.replica.shard);
             lane.journal_unlearned(self.id);
         }
     }
@@ -488,8 +488,8 @@ impl Partition {
         self.drop_passing(lane);
         self.drop_staging(lane);
         (self.role, self.epoch, self.promised) = (Role::Unassigned, Epoch(0), Epoch(0));
-        if let Some(copy) = &mut self.copy {
-            copy.is_back = !copy.is_used_up;
+        if let Some(replica) = &mut self.replica {
+            replica.is_back = !replica.is_used_up;
         }
     }
 
@@ -501,7 +501,7 @@ impl Partition {
         self.drop_passing(lane);
         self.drop_staging(lane);
         self.drop_learnt(lane);
-        self.discard_copy(lane);
+        self.discard_replica(lane);
         (self.attachment, self.absences) = Default::default();
         self.epoch = Epoch(0);
         self.earlier_leases.clear();

@@ -10,25 +10,30 @@ impl Partition {
     /// Implements `Mutant::BackupsExpire`: deletes the expired entries of this replica without replicating the
     /// deletions.
     pub(crate) fn expire_by_own_clock(&mut self, lane: &mut LaneState, budget: usize) {
-        let Some(copy) = &mut self.copy else { return };
+        let Some(replica) = &mut self.replica else { return };
         let context = KeyspaceContext {
-            now: lane.facts.now,
+            now: lane.view.now,
             partition: self.id,
-            partition_count: lane.facts.table.settings.partitions,
+            partition_count: lane.view.table.settings.partitions,
             entropy: 0,
             token: FencingToken {
-                incarnation: lane.facts.table.incarnation,
+                incarnation: lane.view.table.incarnation,
                 epoch: self.epoch,
-                sequence: copy.last,
+                sequence: replica.last,
             },
-            maps: &lane.facts.table.maps,
-            places: &lane.facts.table.places,
-            limits: lane.facts.config.limits,
+            maps: &lane.view.table.maps,
+            places: &lane.view.table.places,
+            limits: lane.view.config.limits,
             level: ringdove_core::ids::Level::NEWEST,
         };
         let mut unheard = RecordLog::default();
-        let mut keys =
-            Keyspace::new(&mut copy.shard, &mut lane.memory.arena, &mut copy.hlc, &mut unheard, context);
+        let mut keys = Keyspace::new(
+            &mut replica.shard,
+            &mut lane.memory.arena,
+            &mut replica.hlc,
+            &mut unheard,
+            context,
+        );
         keys.sweep_expired(budget);
         keys.sweep_elements(budget);
     }

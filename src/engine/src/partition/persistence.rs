@@ -4,7 +4,7 @@
 //! A learner with a journal reports its replica as complete only once the whole replica is on disk, because the report
 //! allows other replicas to be dropped.
 
-use super::{Copy, Partition};
+use super::{Partition, Replica};
 use crate::journal::Item;
 use crate::lane::LaneState;
 use crate::message::Records;
@@ -82,23 +82,23 @@ impl Partition {
     }
 
     /// Replaces the local replica with one received from another node, and queues it to be written to the journal.
-    pub(super) fn take_copy(&mut self, lane: &mut LaneState, mut copy: Copy) {
+    pub(super) fn take_replica(&mut self, lane: &mut LaneState, mut replica: Replica) {
         // If the old replica that supplied the reused entries is gone, the whole new replica must be written.
-        copy.kept.take_if(|_| self.copy.as_ref().is_none_or(|old| !old.is_used_up));
-        if let Some(old) = self.copy.take() {
+        replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !old.is_used_up));
+        if let Some(old) = self.replica.take() {
             lane.condemn(old.shard);
         }
-        copy.is_saved = lane.journal.is_none();
+        replica.is_saved = lane.journal.is_none();
         if let Some(journal) = &mut lane.journal {
-            journal.push(&match copy.kept {
+            journal.push(&match replica.kept {
                 Some(_) => Item::Replaced { partition: self.id },
                 None => Item::Gone { partition: self.id },
             });
             lane.rewritten.take_if(|rewritten| *rewritten == self.id);
             lane.unsaved.push_back(self.id);
         } else {
-            copy.kept = None;
+            replica.kept = None;
         }
-        self.copy = Some(copy);
+        self.replica = Some(replica);
     }
 }

@@ -22,10 +22,10 @@ pub use ringdove_commands::op::{IN_DOUBT, ReplyBytes};
 
 use super::handover::Handover;
 use super::persistence::note_shared;
-use super::{Copy, Partition, Role};
+use super::{Partition, Replica, Role};
 use crate::lane::LaneState;
 use crate::partition::queues::Queue;
-use blocked::{Blocked, LookAgain};
+use blocked::{Blocked, Recheck};
 use pending::Pending;
 use replies::{Release, ReleaseCondition};
 use ringdove_commands::command::{self, CollectionRead, Flags, Request, Sources};
@@ -35,7 +35,7 @@ use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, TableVersi
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::{Fate, Ticket, Unavailable};
+use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, RecordLog};
@@ -46,7 +46,7 @@ use smallvec::SmallVec;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReplyTo {
     /// A client of this node.
-    Local(Ticket),
+    Local(RequestId),
     /// The node that forwarded the operation, and that node's id for the operation.
     Node(NodeId, u64),
     /// No receiver, as for expiry and eviction.
@@ -91,7 +91,7 @@ pub struct Primary {
 /// What the methods of `Primary` work on: the lane, the replica, and the partition's id and epoch.
 pub(super) struct Context<'a> {
     pub lane: &'a mut LaneState,
-    pub copy: &'a mut Copy,
+    pub replica: &'a mut Replica,
     pub id: PartitionId,
     pub epoch: Epoch,
 }
@@ -112,12 +112,12 @@ pub(super) struct OldLease {
 impl OldLease {
     /// The lease given to `node`, with the version of the table being installed.
     pub(super) fn of(lane: &LaneState, node: NodeId) -> OldLease {
-        let (until_us, version) = (lane.peers.granted_until_us(node), lane.facts.table.version);
+        let (until_us, version) = (lane.peers.granted_until_us(node), lane.view.table.version);
         OldLease { node, until_us, version, in_sync: false }
     }
 
     pub(super) fn may_read(&self, lane: &LaneState) -> bool {
-        lane.facts.now.mono_us < self.until_us
+        lane.view.now.mono_us < self.until_us
             && lane.peers.get(self.node).is_some_and(|peer| peer.table_version < self.version)
     }
 }
@@ -131,7 +131,7 @@ pub enum Executed {
     /// The reply has been appended to the output.
     Done,
     /// An error raised by the engine, not by the command, has been appended to the output.
-    Failed(Fate),
+    Failed(OpOutcome),
     /// The reply, of this many bytes, is held back and will be delivered later.
     Waiting(usize),
     /// Not executed; try again later.
@@ -147,8 +147,10 @@ impl Partition {
         &'a mut self,
         lane: &'a mut LaneState,
     ) -> Option<(&'a mut Primary, Context<'a>)> {
-        let (Role::Primary(primary), Some(copy)) = (&mut self.role, &mut self.copy) else { return None };
-        Some((primary, Context { lane, copy, id: self.id, epoch: self.epoch }))
+        let (Role::Primary(primary), Some(replica)) = (&mut self.role, &mut self.replica) else {
+            return None;
+        };
+        Some((primary, Context { lane, replica, id: self.id, epoch: self.epoch }))
     }
 
     /// Executes an operation; this node must be the primary. It times out at `deadline_us`.
@@ -166,7 +168,7 @@ impl Partition {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
         if is_sealed {
-            return Executed::NotNow(Unavailable::ChangingHands);
+            return Executed::NotNow(Unavailable::TryAgain);
         }
         if op.spec.flags.has(Flags::PLAIN_READ) && primary.read_at_once(&mut cx, op, out) {
             return Executed::Done;
@@ -210,7 +212,7 @@ impl Partition {
     /// limits. Returns the number of bytes freed.
     pub fn evict(&mut self, lane: &mut LaneState, goal: u64) -> u64 {
         let Some((primary, mut cx)) = self.keeps_house(lane) else { return 0 };
-        let policy = cx.lane.facts.config.eviction;
+        let policy = cx.lane.view.config.eviction;
         let (logged, freed) = primary.with_keyspace(&mut cx, |keys| keys.evict(policy, goal));
         cx.lane.stats.evicted += logged as u64;
         primary.account(&mut cx, logged);
@@ -242,7 +244,7 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         if primary.log.count() > 0 {
             primary.send_log(&mut cx);
-            cx.copy.tail.trim(cx.copy.commit);
+            cx.replica.tail.trim(cx.replica.commit);
         }
         if primary.fence_due {
             primary.send_fence(&mut cx);
@@ -253,10 +255,10 @@ impl Partition {
     /// The reason why this node cannot serve all operations on the partition; `None` if it can.
     pub fn obstacle(&self, lane: &LaneState) -> Option<Unavailable> {
         match &self.role {
-            Role::Primary(_) if self.promised > self.epoch => Some(Unavailable::ChangingHands),
-            Role::Primary(primary) if primary.handover.is_some() => Some(Unavailable::ChangingHands),
+            Role::Primary(_) if self.promised > self.epoch => Some(Unavailable::TryAgain),
+            Role::Primary(primary) if primary.handover.is_some() => Some(Unavailable::TryAgain),
             Role::Primary(primary) if !primary.leased(lane) => Some(Unavailable::NoPrimary),
-            Role::Primary(primary) => primary.is_short(lane).then_some(Unavailable::CopiesShort),
+            Role::Primary(primary) => primary.is_short(lane).then_some(Unavailable::NoReplicas),
             Role::Follower { .. } | Role::Unassigned => Some(Unavailable::NoPrimary),
         }
     }
@@ -270,7 +272,7 @@ impl Partition {
 
     /// Whether [`Partition::tick_primary`] has anything to do.
     pub fn wants_tick(&self) -> bool {
-        let (Role::Primary(primary), Some(copy)) = (&self.role, &self.copy) else { return false };
+        let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return false };
         !primary.waiters.is_empty()
             || primary.blocked.is_some()
             || !primary.old_leases.is_empty()
@@ -280,19 +282,19 @@ impl Partition {
                 !follower.is_in_sync()
                     || follower.lagging_since_us.is_some()
                     || (follower.is_attached()
-                        && (follower.acked < copy.last || follower.commit_told < copy.commit))
+                        && (follower.acked < replica.last || follower.commit_told < replica.commit))
             })
     }
 }
 
 /// Whether a read would log a record: the delete of an expired entry, or an access time that the other replicas need. A
 /// primary that has drained for a handover must not log one, because its successor's log would lack the record.
-fn read_would_write(lane: &LaneState, copy: &Copy, op: &Op<'_>) -> bool {
+fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>) -> bool {
     let expired = |key| {
-        let entry = copy.shard.get(&lane.memory.arena, KeyRef::new(op.map, key));
-        entry.is_some_and(|entry| entry.has_expired(lane.facts.now.wall_ms))
+        let entry = replica.shard.get(&lane.memory.arena, KeyRef::new(op.map, key));
+        entry.is_some_and(|entry| entry.has_expired(lane.view.now.wall_ms))
     };
-    lane.facts.table.map_defaults(op.map).idle_ms > 0
+    lane.view.table.map_defaults(op.map).idle_ms > 0
         || op.spec.keys.of(op.args).any(expired)
         || (op.spec.flags.has(Flags::TRANSACTION) && command::transaction_keys(op.args).any(expired))
 }
@@ -312,13 +314,13 @@ impl Primary {
     /// is that a random number was consumed.
     #[inline(always)]
     fn read_at_once(&self, cx: &mut Context<'_>, op: &Op<'_>, out: &mut Vec<u8>) -> bool {
-        let Context { lane, copy, .. } = cx;
+        let Context { lane, replica, .. } = cx;
         let &[_, key] = op.args else { return false };
         if op.map != MapId(0) || !self.pending.is_empty() || !self.leased(lane) {
             return false;
         }
-        let (key, now, entropy) = (first_key(op, key), lane.facts.now, lane.random());
-        let Some(value) = copy.shard.plain_string(&mut lane.memory.arena, &key, now, entropy) else {
+        let (key, now, entropy) = (first_key(op, key), lane.view.now, lane.random());
+        let Some(value) = replica.shard.plain_string(&mut lane.memory.arena, &key, now, entropy) else {
             return false;
         };
         lane.stats.operations += 1;
@@ -341,14 +343,14 @@ impl Primary {
         read: &CollectionRead,
         out: &mut Vec<u8>,
     ) -> bool {
-        let Context { lane, copy, .. } = cx;
-        let may_idle = op.map != MapId(0) && lane.facts.table.map_defaults(op.map).idle_ms > 0;
+        let Context { lane, replica, .. } = cx;
+        let may_idle = op.map != MapId(0) && lane.view.table.map_defaults(op.map).idle_ms > 0;
         if may_idle || !op.spec.accepts(op.args.len()) || !self.pending.is_empty() || !self.leased(lane) {
             return false;
         }
-        let (key, now, entropy) = (first_key(op, op.args[1]), lane.facts.now, lane.random());
+        let (key, now, entropy) = (first_key(op, op.args[1]), lane.view.now, lane.random());
         let Some(collection) =
-            copy.shard.plain_collection(&mut lane.memory.arena, &key, read.kind, now, entropy)
+            replica.shard.plain_collection(&mut lane.memory.arena, &key, read.kind, now, entropy)
         else {
             return false;
         };
@@ -361,24 +363,24 @@ impl Primary {
     /// The reason why an operation can't run now.
     #[inline]
     fn obstacle_to(&self, cx: &Context<'_>, op: &Op<'_>) -> Option<Unavailable> {
-        let Context { lane, copy, .. } = cx;
+        let Context { lane, replica, .. } = cx;
         if self.gives_up && !self.leased(lane) {
             // The outcome of an operation executed now would be unknown to its client.
             return Some(Unavailable::NoPrimary);
         }
         let short = self.is_short(lane);
         if !op.spec.is_write() {
-            let changes = (short || self.handover.is_some()) && read_would_write(lane, copy, op);
-            let reason = if short { Unavailable::CopiesShort } else { Unavailable::ChangingHands };
+            let changes = (short || self.handover.is_some()) && read_would_write(lane, replica, op);
+            let reason = if short { Unavailable::NoReplicas } else { Unavailable::TryAgain };
             return changes.then_some(reason);
         }
-        if self.handover.is_some() || copy.tail.bytes() > lane.facts.config.tail_bytes_max {
-            return Some(Unavailable::ChangingHands);
+        if self.handover.is_some() || replica.tail.bytes() > lane.view.config.tail_bytes_max {
+            return Some(Unavailable::TryAgain);
         }
         if short {
-            return Some(Unavailable::CopiesShort);
+            return Some(Unavailable::NoReplicas);
         }
-        (!lane.facts.sees_majority()).then_some(Unavailable::NoPrimary)
+        (!lane.view.sees_majority()).then_some(Unavailable::NoPrimary)
     }
 
     /// Whether there is room for a write, in memory and on disk, on all nodes with a replica.
@@ -387,26 +389,26 @@ impl Primary {
         let bytes = op.bytes();
         lane.room_for(bytes)
             && (lane.has_made_room || lane.room_now(bytes))
-            && (!lane.facts.is_tight || self.has_room_elsewhere(lane, op))
+            && (!lane.view.is_tight || self.has_room_elsewhere(lane, op))
     }
 
     #[cold]
     fn has_room_elsewhere(&self, lane: &LaneState, op: &Op<'_>) -> bool {
-        let is_full = |follower: &Follower| lane.facts.full.contains(&follower.node);
+        let is_full = |follower: &Follower| lane.view.full.contains(&follower.node);
         self.out_of_disk(lane, op).is_none()
             && !self.followers.iter().any(is_full)
-            && !lane.facts.outgrown.contains(&op.map)
+            && !lane.view.outgrown.contains(&op.map)
     }
 
     /// The error for a write if a disk with a replica of this partition has no room for it.
     fn out_of_disk(&self, lane: &LaneState, op: &Op<'_>) -> Option<&'static str> {
-        lane.facts.out_of_disk(op.bytes(), self.followers.iter().map(|follower| follower.node))
+        lane.view.out_of_disk(op.bytes(), self.followers.iter().map(|follower| follower.node))
     }
 
     /// Runs an operation, and logs its effects. A pop takes only from its `sources`.
     ///
     /// # Errors
-    /// Returns `LookAgain` if a blocking command found nothing and may wait for its key.
+    /// Returns `Recheck` if a blocking command found nothing and may wait for its key.
     #[inline(always)]
     fn run(
         &mut self,
@@ -416,23 +418,24 @@ impl Primary {
         deadline_us: u64,
         sources: Sources,
         out: &mut Vec<u8>,
-    ) -> Result<Executed, LookAgain> {
+    ) -> Result<Executed, Recheck> {
         let start = out.len();
         if op.spec.is_write() {
             if let Some(id) = op.exactly_once
-                && !cx.lane.facts.config.mutation.is(Mutant::NoDedup)
+                && !cx.lane.view.config.mutation.is(Mutant::NoDedup)
             {
-                let now_ms = cx.copy.hlc.last().wall_ms().max(cx.lane.facts.now.wall_ms);
-                match cx.copy.dedup.check(&id, now_ms) {
+                let now_ms = cx.replica.hlc.last().wall_ms().max(cx.lane.view.now.wall_ms);
+                match cx.replica.dedup.check(&id, now_ms) {
                     Verdict::Fresh => {}
                     Verdict::Duplicate(reply) => {
                         out.extend_from_slice(reply);
-                        let release = Release { sequence: cx.copy.last, condition: ReleaseCondition::Commit };
+                        let release =
+                            Release { sequence: cx.replica.last, condition: ReleaseCondition::Commit };
                         return Ok(self.answer(cx, reply_to, release, None, out, start));
                     }
                     Verdict::Forgotten => {
                         out.extend_from_slice(&ReplyBytes::from(FORGOTTEN));
-                        return Ok(Executed::Failed(FORGOTTEN.fate));
+                        return Ok(Executed::Failed(FORGOTTEN.outcome));
                     }
                 }
             }
@@ -442,7 +445,7 @@ impl Primary {
                 }
                 let error = self.out_of_disk(cx.lane, op).map(str::to_owned);
                 ReplyWriter::new(out, op.proto)
-                    .error(&error.unwrap_or_else(|| cx.lane.facts.out_of_memory(op.map)));
+                    .error(&error.unwrap_or_else(|| cx.lane.view.out_of_memory(op.map)));
                 return Ok(Executed::Done);
             }
         }
@@ -456,7 +459,7 @@ impl Primary {
             // The command may have deleted an expired entry.
             self.account(cx, logged);
             out.truncate(start);
-            return Err(LookAgain { at_ms });
+            return Err(Recheck { at_ms });
         }
         if op.spec.flags.has_any(Flags::READONLY.and(Flags::TRANSACTION)) {
             cx.lane.stats.hits += hits;
@@ -469,12 +472,12 @@ impl Primary {
             self.remember(cx, &tag, &out[start..]);
             logged += 1;
         }
-        if logged > 1 && !cx.lane.facts.config.mutation.is(Mutant::SplitOperations) {
+        if logged > 1 && !cx.lane.view.config.mutation.is(Mutant::SplitOperations) {
             // Without followers the log is empty, and this does nothing.
             self.log.join_last(logged);
         }
         let wrote = self.account(cx, logged);
-        let sequence = if wrote { cx.copy.last } else { self.pending_sequence(op, cx.copy) };
+        let sequence = if wrote { cx.replica.last } else { self.pending_sequence(op, cx.replica) };
         let condition = match op.spec.is_write() && wrote {
             true => ReleaseCondition::Commit,
             false if op.spec.flags.has(Flags::FENCED) => self.next_fence(cx),
@@ -513,7 +516,7 @@ impl Primary {
         }
         let is_awaited = |follower: &Follower| {
             !follower.is_attached()
-                && (follower.holds_commits(lane.facts.now.mono_us)
+                && (follower.holds_commits(lane.view.now.mono_us)
                     || self.is_short(lane)
                     || (self.replaceable && follower.is_reattaching()))
         };
@@ -536,7 +539,7 @@ impl Primary {
     /// Whether the ack set has fewer replicas than a write needs.
     #[inline]
     fn is_short(&self, lane: &LaneState) -> bool {
-        self.ack_set_len() < lane.facts.copies_min()
+        self.ack_set_len() < lane.view.replicas_min()
     }
 
     /// Whether this node holds a valid lease from the whole ack set, and sees the majority that it needs. While there
@@ -544,13 +547,13 @@ impl Primary {
     /// could be recovered with a learner's help.
     #[inline(always)]
     fn leased(&self, lane: &LaneState) -> bool {
-        let now_us = lane.facts.now.mono_us;
+        let now_us = lane.view.now.mono_us;
         let leased = self
             .followers
             .iter()
             .filter(|follower| follower.is_attached() || self.replaceable)
             .all(|follower| now_us < lane.peers.lease_until_us(follower.node));
-        (leased && lane.facts.sees_majority()) || lane.facts.config.mutation.is(Mutant::IgnoreLease)
+        (leased && lane.view.sees_majority()) || lane.view.config.mutation.is(Mutant::IgnoreLease)
     }
 
     /// Calls `run` with the partition's keyspace. Returns the number of effects that it logged, and its result.
@@ -560,22 +563,22 @@ impl Primary {
         cx: &mut Context<'_>,
         run: impl FnOnce(&mut Keyspace<'_>) -> R,
     ) -> (usize, R) {
-        let &mut Context { ref mut lane, ref mut copy, id: partition, epoch } = cx;
+        let &mut Context { ref mut lane, ref mut replica, id: partition, epoch } = cx;
         let entropy = lane.random();
         let context = KeyspaceContext {
-            now: lane.facts.now,
+            now: lane.view.now,
             partition,
-            partition_count: lane.facts.table.settings.partitions,
+            partition_count: lane.view.table.settings.partitions,
             entropy,
             token: FencingToken {
-                incarnation: lane.facts.table.incarnation,
+                incarnation: lane.view.table.incarnation,
                 epoch,
-                sequence: copy.last.next(),
+                sequence: replica.last.next(),
             },
-            maps: &lane.facts.table.maps,
-            places: &lane.facts.table.places,
-            limits: lane.facts.config.limits,
-            level: lane.facts.table.level,
+            maps: &lane.view.table.maps,
+            places: &lane.view.table.places,
+            limits: lane.view.config.limits,
+            level: lane.view.table.level,
         };
         let log = if self.has_subscribers() {
             self.log.set_sharing(self.may_share(lane));
@@ -587,9 +590,10 @@ impl Primary {
             &mut lane.lone_log
         };
         let before = log.count();
-        let mut keys = Keyspace::new(&mut copy.shard, &mut lane.memory.arena, &mut copy.hlc, log, context);
+        let mut keys =
+            Keyspace::new(&mut replica.shard, &mut lane.memory.arena, &mut replica.hlc, log, context);
         if let Some(notifications) = &mut lane.notifications {
-            notifications.begin(partition, copy.last, before);
+            notifications.begin(partition, replica.last, before);
             keys.notifications = Some(notifications);
         }
         let result = run(&mut keys);
@@ -598,9 +602,9 @@ impl Primary {
 
     /// Stores the reply to an exactly-once write, and logs the reply after the write's effects.
     fn remember(&mut self, cx: &mut Context<'_>, tag: &RequestTag, reply: &[u8]) {
-        let Context { lane, copy, .. } = cx;
-        let update = DedupUpdate::of(tag, copy.hlc.last().wall_ms(), reply);
-        copy.dedup.record(&update);
+        let Context { lane, replica, .. } = cx;
+        let update = DedupUpdate::of(tag, replica.hlc.last().wall_ms(), reply);
+        replica.dedup.record(&update);
         let log = if self.has_subscribers() { &mut self.log } else { &mut lane.lone_log };
         log.push(&Effect::Remember(update));
     }
@@ -612,12 +616,12 @@ impl Primary {
         if logged == 0 {
             return false;
         }
-        let &mut Context { ref mut lane, ref mut copy, id, epoch } = cx;
-        copy.last = Sequence(copy.last.0 + logged as u64);
+        let &mut Context { ref mut lane, ref mut replica, id, epoch } = cx;
+        replica.last = Sequence(replica.last.0 + logged as u64);
         let is_alone = !self.has_subscribers();
         if let Some(journal) = &mut lane.journal {
             let log = if is_alone { &mut lane.lone_log } else { &mut self.log };
-            let (first, from) = (Sequence(copy.last.0 - logged as u64 + 1), log.count() - logged);
+            let (first, from) = (Sequence(replica.last.0 - logged as u64 + 1), log.count() - logged);
             journal.operation(id, epoch, first, log, from);
             if lane.rewritten == Some(id) {
                 note_shared(&mut lane.shared, log.records_since(from));
@@ -628,12 +632,12 @@ impl Primary {
             log.hashes_since(log.count() - logged).for_each(|key| blocked.note_written(key));
         }
         if self.followers.iter().all(|follower| !follower.is_attached()) && self.may_commit(lane) {
-            copy.committed(copy.last);
+            replica.committed(replica.last);
             self.pending.clear();
         } else {
             let log = if is_alone { &lane.lone_log } else { &self.log };
             for hash in log.hashes_since(log.count() - logged) {
-                self.pending.insert(hash.unwrap_or(WHOLE_PARTITION), copy.last, copy.commit);
+                self.pending.insert(hash.unwrap_or(WHOLE_PARTITION), replica.last, replica.commit);
             }
         }
         if is_alone {
@@ -647,18 +651,18 @@ impl Primary {
     /// The sequence that must be committed before a read of the operation's keys may be answered. If none of the keys
     /// is pending, this is the current commit.
     #[inline]
-    fn pending_sequence(&self, op: &Op<'_>, copy: &Copy) -> Sequence {
+    fn pending_sequence(&self, op: &Op<'_>, replica: &Replica) -> Sequence {
         if self.pending.is_empty() {
-            return copy.commit;
+            return replica.commit;
         }
         let mut keys = op.spec.keys.of(op.args).peekable();
         if keys.peek().is_none() || op.spec.flags.has(Flags::ANY_KEY) {
             // A command over the whole partition may see every pending key.
-            return copy.last;
+            return replica.last;
         }
         keys.map(|key| KeyRef::new(op.map, key).hash)
             .chain([WHOLE_PARTITION])
             .filter_map(|hash| self.pending.get(hash))
-            .fold(copy.commit, Sequence::max)
+            .fold(replica.commit, Sequence::max)
     }
 }

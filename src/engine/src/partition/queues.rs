@@ -4,8 +4,8 @@
 /// the number of queued elements, not on the number of queues.
 #[derive(Debug)]
 pub(crate) struct Queues<T> {
-    places: Vec<Place<T>>,
-    /// The head of the free list, which is the most recently freed slot. [`Place::next`] links the other free slots.
+    places: Vec<QueueSlot<T>>,
+    /// The head of the free list, which is the most recently freed slot. [`QueueSlot::next`] links the other free slots.
     free: u32,
     taken: usize,
 }
@@ -18,7 +18,7 @@ pub(crate) struct Queue {
 }
 
 #[derive(Debug)]
-struct Place<T> {
+struct QueueSlot<T> {
     value: Option<T>,
     next: u32,
 }
@@ -52,7 +52,7 @@ impl<T> Queues<T> {
         let at = match self.places.get(self.free as usize) {
             Some(place) => std::mem::replace(&mut self.free, place.next),
             None => {
-                self.places.push(Place { value: None, next: NONE });
+                self.places.push(QueueSlot { value: None, next: NONE });
                 (self.places.len() - 1) as u32
             }
         };

@@ -6,13 +6,13 @@
 //! keys of the eligible replica newer, and no client reads that replica before the partition table makes it the
 //! primary.
 
-use super::learner_log::{Learnt, counts_instead, reported};
+use super::learner_log::{LearnerState, counts_instead, reported};
 use super::snapshot::Reader;
-use super::{Copy, Partition, Role, apply_effect};
+use super::{Partition, Replica, Role, apply_effect};
 use crate::controller::{Held, Report, Taken};
 use crate::journal::Item;
 use crate::lane::LaneState;
-use crate::message::{Message, OverlayEnd};
+use crate::message::{DeltaEnd, Message};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
 use ringdove_store::record;
@@ -20,14 +20,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// An overlay being received.
 #[derive(Clone, Copy, Debug)]
-pub struct Merging {
+pub struct DeltaReceiver {
     from: NodeId,
     next: u32,
 }
 
 /// A part of an overlay.
 #[derive(Clone, Copy, Debug)]
-pub struct OverlayPart<'a> {
+pub struct DeltaPart<'a> {
     /// The part's number, starting at 0.
     pub number: u32,
     /// The checksum of the records.
@@ -35,7 +35,7 @@ pub struct OverlayPart<'a> {
     /// Changes, as records.
     pub records: &'a [u8],
     /// Set only in the last part.
-    pub end: Option<OverlayEnd<'a>>,
+    pub end: Option<DeltaEnd<'a>>,
 }
 
 /// A part of an overlay that arrived out of order.
@@ -48,7 +48,7 @@ pub struct EarlyPart {
 }
 
 /// An overlay being sent.
-pub struct Passing {
+pub struct DeltaSender {
     epoch: Epoch,
     to: NodeId,
     /// Parts that are encoded already; they are sent before the entries.
@@ -66,7 +66,7 @@ const REPEAT_US: u64 = 1_000_000;
 impl Partition {
     /// Promises `epoch` and describes the data that this node holds. Returns `None` if this node has already reached
     /// that epoch, or is still restoring its old replica.
-    pub fn salvage(&mut self, lane: &mut LaneState, epoch: Epoch) -> Option<Held> {
+    pub fn recovery(&mut self, lane: &mut LaneState, epoch: Epoch) -> Option<Held> {
         if epoch <= self.epoch {
             return None;
         }
@@ -76,17 +76,17 @@ impl Partition {
             return None;
         }
         let learns = matches!(self.role, Role::Follower { in_sync: false, .. });
-        let is_current = self.copy.as_ref().is_some_and(|copy| copy.is_current(self.epoch));
+        let is_current = self.replica.as_ref().is_some_and(|replica| replica.is_current(self.epoch));
         let current = learns && (is_current || self.has_completed());
         let earlier = self.taken_earlier(lane);
         let was_complete =
-            matches!((&self.learnt, &earlier), (Some(Learnt::All), Some(Taken::Records { .. })));
-        let own = match (&self.staging, &self.copy) {
+            matches!((&self.learner_state, &earlier), (Some(LearnerState::All), Some(Taken::Records { .. })));
+        let own = match (&self.staging, &self.replica) {
             _ if !learns || !self.took => Taken::Nothing,
-            (Some(staging), _) if self.is_behind_dropped(staging.copy.last) => Taken::Lost,
-            (Some(staging), _) => Taken::Records { after: staging.after(), last: staging.copy.last },
+            (Some(staging), _) if self.is_behind_dropped(staging.replica.last) => Taken::Lost,
+            (Some(staging), _) => Taken::Records { after: staging.after(), last: staging.replica.last },
             // The snapshot is complete, so the replica also has all writes from before the learner attached.
-            (None, Some(copy)) if current => Taken::Records { after: copy.last, last: copy.last },
+            (None, Some(replica)) if current => Taken::Records { after: replica.last, last: replica.last },
             _ => Taken::Lost,
         };
         let earlier = earlier.filter(|&earlier| counts_instead(earlier, own));
@@ -95,7 +95,11 @@ impl Partition {
         Some(Held {
             partition: self.id,
             epoch,
-            copy: self.copy.as_ref().filter(|copy| !copy.is_used_up).map(|copy| (copy.epoch, copy.last)),
+            replica: self
+                .replica
+                .as_ref()
+                .filter(|replica| !replica.is_used_up)
+                .map(|replica| (replica.epoch, replica.last)),
             current,
             taken,
         })
@@ -103,21 +107,21 @@ impl Partition {
 
     /// Sends the changes received as a learner to `to`, which has promised the same epoch. A repeated
     /// order starts again only if there was no progress for a while.
-    pub fn pass_overlay(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
+    pub fn pass_delta(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
         if epoch != self.promised || epoch <= self.epoch {
             return;
         }
-        let Some(staging) = reported(&self.staging, &self.learnt, self.reports_learnt) else { return };
-        let now_us = lane.facts.now.mono_us;
+        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learnt) else { return };
+        let now_us = lane.view.now.mono_us;
         let under_way = self.passing.as_ref().is_some_and(|passing| {
             (passing.epoch, passing.to) == (epoch, to) && now_us < passing.progress_us + REPEAT_US
         });
         if under_way {
             return;
         }
-        let changes = staging.overlay_changes(&lane.memory.arena, lane.facts.config.chunk_bytes);
+        let changes = staging.delta_changes(&lane.memory.arena, lane.view.config.chunk_bytes);
         self.drop_passing(lane);
-        self.passing = Some(Box::new(Passing {
+        self.passing = Some(Box::new(DeltaSender {
             epoch,
             to,
             changes,
@@ -127,35 +131,35 @@ impl Partition {
             unacked: BTreeMap::new(),
             progress_us: now_us,
         }));
-        self.pump_overlay(lane, to);
+        self.pump_delta(lane, to);
     }
 
     /// Sends the next part of the overlay if the overlay has a turn to send, and otherwise queues for a turn. If the
     /// receiver is this node's own replica, all parts are applied at once.
-    pub(super) fn pump_overlay(&mut self, lane: &mut LaneState, node: NodeId) {
+    pub(super) fn pump_delta(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some(passing) = self.passing.as_mut().filter(|passing| passing.to == node) else { return };
-        let Some(staging) = reported(&self.staging, &self.learnt, self.reports_learnt) else { return };
-        let (partition, epoch, me) = (self.id, passing.epoch, lane.facts.me);
+        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learnt) else { return };
+        let (partition, epoch, me) = (self.id, passing.epoch, lane.view.me);
         while !passing.ended {
-            if node != me && !lane.snapshots.may_send_overlay(node, partition) {
+            if node != me && !lane.snapshots.may_send_delta(node, partition) {
                 return;
             }
             let mut records = passing.changes.pop_front().unwrap_or_default();
             if passing.changes.is_empty() {
-                let part_bytes = lane.facts.config.chunk_bytes;
-                staging.overlay_entries(&lane.memory.arena, &mut passing.reader, part_bytes, &mut records);
+                let part_bytes = lane.view.config.chunk_bytes;
+                staging.delta_entries(&lane.memory.arena, &mut passing.reader, part_bytes, &mut records);
                 passing.ended = passing.reader.is_at_end();
             }
             let mut dedup = Vec::new();
             let end = passing.ended.then(|| {
-                staging.copy.dedup.encode(&mut dedup);
-                OverlayEnd { last: staging.copy.last, clock: staging.copy.hlc.last(), dedup: &dedup }
+                staging.replica.dedup.encode(&mut dedup);
+                DeltaEnd { last: staging.replica.last, clock: staging.replica.hlc.last(), dedup: &dedup }
             });
             let (number, crc) = (passing.next, crc32fast::hash(&records));
             passing.next += 1;
             if node == me {
-                let part = OverlayPart { number, crc, records: &records, end };
-                merge_into(partition, &mut self.copy, &mut self.merging, lane, me, part);
+                let part = DeltaPart { number, crc, records: &records, end };
+                merge_into(partition, &mut self.replica, &mut self.merging, lane, me, part);
                 continue;
             }
             let bytes = records.len() + end.map_or(0, |end| end.dedup.len());
@@ -166,7 +170,7 @@ impl Partition {
             lane.outbox.send_bulk(
                 node,
                 bytes,
-                &Message::Overlay { partition, epoch, number, crc, records, end },
+                &Message::Delta { partition, epoch, number, crc, records, end },
             );
         }
         if node == me {
@@ -176,20 +180,20 @@ impl Partition {
     }
 
     /// Handles the acknowledgement of an overlay part, which frees room in the send window.
-    pub fn overlay_acked(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, number: u32) {
+    pub fn delta_acked(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, number: u32) {
         let Some(passing) = &mut self.passing else { return };
         if (passing.to, passing.epoch) != (from, epoch) {
             return;
         }
         if let Some(bytes) = passing.unacked.remove(&number) {
-            passing.progress_us = lane.facts.now.mono_us;
+            passing.progress_us = lane.view.now.mono_us;
             lane.snapshots.landed(from, bytes);
-            self.pump_overlay(lane, from);
+            self.pump_delta(lane, from);
         }
     }
 
     /// Bytes of an overlay sent and not yet acknowledged.
-    pub fn overlay_in_flight_bytes(&self) -> usize {
+    pub fn delta_in_flight_bytes(&self) -> usize {
         self.passing.as_ref().map_or(0, |passing| passing.unacked.values().sum())
     }
 
@@ -199,7 +203,7 @@ impl Partition {
         let Some(passing) = self.passing.as_ref().filter(|passing| !passing.unacked.is_empty()) else {
             return;
         };
-        match lane.facts.now.mono_us < passing.progress_us + lane.facts.config.snapshot_timeout_us {
+        match lane.view.now.mono_us < passing.progress_us + lane.view.config.snapshot_timeout_us {
             true => lane.mark_for_tick(self.id),
             false => self.drop_passing(lane),
         }
@@ -213,7 +217,7 @@ impl Partition {
     }
 
     /// Applies a part of an overlay to the eligible replica kept here.
-    pub fn overlay(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: OverlayPart<'_>) {
+    pub fn delta(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: DeltaPart<'_>) {
         let expected = epoch == self.promised && epoch > self.epoch && !self.is_primary();
         if !expected {
             lane.stats.refused.epoch += 1;
@@ -221,7 +225,7 @@ impl Partition {
         }
         // Accept an overlay only from a learner, or from a process that has restarted with a dead learner's data. An
         // in-sync replica needs no overlay.
-        let table = &lane.facts.table;
+        let table = &lane.view.table;
         let is_learner = |&learner: &NodeId| learner == from || !table.is_live(learner);
         let learns = table.assignment(self.id).is_some_and(|it| it.learners.iter().any(is_learner));
         if !learns || matches!(self.role, Role::Follower { in_sync: true, .. }) {
@@ -232,8 +236,8 @@ impl Partition {
         self.early_parts.retain(|_, part| part.from == from);
         if part.number > next {
             let kept_bytes: usize = self.early_parts.values().map(|part| part.records.len()).sum();
-            if kept_bytes <= lane.facts.config.snapshot_window_bytes {
-                let OverlayPart { number, crc, records, end } = part;
+            if kept_bytes <= lane.view.config.snapshot_window_bytes {
+                let DeltaPart { number, crc, records, end } = part;
                 let dedup = end.map_or_else(Vec::new, |end| end.dedup.to_vec());
                 let end = end.map(|end| (end.last, end.clock));
                 self.early_parts
@@ -241,38 +245,38 @@ impl Partition {
             }
             return;
         }
-        self.take_overlay(lane, from, epoch, part);
+        self.take_delta(lane, from, epoch, part);
         while let Some(number) = self.merging.map(|merging| merging.next)
             && let Some(EarlyPart { crc, records, end, dedup, .. }) = self.early_parts.remove(&number)
         {
-            let end = end.map(|(last, clock)| OverlayEnd { last, clock, dedup: &dedup });
-            self.take_overlay(lane, from, epoch, OverlayPart { number, crc, records: &records, end });
+            let end = end.map(|(last, clock)| DeltaEnd { last, clock, dedup: &dedup });
+            self.take_delta(lane, from, epoch, DeltaPart { number, crc, records: &records, end });
         }
     }
 
     /// Applies the next part of an overlay, and acknowledges it.
-    fn take_overlay(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: OverlayPart<'_>) {
+    fn take_delta(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: DeltaPart<'_>) {
         let number = part.number;
-        let merged = merge_into(self.id, &mut self.copy, &mut self.merging, lane, from, part);
+        let merged = merge_into(self.id, &mut self.replica, &mut self.merging, lane, from, part);
         let Some(ended) = merged else { return };
-        lane.outbox.send(from, &Message::OverlayAck { partition: self.id, epoch, number });
+        lane.outbox.send(from, &Message::DeltaAck { partition: self.id, epoch, number });
         if ended {
             lane.outbox.report(Report::Merged { partition: self.id, epoch, learner: from });
         }
     }
 }
 
-impl Copy {
+impl Replica {
     /// Applies a learner's changes, which are newer than every acknowledged write in this replica.
-    pub(super) fn overlay(&mut self, lane: &mut LaneState, id: PartitionId, records: &[u8]) {
-        let Copy { shard, hlc, dedup, .. } = self;
+    pub(super) fn delta(&mut self, lane: &mut LaneState, id: PartitionId, records: &[u8]) {
+        let Replica { shard, hlc, dedup, .. } = self;
         let mut rest = records;
         while !rest.is_empty() {
             let Ok(effect) = record::decode(&mut rest) else { break };
-            apply_effect(shard, hlc, dedup, &mut lane.memory.arena, lane.facts.now, &effect);
+            apply_effect(shard, hlc, dedup, &mut lane.memory.arena, lane.view.now, &effect);
         }
         if let Some(journal) = lane.journal.as_mut().filter(|_| !records.is_empty()) {
-            journal.push(&Item::spoilt(id, self.last));
+            journal.push(&Item::inconsistent(id, self.last));
             journal.push(&Item::Entries { partition: id, as_of: self.last, records });
         }
     }
@@ -281,17 +285,17 @@ impl Copy {
 /// Applies one part of an overlay. Returns whether it was the last part, or `None` if the part was refused.
 fn merge_into(
     id: PartitionId,
-    copy: &mut Option<Copy>,
-    merging: &mut Option<Merging>,
+    replica: &mut Option<Replica>,
+    merging: &mut Option<DeltaReceiver>,
     lane: &mut LaneState,
     from: NodeId,
-    OverlayPart { number, crc, records, end }: OverlayPart<'_>,
+    DeltaPart { number, crc, records, end }: DeltaPart<'_>,
 ) -> Option<bool> {
-    let copy = copy.as_mut()?;
+    let replica = replica.as_mut()?;
     if number == 0 {
-        *merging = Some(Merging { from, next: 0 });
+        *merging = Some(DeltaReceiver { from, next: 0 });
     }
-    let next = Merging { from, next: number };
+    let next = DeltaReceiver { from, next: number };
     if !merging.is_some_and(|merging| merging.from == next.from && merging.next == next.next) {
         // A part is missing; the controller asks for all of them again.
         return None;
@@ -308,25 +312,25 @@ fn merge_into(
     if number == 0 {
         // From now on, the replica no longer matches its own tail, even if the other parts never arrive. Its stored
         // exactly-once replies are invalid too, because the overlay may overwrite those writes.
-        copy.commit = copy.last;
-        copy.tail.trim(copy.last);
-        copy.dedup.forget_replies();
+        replica.commit = replica.last;
+        replica.tail.trim(replica.last);
+        replica.dedup.forget_replies();
         // Until all parts have arrived, a collection may have a later version but lack some of its elements.
-        copy.is_spoilt = true;
+        replica.is_inconsistent = true;
     }
-    copy.overlay(lane, id, records);
-    *merging = Some(Merging { from, next: number.saturating_add(1) });
+    replica.delta(lane, id, records);
+    *merging = Some(DeltaReceiver { from, next: number.saturating_add(1) });
     let (Some(end), Some(Ok(dedup))) = (end, dedup) else { return Some(false) };
-    copy.dedup.merge(&dedup);
-    copy.hlc.observe(end.clock);
-    copy.last = copy.last.max(end.last);
-    copy.commit = copy.last;
-    copy.is_spoilt = false;
+    replica.dedup.merge(&dedup);
+    replica.hlc.observe(end.clock);
+    replica.last = replica.last.max(end.last);
+    replica.commit = replica.last;
+    replica.is_inconsistent = false;
     if let Some(journal) = &mut lane.journal {
         let mut state = Vec::new();
-        copy.dedup.encode(&mut state);
+        replica.dedup.encode(&mut state);
         journal.push(&Item::Replies { partition: id, state: &state });
-        journal.push(&Item::Reached { partition: id, last: copy.last, clock: copy.hlc.last() });
+        journal.push(&Item::Reached { partition: id, last: replica.last, clock: replica.hlc.last() });
     }
     Some(true)
 }
@@ -356,41 +360,41 @@ mod tests {
     /// The eligible replica stored the reply 53 for an increment that no other replica acknowledged. The overlay
     /// contains another client's increment, which also returned 53.
     #[test]
-    fn a_reply_to_a_write_that_an_overlay_overwrites_is_in_doubt() {
+    fn a_reply_to_a_write_that_an_delta_overwrites_is_in_doubt() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
-        let mut copy = Copy::empty(Epoch(1));
-        copy.dedup.record(&DedupUpdate::of(&tag(3), 5, b":53\r\n"));
+        let mut replica = Replica::empty(Epoch(1));
+        replica.dedup.record(&DedupUpdate::of(&tag(3), 5, b":53\r\n"));
         let mut learner = DedupTable::new(DedupLimits::default());
         learner.record(&DedupUpdate::of(&tag(1), 6, b":53\r\n"));
         let mut dedup = Vec::new();
         learner.encode(&mut dedup);
-        let end = OverlayEnd { last: Sequence(9), clock: Version(7), dedup: &dedup };
-        let (mut former, mut merging) = (Some(copy), None);
+        let end = DeltaEnd { last: Sequence(9), clock: Version(7), dedup: &dedup };
+        let (mut eligible, mut merging) = (Some(replica), None);
         for _again in 0..2 {
-            let part = |merging: &mut _, former: &mut _, lane: &mut _, number, end| {
-                let part = OverlayPart { number, crc: crc32fast::hash(&[]), records: &[], end };
-                merge_into(PartitionId(0), former, merging, lane, NodeId(2), part)
+            let part = |merging: &mut _, eligible: &mut _, lane: &mut _, number, end| {
+                let part = DeltaPart { number, crc: crc32fast::hash(&[]), records: &[], end };
+                merge_into(PartitionId(0), eligible, merging, lane, NodeId(2), part)
             };
-            assert_eq!(part(&mut merging, &mut former, &mut lane, 0, None), Some(false));
-            assert_eq!(part(&mut merging, &mut former, &mut lane, 1, Some(end)), Some(true));
+            assert_eq!(part(&mut merging, &mut eligible, &mut lane, 0, None), Some(false));
+            assert_eq!(part(&mut merging, &mut eligible, &mut lane, 1, Some(end)), Some(true));
         }
-        let copy = former.expect("it is kept");
-        assert_eq!(copy.last, Sequence(9));
-        assert_eq!(copy.dedup.check(&tag(3), 8), Verdict::Forgotten);
-        assert_eq!(copy.dedup.check(&tag(1), 8), Verdict::Duplicate(b":53\r\n"));
+        let replica = eligible.expect("it is kept");
+        assert_eq!(replica.last, Sequence(9));
+        assert_eq!(replica.dedup.check(&tag(3), 8), Verdict::Forgotten);
+        assert_eq!(replica.dedup.check(&tag(1), 8), Verdict::Duplicate(b":53\r\n"));
     }
     /// Regression: the node became a learner again in the same epoch in which its earlier process had ended, and had
     /// not been attached yet.
     #[test]
-    fn a_copy_from_the_disk_is_not_current() {
+    fn a_replica_from_the_disk_is_not_current() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
         let mut partition = Partition::new(PartitionId(0));
         partition.epoch = Epoch(1);
         partition.role = Role::Follower { primary: NodeId(2), in_sync: false };
         for is_back in [false, true] {
-            partition.copy = Some(Copy { is_back, last: Sequence(4), ..Copy::empty(Epoch(1)) });
-            let held = partition.salvage(&mut lane, Epoch(2)).expect("an answer");
-            assert_eq!((held.copy, held.current), (Some((Epoch(1), Sequence(4))), !is_back));
+            partition.replica = Some(Replica { is_back, last: Sequence(4), ..Replica::empty(Epoch(1)) });
+            let held = partition.recovery(&mut lane, Epoch(2)).expect("an answer");
+            assert_eq!((held.replica, held.current), (Some((Epoch(1), Sequence(4))), !is_back));
         }
     }
 
@@ -419,7 +423,7 @@ mod tests {
         let (me, other) = (NodeId(1), NodeId(2));
         let (mut lane, mut partition) =
             (LaneState::new(me, EngineConfig::default(), 1), Partition::new(PartitionId(0)));
-        partition.copy = Some(Copy { is_back: true, ..Copy::empty(Epoch(1)) });
+        partition.replica = Some(Replica { is_back: true, ..Replica::empty(Epoch(1)) });
         let led_by = |primary, epoch| Assignment {
             epoch,
             origin: Epoch(1),

@@ -20,6 +20,6 @@ pub mod sender;
 pub mod source;
 pub mod staging;
 
-pub use sender::Sending;
+pub use sender::SnapshotSender;
 pub(super) use source::Reader;
 pub use staging::Staging;

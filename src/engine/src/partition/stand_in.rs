@@ -13,7 +13,7 @@
 //! 3. A learner that has to drop records asks for its snapshot at once ([`Partition::needs_snapshot_now`]). Builds before
 //!    level 4 drop their records silently, so below that level the primary defers only the first attempt.
 
-use super::{Copy, Partition};
+use super::{Partition, Replica};
 use crate::lane::LaneState;
 use ringdove_core::ids::{NodeId, Sequence, TableVersion};
 use ringdove_core::table::Assignment;
@@ -50,7 +50,8 @@ impl Absences {
             let known = self.since_us.iter().find(|(known, _)| *known == node);
             known.map_or(Some(now_us), |&(_, since_us)| since_us).filter(|_| !has_restarted)
         };
-        self.since_us = assignment.former.iter().map(|former| (former.node, since_us(former.node))).collect();
+        self.since_us =
+            assignment.eligible.iter().map(|eligible| (eligible.node, since_us(eligible.node))).collect();
     }
 
     /// The time from which the delay before a rebuild is measured; `None` if there is no delay.
@@ -61,15 +62,15 @@ impl Absences {
 
 impl Partition {
     /// The replica, staging or complete, whose records a new attempt could continue from.
-    fn continuable(&self) -> Option<&Copy> {
-        let complete = || self.copy.as_ref().filter(|copy| !copy.former && !copy.is_back);
-        let staged = self.staging.as_ref().map(|staging| &staging.copy);
+    fn continuable(&self) -> Option<&Replica> {
+        let complete = || self.replica.as_ref().filter(|replica| !replica.eligible && !replica.is_back);
+        let staged = self.staging.as_ref().map(|staging| &staging.replica);
         staged.or_else(complete).filter(|_| self.attachment.is_prefix)
     }
 
     /// Whether this learner can keep its records when the primary sends those after `after`.
     pub(super) fn can_continue_after(&self, after: Sequence) -> bool {
-        self.continuable().is_some_and(|copy| after <= copy.last)
+        self.continuable().is_some_and(|replica| after <= replica.last)
     }
 
     /// Whether this learner has completed its replica, possibly in an earlier epoch, and the primary's log continues
@@ -80,11 +81,11 @@ impl Partition {
 
     /// Forgets an attachment that a new assignment has ended. Call it before the assignment takes effect.
     pub(super) fn follow_attachment(&mut self, lane: &LaneState, assignment: &Assignment) {
-        let since = assignment.attachment(lane.facts.me);
+        let since = assignment.attachment(lane.view.me);
         if since != self.attachment.since {
             self.attachment = Attachment { since, ..Attachment::default() };
         }
-        if assignment.former.is_empty() {
+        if assignment.eligible.is_empty() {
             self.attachment.dropped_until = None;
         }
         if self.merging.is_some() && self.staging.is_none() {
@@ -96,7 +97,7 @@ impl Partition {
     /// Decides whether the records of this learner stay valid in the epoch of `assignment`. Call it before the epoch changes.
     pub(super) fn carry_records_over(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         let shared_until = self.log_shared_until(lane, assignment);
-        let last = self.continuable().map(|copy| copy.last);
+        let last = self.continuable().map(|replica| replica.last);
         if last.zip(shared_until).is_none_or(|(last, shared_until)| last > shared_until) {
             self.give_up_records(lane, shared_until.unwrap_or(Sequence::MAX));
             self.drop_staging(lane);
@@ -115,15 +116,15 @@ impl Partition {
         if assignment.isr.contains(&self.primary) {
             return Some(Sequence::MAX);
         }
-        let listed = assignment.former.iter().filter(|former| former.node == self.primary);
-        listed.map(|former| former.shared_until).min()
+        let listed = assignment.eligible.iter().filter(|eligible| eligible.node == self.primary);
+        listed.map(|eligible| eligible.shared_until).min()
     }
 
     /// Prevents later attempts from continuing from this learner's records. Records beyond `shared_until` were never
     /// acknowledged.
     pub(super) fn give_up_records(&mut self, lane: &LaneState, shared_until: Sequence) {
-        let last = self.continuable().map(|copy| copy.last.min(shared_until));
-        let has_records = self.staging.as_ref().is_none_or(|staging| staging.copy.last > staging.after());
+        let last = self.continuable().map(|replica| replica.last.min(shared_until));
+        let has_records = self.staging.as_ref().is_none_or(|staging| staging.replica.last > staging.after());
         if has_records && self.stands_in(lane) {
             self.attachment.dropped_until = self.attachment.dropped_until.max(last);
         }
@@ -145,18 +146,19 @@ impl Partition {
 
     /// Whether the partition has eligible replicas, which lack the records of its learners.
     fn stands_in(&self, lane: &LaneState) -> bool {
-        lane.facts.table.assignment(self.id).is_some_and(|assignment| !assignment.former.is_empty())
+        lane.view.table.assignment(self.id).is_some_and(|assignment| !assignment.eligible.is_empty())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringdove_core::table::Former;
+    use ringdove_core::table::EligibleReplica;
 
     fn without(nodes: &[u64]) -> Assignment {
-        let former = nodes.iter().map(|&node| Former { node: NodeId(node), shared_until: Sequence::MAX });
-        Assignment { former: former.collect(), ..Assignment::default() }
+        let eligible =
+            nodes.iter().map(|&node| EligibleReplica { node: NodeId(node), shared_until: Sequence::MAX });
+        Assignment { eligible: eligible.collect(), ..Assignment::default() }
     }
 
     #[test]

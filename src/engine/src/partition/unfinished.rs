@@ -5,12 +5,12 @@ use ringdove_core::ids::Sequence;
 
 /// The parts received so far, in order.
 #[derive(Debug, Default)]
-pub struct Unfinished {
+pub struct PartialGroup {
     parts: Vec<Group>,
     bytes: usize,
 }
 
-impl Unfinished {
+impl PartialGroup {
     /// Whether no part is held.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -40,6 +40,6 @@ impl Unfinished {
 
     /// Drops all parts. Called when the last part can no longer arrive.
     pub fn clear(&mut self) {
-        *self = Unfinished::default();
+        *self = PartialGroup::default();
     }
 }

@@ -4,7 +4,7 @@
 //! out.
 
 use super::{Peer, Peers};
-use crate::message::{self, Ack, Batch, Message, Refusal};
+use crate::message::{self, Ack, AppendError, Batch, Message};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 
 impl Peer {
@@ -16,7 +16,13 @@ impl Peer {
 
 impl Peers {
     /// Answers a batch of `node`, with a read lease if it may have one.
-    pub fn grant(&mut self, node: NodeId, now_us: u64, batch: &Batch, refused: Vec<(PartitionId, Refusal)>) {
+    pub fn grant(
+        &mut self,
+        node: NodeId,
+        now_us: u64,
+        batch: &Batch,
+        refused: Vec<(PartitionId, AppendError)>,
+    ) {
         let table_version = self.table_version;
         self.note(node);
         let Some(peer) = self.peers.get_mut(&node) else { return };

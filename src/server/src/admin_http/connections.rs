@@ -17,26 +17,26 @@ use tokio::time::{Instant, Sleep};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Accepts connections, up to the limit.
-pub struct Guests {
+pub struct AdminListener {
     listener: TcpListener,
     places: Arc<Semaphore>,
 }
 
-impl Guests {
-    pub fn new(listener: TcpListener) -> Guests {
-        Guests { listener, places: Arc::new(Semaphore::new(process::guests_max())) }
+impl AdminListener {
+    pub fn new(listener: TcpListener) -> AdminListener {
+        AdminListener { listener, places: Arc::new(Semaphore::new(process::guests_max())) }
     }
 }
 
-impl axum::serve::Listener for Guests {
-    type Io = Guest<TcpStream>;
+impl axum::serve::Listener for AdminListener {
+    type Io = AdminConnection<TcpStream>;
     type Addr = SocketAddr;
 
-    async fn accept(&mut self) -> (Guest<TcpStream>, SocketAddr) {
+    async fn accept(&mut self) -> (AdminConnection<TcpStream>, SocketAddr) {
         // The semaphore is never closed, so that acquiring can't fail.
         let place = self.places.clone().acquire_owned().await.ok();
         let (stream, address) = axum::serve::Listener::accept(&mut self.listener).await;
-        (Guest::new(stream, IDLE_TIMEOUT, place), address)
+        (AdminConnection::new(stream, IDLE_TIMEOUT, place), address)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -45,7 +45,7 @@ impl axum::serve::Listener for Guests {
 }
 
 /// An admin connection with an idle timeout.
-pub struct Guest<S> {
+pub struct AdminConnection<S> {
     stream: S,
     idle_timeout: Duration,
     leaves: Pin<Box<Sleep>>,
@@ -54,10 +54,10 @@ pub struct Guest<S> {
     _place: Option<OwnedSemaphorePermit>,
 }
 
-impl<S> Guest<S> {
-    fn new(stream: S, idle_timeout: Duration, place: Option<OwnedSemaphorePermit>) -> Guest<S> {
+impl<S> AdminConnection<S> {
+    fn new(stream: S, idle_timeout: Duration, place: Option<OwnedSemaphorePermit>) -> AdminConnection<S> {
         let leaves = Box::pin(tokio::time::sleep(idle_timeout));
-        Guest { stream, idle_timeout, leaves, has_asked: false, _place: place }
+        AdminConnection { stream, idle_timeout, leaves, has_asked: false, _place: place }
     }
 
     fn stay(&mut self) {
@@ -78,7 +78,7 @@ impl<S> Guest<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Guest<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for AdminConnection<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -96,7 +96,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Guest<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Guest<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for AdminConnection<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -128,7 +128,7 @@ mod tests {
     #[tokio::test]
     async fn who_gets_nothing_has_to_leave_whatever_it_sends() {
         let (mut theirs, ours) = duplex(1 << 10);
-        let mut guest = Guest::new(ours, Duration::from_millis(50), None);
+        let mut guest = AdminConnection::new(ours, Duration::from_millis(50), None);
         let drip = async {
             while theirs.write_all(b"G").await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -146,7 +146,7 @@ mod tests {
     #[tokio::test]
     async fn who_is_given_something_may_stay() {
         let (mut theirs, ours) = duplex(1 << 10);
-        let mut guest = Guest::new(ours, Duration::from_secs(5), None);
+        let mut guest = AdminConnection::new(ours, Duration::from_secs(5), None);
         let before = guest.leaves.deadline();
         guest.write_all(b"an answer").await.unwrap();
         assert!(guest.leaves.deadline() > before);

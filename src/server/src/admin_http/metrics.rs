@@ -1,7 +1,7 @@
 //! Metrics in the Prometheus text format, version 0.0.4
 //! (<https://prometheus.io/docs/instrumenting/exposition_formats/>).
 
-use super::status::{ClusterStatus, DataFolderView, MemberView, Standing};
+use super::status::{ClusterStatus, DataDirectoryView, MemberView, Standing};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
@@ -177,8 +177,8 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     for (name, records) in by_name(|member| Some(member.replication_lag_records)) {
         lag = lag.sample(&[("peer", name)], records as f64);
     }
-    if let Some(folder) = &status.data_folder {
-        describe_data_folder(folder, metrics);
+    if let Some(directory) = &status.data_folder {
+        describe_data_directory(directory, metrics);
     }
     let mut single = |name, help, value: f64| {
         metrics.gauge(name, help).sample(&[], value);
@@ -226,29 +226,29 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     );
 }
 
-fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
-    let replay = &folder.replay;
+fn describe_data_directory(directory: &DataDirectoryView, metrics: &mut Metrics) {
+    let replay = &directory.replay;
     let mut single = |name, help, value: f64| {
         metrics.gauge(name, help).sample(&[], value);
     };
-    single("ringdove_journal_bytes", "Bytes of the journal in the data directory.", folder.bytes as f64);
+    single("ringdove_journal_bytes", "Bytes of the journal in the data directory.", directory.bytes as f64);
     single(
         "ringdove_journal_unsynced_seconds",
         "How long the oldest write may have waited to be on the disk itself.",
-        folder.unsynced_ms as f64 / 1e3,
+        directory.unsynced_ms as f64 / 1e3,
     );
-    if let Some(synced_ms) = folder.synced_ms {
+    if let Some(synced_ms) = directory.synced_ms {
         single(
             "ringdove_journal_sync_age_seconds",
             "How long ago the last sync was: all that was written before is on the disk itself.",
             synced_ms as f64 / 1e3,
         );
     }
-    single("ringdove_journal_sync_seconds", "Duration of the last sync.", folder.sync_us as f64 / 1e6);
+    single("ringdove_journal_sync_seconds", "Duration of the last sync.", directory.sync_us as f64 / 1e6);
     single(
         "ringdove_journal_faulty",
         "Whether the data directory is full or deleted, or can't be written.",
-        f64::from(u8::from(folder.fault.is_some())),
+        f64::from(u8::from(directory.fault.is_some())),
     );
     single(
         "ringdove_journal_replay_left_bytes",
@@ -263,15 +263,19 @@ fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
     single(
         "ringdove_journal_rewriting",
         "Whether compaction is in progress: live data is written again, so that old parts of the journal can be removed.",
-        f64::from(u8::from(folder.is_rewriting)),
+        f64::from(u8::from(directory.is_rewriting)),
     );
     single(
         "ringdove_set_aside",
         "Sets of data that the node has kept on its disk when it gave way to another incarnation of its cluster.",
-        folder.set_aside.len() as f64,
+        directory.set_aside.len() as f64,
     );
-    single("ringdove_set_aside_bytes", "Bytes of the data that is set aside.", folder.set_aside_bytes as f64);
-    if let (Some(bytes), Some(free_bytes)) = (folder.disk_bytes, folder.disk_free_bytes) {
+    single(
+        "ringdove_set_aside_bytes",
+        "Bytes of the data that is set aside.",
+        directory.set_aside_bytes as f64,
+    );
+    if let (Some(bytes), Some(free_bytes)) = (directory.disk_bytes, directory.disk_free_bytes) {
         single("ringdove_disk_bytes", "Bytes of the disk with the data directory.", bytes as f64);
         single("ringdove_disk_free_bytes", "Bytes of that disk that are free.", free_bytes as f64);
     }
@@ -280,8 +284,8 @@ fn describe_data_folder(folder: &DataFolderView, metrics: &mut Metrics) {
             "ringdove_journal_rewritten_bytes_total",
             "Bytes written by compaction since the node's start.",
         )
-        .sample(&[], folder.rewritten_bytes as f64);
-    if let Some(sync) = &folder.sync {
+        .sample(&[], directory.rewritten_bytes as f64);
+    if let Some(sync) = &directory.sync {
         metrics.gauge("ringdove_journal_info", "When the journal is synced.").sample(&[("sync", sync)], 1.0);
     }
 }
@@ -353,16 +357,16 @@ mod tests {
 
     #[test]
     fn the_journal_has_these_metrics() {
-        let folder = DataFolderView {
+        let directory = DataDirectoryView {
             sync: Some("everysec".to_owned()),
             bytes: 4_096,
             unsynced_ms: 250,
             synced_ms: Some(1_500),
             sync_us: 2_000,
-            ..DataFolderView::default()
+            ..DataDirectoryView::default()
         };
         let mut metrics = Metrics::default();
-        describe_data_folder(&folder, &mut metrics);
+        describe_data_directory(&directory, &mut metrics);
         let text = metrics.into_text();
         assert_eq!(
             text.lines().filter(|line| !line.starts_with('#')).collect::<Vec<_>>(),

@@ -12,7 +12,7 @@ mod fake;
 
 pub use metrics::{Family, Kind, Metrics, describe};
 pub use status::{
-    AsideView, ClusterStatus, CopyingStatus, DataFolderView, DatabaseView, Health, MemberView,
+    AsideView, ClusterStatus, CopyingStatus, DataDirectoryView, DatabaseView, Health, MemberView,
     MigrationStatus, PartitionView, PartitionsStatus, Readiness, ReplayView, SettingsStatus, Standing,
 };
 
@@ -22,7 +22,7 @@ use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Uri, header};
 use axum::middleware::{self, Next};
 use axum::response::{Html, IntoResponse, Json, Response};
 use axum::routing::get;
-use connections::Guests;
+use connections::AdminListener;
 use std::future::Future;
 use std::io;
 use std::time::Duration;
@@ -67,7 +67,7 @@ pub async fn serve(
     source: AdminSource,
     stop: impl Future<Output = ()> + Send + 'static,
 ) -> io::Result<()> {
-    axum::serve(Guests::new(listener), router(source)).with_graceful_shutdown(stop).await
+    axum::serve(AdminListener::new(listener), router(source)).with_graceful_shutdown(stop).await
 }
 
 fn router(source: AdminSource) -> Router {

@@ -44,7 +44,7 @@ pub struct ClusterStatus {
     pub databases: Vec<DatabaseView>,
     /// The data directory of the answering node, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub data_folder: Option<DataFolderView>,
+    pub data_folder: Option<DataDirectoryView>,
     /// Replicas being built.
     pub migrations: Vec<MigrationStatus>,
     /// Total progress of the replicas being built.
@@ -264,7 +264,7 @@ pub struct DatabaseView {
 /// Statistics of a node's data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DataFolderView {
+pub struct DataDirectoryView {
     /// Its path on the node's machine.
     pub path: String,
     /// When data is synced: `always`, `everysec` or `no`; none while the journal is read.

@@ -579,8 +579,8 @@ fn size_setting(
 }
 
 /// Rejects an empty path and a leading `~`, which would create the data directory in an unexpected place.
-fn check_data(folder: &Path) -> Result<(), Conflict> {
-    match folder.as_os_str().as_encoded_bytes() {
+fn check_data(directory: &Path) -> Result<(), Conflict> {
+    match directory.as_os_str().as_encoded_bytes() {
         [] => conflict(
             "data",
             "`data` is empty: name a directory, or leave it out to keep the data in memory only",

@@ -65,7 +65,7 @@ fn keys_are_kept_together_in_one_partition() {
 }
 
 #[test]
-fn a_data_folder_can_come_from_every_source() {
+fn a_data_directory_can_come_from_every_source() {
     for config in [
         load(&["--data", "\"d\"", "--sync=ALWAYS"], &[]),
         load(&[], &[("RINGDOVE_DATA", "d\r"), ("RINGDOVE_SYNC", "always")]),
@@ -479,7 +479,7 @@ fn a_client_finds_its_credentials_in_the_variables_of_a_node() {
 }
 
 #[test]
-fn a_data_folder_that_can_not_be_meant_is_refused_by_name() {
+fn a_data_directory_that_can_not_be_meant_is_refused_by_name() {
     assert!(refusal("data = ''").starts_with("FILE, line 1: `data` is empty"));
     assert!(load(&["--data", " "], &[]).unwrap_err().starts_with("--data: `data` is empty"));
     assert!(

@@ -4,7 +4,7 @@
 //! another program fills the disk. A write that exceeds the reservation first extends it. If that fails, nothing is
 //! written.
 
-use super::directory::{Folder, FolderError, failed};
+use super::directory::{Directory, DirectoryError, failed};
 use super::disk;
 use super::reader::Found;
 use super::segment_file::SegmentFile;
@@ -51,9 +51,9 @@ pub(super) struct Appender {
 impl Appender {
     /// Begins a new segment after the existing ones. This works even on a full disk, so that users can still delete
     /// keys.
-    pub fn start(folder: &Folder, found: Found, level: Level) -> Result<Appender, FolderError> {
+    pub fn start(locked: &Directory, found: Found, level: Level) -> Result<Appender, DirectoryError> {
         let Found { segments, end, next, .. } = found;
-        let (directory, store) = (folder.journal(), folder.store());
+        let (directory, store) = (locked.journal(), locked.store());
         let path = segments::path_of(&directory, next);
         let make = || -> io::Result<SegmentFile> {
             let file = segments::create(&path)?;
@@ -64,7 +64,7 @@ impl Appender {
         };
         let file = Arc::new(make().map_err(failed(&path, "write"))?);
         let syncer =
-            Syncer::start(end, SyncedMark::open(folder)).map_err(failed(&path, "start a thread to sync"))?;
+            Syncer::start(end, SyncedMark::open(locked)).map_err(failed(&path, "start a thread to sync"))?;
         let mut segments = VecDeque::from(segments);
         segments.push_back(Segment { path, number: next, base: end });
         let (next, end) = (next + 1, end.after(SEGMENT_HEAD_BYTES));

@@ -9,11 +9,11 @@
 //! The description is written last and removed first, so a directory without one was left by a crash. A set has no
 //! `store` file, so that no node can start on it and modify the files that it shares with the journal.
 
-use super::directory::{FolderError, JOURNAL, failed};
+use super::directory::{DirectoryError, JOURNAL, failed};
 use super::reader::Source;
 use super::segments::{self, Segment};
 use ringdove_engine::journal::{Position, StoreId};
-use ringdove_engine::node::GivingWay;
+use ringdove_engine::node::DiscardedData;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 use std::fs::{self, DirBuilder, File};
@@ -58,14 +58,14 @@ impl Set {
     ///
     /// # Errors
     /// The description can't be read, or is damaged.
-    pub fn open(path: &Path) -> Result<Option<Set>, FolderError> {
+    pub fn open(path: &Path) -> Result<Option<Set>, DirectoryError> {
         let file = path.join(DESCRIPTION);
         let text = match fs::read(&file) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             text => text.map_err(failed(&file, "read"))?,
         };
         let description = serde_json::from_slice(&text)
-            .map_err(|error| FolderError::Damaged { path: file, reason: error.to_string() })?;
+            .map_err(|error| DirectoryError::Damaged { path: file, reason: error.to_string() })?;
         Ok(Some(Set { path: path.to_owned(), description }))
     }
 
@@ -191,7 +191,7 @@ impl Aside {
     /// Any I/O error, in which case nothing is set aside.
     pub fn add(
         &mut self,
-        why: &GivingWay,
+        why: &DiscardedData,
         (store, segments, end): (StoreId, &VecDeque<Segment>, Position),
         link: impl Fn(&Path, &Path) -> io::Result<()>,
     ) -> io::Result<Set> {

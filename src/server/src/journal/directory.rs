@@ -21,7 +21,7 @@ const NEW_STORE: &str = "store.new";
 
 /// Why a data directory can't be used. Each message names the path, and a remedy if there is one.
 #[derive(Debug, thiserror::Error)]
-pub enum FolderError {
+pub enum DirectoryError {
     /// An I/O operation failed.
     #[error("{}: cannot {what}: {error}{}", visible_path(path), remedy(error))]
     Io {
@@ -121,14 +121,14 @@ fn remedy(error: &io::Error) -> &'static str {
 }
 
 /// Returns a function that adds the path and the failed operation to an I/O error.
-pub(super) fn failed(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> FolderError {
+pub(super) fn failed(path: &Path, what: &'static str) -> impl FnOnce(io::Error) -> DirectoryError {
     let path = path.to_owned();
-    move |error| FolderError::Io { path, what, error }
+    move |error| DirectoryError::Io { path, what, error }
 }
 
 /// A data directory that this process has locked.
 #[derive(Debug)]
-pub struct Folder {
+pub struct Directory {
     path: PathBuf,
     store: StoreId,
     /// What is known about the directory's previous use.
@@ -137,26 +137,26 @@ pub struct Folder {
     _lock: File,
 }
 
-impl Folder {
+impl Directory {
     /// Opens and locks a data directory, creating it if it doesn't exist.
     ///
     /// # Errors
-    /// See [`FolderError`]. The directory's data is unchanged after an error.
-    pub fn open(path: &Path) -> Result<Folder, FolderError> {
-        make_folder(path)?;
+    /// See [`DirectoryError`]. The directory's data is unchanged after an error.
+    pub fn open(path: &Path) -> Result<Directory, DirectoryError> {
+        make_directory(path)?;
         let store_path = path.join(STORE);
         let is_new = !store_path.try_exists().map_err(failed(&store_path, "read"))?;
         if is_new && !is_empty(path).map_err(failed(path, "read this directory"))? {
-            return Err(FolderError::Foreign(path.to_owned()));
+            return Err(DirectoryError::Foreign(path.to_owned()));
         }
         let lock = lock(path)?;
-        make_folder(&path.join(JOURNAL))?;
+        make_directory(&path.join(JOURNAL))?;
         let store = match is_new {
             true => create(path, &store_path)?,
             false => read(path, &store_path)?,
         };
         let past = if is_new { Past::default() } else { Past::read(path) };
-        Ok(Folder { path: path.to_owned(), store, past, _lock: lock })
+        Ok(Directory { path: path.to_owned(), store, past, _lock: lock })
     }
 
     /// What is known about the directory's previous use.
@@ -181,7 +181,7 @@ impl Folder {
 }
 
 /// Creates a directory that only this user can read, unless it exists.
-fn make_folder(path: &Path) -> Result<(), FolderError> {
+fn make_directory(path: &Path) -> Result<(), DirectoryError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed(path, "make this directory"))
 }
 
@@ -197,7 +197,7 @@ fn is_empty(path: &Path) -> io::Result<bool> {
     Ok(true)
 }
 
-fn lock(path: &Path) -> Result<File, FolderError> {
+fn lock(path: &Path) -> Result<File, DirectoryError> {
     let file_path = path.join(LOCK);
     let mut file = File::options()
         .read(true)
@@ -217,15 +217,15 @@ fn lock(path: &Path) -> Result<File, FolderError> {
 }
 
 /// The error for a directory whose lock another process holds.
-pub(super) fn in_use(path: &Path, lock: &mut File) -> FolderError {
+pub(super) fn in_use(path: &Path, lock: &mut File) -> DirectoryError {
     let mut owner = String::new();
     let _unknown = lock.read_to_string(&mut owner);
     let owner = owner.trim();
     let owner = if owner.is_empty() { String::new() } else { format!(" ({owner})") };
-    FolderError::InUse { path: path.to_owned(), owner }
+    DirectoryError::InUse { path: path.to_owned(), owner }
 }
 
-fn create(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
+fn create(path: &Path, store_path: &Path) -> Result<StoreId, DirectoryError> {
     let store = StoreId(rand::random());
     let text = format!(
         "# A data directory of ringdove. Its files belong together.\nformat = {FORMAT}\nstore = \"{store}\"\n"
@@ -248,17 +248,17 @@ fn create(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
 }
 
 /// Reads the id of a data directory.
-pub(super) fn read(path: &Path, store_path: &Path) -> Result<StoreId, FolderError> {
+pub(super) fn read(path: &Path, store_path: &Path) -> Result<StoreId, DirectoryError> {
     let text = fs::read_to_string(store_path).map_err(failed(store_path, "read"))?;
     let damaged =
-        |reason: &str| FolderError::Damaged { path: store_path.to_owned(), reason: reason.to_owned() };
+        |reason: &str| DirectoryError::Damaged { path: store_path.to_owned(), reason: reason.to_owned() };
     let fields: toml::Table =
         cleaned(&text).parse().map_err(|_| damaged("it isn't the file that ringdove wrote"))?;
     match fields.get("format").and_then(toml::Value::as_integer) {
         None => return Err(damaged("it names no format")),
         Some(format) if format > i64::from(FORMAT) => {
             let format = u32::try_from(format).unwrap_or(u32::MAX);
-            return Err(FolderError::Newer { path: path.to_owned(), format });
+            return Err(DirectoryError::Newer { path: path.to_owned(), format });
         }
         Some(_) => {}
     }

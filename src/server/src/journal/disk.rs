@@ -5,21 +5,21 @@ use std::path::Path;
 
 /// The disk space that is available to this process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskRoom {
+pub struct DiskSpace {
     /// The total size, in bytes.
     pub bytes: u64,
     /// Bytes that are free.
     pub free_bytes: u64,
 }
 
-/// The space on the disk that holds `folder`; `None` if the operating system doesn't report it.
-pub fn room(folder: &Path) -> Option<DiskRoom> {
-    let disk = rustix::fs::statvfs(folder).ok()?;
+/// The space on the disk that holds `directory`; `None` if the operating system doesn't report it.
+pub fn room(directory: &Path) -> Option<DiskSpace> {
+    let disk = rustix::fs::statvfs(directory).ok()?;
     // Some blocks may be reserved for the superuser.
     let reserved = disk.f_bfree.saturating_sub(disk.f_bavail);
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
     let room =
-        DiskRoom { bytes: bytes(disk.f_blocks.saturating_sub(reserved)), free_bytes: bytes(disk.f_bavail) };
+        DiskSpace { bytes: bytes(disk.f_blocks.saturating_sub(reserved)), free_bytes: bytes(disk.f_bavail) };
     // File systems that report no blocks have no meaningful size.
     (room.bytes > 0).then_some(room)
 }

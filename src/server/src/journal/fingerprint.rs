@@ -1,6 +1,6 @@
 //! Detects whether a data directory was copied, or the machine rebooted, since the directory was last used.
 
-use super::directory::Folder;
+use super::directory::Directory;
 use super::segment_file::simulates_power_cuts;
 use ringdove_core::text::cleaned;
 use std::fs::{self, File};
@@ -15,7 +15,7 @@ const NEW_PLACE: &str = "place.new";
 /// stored time differs from the actual one, whichever files were copied.
 const OWN_TIME: &str = "file";
 
-impl Folder {
+impl Directory {
     /// Records the creation time of the `PLACE` file and the machine's boot id. The file is not synced: if a reboot
     /// loses it, the next start correctly assumes a different boot.
     pub fn record_use(&self) {

@@ -1,7 +1,7 @@
 //! Opens the data directory of a stopped node, or data that was set aside, without changing anything in it.
 
 use super::aside::Set;
-use super::directory::{self, FolderError, LOCK, STORE, failed};
+use super::directory::{self, DirectoryError, LOCK, STORE, failed};
 use super::fingerprint::Past;
 use super::reader::Source;
 use std::fs::{self, File, TryLockError};
@@ -23,9 +23,9 @@ impl Inspected {
     /// Opens a directory. Returns `None` if it is neither a data directory nor data that was set aside.
     ///
     /// # Errors
-    /// See [`FolderError`]. It is [`FolderError::InUse`] for the directory of a running node. Data that such a node has set
+    /// See [`DirectoryError`]. It is [`DirectoryError::InUse`] for the directory of a running node. Data that such a node has set
     /// aside can be read.
-    pub fn open(path: &Path) -> Result<Option<Inspected>, FolderError> {
+    pub fn open(path: &Path) -> Result<Option<Inspected>, DirectoryError> {
         fs::read_dir(path).map_err(failed(path, "read this directory"))?;
         if let Some(set) = Set::open(path)? {
             return Ok(Some(Inspected { source: set.source(), set: Some(set), _lock: None }));
@@ -41,7 +41,7 @@ impl Inspected {
 }
 
 /// Takes the lock of a data directory for reading. A copy of a directory may lack that file.
-fn lock_shared(path: &Path) -> Result<Option<File>, FolderError> {
+fn lock_shared(path: &Path) -> Result<Option<File>, DirectoryError> {
     let lock_path = path.join(LOCK);
     let mut file = match File::open(&lock_path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

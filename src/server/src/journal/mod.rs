@@ -36,7 +36,7 @@ pub mod syncer;
 mod tests;
 pub mod writer;
 
-pub use directory::{Folder, FolderError};
+pub use directory::{Directory, DirectoryError};
 pub use writer::Journal;
 
 /// When the journal is synced, that is, flushed from the page cache to the disk.

@@ -1,6 +1,6 @@
 //! Reads a journal: at the start of a node, or for a backup.
 
-use super::directory::{Folder, FolderError, JOURNAL, failed};
+use super::directory::{Directory, DirectoryError, JOURNAL, failed};
 use super::fingerprint::Past;
 use super::segment_reader::{SegmentReader, WINDOW_BYTES};
 use super::segments::{self, Segment};
@@ -58,11 +58,11 @@ pub struct Source {
 
 impl Source {
     /// Describes the journal of a data directory.
-    pub(super) fn of(path: &Path, store: StoreId, past: &Past) -> Result<Source, FolderError> {
+    pub(super) fn of(path: &Path, store: StoreId, past: &Past) -> Result<Source, DirectoryError> {
         let journal = path.join(JOURNAL);
         let numbers = segments::numbers(&journal)?;
         if numbers.is_empty() && past.was_used {
-            return Err(FolderError::NoJournal(journal));
+            return Err(DirectoryError::NoJournal(journal));
         }
         // The files of a running node are copied at different times.
         let reached = SyncedMark::read(path, store).filter(|_| !past.is_copy).unwrap_or_default();
@@ -75,11 +75,11 @@ impl Source {
         self.numbers.iter().filter_map(|&number| self.open(number).ok()).map(|file| file.file_bytes).sum()
     }
 
-    fn open(&self, number: u64) -> Result<SegmentReader, FolderError> {
-        let mut result = Err(FolderError::NoJournal(PathBuf::new()));
+    fn open(&self, number: u64) -> Result<SegmentReader, DirectoryError> {
+        let mut result = Err(DirectoryError::NoJournal(PathBuf::new()));
         for directory in &self.directories {
             result = SegmentReader::open(segments::path_of(directory, number), self.store);
-            if !matches!(&result, Err(FolderError::Io { error, .. }) if error.kind() == io::ErrorKind::NotFound)
+            if !matches!(&result, Err(DirectoryError::Io { error, .. }) if error.kind() == io::ErrorKind::NotFound)
             {
                 break;
             }
@@ -96,7 +96,7 @@ impl Source {
         &self,
         skips_damage: bool,
         mut pass_on: impl FnMut(Vec<PlacedItems>),
-    ) -> Result<Found, FolderError> {
+    ) -> Result<Found, DirectoryError> {
         let mut found = Found { next: self.numbers.last().map_or(1, |last| last + 1), ..Found::default() };
         let mut batch = Batch::default();
         // Where the previous segment ends. If more bytes may follow there, also its reader and base position.
@@ -190,7 +190,7 @@ impl Source {
         later: &mut SegmentReader,
         base: Position,
         mut at: u64,
-    ) -> Result<(), FolderError> {
+    ) -> Result<(), DirectoryError> {
         let synced_min = if self.may_have_gaps { end.position.after(1) } else { Position(0) };
         while let Some(frame) = later.frame(base, at)? {
             if frame.synced >= synced_min {
@@ -212,15 +212,15 @@ impl Source {
     }
 
     /// The header of a segment; `None` if it is missing or damaged.
-    fn head_of(&self, file: &mut SegmentReader, number: u64) -> Result<Option<SegmentHead>, FolderError> {
+    fn head_of(&self, file: &mut SegmentReader, number: u64) -> Result<Option<SegmentHead>, DirectoryError> {
         let head = match SegmentHead::decode(file.bytes(0, HEAD_BYTES)?) {
             Ok(head) => head,
             Err(SegmentFault::Damaged) => return Ok(None),
-            Err(fault) => return Err(FolderError::NewerJournal { path: file.path.clone(), fault }),
+            Err(fault) => return Err(DirectoryError::NewerJournal { path: file.path.clone(), fault }),
         };
         if head.store != self.store || head.number != number {
             let reason = "it is of another data directory, or was renamed".to_owned();
-            return Err(FolderError::Journal { path: file.path.clone(), at: 0, reason });
+            return Err(DirectoryError::Journal { path: file.path.clone(), at: 0, reason });
         }
         Ok(Some(head))
     }
@@ -235,8 +235,8 @@ struct End {
 }
 
 impl End {
-    fn damage(&self, reason: &str) -> FolderError {
-        FolderError::Journal { path: self.path.clone(), at: self.at, reason: reason.to_owned() }
+    fn damage(&self, reason: &str) -> DirectoryError {
+        DirectoryError::Journal { path: self.path.clone(), at: self.at, reason: reason.to_owned() }
     }
 }
 
@@ -246,13 +246,14 @@ impl End {
 /// # Errors
 /// The journal is damaged before its end, or can't be read or cut.
 pub fn read(
-    folder: &Folder,
+    directory: &Directory,
     skips_damage: bool,
     pass_on: impl FnMut(Vec<PlacedItems>),
-) -> Result<Found, FolderError> {
-    let found = Source::of(folder.path(), folder.store(), folder.past())?.scan(skips_damage, pass_on)?;
-    if let Some(mark) = SyncedMark::open(folder) {
-        mark.cut(found.end).map_err(failed(folder.path(), "write"))?;
+) -> Result<Found, DirectoryError> {
+    let found =
+        Source::of(directory.path(), directory.store(), directory.past())?.scan(skips_damage, pass_on)?;
+    if let Some(mark) = SyncedMark::open(directory) {
+        mark.cut(found.end).map_err(failed(directory.path(), "write"))?;
     }
     for path in &found.unused {
         fs::remove_file(path).map_err(failed(path, "remove"))?;
@@ -265,7 +266,7 @@ pub fn read(
 /// there. Everything that was read counts as synced from now on, so bytes that may be only in the page cache are
 /// rewritten and synced. Syncing alone is not enough, because the operating system doesn't retry the pages of a failed
 /// sync.
-fn settle(found: &Found) -> Result<(), FolderError> {
+fn settle(found: &Found) -> Result<(), DirectoryError> {
     let ends = found.segments.iter().skip(1).map(|next| next.base).chain([found.end]);
     for (Segment { path, base, .. }, end) in found.segments.iter().zip(ends) {
         if end <= found.synced && end != found.end {

@@ -1,6 +1,6 @@
 //! Tracks the progress of the journal's replay at startup.
 
-use super::directory::{Folder, FolderError, failed};
+use super::directory::{Directory, DirectoryError, failed};
 use super::segments;
 use ringdove_engine::journal::Position;
 use std::fs;
@@ -25,13 +25,13 @@ impl Replaying {
     ///
     /// # Errors
     /// If the system refuses to list its segments.
-    pub fn begin(folder: &Folder) -> Result<Replaying, FolderError> {
+    pub fn begin(directory: &Directory) -> Result<Replaying, DirectoryError> {
         let mut bytes = 0;
-        for number in segments::numbers(&folder.journal())? {
-            let path = segments::path_of(&folder.journal(), number);
+        for number in segments::numbers(&directory.journal())? {
+            let path = segments::path_of(&directory.journal(), number);
             bytes += fs::metadata(&path).map_err(failed(&path, "read"))?.len();
         }
-        let path = folder.path().to_owned();
+        let path = directory.path().to_owned();
         Ok(Replaying { path, began: Instant::now(), bytes, first: None, read_bytes: 0, took: None })
     }
 

@@ -4,7 +4,7 @@
 use super::syncer::Chore;
 use super::{Journal, disk};
 use ringdove_core::text::visible_path;
-use ringdove_engine::node::GivingWay;
+use ringdove_engine::node::DiscardedData;
 use std::fs;
 
 impl Journal {
@@ -13,13 +13,13 @@ impl Journal {
     /// This blocks the node's thread on the disk, because the set must exist before the items that drop the data are
     /// written. That is acceptable: it syncs the journal and one small file, at a time when the node has no partitions to serve.
     #[cold]
-    pub(super) fn set_aside(&mut self, why: &GivingWay) {
+    pub(super) fn set_aside(&mut self, why: &DiscardedData) {
         let (keys, reason) = (why.keys, why.reason);
         // The set records where the journal ends. If a power cut took the bytes before that, the set would be damaged.
         if !self.appender.sync_and_wait() {
             tracing::warn!("the disk is slow: a power cut now could damage the data that is being set aside");
         }
-        let journal = (self.folder.store(), self.appender.segments(), self.appender.end());
+        let journal = (self.directory.store(), self.appender.segments(), self.appender.end());
         let mut add = || self.aside.add(why, journal, |from, to| fs::hard_link(from, to));
         let added = match add() {
             Err(error) if disk::is_full(&error) && self.appender.release_spare() => add(),
@@ -48,7 +48,7 @@ impl Journal {
     pub(super) fn bound_aside(&mut self) {
         self.aside.forget_deleted();
         if self.aside.sets().len() > 1 {
-            let disk_bytes = disk::room(self.folder.path()).map(|disk| disk.bytes);
+            let disk_bytes = disk::room(self.directory.path()).map(|disk| disk.bytes);
             while self.aside.exceeds_bounds(disk_bytes) {
                 self.give_up_oldest("newer data was set aside, and the bound is reached");
             }

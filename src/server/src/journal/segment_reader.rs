@@ -1,6 +1,6 @@
 //! Reads a segment file through a small buffer, so that replay needs little memory in addition to the entries.
 
-use super::directory::{FolderError, failed};
+use super::directory::{DirectoryError, failed};
 use bytes::Bytes;
 use ringdove_engine::journal::frame::FRAME_HEAD_BYTES;
 use ringdove_engine::journal::{Frame, Position, StoreId};
@@ -38,14 +38,14 @@ pub(super) struct SegmentReader {
 
 impl SegmentReader {
     /// Opens a segment of this store for reading.
-    pub fn open(path: PathBuf, store: StoreId) -> Result<SegmentReader, FolderError> {
+    pub fn open(path: PathBuf, store: StoreId) -> Result<SegmentReader, DirectoryError> {
         let file = File::open(&path).map_err(failed(&path, "read"))?;
         let file_bytes = file.metadata().map_err(failed(&path, "read"))?.len();
         Ok(SegmentReader { path, file_bytes, file, store, window: Bytes::new(), window_at: 0 })
     }
 
     /// Returns `len` bytes at an offset, or fewer at the end of the file.
-    pub fn bytes(&mut self, at: u64, len: u64) -> Result<&[u8], FolderError> {
+    pub fn bytes(&mut self, at: u64, len: u64) -> Result<&[u8], DirectoryError> {
         let left = self.file_bytes.saturating_sub(at);
         let len = len.min(left);
         if at < self.window_at || at + len > self.window_at + self.window.len() as u64 {
@@ -62,7 +62,7 @@ impl SegmentReader {
     }
 
     /// Returns the frame at an offset, if a valid one is there. `base` is the position of the segment's first byte.
-    pub fn frame(&mut self, base: Position, at: u64) -> Result<Option<StoredFrame>, FolderError> {
+    pub fn frame(&mut self, base: Position, at: u64) -> Result<Option<StoredFrame>, DirectoryError> {
         let head = self.bytes(at, FRAME_HEAD_BYTES as u64)?;
         let Some(bytes) = head.first_chunk().map(Frame::claimed_bytes) else { return Ok(None) };
         if at + bytes > self.file_bytes {
@@ -85,7 +85,7 @@ impl SegmentReader {
         base: Position,
         at: u64,
         synced: Position,
-    ) -> Result<Option<u64>, FolderError> {
+    ) -> Result<Option<u64>, DirectoryError> {
         let (mut from, end) = (at + 1, at + self.written_from(at)?);
         while from < end {
             // A short range is usually in the window already, even after a false candidate, so it needs no new read.
@@ -105,7 +105,7 @@ impl SegmentReader {
     }
 
     /// The number of bytes from offset `at` to the end of the file, excluding the trailing zeros of unused space.
-    pub fn written_from(&mut self, at: u64) -> Result<u64, FolderError> {
+    pub fn written_from(&mut self, at: u64) -> Result<u64, DirectoryError> {
         const ZEROS: [u8; 4_096] = [0; 4_096];
         let mut end = self.file_bytes;
         while end > at {

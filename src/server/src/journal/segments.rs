@@ -1,6 +1,6 @@
 //! Names, lists and creates segment files, and reserves disk space for them.
 
-use super::directory::{FolderError, failed};
+use super::directory::{DirectoryError, failed};
 use super::disk;
 use super::segment_file::SegmentFile;
 use ringdove_engine::journal::Position;
@@ -30,15 +30,15 @@ pub struct Segment {
 }
 
 /// The path of the segment with this number.
-pub fn path_of(folder: &Path, number: u64) -> PathBuf {
-    folder.join(format!("{number:012}.log"))
+pub fn path_of(directory: &Path, number: u64) -> PathBuf {
+    directory.join(format!("{number:012}.log"))
 }
 
 /// The numbers of the segments in a directory, in ascending order.
 ///
 /// # Errors
 /// If the directory can't be read.
-pub fn numbers(journal: &Path) -> Result<Vec<u64>, FolderError> {
+pub fn numbers(journal: &Path) -> Result<Vec<u64>, DirectoryError> {
     let read = || -> io::Result<Vec<u64>> {
         let mut numbers = Vec::new();
         for entry in fs::read_dir(journal)? {
@@ -59,7 +59,7 @@ pub fn numbers(journal: &Path) -> Result<Vec<u64>, FolderError> {
 pub fn create(path: &Path) -> io::Result<SegmentFile> {
     let file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
     // Without this, the file may be missing after a power cut.
-    let synced = path.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all());
+    let synced = path.parent().map_or(Ok(()), |directory| File::open(directory)?.sync_all());
     synced.inspect_err(|_| drop(fs::remove_file(path)))?;
     Ok(SegmentFile::new(file))
 }

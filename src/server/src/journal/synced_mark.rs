@@ -5,7 +5,7 @@
 //! mark detects these cases. It is written after a sync, so it is never ahead of the disk, but it may be behind or
 //! missing.
 
-use super::directory::Folder;
+use super::directory::Directory;
 use ringdove_engine::journal::{Position, StoreId};
 use std::fs::File;
 use std::io;
@@ -25,10 +25,10 @@ pub struct SyncedMark {
 
 impl SyncedMark {
     /// Opens or creates the mark of a data directory; `None` if that fails, as on a full disk.
-    pub fn open(folder: &Folder) -> Option<SyncedMark> {
+    pub fn open(directory: &Directory) -> Option<SyncedMark> {
         let mut options = File::options();
         options.read(true).write(true).create(true).truncate(false).mode(0o600);
-        Some(SyncedMark { file: options.open(folder.path().join(NAME)).ok()?, store: folder.store() })
+        Some(SyncedMark { file: options.open(directory.path().join(NAME)).ok()?, store: directory.store() })
     }
 
     /// Reads the mark of a data directory without modifying anything; `None` if there is no valid mark.

@@ -1,7 +1,7 @@
 //! Tests data directories in the states that power cuts, full disks and broken disks leave behind.
 
 use super::aside::{self, Aside, SETS_MAX, Set};
-use super::directory::{Folder, FolderError};
+use super::directory::{Directory, DirectoryError};
 use super::reader::{Found, read};
 use super::segments::path_of;
 use super::synced_mark::SyncedMark;
@@ -9,20 +9,20 @@ use super::{Journal, SyncPolicy};
 use ringdove_core::ids::{Incarnation, Level};
 use ringdove_engine::journal::frame::SEGMENT_HEAD_BYTES;
 use ringdove_engine::journal::{Buffer, Item, Position, SegmentHead};
-use ringdove_engine::node::GivingWay;
+use ringdove_engine::node::DiscardedData;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 use std::{fs, io};
 
-const WHY: GivingWay =
-    GivingWay { former: Incarnation(1), next: Incarnation(2), keys: 7, reason: "a test says so" };
+const WHY: DiscardedData =
+    DiscardedData { former: Incarnation(1), next: Incarnation(2), keys: 7, reason: "a test says so" };
 
 /// A data directory whose segments the test writes directly. Each frame carries a number in an `Item::Time`.
 struct Written {
     _root: tempfile::TempDir,
     path: PathBuf,
-    folder: Option<Folder>,
+    directory: Option<Directory>,
     number: u64,
     end: Position,
     segment: Vec<u8>,
@@ -32,9 +32,9 @@ impl Written {
     fn new() -> Written {
         let root = tempfile::tempdir().expect("a directory");
         let path = root.path().join("data");
-        let folder = Some(Folder::open(&path).expect("a directory"));
+        let directory = Some(Directory::open(&path).expect("a directory"));
         let mut written =
-            Written { _root: root, path, folder, number: 0, end: Position(0), segment: Vec::new() };
+            Written { _root: root, path, directory, number: 0, end: Position(0), segment: Vec::new() };
         written.begin_segment();
         written
     }
@@ -45,7 +45,7 @@ impl Written {
 
     fn begin_segment(&mut self) {
         self.number += 1;
-        let store = self.folder.as_ref().expect("open").store();
+        let store = self.directory.as_ref().expect("open").store();
         let head = SegmentHead { level: Level::FIRST, store, number: self.number, base: self.end };
         self.segment = head.encode().to_vec();
         self.end = self.end.after(SEGMENT_HEAD_BYTES);
@@ -55,7 +55,7 @@ impl Written {
     fn frame(&mut self, number: i64, synced: Position) {
         let mut buffer = Buffer::default();
         buffer.push(&Item::Time { ahead_ms: number });
-        let store = self.folder.as_ref().expect("open").store();
+        let store = self.directory.as_ref().expect("open").store();
         let bytes = buffer.seal(store, self.end, synced);
         self.segment.extend_from_slice(bytes);
         self.end = self.end.after(bytes.len());
@@ -74,13 +74,13 @@ impl Written {
     }
 
     /// The numbers of the frames that a start finds.
-    fn read(&self) -> Result<(Vec<i64>, Found), FolderError> {
+    fn read(&self) -> Result<(Vec<i64>, Found), DirectoryError> {
         self.read_with(false)
     }
 
-    fn read_with(&self, skips_damage: bool) -> Result<(Vec<i64>, Found), FolderError> {
+    fn read_with(&self, skips_damage: bool) -> Result<(Vec<i64>, Found), DirectoryError> {
         let mut numbers = Vec::new();
-        let found = read(self.folder.as_ref().expect("open"), skips_damage, |frames| {
+        let found = read(self.directory.as_ref().expect("open"), skips_damage, |frames| {
             for (_, items) in frames {
                 match Item::decode(&mut &items[..]) {
                     Ok(Item::Time { ahead_ms }) => numbers.push(ahead_ms),
@@ -93,8 +93,8 @@ impl Written {
 
     /// The node ends, and another one starts without a boot in between.
     fn restart(&mut self) {
-        self.folder.take().expect("open").record_use();
-        self.folder = Some(Folder::open(&self.path).expect("a directory"));
+        self.directory.take().expect("open").record_use();
+        self.directory = Some(Directory::open(&self.path).expect("a directory"));
     }
 
     fn numbers(&self) -> Vec<i64> {
@@ -103,7 +103,7 @@ impl Written {
 
     /// The data that a start finds set aside.
     fn aside(&self) -> Aside {
-        Aside::open(&self.path, self.folder.as_ref().expect("open").store(), self.end)
+        Aside::open(&self.path, self.directory.as_ref().expect("open").store(), self.end)
     }
 
     fn set_aside(&self, aside: &mut Aside, has_links: bool) -> Set {
@@ -112,12 +112,12 @@ impl Written {
             true => fs::hard_link(from, to),
             false => Err(io::ErrorKind::Unsupported.into()),
         };
-        let store = self.folder.as_ref().expect("open").store();
+        let store = self.directory.as_ref().expect("open").store();
         aside.add(&WHY, (store, &segments, self.end), link).expect("it is set aside")
     }
 
     fn is_damaged(&self) -> bool {
-        matches!(self.read(), Err(FolderError::Journal { .. }))
+        matches!(self.read(), Err(DirectoryError::Journal { .. }))
     }
 }
 
@@ -216,7 +216,7 @@ fn a_missing_end_that_was_synced_is_noticed() {
         written.frame(1, Position(0));
         written.begin_segment();
         written.frame(2, written.end);
-        SyncedMark::open(written.folder.as_ref().expect("open")).expect("a file").advance(written.end);
+        SyncedMark::open(written.directory.as_ref().expect("open")).expect("a file").advance(written.end);
         assert_eq!(written.numbers(), [1, 2]);
         lose(&written);
         assert!(written.is_damaged());
@@ -261,22 +261,22 @@ fn a_damaged_head_does_not_hide_what_was_on_the_disk() {
 }
 
 #[test]
-fn a_copied_folder_is_noticed_wherever_it_is() {
+fn a_copied_directory_is_noticed_wherever_it_is() {
     let root = tempfile::tempdir().expect("a directory");
     let (path, backup) = (root.path().join("data"), root.path().join("backup"));
     let copy = |from: &Path, to: &Path| {
         assert!(Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().expect("cp").success());
     };
-    let is_copy = || Folder::open(&path).expect("a directory").past().is_copy;
+    let is_copy = || Directory::open(&path).expect("a directory").past().is_copy;
     fs::create_dir(&backup).expect("a directory");
-    Folder::open(&path).expect("a directory").record_use();
+    Directory::open(&path).expect("a directory").record_use();
     assert!(!is_copy(), "it is where it was");
     copy(&path, &backup);
-    Folder::open(&path).expect("a directory").record_use();
+    Directory::open(&path).expect("a directory").record_use();
     assert!(!is_copy(), "it was used twice");
     copy(&backup, &path);
     assert!(is_copy(), "it was restored over the newer one");
-    Folder::open(&path).expect("a directory").record_use();
+    Directory::open(&path).expect("a directory").record_use();
     assert!(!is_copy(), "it has been used here since");
     fs::remove_dir_all(&path).expect("it was there");
     fs::create_dir(&path).expect("a directory");
@@ -290,10 +290,10 @@ fn a_start_that_was_interrupted_is_repeated() {
     fs::create_dir(root.path().join("journal")).expect("a directory");
     fs::write(root.path().join("store.new"), "").expect("a file");
     fs::write(root.path().join("lock"), "process 1").expect("a file");
-    let store = Folder::open(root.path()).expect("a directory").store();
-    assert_eq!(Folder::open(root.path()).expect("the same directory").store(), store);
+    let store = Directory::open(root.path()).expect("a directory").store();
+    assert_eq!(Directory::open(root.path()).expect("the same directory").store(), store);
     fs::write(root.path().join("notes.txt"), "").expect("a file");
-    assert!(Folder::open(root.path()).is_ok(), "files beside the data do no harm later");
+    assert!(Directory::open(root.path()).is_ok(), "files beside the data do no harm later");
 }
 
 /// Regression: reading took a tenth of a second for each torn kilobyte.
@@ -314,8 +314,8 @@ async fn data_that_is_set_aside_is_on_the_disk_even_without_periodic_syncs() {
     let mut written = Written::new();
     written.frame(1, Position(0));
     let (_, found) = written.read().expect("a sound journal");
-    let folder = written.folder.take().expect("open");
-    let mut journal = Journal::start(folder, found, SyncPolicy::Never, Level::FIRST).expect("a journal");
+    let directory = written.directory.take().expect("open");
+    let mut journal = Journal::start(directory, found, SyncPolicy::Never, Level::FIRST).expect("a journal");
     let end = journal.end();
     assert!(journal.progress().borrow().synced < end);
     let since = Instant::now();
@@ -330,10 +330,10 @@ async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
     let mut written = Written::new();
     written.frame(1, Position(0));
     let (_, found) = written.read().expect("a sound journal");
-    let (folder, since) = (written.folder.take().expect("open"), Instant::now());
+    let (directory, since) = (written.directory.take().expect("open"), Instant::now());
     // The head of the new segment stays unsynced, as nothing asks for a sync.
     let mut journal =
-        Journal::start(folder, found, SyncPolicy::EverySecond, Level::FIRST).expect("a journal");
+        Journal::start(directory, found, SyncPolicy::EverySecond, Level::FIRST).expect("a journal");
     let (end, bound) = (journal.end(), Duration::from_secs(2));
     assert!(journal.owes(true).is_none() || since.elapsed() > bound, "writes wait too early");
     // The journal reads the real clock.
@@ -350,7 +350,7 @@ async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
 #[test]
 fn frames_of_any_length_are_read_through_the_small_buffer() {
     let mut written = Written::new();
-    let store = written.folder.as_ref().expect("open").store();
+    let store = written.directory.as_ref().expect("open").store();
     // The frames end with zeros, like the unused part of a segment.
     let lengths = [100_000, 200_000, 1, 700_000, 262_144, 3];
     for len in lengths {
@@ -366,16 +366,16 @@ fn frames_of_any_length_are_read_through_the_small_buffer() {
         let note = |frames: Vec<(Position, bytes::Bytes)>| {
             found.extend(frames.iter().map(|frame| frame.1.len() - 7))
         };
-        read(written.folder.as_ref().expect("open"), skips_damage, note).map(|_| found)
+        read(written.directory.as_ref().expect("open"), skips_damage, note).map(|_| found)
     };
     assert_eq!(lengths_read(false).expect("a sound journal"), lengths);
     written.edit(1, |bytes| bytes[400_000] = 1);
-    assert!(matches!(lengths_read(false), Err(FolderError::Journal { .. })));
+    assert!(matches!(lengths_read(false), Err(DirectoryError::Journal { .. })));
     assert_eq!(lengths_read(true).expect("what is left"), [100_000, 200_000, 1, 262_144, 3]);
 }
 
 /// The numbers of the frames in data that was set aside.
-fn numbers_in(set: &Set) -> Result<Vec<i64>, FolderError> {
+fn numbers_in(set: &Set) -> Result<Vec<i64>, DirectoryError> {
     let mut numbers = Vec::new();
     set.source().scan(false, |frames| {
         numbers.extend(frames.iter().map(|(_, items)| match Item::decode(&mut &items[..]) {
@@ -405,9 +405,9 @@ fn data_that_is_set_aside_outlasts_its_segments_with_and_without_hard_links() {
 
         // After a restart, compaction removes both segments.
         let aside = written.aside();
-        let (folder, level) = (written.folder.as_ref().expect("open"), Level::FIRST);
+        let (directory, level) = (written.directory.as_ref().expect("open"), Level::FIRST);
         let found = written.read().expect("a sound journal").1;
-        let mut appender = super::appender::Appender::start(folder, found, level).expect("a segment");
+        let mut appender = super::appender::Appender::start(directory, found, level).expect("a segment");
         appender.remove_before(appender.last_base(), |number| aside.lacking(number));
         let mut progress = appender.progress().clone();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");

@@ -6,8 +6,8 @@ use super::appender::Appender;
 use super::aside::{Aside, Set};
 use super::compaction::{Compaction, CompactionStatus};
 use super::compactor::Pacing;
-use super::directory::{Folder, FolderError};
-use super::disk::{self, DiskRoom};
+use super::directory::{Directory, DirectoryError};
+use super::disk::{self, DiskSpace};
 use super::reader::Found;
 use super::syncer::Progress;
 use ringdove_core::ids::{Incarnation, Level};
@@ -32,7 +32,7 @@ const RETRY_EVERY_US: u64 = 2_000;
 /// The journal, while the node runs.
 #[derive(Debug)]
 pub struct Journal {
-    pub(super) folder: Folder,
+    pub(super) directory: Directory,
     policy: SyncPolicy,
     pub(super) appender: Appender,
     pub(super) pacing: Pacing,
@@ -81,7 +81,7 @@ pub struct JournalStatus {
     /// Compaction statistics.
     pub compaction: CompactionStatus,
     /// The disk's size and free space, if the operating system reports them.
-    pub disk: Option<DiskRoom>,
+    pub disk: Option<DiskSpace>,
     /// True if the current segment was deleted while the node was running.
     pub is_removed: bool,
     /// Why nothing can be written any more.
@@ -95,21 +95,21 @@ pub struct JournalStatus {
 }
 
 impl Journal {
-    /// Continues the journal in `folder` after the segments in `found`. `level` is the cluster's level.
+    /// Continues the journal in `directory` after the segments in `found`. `level` is the cluster's level.
     ///
     /// # Errors
     /// If no segment can be made.
     pub fn start(
-        folder: Folder,
+        directory: Directory,
         found: Found,
         policy: SyncPolicy,
         level: Level,
-    ) -> Result<Journal, FolderError> {
+    ) -> Result<Journal, DirectoryError> {
         let (end, is_damaged) = (found.end, found.damaged_bytes > 0);
         let mut journal = Journal {
-            aside: Aside::open(folder.path(), folder.store(), end),
-            appender: Appender::start(&folder, found, level)?,
-            folder,
+            aside: Aside::open(directory.path(), directory.store(), end),
+            appender: Appender::start(&directory, found, level)?,
+            directory,
             policy,
             pacing: Pacing::default(),
             is_stalled: false,
@@ -130,8 +130,8 @@ impl Journal {
     }
 
     /// The data directory.
-    pub fn folder(&self) -> &Folder {
-        &self.folder
+    pub fn directory(&self) -> &Directory {
+        &self.directory
     }
 
     /// Writes the engine's changes since the last call. If replies must wait for a sync, returns the position that the
@@ -212,7 +212,7 @@ impl Journal {
 
     /// Writes the items in the engine's buffers. Returns whether all of them are written.
     pub(super) fn write_buffers(&mut self, engine: &mut Engine) -> bool {
-        if let Some(why) = engine.take_giving_way() {
+        if let Some(why) = engine.take_discarded_data() {
             self.set_aside(&why);
         }
         let (synced, has_failed) = {
@@ -346,7 +346,7 @@ impl Journal {
         let progress = self.appender.progress().borrow();
         let unsynced_bytes = self.end().0 - progress.synced.0.min(self.end().0);
         JournalStatus {
-            path: self.folder.path().to_owned(),
+            path: self.directory.path().to_owned(),
             policy: self.policy,
             bytes: self.bytes(),
             unsynced_bytes,
@@ -354,7 +354,7 @@ impl Journal {
             synced_ms: progress.as_of.elapsed().as_millis() as u64,
             sync_us: progress.took_us,
             compaction: self.compaction.status(Instant::now()),
-            disk: disk::room(self.folder.path()),
+            disk: disk::room(self.directory.path()),
             is_removed: self.is_removed(),
             failure,
             no_room: self.pacing.shortage(),

@@ -137,7 +137,7 @@ impl Rates {
 fn sendings(engine: &Engine) -> Vec<(u16, NodeId, u64, f64)> {
     let mut found = Vec::new();
     for partition in engine.partitions().iter() {
-        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.copy) else { continue };
+        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.replica) else { continue };
         for follower in &primary.followers {
             if let Some(sending) = follower.sending() {
                 let total = copy.shard.len().max(1) as f64;
@@ -309,7 +309,7 @@ fn level_obstacle(engine: &Engine) -> Option<String> {
 fn lag(engine: &Engine, node: NodeId) -> u64 {
     let mut records = 0;
     for partition in engine.partitions().iter() {
-        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.copy) else { continue };
+        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.replica) else { continue };
         records += primary
             .followers
             .iter()
@@ -495,7 +495,7 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
             reasons.push("its copies are not in sync yet".to_owned());
         }
         // In a rolling restart, the supervisor stops the next node as soon as this one is ready.
-        Some(_) if was_ready.0 == 0 && engine.restores_copies() => {
+        Some(_) if was_ready.0 == 0 && engine.restores_replicas() => {
             reasons.push("other nodes are still restoring lost copies".to_owned());
         }
         Some(_) => {}

@@ -9,10 +9,10 @@ use ringdove_client::quic::ClientConnection;
 use ringdove_commands::session::{Call, Calls};
 use ringdove_core::client_wire::frame::OFFLINE;
 use ringdove_core::client_wire::{
-    ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits, Ticket,
+    CallId, ClientHost, ClientSession, ClusterView, Outcome, Refusal, Request, RequestHead, SessionLimits,
 };
 use ringdove_core::ids::{Level, PartitionId};
-use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 use ringdove_core::pubsub::Kind;
 use ringdove_core::table::{MapDefaults, MapDefinition, Table};
 use ringdove_engine::sink::EngineSink;
@@ -115,9 +115,9 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
             };
             while let Some((operation, reply)) = sink.next() {
                 has_replies = true;
-                if let Some((ticket, reply)) = host.calls.reply(operation, reply, &mut host.sink) {
-                    let outcome = outcome_of(reply.fate());
-                    session.complete(Ticket(ticket), outcome, host.told(outcome, &reply));
+                if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.sink) {
+                    let outcome = outcome_of(reply.outcome());
+                    session.complete(CallId(request_id), outcome, host.told(outcome, &reply));
                 }
             }
             let received = session.receive(input, &mut host);
@@ -156,20 +156,22 @@ const TOO_MANY_MAPS: &[u8] = b"there are too many maps";
 
 /// Maps that a client waits for, with the tickets of its requests.
 #[derive(Default)]
-struct AwaitedMaps(BTreeMap<String, Vec<Ticket>>);
+struct AwaitedMaps(BTreeMap<String, Vec<CallId>>);
 
 impl AwaitedMaps {
     /// Answers the pending requests for each map that now exists in `table`, or that can no longer be created.
     fn open(&mut self, table: &Table, session: &mut ClientSession) {
-        self.0.retain(|name, tickets| {
+        self.0.retain(|name, requests| {
             let map = table.map_id(name);
             if map.is_none() && table.takes_map(name) {
                 return true;
             }
-            for ticket in tickets.drain(..) {
+            for request_id in requests.drain(..) {
                 match map {
-                    Some(map) => session.map_opened(ticket, map),
-                    None => session.complete(ticket, Outcome::Refused(Refusal::MapRefused), TOO_MANY_MAPS),
+                    Some(map) => session.map_opened(request_id, map),
+                    None => {
+                        session.complete(request_id, Outcome::Refused(Refusal::MapRefused), TOO_MANY_MAPS)
+                    }
                 }
             }
             false
@@ -177,15 +179,15 @@ impl AwaitedMaps {
     }
 }
 
-/// Converts the engine's `Fate` of a request to the `Outcome` of the client protocol.
-fn outcome_of(fate: Fate) -> Outcome {
-    match fate {
-        Fate::Answered => Outcome::Ok,
-        Fate::NotRun(Unavailable::ChangingHands) => Outcome::TryAgain { retry_ms: 100 },
-        Fate::NotRun(Unavailable::CopiesShort) => Outcome::Refused(Refusal::NoReplicas),
-        Fate::NotRun(Unavailable::NoPrimary) => Outcome::Refused(Refusal::ClusterDown),
-        Fate::InDoubt => Outcome::InDoubt,
-        Fate::Forgotten => Outcome::Refused(Refusal::Forgotten),
+/// Converts the engine's `OpOutcome` of a request to the `Outcome` of the client protocol.
+fn outcome_of(op_outcome: OpOutcome) -> Outcome {
+    match op_outcome {
+        OpOutcome::Answered => Outcome::Ok,
+        OpOutcome::NotRun(Unavailable::TryAgain) => Outcome::TryAgain { retry_ms: 100 },
+        OpOutcome::NotRun(Unavailable::NoReplicas) => Outcome::Refused(Refusal::NoReplicas),
+        OpOutcome::NotRun(Unavailable::NoPrimary) => Outcome::Refused(Refusal::ClusterDown),
+        OpOutcome::InDoubt => Outcome::InDoubt,
+        OpOutcome::Forgotten => Outcome::Refused(Refusal::Forgotten),
     }
 }
 
@@ -217,8 +219,8 @@ impl ClientHost for Host<'_> {
         self.sink.engine.prefetch(keys, writes);
     }
 
-    fn submit(&mut self, ticket: Ticket, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
-        if self.farewell.takes(ticket, &request.args) {
+    fn submit(&mut self, request_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
+        if self.farewell.takes(request_id, &request.args) {
             return None;
         }
         let RequestHead { map, exactly_once, .. } = request.head;
@@ -232,9 +234,9 @@ impl ClientHost for Host<'_> {
         }
         let map = table.places.named(map);
         let reply_at = reply.len();
-        let call = Call { number: ticket.0, map, exactly_once, args: &request.args };
-        let fate = self.calls.submit(&call, &mut self.sink, reply).fate()?;
-        let outcome = outcome_of(fate);
+        let call = Call { number: request_id.0, map, exactly_once, args: &request.args };
+        let op_outcome = self.calls.submit(&call, &mut self.sink, reply).outcome()?;
+        let outcome = outcome_of(op_outcome);
         if outcome != Outcome::Ok {
             let told = self.told(outcome, &reply[reply_at..]).to_vec();
             reply.truncate(reply_at);
@@ -243,9 +245,9 @@ impl ClientHost for Host<'_> {
         Some(outcome)
     }
 
-    fn open_map(&mut self, ticket: Ticket, name: &str, defaults: MapDefaults) {
+    fn open_map(&mut self, request_id: CallId, name: &str, defaults: MapDefaults) {
         // Answered once the partition table has the map; the task checks every new table.
-        self.maps.0.entry(name.to_owned()).or_default().push(ticket);
+        self.maps.0.entry(name.to_owned()).or_default().push(request_id);
         if self.sink.engine.table().map_id(name).is_none() {
             self.sink.engine.define_map(self.sink.now, MapDefinition { name: name.to_owned(), defaults });
         }
@@ -277,11 +279,11 @@ mod tests {
 
     impl ClientHost for AwaitedMaps {
         fn prefetch(&mut self, _keys: &[(PartitionId, u64)], _writes: bool) {}
-        fn submit(&mut self, _: Ticket, _: &Request<'_>, _: &mut Vec<u8>) -> Option<Outcome> {
+        fn submit(&mut self, _: CallId, _: &Request<'_>, _: &mut Vec<u8>) -> Option<Outcome> {
             None
         }
-        fn open_map(&mut self, ticket: Ticket, name: &str, _defaults: MapDefaults) {
-            self.0.entry(name.to_owned()).or_default().push(ticket);
+        fn open_map(&mut self, request_id: CallId, name: &str, _defaults: MapDefaults) {
+            self.0.entry(name.to_owned()).or_default().push(request_id);
         }
         fn subscribe(&mut self, _: bool, _: &[u8]) -> Result<(), String> {
             Ok(())

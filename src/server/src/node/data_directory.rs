@@ -1,7 +1,7 @@
 //! Collects statistics about the node's data directory for the admin server and `INFO`.
 
 use super::NodeCore;
-use crate::admin_http::{AsideView, DataFolderView, ReplayView};
+use crate::admin_http::{AsideView, DataDirectoryView, ReplayView};
 use crate::config::ByteSize;
 use crate::journal::aside::Set;
 use crate::journal::disk;
@@ -11,20 +11,20 @@ use ringdove_commands::session::JournalStats;
 use std::time::UNIX_EPOCH;
 
 /// The statistics for the admin server; `None` without a data directory.
-pub(super) fn view(core: &NodeCore) -> Option<DataFolderView> {
+pub(super) fn view(core: &NodeCore) -> Option<DataDirectoryView> {
     let replaying = core.replaying()?;
     let replay = replay(&replaying);
     Some(match core.journal_status() {
         Some(journal) => in_use(journal, replay),
         None => {
             let disk = disk::room(replaying.path());
-            DataFolderView {
+            DataDirectoryView {
                 path: replaying.path().display().to_string(),
                 bytes: replay.bytes,
                 disk_bytes: disk.map(|disk| disk.bytes),
                 disk_free_bytes: disk.map(|disk| disk.free_bytes),
                 replay,
-                ..DataFolderView::default()
+                ..DataDirectoryView::default()
             }
         }
     })
@@ -64,7 +64,7 @@ fn replay(replaying: &Replaying) -> ReplayView {
     }
 }
 
-fn in_use(journal: JournalStatus, replay: ReplayView) -> DataFolderView {
+fn in_use(journal: JournalStatus, replay: ReplayView) -> DataDirectoryView {
     let fault = match (journal.failure, journal.no_room) {
         (Some(failure), _) => Some(format!("it can't be written ({failure})")),
         _ if journal.is_removed => Some("it was deleted: the data is in memory only".to_owned()),
@@ -73,7 +73,7 @@ fn in_use(journal: JournalStatus, replay: ReplayView) -> DataFolderView {
         }
         (None, None) => None,
     };
-    DataFolderView {
+    DataDirectoryView {
         path: journal.path.display().to_string(),
         sync: Some(journal.policy.as_str().to_owned()),
         bytes: journal.bytes,

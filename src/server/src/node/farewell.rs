@@ -3,7 +3,7 @@
 //! answering may have crashed.
 
 use super::NodeCore;
-use ringdove_core::client_wire::{ClientSession, Outcome, Ticket};
+use ringdove_core::client_wire::{CallId, ClientSession, Outcome};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::Table;
 use std::time::Duration;
@@ -17,21 +17,21 @@ const DELIVERY_TIME: Duration = Duration::from_secs(2);
 /// The pending `RD.LEFT` requests of one connection.
 pub(super) struct Farewell {
     core: NodeCore,
-    tickets: Vec<Ticket>,
+    requests: Vec<CallId>,
     /// Keeps the node from stopping until the connection has ended.
     hold: Option<watch::Receiver<()>>,
 }
 
 impl Farewell {
     pub fn new(core: NodeCore) -> Farewell {
-        Farewell { core, tickets: Vec::new(), hold: None }
+        Farewell { core, requests: Vec::new(), hold: None }
     }
 
     /// Queues the request and returns true if it is `RD.LEFT`.
-    pub fn takes(&mut self, ticket: Ticket, args: &[&[u8]]) -> bool {
+    pub fn takes(&mut self, request_id: CallId, args: &[&[u8]]) -> bool {
         let is_asked = matches!(args, [name] if *name == LEFT);
         if is_asked {
-            self.tickets.push(ticket);
+            self.requests.push(request_id);
             self.hold = Some(self.core.0.farewells.subscribe());
         }
         is_asked
@@ -39,7 +39,7 @@ impl Farewell {
 
     /// Whether any request is pending.
     pub fn is_awaited(&self) -> bool {
-        !self.tickets.is_empty()
+        !self.requests.is_empty()
     }
 
     /// Waits until the node has left.
@@ -51,8 +51,8 @@ impl Farewell {
     /// Answers the requests. The node must have left.
     pub fn answer(&mut self, session: &mut ClientSession) {
         let reply = self.core.look(|engine, _| verdict(engine.table(), engine.me()));
-        for ticket in self.tickets.drain(..) {
-            session.complete(ticket, Outcome::Ok, reply.as_bytes());
+        for request_id in self.requests.drain(..) {
+            session.complete(request_id, Outcome::Ok, reply.as_bytes());
         }
     }
 }

@@ -2,8 +2,8 @@
 //! `clients`.
 
 use super::NodeCore;
-use crate::quic::{Links, LocalFuture, Refusal};
-use crate::raft::{AgreedLog, Route};
+use crate::quic::{Links, LocalFuture, Rejection};
+use crate::raft::{RaftLog, Route};
 use bytes::Bytes;
 use ringdove_client::quic::{ClientConnection, DialError, DownReason, Hello};
 use ringdove_core::frame::Class;
@@ -14,17 +14,13 @@ use tokio::sync::mpsc;
 /// The node's implementation of the callbacks that the mesh invokes.
 pub struct NodeLinks {
     core: NodeCore,
-    log: AgreedLog,
+    log: RaftLog,
     clients: mpsc::UnboundedSender<ClientConnection>,
 }
 
 impl NodeLinks {
     /// Connections of clients are sent to `clients`; the mesh limits their number.
-    pub fn new(
-        core: NodeCore,
-        log: AgreedLog,
-        clients: mpsc::UnboundedSender<ClientConnection>,
-    ) -> NodeLinks {
+    pub fn new(core: NodeCore, log: RaftLog, clients: mpsc::UnboundedSender<ClientConnection>) -> NodeLinks {
         NodeLinks { core, log, clients }
     }
 }
@@ -58,16 +54,16 @@ impl Links for NodeLinks {
         self.core.with(|engine, now| engine.datagram(now, peer, &bytes));
     }
 
-    fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Refusal>> {
+    fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         let (core, log) = (self.core.clone(), self.log.clone());
         Box::pin(async move {
             let me = core.look(|engine, _| engine.me());
             let (route, body) =
-                Route::open(peer, me, body).map_err(|refusal| Refusal(refusal.to_string()))?;
+                Route::open(peer, me, body).map_err(|refusal| Rejection(refusal.to_string()))?;
             if core.look(|engine, _| engine.process_of(route.from)) != peer {
-                return Err(Refusal("in the name of another voter".to_owned()));
+                return Err(Rejection("in the name of another voter".to_owned()));
             }
-            log.handle(route, body).await.map_err(|refusal| Refusal(refusal.to_string()))
+            log.handle(route, body).await.map_err(|refusal| Rejection(refusal.to_string()))
         })
     }
 
@@ -79,9 +75,9 @@ impl Links for NodeLinks {
         self.core.look(|engine, _| engine.outdated(Level(hello.protocol_max), hello.incarnation))
     }
 
-    fn accepts(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {
         if !self.core.look(|engine, _| engine.accepts_link(hello.incarnation)) {
-            return Err(Refusal(
+            return Err(Rejection(
                 "a member of another cluster: did one of the two start without --seed?".to_owned(),
             ));
         }

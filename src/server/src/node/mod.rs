@@ -264,7 +264,7 @@ impl NodeCore {
         self.0.end.subscribe()
     }
 
-    /// Registers a sink. Its number is [`Ticket::sink`](ringdove_core::outcome::Ticket::sink).
+    /// Registers a sink. Its number is [`RequestId::sink`](ringdove_core::outcome::RequestId::sink).
     pub fn open_sink(&self, sink: impl FnOnce(u64) -> Rc<dyn ReplySink>) -> u64 {
         let number = self.0.next_sink.get();
         self.0.next_sink.set(number + 1);
@@ -351,10 +351,10 @@ impl NodeCore {
 
     fn act(&self, output: Output) {
         match output {
-            Output::Complete(ticket, reply) => {
-                let sink = self.0.sinks.borrow().get(&ticket.sink).cloned();
+            Output::Complete(request_id, reply) => {
+                let sink = self.0.sinks.borrow().get(&request_id.sink).cloned();
                 if let Some(sink) = sink {
-                    sink.complete(ticket.number, reply);
+                    sink.complete(request_id.number, reply);
                 }
             }
             Output::Deliver(sink, message) => {

@@ -1,14 +1,14 @@
 //! Applies `CONFIG SET` to a `NodeConfig`. Values are parsed and validated as they are at startup.
 
 use crate::config::{Bounded, ByteSize, Conflict, NodeConfig, Password, Switch};
-use ringdove_commands::session::ConfigRefusal;
+use ringdove_commands::session::ConfigSetError;
 use ringdove_core::table::REPLICAS_MAX;
 
 /// Changes parameters, named as in Redis, and checks the resulting configuration.
 ///
 /// # Errors
 /// Returns the index of the offending parameter and the error. `config` may have been partly changed.
-pub fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigRefusal)> {
+pub fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
     let mut indices: Vec<usize> = (0..parameters.len()).collect();
     // Apply `min-copies` last, because setting `replicas` may adjust it, and an explicit value must win.
     indices.sort_by_key(|&index| parameters[index].0.eq_ignore_ascii_case("min-copies"));
@@ -20,11 +20,11 @@ pub fn change(config: &mut NodeConfig, parameters: &[(&str, &str)]) -> Result<()
         let since = conflict.map_or(index, |(since, _)| since);
         conflict = config.check().err().map(|Conflict { reason, .. }| (since, reason));
     }
-    conflict.map_or(Ok(()), |(index, reason)| Err((index, ConfigRefusal::Invalid(reason))))
+    conflict.map_or(Ok(()), |(index, reason)| Err((index, ConfigSetError::Invalid(reason))))
 }
 
-fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), ConfigRefusal> {
-    let invalid = |reason: &str| ConfigRefusal::Invalid(reason.to_owned());
+fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), ConfigSetError> {
+    let invalid = |reason: &str| ConfigSetError::Invalid(reason.to_owned());
     let is_on = || match value.parse() {
         Ok(Switch(is_on)) => Ok(is_on),
         Err(_) => Err(invalid("argument must be 'yes' or 'no'")),
@@ -57,8 +57,8 @@ fn change_one(config: &mut NodeConfig, name: &str, value: &str) -> Result<(), Co
         "min-copies" => config.cluster.min_copies = copies()?,
         "hold-level" => config.hold_level = is_on()?,
         "maxclients" | "proto-max-bulk-len" | "port" | "bind" | "databases" | "timeout" | "save"
-        | "appendonly" | "appendfsync" | "dir" | "cluster-enabled" => return Err(ConfigRefusal::Immutable),
-        _ => return Err(ConfigRefusal::Unknown),
+        | "appendonly" | "appendfsync" | "dir" | "cluster-enabled" => return Err(ConfigSetError::Immutable),
+        _ => return Err(ConfigSetError::Unknown),
     }
     Ok(())
 }
@@ -79,7 +79,7 @@ mod tests {
     #[test]
     fn values_are_checked_as_at_the_start() {
         let refusal = |name: &str, value: &str| match change(&mut NodeConfig::default(), &[(name, value)]) {
-            Err((0, ConfigRefusal::Invalid(reason))) => reason,
+            Err((0, ConfigSetError::Invalid(reason))) => reason,
             other => panic!("{name} {value}: {other:?}"),
         };
         assert!(refusal("maxmemory", "128gb").contains("127 GiB at most"));
@@ -131,6 +131,6 @@ mod tests {
             assert_eq!((config.cluster.replicas, config.cluster.min_copies), (replicas, min_copies));
         }
         let refused = change(&mut config, &[("maxmemory", "2mb"), ("min-copies", "5")]);
-        assert!(matches!(refused, Err((1, ConfigRefusal::Invalid(_)))), "{refused:?}");
+        assert!(matches!(refused, Err((1, ConfigSetError::Invalid(_)))), "{refused:?}");
     }
 }

@@ -3,11 +3,11 @@
 
 use super::NodeCore;
 use super::restart::Findings;
-use crate::journal::directory::{FolderError, RESTORE};
+use crate::journal::directory::{DirectoryError, RESTORE};
 use crate::journal::reader::{self, Found, PlacedItems};
 use crate::journal::replay_progress::Replaying;
 use crate::journal::writer::JournalStatus;
-use crate::journal::{Folder, Journal, SyncPolicy, preallocation};
+use crate::journal::{Directory, Journal, SyncPolicy, preallocation};
 use ringdove_core::time::Now;
 use ringdove_engine::journal::{ItemError, Position, ReplayError};
 use ringdove_engine::node::Engine;
@@ -48,17 +48,17 @@ pub(super) struct LoadOptions {
 }
 
 /// Reads the whole journal to check for damage. Returns the directory, and true if the journal is damaged.
-async fn look_for_damage(folder: Folder) -> Result<(Folder, bool), String> {
-    let look = move || match reader::read(&folder, false, drop) {
-        Ok(_) => Ok((folder, false)),
-        Err(FolderError::Journal { .. }) => Ok((folder, true)),
+async fn look_for_damage(directory: Directory) -> Result<(Directory, bool), String> {
+    let look = move || match reader::read(&directory, false, drop) {
+        Ok(_) => Ok((directory, false)),
+        Err(DirectoryError::Journal { .. }) => Ok((directory, true)),
         Err(error) => Err(error.to_string()),
     };
     tokio::task::spawn_blocking(look).await.map_err(|error| error.to_string())?
 }
 
 /// The result of reading the journal, from the thread that does it.
-type Read = oneshot::Receiver<Result<(Folder, Found), FolderError>>;
+type Read = oneshot::Receiver<Result<(Directory, Found), DirectoryError>>;
 
 impl NodeCore {
     /// Replays the journal into the engine, and resumes from the recovered state. Until then, clients are told that the
@@ -66,14 +66,14 @@ impl NodeCore {
     ///
     /// # Errors
     /// A message that explains why the node can't use the directory.
-    pub(super) async fn load(&self, folder: Folder, options: LoadOptions) -> Result<(), String> {
-        let path = folder.path().to_owned();
-        let mut replaying = Replaying::begin(&folder).map_err(|error| error.to_string())?;
+    pub(super) async fn load(&self, directory: Directory, options: LoadOptions) -> Result<(), String> {
+        let path = directory.path().to_owned();
+        let mut replaying = Replaying::begin(&directory).map_err(|error| error.to_string())?;
         let show = |replaying: &Replaying| drop(self.0.replaying.replace(Some(replaying.clone())));
         show(&replaying);
-        let (folder, is_damaged) = match options.skips_damage {
-            true => look_for_damage(folder).await?,
-            false => (folder, false),
+        let (directory, is_damaged) = match options.skips_damage {
+            true => look_for_damage(directory).await?,
+            false => (directory, false),
         };
         if is_damaged {
             self.with(|engine, _| engine.accept_gaps());
@@ -81,11 +81,11 @@ impl NodeCore {
         let (batches, mut read_ahead) = mpsc::channel::<Vec<PlacedItems>>(AHEAD_MAX);
         let (done, read): (_, Read) = oneshot::channel();
         let read_all = move || {
-            let found = reader::read(&folder, is_damaged, |batch| {
+            let found = reader::read(&directory, is_damaged, |batch| {
                 // Without a receiver, the node is stopping.
                 let _stopping = batches.blocking_send(batch);
             });
-            let _stopping = done.send(found.map(|found| (folder, found)));
+            let _stopping = done.send(found.map(|found| (directory, found)));
         };
         std::thread::Builder::new()
             .name("journal reader".to_owned())
@@ -121,13 +121,13 @@ impl NodeCore {
         let Ok(read) = read.await else {
             return Err("the thread that read the data directory has ended".to_owned());
         };
-        let (folder, found) = read.map_err(|error| error.to_string())?;
+        let (directory, found) = read.map_err(|error| error.to_string())?;
         if let Some(first) = found.segments.first()
             && !is_damaged
             && self.look(|engine, _| engine.lacks_segments(first.base))
         {
             let path = first.path.clone();
-            return Err(FolderError::MissingSegments { path }.to_string());
+            return Err(DirectoryError::MissingSegments { path }.to_string());
         }
         if is_damaged && self.look(|engine, _| engine.lacks_table()) {
             let reason = "the damaged parts have the partition table, without which nothing can be read";
@@ -136,10 +136,10 @@ impl NodeCore {
         let Found { torn_bytes, damaged_bytes, .. } = found;
         let findings =
             Findings { is_damaged, is_torn: torn_bytes > 0, is_moved: options.is_moved, end: found.end };
-        let arrival = self.examine(&folder, findings).await?;
+        let arrival = self.examine(&directory, findings).await?;
         let level = self.look(|engine, _| engine.journaled_level());
         let journal =
-            Journal::start(folder, found, options.policy, level).map_err(|error| error.to_string())?;
+            Journal::start(directory, found, options.policy, level).map_err(|error| error.to_string())?;
         let _first = self.0.journal.set(RefCell::new(journal));
         let keys = self.look(|engine, _| engine.loaded_keys());
         replaying.end();
@@ -152,7 +152,7 @@ impl NodeCore {
         if self.all_settled().await.is_ok()
             && let Some(journal) = self.0.journal.get()
         {
-            journal.borrow().folder().record_use();
+            journal.borrow().directory().record_use();
         }
         if has_data {
             let (mib, ms) = (replaying.bytes() >> 20, replaying.duration().as_millis() as u64);
@@ -192,7 +192,7 @@ impl NodeCore {
             if self.check_journal().is_err() {
                 return;
             }
-            self.save_copies().await;
+            self.save_replica_counts().await;
             self.step_while(Journal::catch_up).await;
             if !is_tick {
                 continue;
@@ -237,7 +237,7 @@ impl NodeCore {
     }
 
     /// Writes the replicas received from other nodes to the journal. Their senders wait until all the data is on disk.
-    async fn save_copies(&self) {
+    async fn save_replica_counts(&self) {
         while self.with_both(|journal, engine, now| {
             engine.has_unsaved() && !journal.is_full() && journal.rewrite(engine, now)
         }) {
@@ -270,7 +270,7 @@ impl NodeCore {
     fn check_journal(&self) -> Result<(), JournalFailed> {
         let Some(journal) = self.0.journal.get() else { return Ok(()) };
         let Some(reason) = journal.borrow().failure() else { return Ok(()) };
-        journal.borrow().folder().record_failure();
+        journal.borrow().directory().record_failure();
         let path = journal.borrow().status().path;
         let path = path.display();
         self.end(format!(

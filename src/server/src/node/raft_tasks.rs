@@ -3,8 +3,8 @@
 
 use super::{LogOrder, NodeCore};
 use crate::quic::RequestError;
-use crate::raft::{AgreedLog, FILE_NAME, OutgoingRpc, ProposeError, RpcFailure, Synced};
-use ringdove_engine::node::SwapRefusal;
+use crate::raft::{FILE_NAME, OutgoingRpc, ProposeError, RaftLog, RpcFailure, Synced};
+use ringdove_engine::node::SwapError;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -31,13 +31,13 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
     let number = loop {
         match core.with(|engine, _| engine.swap(databases)) {
             Ok(number) => break number,
-            Err(SwapRefusal::Busy) if tokio::time::Instant::now() < deadline => {
+            Err(SwapError::Busy) if tokio::time::Instant::now() < deadline => {
                 let _changed = tokio::time::timeout_at(deadline, tables.changed()).await;
             }
-            Err(SwapRefusal::Busy) => {
+            Err(SwapError::Busy) => {
                 return "-TRYAGAIN Other databases are being swapped; retry in 100 ms\r\n";
             }
-            Err(SwapRefusal::NoMajority) => {
+            Err(SwapError::NoMajority) => {
                 return "-CLUSTERDOWN No majority of the cluster's members answers this node\r\n";
             }
         }
@@ -55,7 +55,7 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
 
 /// Carries out the engine's orders, one at a time. Proposals run in tasks of their own, so that a
 /// slow one delays no other order.
-pub async fn run(core: NodeCore, log: AgreedLog, mut orders: mpsc::UnboundedReceiver<LogOrder>) {
+pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiver<LogOrder>) {
     while let Some(order) = orders.recv().await {
         match order {
             LogOrder::Propose(entry) => {
@@ -121,7 +121,7 @@ async fn watch_disk(core: NodeCore, mut synced: watch::Receiver<Synced>) {
 }
 
 /// Passes every new partition table and every change of the Raft leader to the engine.
-pub async fn watch(core: NodeCore, log: AgreedLog) {
+pub async fn watch(core: NodeCore, log: RaftLog) {
     let mut tables = log.tables();
     let mut leadership = log.leadership();
     loop {

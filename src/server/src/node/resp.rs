@@ -17,9 +17,9 @@ use crate::tally::Tally;
 use crate::wake::Wake;
 use bytes::BufMut;
 use host::RespHost;
-use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits, Host, Telemetry, Ticket};
+use ringdove_commands::session::{Connection, ConnectionId, ConnectionLimits, Host, OpId, Telemetry};
 use ringdove_core::pubsub::{Delivery, Registry};
-use ringdove_core::resp::{DecoderLimits, LONG_BYTES_MIN, ProtocolError};
+use ringdove_core::resp::{DecoderLimits, LARGE_BYTES_MIN, ProtocolError};
 use ringdove_engine::partition::primary::ReplyBytes;
 use ringdove_engine::sink::EngineSink;
 use socket2::{SockRef, TcpKeepalive};
@@ -228,7 +228,7 @@ impl RespFront {
             }
             connections.set(connections.get() + 1);
             let tls = self.tls.borrow().clone();
-            tokio::task::spawn_local(Place(self.clone()).welcome(stream, remote, tls));
+            tokio::task::spawn_local(ConnectionPermit(self.clone()).welcome(stream, remote, tls));
         }
     }
 
@@ -320,7 +320,7 @@ impl RespFront {
                 continue;
             }
             let ends = ends_at.or(self.ends_at.get());
-            let (wants_input, runs_long, receives_long, holds_output) = {
+            let (wants_input, runs_long, receives_large, holds_output) = {
                 let connection = sink.connection.borrow();
                 let is_over = |at| !connection.is_waiting() || Instant::now() >= at;
                 if connection.is_closed() || sink.killed.get() || ends.is_some_and(is_over) {
@@ -328,7 +328,7 @@ impl RespFront {
                 }
                 let wants_input = connection.wants_input() && ends.is_none();
                 let runs_long = !wants_input && connection.runs_long();
-                (wants_input, runs_long, connection.receives_long(), connection.output_len() > 0)
+                (wants_input, runs_long, connection.receives_large(), connection.output_len() > 0)
             };
             if holds_output {
                 match held_since {
@@ -373,7 +373,7 @@ impl RespFront {
                 None => {}
             }
             self.advance(sink);
-            if receives_long {
+            if receives_large {
                 tokio::task::yield_now().await;
                 sink.connection.borrow_mut().begin_turn();
             }
@@ -410,7 +410,7 @@ impl RespFront {
         let mut connection = sink.connection.borrow_mut();
         let needed = connection.input_needed();
         let room = connection.input_room().min(TURN_BYTES);
-        let is_long = connection.receives_long();
+        let is_long = connection.receives_large();
         let input = connection.input();
         if !is_long {
             self.spare_input.lend(input);
@@ -455,7 +455,7 @@ impl RespFront {
         whole: usize,
     ) -> std::io::Result<()> {
         let mut written = 0;
-        let turn_bytes = if whole < LONG_BYTES_MIN { whole } else { TURN_BYTES };
+        let turn_bytes = if whole < LARGE_BYTES_MIN { whole } else { TURN_BYTES };
         let mut turn_ends = turn_bytes;
         let mut stalls = 0;
         // Usually the socket accepts everything at once.
@@ -546,10 +546,10 @@ impl RespFront {
                 RespHost { front: self, sink: EngineSink { engine, now, sink: sink.number }, password };
             loop {
                 let reply = sink.replies.borrow_mut().pop_front();
-                let Some((ticket, reply)) = reply else { break };
+                let Some((request_id, reply)) = reply else { break };
                 // The reply may reveal a change that another input made, so it must wait for the journal too.
                 sink.has_changed.set(true);
-                connection.complete_as(Ticket(ticket), reply.fate(), &reply, &mut host);
+                connection.complete_as(OpId(request_id), reply.outcome(), &reply, &mut host);
             }
             if sink.messages.bytes() > 0 {
                 take_messages(connection, sink, host.registry());
@@ -564,7 +564,7 @@ impl RespFront {
             }
         });
         self.spare_output.take_back(connection.output());
-        if !connection.receives_long() {
+        if !connection.receives_large() {
             self.spare_input.take_back(connection.input());
         }
         add(&self.counters.commands, connection.commands() - before);
@@ -588,16 +588,16 @@ impl RespFront {
 }
 
 /// A permit that counts one connection against the connection limit. Dropping it releases the permit.
-struct Place(Rc<RespFront>);
+struct ConnectionPermit(Rc<RespFront>);
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         let connections = &self.0.counters.connections;
         connections.set(connections.get() - 1);
     }
 }
 
-impl Place {
+impl ConnectionPermit {
     async fn welcome(self, mut stream: TcpStream, remote: SocketAddr, tls: Option<TlsAcceptor>) {
         // Disable Nagle's algorithm: replies are written whole, so waiting for more data would only delay them.
         let _best_effort = stream.set_nodelay(true);

@@ -1,7 +1,7 @@
 //! Runs after the journal replay: determines the `Condition` of the data directory, and loads its Raft log.
 
 use super::{LogOrder, NodeCore};
-use crate::journal::Folder;
+use crate::journal::Directory;
 use crate::raft::{FILE_NAME, Loaded};
 use ringdove_engine::journal::{Condition, Position};
 use ringdove_engine::node::Arrival;
@@ -24,18 +24,19 @@ impl NodeCore {
     ///
     /// # Errors
     /// The reason why the Raft log can't be used.
-    pub(super) async fn examine(&self, folder: &Folder, findings: Findings) -> Result<Arrival, String> {
+    pub(super) async fn examine(&self, directory: &Directory, findings: Findings) -> Result<Arrival, String> {
         let Findings { is_damaged, is_torn, is_moved, end } = findings;
-        let is_copy = folder.past().is_copy || self.look(|engine, _| engine.is_copied());
+        let is_copy = directory.past().is_copy || self.look(|engine, _| engine.is_copied());
         let condition = match () {
             () if is_damaged || (is_copy && !is_moved) => Condition::Copied,
             // A torn last write can't be distinguished from a corrupted one, so the journal may be incomplete.
-            () if folder.past().is_same_boot && !is_torn => Condition::Whole,
+            () if directory.past().is_same_boot && !is_torn => Condition::Whole,
             () => Condition::AfterBoot,
         };
-        let failed =
-            |error| format!("{}: cannot use the Raft log: {error}", folder.path().join(FILE_NAME).display());
-        let loaded = Loaded::read(folder.path()).await.map_err(failed)?;
+        let failed = |error| {
+            format!("{}: cannot use the Raft log: {error}", directory.path().join(FILE_NAME).display())
+        };
+        let loaded = Loaded::read(directory.path()).await.map_err(failed)?;
         let log = loaded.as_ref().and_then(Loaded::summary);
         if let Some(loaded) = loaded {
             self.order(LogOrder::Keep(Box::new(loaded)));

@@ -7,7 +7,7 @@ use crate::quic::Mesh;
 use futures_util::future::join_all;
 use ringdove_client::quic::DialError;
 use ringdove_engine::node::bootstrap::{Outlook, Reason};
-use ringdove_engine::node::{Dialled, Seeds};
+use ringdove_engine::node::{DialResult, Seeds};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::{IpAddr, SocketAddr};
@@ -69,7 +69,7 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
             tokio::time::sleep(LONELY_PERIOD).await;
             continue;
         }
-        let is_linked = round.seeds.found.iter().any(|(_, dialled)| matches!(dialled, Dialled::Linked(_)));
+        let is_linked = round.seeds.found.iter().any(|(_, dialled)| matches!(dialled, DialResult::Linked(_)));
         if let Some(reason) = round.outdated.as_ref().filter(|_| !is_linked) {
             core.end(format!("this node can't join the cluster of its seeds: {reason}"));
         }
@@ -154,10 +154,10 @@ async fn dial_all(mesh: &Mesh, config: &NodeConfig) -> Round {
     addrs.dedup();
     let (mut outdated, mut has_busy) = (None, false);
     let dials = addrs.into_iter().map(|addr| async move { (addr, mesh.dial(addr).await) });
-    let mut found: Vec<(SocketAddr, Dialled)> = Vec::new();
+    let mut found: Vec<(SocketAddr, DialResult)> = Vec::new();
     for (addr, dialled) in join_all(dials).await {
         match dialled {
-            Ok(node) => found.push((addr, Dialled::Linked(node))),
+            Ok(node) => found.push((addr, DialResult::Linked(node))),
             Err(DialError::Itself) => {}
             Err(error) => {
                 faults.insert(addr.to_string(), error.to_string());
@@ -165,7 +165,7 @@ async fn dial_all(mesh: &Mesh, config: &NodeConfig) -> Round {
                 if let DialError::Version(reason) = &error {
                     outdated = Some(reason.clone());
                 }
-                found.push((addr, if error.is_refusal() { Dialled::Refused } else { Dialled::Silent }));
+                found.push((addr, if error.is_refusal() { DialResult::Refused } else { DialResult::Silent }));
             }
         }
     }

@@ -8,9 +8,9 @@ use super::{NodeCore, admin, advertise, clients, farewell, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
 use crate::config::{CredentialsError, NodeConfig};
-use crate::journal::{Folder, FolderError};
-use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Refusal};
-use crate::raft::{self, AgreedLog, LogConfig};
+use crate::journal::{Directory, DirectoryError};
+use crate::quic::{Links, LocalFuture, Mesh, MeshConfig, Rejection};
+use crate::raft::{self, LogConfig, RaftLog};
 use bytes::Bytes;
 use ringdove_client::deadline::deadline_after;
 use ringdove_client::pki::Role;
@@ -21,7 +21,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::table::{Member, MemberStatus};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::membership::MembershipConfig;
-use ringdove_engine::node::{Engine, OnlyHere};
+use ringdove_engine::node::{Engine, UnreplicatedData};
 use ringdove_store::record;
 use std::cell::OnceCell;
 use std::io;
@@ -60,7 +60,7 @@ pub enum StartError {
     Advertise(String),
     /// The data directory can't be used.
     #[error(transparent)]
-    Data(#[from] FolderError),
+    Data(#[from] DirectoryError),
     /// The Raft log refused its settings.
     #[error("the Raft log: {0}")]
     Log(String),
@@ -85,7 +85,7 @@ pub struct Addresses {
 pub struct RunningNode {
     core: NodeCore,
     mesh: Mesh,
-    log: AgreedLog,
+    log: RaftLog,
     addresses: Addresses,
     drain_timeout: Duration,
     front: Rc<RespFront>,
@@ -100,13 +100,13 @@ pub struct RunningNode {
 /// See [`StartError`]; nothing is left running then.
 pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     // Open the directory before binding any port, because two nodes must not use the same directory.
-    let folder = config.data.as_deref().map(Folder::open).transpose()?;
+    let directory = config.data.as_deref().map(Directory::open).transpose()?;
     let clock = Clock::new();
     let me = NodeId(rand::random::<u64>() | 1);
     let (rpc, requests) = raft::channel();
     // With a data directory, the voter id is only known after the directory has been read.
-    let voter = if folder.is_some() { AgreedLog::NOBODY } else { me.as_voter() };
-    let log = AgreedLog::start(voter, LogConfig::default(), rpc)
+    let voter = if directory.is_some() { RaftLog::NOBODY } else { me.as_voter() };
+    let log = RaftLog::start(voter, LogConfig::default(), rpc)
         .await
         .map_err(|error| StartError::Log(error.to_string()))?;
 
@@ -155,7 +155,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     };
 
     let mut engine = Engine::new(member, engine_config(&config), MembershipConfig::default(), rand::random());
-    if folder.is_some() {
+    if directory.is_some() {
         engine.begin_replay();
     }
     let (core, orders) = NodeCore::new(engine, clock);
@@ -196,20 +196,20 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     if !config.seeds.is_empty() {
         core.with(|engine, _| engine.has_seeds());
     }
-    if folder.is_some() {
+    if directory.is_some() {
         tasks.push(tokio::task::spawn_local(core.clone().run_journal()));
     }
-    tasks.push(tokio::task::spawn_local(begin(core.clone(), mesh.clone(), config.clone(), folder)));
+    tasks.push(tokio::task::spawn_local(begin(core.clone(), mesh.clone(), config.clone(), directory)));
     let drain_timeout = config.drain_timeout;
     Ok(RunningNode { core, mesh, log, addresses, drain_timeout, front, certificates, accepting, tasks })
 }
 
 /// Loads the data directory, if there is one, and then joins or forms a cluster.
-async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, folder: Option<Folder>) {
-    if let Some(folder) = folder {
+async fn begin(core: NodeCore, mesh: Mesh, config: NodeConfig, directory: Option<Directory>) {
+    if let Some(directory) = directory {
         let (is_moved, skips_damage) = (config.data_moved, config.data_damaged);
         let options = LoadOptions { policy: config.sync, is_moved, skips_damage };
-        if let Err(reason) = core.load(folder, options).await {
+        if let Err(reason) = core.load(directory, options).await {
             return core.end(reason);
         }
     }
@@ -249,7 +249,7 @@ impl RunningNode {
     }
 
     /// The node's handle to the Raft log.
-    pub fn log(&self) -> &AgreedLog {
+    pub fn log(&self) -> &RaftLog {
         &self.log
     }
 
@@ -278,9 +278,9 @@ impl RunningNode {
             }
             progress(self.core.look(|engine, _| engine.held()));
             if Instant::now() >= deadline {
-                let only = self.core.look(|engine, _| engine.only_here());
+                let only = self.core.look(|engine, _| engine.unreplicated());
                 if only.keys > 0 {
-                    let OnlyHere { partitions, keys } = only;
+                    let UnreplicatedData { partitions, keys } = only;
                     tracing::error!(
                         partitions,
                         keys,
@@ -373,10 +373,10 @@ impl Links for LateLinks {
             links.datagram(peer, bytes);
         }
     }
-    fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Refusal>> {
+    fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         match self.0.get() {
             Some(links) => links.request(peer, body),
-            None => Box::pin(async { Err(Refusal("starting".to_owned())) }),
+            None => Box::pin(async { Err(Rejection("starting".to_owned())) }),
         }
     }
     fn client(&self, connection: ClientConnection) {
@@ -387,10 +387,10 @@ impl Links for LateLinks {
     fn outdated(&self, hello: &Hello) -> Option<String> {
         self.0.get().and_then(|links| links.outdated(hello))
     }
-    fn accepts(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {
         match self.0.get() {
             Some(links) => links.accepts(hello),
-            None => Err(Refusal("starting".to_owned())),
+            None => Err(Rejection("starting".to_owned())),
         }
     }
     fn is_busy(&self) -> Option<&'static str> {

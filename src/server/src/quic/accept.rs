@@ -1,7 +1,7 @@
 //! Accepts incoming connections of peers and clients, and refuses unauthenticated ones.
 
 use super::admission::{Dialler, Verdict};
-use super::mesh::{Refusal, Shared};
+use super::mesh::{Rejection, Shared};
 use super::refusals::RefusalKind;
 use quinn::{Connection, Incoming, VarInt};
 use ringdove_client::pki::Role;
@@ -128,7 +128,7 @@ async fn accept_node(shared: Rc<Shared>, opened: Opened) {
         handshake::close(&connection, CloseCode::Version, &reason);
         return;
     }
-    if let Err(Refusal(reason)) = handler.accepts(&hello) {
+    if let Err(Rejection(reason)) = handler.accepts(&hello) {
         shared.note_refusal(RefusalKind::Hello, connection.remote_address(), &reason);
         handshake::close(&connection, CloseCode::Refused, &reason);
         return;

@@ -1,6 +1,6 @@
 //! One connection between two nodes, and the tasks that read and write it.
 
-use super::mesh::{Refusal, RequestError, Shared};
+use super::mesh::{Rejection, RequestError, Shared};
 use crate::turn::Turn;
 use crate::wake::Wake;
 use bytes::Bytes;
@@ -307,7 +307,7 @@ async fn serve_request(shared: Rc<Shared>, link: Rc<Link>, mut send: SendStream,
     let (status, body) = match answer {
         Ok(body) if body.len() <= bound => (ANSWERED, body),
         Ok(body) => (REFUSED, format!("an answer of {} bytes is too long", body.len()).into()),
-        Err(Refusal(reason)) => (REFUSED, reason.into()),
+        Err(Rejection(reason)) => (REFUSED, reason.into()),
     };
     let _already_closed = send.set_priority(Class::Control.priority());
     let mut chunks = [Bytes::copy_from_slice(&[status]), body];

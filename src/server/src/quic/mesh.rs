@@ -110,7 +110,7 @@ pub trait Links {
 
     /// A request; the future's result is the answer. It runs to its end even if the requesting peer has gone, so it
     /// needs a timeout of its own.
-    fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Refusal>>;
+    fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>>;
 
     /// A client has connected. The handler serves the connection, and closes it when done.
     fn client(&self, connection: ClientConnection);
@@ -122,7 +122,7 @@ pub trait Links {
     ///
     /// # Errors
     /// The reason, which is sent to the peer.
-    fn accepts(&self, hello: &Hello) -> Result<(), Refusal>;
+    fn accepts(&self, hello: &Hello) -> Result<(), Rejection>;
 
     /// The reason why this node temporarily refuses links from all other nodes; `None` if it accepts them.
     fn is_busy(&self) -> Option<&'static str> {
@@ -139,7 +139,7 @@ pub trait Links {
 /// Why a request or a link is refused. The reason is sent to the other side.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Refusal(pub String);
+pub struct Rejection(pub String);
 
 /// Why a request brought no answer.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -562,7 +562,7 @@ impl Shared {
             handshake::close(&connection, CloseCode::Version, &reason);
             return Err(DialError::Version(reason));
         }
-        if let Err(Refusal(reason)) = handler.accepts(&hello) {
+        if let Err(Rejection(reason)) = handler.accepts(&hello) {
             handshake::close(&connection, CloseCode::Refused, &reason);
             return Err(DialError::Refused(reason));
         }

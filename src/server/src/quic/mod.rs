@@ -24,4 +24,4 @@ mod refusals;
 mod tests;
 
 pub use counters::MeshCounters;
-pub use mesh::{Links, LocalFuture, Mesh, MeshConfig, Refusal, RequestError};
+pub use mesh::{Links, LocalFuture, Mesh, MeshConfig, Rejection, RequestError};

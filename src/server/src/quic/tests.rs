@@ -8,7 +8,8 @@ use ringdove_client::pki::{Role, Secret, Trust};
 use ringdove_client::quic::hello::{Hello, Introduction};
 use ringdove_client::quic::transport::{self, Timeouts};
 use ringdove_client::quic::{
-    ClientConnection, ClientDialer, CloseCode, DialError, DownReason, Whose, connect_client, handshake,
+    CertificateOwner, ClientConnection, ClientDialer, CloseCode, DialError, DownReason, connect_client,
+    handshake,
 };
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
@@ -66,11 +67,11 @@ impl Links for Recorder {
         self.note(Event::Datagram(peer, bytes));
     }
 
-    fn request(&self, _peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Refusal>> {
+    fn request(&self, _peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         Box::pin(async move {
             match &body[..] {
                 b"never" => std::future::pending().await,
-                b"refuse" => Err(Refusal("as you wish".into())),
+                b"refuse" => Err(Rejection("as you wish".into())),
                 _ => Ok([b"echo ", &body[..]].concat().into()),
             }
         })
@@ -84,9 +85,9 @@ impl Links for Recorder {
         None
     }
 
-    fn accepts(&self, hello: &Hello) -> Result<(), Refusal> {
+    fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {
         match self.refuses {
-            Some(refused) if refused == hello.node => Err(Refusal("not you".into())),
+            Some(refused) if refused == hello.node => Err(Rejection("not you".into())),
             _ => Ok(()),
         }
     }
@@ -507,8 +508,8 @@ fn an_expired_certificate_is_named_on_both_sides() {
     run(async {
         let a = TestNode::with(A, |config| config.trust = Trust::for_tests(1, &[1], Duration::ZERO));
         let old = TestNode::with(B, |config| config.trust = Trust::for_tests(1, &[1], 3 * DAY));
-        assert_eq!(old.mesh.dial(a.addr).await, Err(DialError::Expired(Whose::Ours)));
-        assert_eq!(a.mesh.dial(old.addr).await, Err(DialError::Expired(Whose::Theirs)));
+        assert_eq!(old.mesh.dial(a.addr).await, Err(DialError::Expired(CertificateOwner::Ours)));
+        assert_eq!(a.mesh.dial(old.addr).await, Err(DialError::Expired(CertificateOwner::Theirs)));
         until(|| a.mesh.counters().refused_untrusted == 2).await;
         until(|| old.mesh.counters().refused_untrusted == 2).await;
     });

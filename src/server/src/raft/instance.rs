@@ -18,7 +18,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 /// The resources that a node's successive seats share.
-pub(super) struct Surroundings {
+pub(super) struct Resources {
     pub config: LogConfig,
     pub rpc: Arc<dyn RpcSender>,
     pub tables: TableWatch,
@@ -41,7 +41,7 @@ pub(super) struct Seat {
 
 impl Seat {
     /// Starts openraft from `saved`, which must match the contents of the Raft log file, if there is one.
-    pub async fn open(me: VoterId, saved: Saved, around: &Surroundings) -> Result<Seat, StartError> {
+    pub async fn open(me: VoterId, saved: Saved, around: &Resources) -> Result<Seat, StartError> {
         let Saved { group, left, log, snapshot, .. } = saved;
         let config = around.config.to_openraft().map_err(|error| StartError::Config(error.to_string()))?;
         let group = Arc::new(group.map_or_else(OnceLock::new, OnceLock::from));

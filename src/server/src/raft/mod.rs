@@ -2,10 +2,10 @@
 //! the state machine.
 //!
 //! Overview:
-//! - [`AgreedLog`] is the public handle. It forms a group, proposes entries, reads and watches the table, and changes
+//! - [`RaftLog`] is the public handle. It forms a group, proposes entries, reads and watches the table, and changes
 //!   the voters.
 //! - [`RpcSender`] sends Raft messages to other nodes as opaque bytes. [`channel`] implements it for links that are
-//!   bound to one thread. Incoming messages go to [`AgreedLog::handle`].
+//!   bound to one thread. Incoming messages go to [`RaftLog::handle`].
 //! - `command` defines the log entries, `log_store` stores them, and `state_machine` applies them. `instance` runs one
 //!   openraft instance on that store and state machine.
 //! - `disk` persists the log in the data directory, in a `reserved_file`. `loader` reads the log at startup.
@@ -35,5 +35,5 @@ pub use config::{ENTRY_BYTES_MAX, LogConfig, RPC_BODY_BYTES_MAX, TABLE_BYTES_MAX
 pub use disk::{Disk, FILE_NAME, Synced};
 pub use loader::Loaded;
 pub use network::{OutgoingRpc, RpcFailure, RpcSender, channel};
-pub use raft_log::{AgreedLog, FormError, LogStatus, ProposeError, Proposed, ReadError, Role, StartError};
-pub use wire::{GroupId, Refusal, Route, recode};
+pub use raft_log::{FormError, LogStatus, ProposeError, Proposed, RaftLog, ReadError, Role, StartError};
+pub use wire::{GroupId, Route, RpcError, recode};

@@ -24,7 +24,7 @@ const OUTGOING_MAX: usize = 256;
 
 /// Sends requests of the Raft log to other nodes and returns their responses.
 pub trait RpcSender: Send + Sync + 'static {
-    /// Sends `body` to the receiver's [`AgreedLog::handle`](super::AgreedLog::handle) and returns its
+    /// Sends `body` to the receiver's [`RaftLog::handle`](super::RaftLog::handle) and returns its
     /// response. The bodies are opaque and at most [`RPC_BODY_BYTES_MAX`] long.
     ///
     /// # Errors
@@ -47,7 +47,7 @@ pub enum RpcFailure {
     /// No response in time.
     #[error("no response in time")]
     Timeout,
-    /// The node answered with a [`Refusal`](super::Refusal).
+    /// The node answered with a [`RpcError`](super::RpcError).
     #[error("the node refused the request")]
     Refused,
 }
@@ -255,7 +255,7 @@ impl RaftNetworkV2<LogTypes> for Peer {
 mod tests {
     use super::super::command::{LogCommand, LogEntry, Vote};
     use super::super::config::ENTRY_BYTES_MAX;
-    use super::super::wire::{Refusal, encode_response};
+    use super::super::wire::{RpcError, encode_response};
     use super::*;
     use openraft::EntryPayload;
     use openraft::impls::leader_id_adv::LeaderId;
@@ -267,11 +267,11 @@ mod tests {
 
     /// Accepts every request and records how many entries it carried.
     #[derive(Default)]
-    struct Yes {
-        entries: Mutex<Vec<Result<usize, Refusal>>>,
+    struct AcceptAll {
+        entries: Mutex<Vec<Result<usize, RpcError>>>,
     }
 
-    impl RpcSender for Yes {
+    impl RpcSender for AcceptAll {
         fn call(
             &self,
             _route: Route,
@@ -307,7 +307,7 @@ mod tests {
 
     #[tokio::test]
     async fn entries_that_were_not_sent_are_not_claimed() {
-        let yes = Arc::new(Yes::default());
+        let yes = Arc::new(AcceptAll::default());
         let group = GroupId { incarnation: Incarnation(1), founder: ME };
         let mut peer = Peer {
             me: ME,

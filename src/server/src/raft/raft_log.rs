@@ -3,11 +3,11 @@
 use super::command::{Address, LogCommand, LogTypes, Reply};
 use super::config::{ENTRY_BYTES_MAX, LogConfig, TABLE_BYTES_MAX};
 use super::disk::{Change, Saved};
-use super::instance::{Seat, Surroundings};
+use super::instance::{Resources, Seat};
 use super::loader::Loaded;
 use super::network::RpcSender;
 use super::voters::{self, DesiredVoters};
-use super::wire::{GroupId, Refusal, Request, Route, encode_response};
+use super::wire::{GroupId, Request, Route, RpcError, encode_response};
 use bytes::Bytes;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardToLeader, LinearizableReadError, RaftError};
@@ -26,10 +26,10 @@ use tokio::task::JoinHandle;
 /// the seat.
 ///
 /// A new seat belongs to no group. Either a leader adds it (the seat joins the first group from
-/// which it receives a message), or it [forms](AgreedLog::form) a group. Call
-/// [`shutdown`](AgreedLog::shutdown) before dropping the last clone.
+/// which it receives a message), or it [forms](RaftLog::form) a group. Call
+/// [`shutdown`](RaftLog::shutdown) before dropping the last clone.
 #[derive(Clone)]
-pub struct AgreedLog {
+pub struct RaftLog {
     shared: Arc<Shared>,
 }
 
@@ -37,7 +37,7 @@ pub struct AgreedLog {
 const LEFT_MAX: usize = 64;
 
 struct Shared {
-    around: Surroundings,
+    around: Resources,
     seat: Mutex<Arc<Seat>>,
     /// Held while the seat is being replaced. It contains the Raft log that was loaded from the data directory, until a
     /// seat resumes or discards that log.
@@ -157,8 +157,8 @@ pub enum StartError {
     Stopped(String),
 }
 
-impl AgreedLog {
-    /// The voter id of a node that must not take part in Raft until it [joins](AgreedLog::join). The node refuses all
+impl RaftLog {
+    /// The voter id of a node that must not take part in Raft until it [joins](RaftLog::join). The node refuses all
     /// requests while it has this id.
     pub const NOBODY: VoterId = VoterId(0);
 
@@ -171,11 +171,11 @@ impl AgreedLog {
         me: VoterId,
         config: LogConfig,
         rpc: Arc<dyn RpcSender>,
-    ) -> Result<AgreedLog, StartError> {
+    ) -> Result<RaftLog, StartError> {
         let (tables, _) = watch::channel(None);
         let (leadership, _) = watch::channel(Leadership::default());
         let (desired, _) = watch::channel(None);
-        let around = Surroundings { config, rpc, tables, leadership, disk: OnceLock::new() };
+        let around = Resources { config, rpc, tables, leadership, disk: OnceLock::new() };
         let seat = Seat::open(me, Saved::default(), &around).await?;
         let shared = Shared {
             around,
@@ -184,7 +184,7 @@ impl AgreedLog {
             desired,
             voters_task: Mutex::new(None),
         };
-        let log = AgreedLog { shared: Arc::new(shared) };
+        let log = RaftLog { shared: Arc::new(shared) };
         let task = tokio::spawn(voters::follow(log.clone(), log.shared.desired.subscribe()));
         *log.shared.voters_task.lock().unwrap_or_else(PoisonError::into_inner) = Some(task);
         Ok(log)
@@ -240,7 +240,7 @@ impl AgreedLog {
         self.write(&seat, begin).await.map_err(FormError::First)
     }
 
-    /// Persists all later seats in the Raft log of the data directory. The next [`join`](AgreedLog::join) resumes or
+    /// Persists all later seats in the Raft log of the data directory. The next [`join`](RaftLog::join) resumes or
     /// discards the contents of `loaded`.
     pub async fn keep_on(&self, loaded: Loaded) {
         let mut saved = self.shared.exchanging.lock().await;
@@ -276,18 +276,18 @@ impl AgreedLog {
     ///
     /// # Errors
     ///
-    /// [`Refusal`]; the request had no effect.
-    pub async fn handle(&self, route: Route, body: Bytes) -> Result<Bytes, Refusal> {
+    /// [`RpcError`]; the request had no effect.
+    pub async fn handle(&self, route: Route, body: Bytes) -> Result<Bytes, RpcError> {
         let (group, request) = Request::decode(route.from, &body)?;
         let seat = self.seat();
-        if route.to != seat.me || seat.me == AgreedLog::NOBODY {
-            return Err(Refusal::OtherVoter);
+        if route.to != seat.me || seat.me == RaftLog::NOBODY {
+            return Err(RpcError::OtherVoter);
         }
         if !seat.is_running() {
-            return Err(Refusal::Stopped);
+            return Err(RpcError::Stopped);
         }
         if seat.left.contains(&group) || seat.join(group) != group {
-            return Err(Refusal::Foreign { theirs: group });
+            return Err(RpcError::Foreign { theirs: group });
         }
         let response = match request {
             Request::Append(request) => encoded(seat.raft.append_entries(request).await),
@@ -298,11 +298,11 @@ impl AgreedLog {
             }
             Request::TransferLeader(request) => encoded(seat.raft.handle_transfer_leader(request).await),
         };
-        response.ok_or(Refusal::Stopped)
+        response.ok_or(RpcError::Stopped)
     }
 
     /// Adds an entry to the log; returns once it is committed and applied here, and the table with
-    /// it is [published](AgreedLog::tables). Works only on the leader.
+    /// it is [published](RaftLog::tables). Works only on the leader.
     ///
     /// # Errors
     ///
@@ -385,7 +385,7 @@ impl AgreedLog {
     /// learners, then all voters are replaced in one step, and nodes that aren't listed are
     /// removed. A leader that isn't listed itself transfers the leadership and steps down.
     ///
-    /// Safe to call repeatedly; the latest call counts. Watch [`leadership`](AgreedLog::leadership)
+    /// Safe to call repeatedly; the latest call counts. Watch [`leadership`](RaftLog::leadership)
     /// for the result.
     ///
     /// # Errors
@@ -454,7 +454,7 @@ impl AgreedLog {
     }
 
     /// Stops for good. To the other voters the node looks dead. To avoid that, remove it with
-    /// [`set_voters`](AgreedLog::set_voters) first.
+    /// [`set_voters`](RaftLog::set_voters) first.
     pub async fn shutdown(&self) {
         let _exchanging = self.shared.exchanging.lock().await;
         if let Some(task) = self.shared.voters_task.lock().unwrap_or_else(PoisonError::into_inner).take() {

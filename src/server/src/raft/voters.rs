@@ -1,7 +1,7 @@
 //! The task that changes the voters to those that the controller wants.
 
 use super::command::{Address, LogTypes, Raft};
-use super::raft_log::AgreedLog;
+use super::raft_log::RaftLog;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ClientWriteError, Fatal, RaftError};
@@ -35,7 +35,7 @@ enum ChangeError {
 }
 
 /// Applies the latest desired voters, one change at a time, and retries after a failure.
-pub(super) async fn follow(log: AgreedLog, mut desired: watch::Receiver<Option<DesiredVoters>>) {
+pub(super) async fn follow(log: RaftLog, mut desired: watch::Receiver<Option<DesiredVoters>>) {
     let retry = Duration::from_millis(log.config().heartbeat_ms * 2);
     let timeout = Duration::from_millis(log.config().membership_ms);
     loop {

@@ -80,20 +80,20 @@ impl Route {
     /// Splits the bytes that process `receiver` got from process `sender` into the route and the request.
     ///
     /// # Errors
-    /// [`Refusal::Malformed`] if the bytes end within the route.
-    pub fn open(sender: NodeId, receiver: NodeId, mut bytes: Bytes) -> Result<(Route, Bytes), Refusal> {
+    /// [`RpcError::Malformed`] if the bytes end within the route.
+    pub fn open(sender: NodeId, receiver: NodeId, mut bytes: Bytes) -> Result<(Route, Bytes), RpcError> {
         if bytes.first() != Some(&ROUTED) {
             return Ok((Route::between(sender, receiver), bytes));
         }
         bytes.advance(1);
-        let mut voter = || bytes.try_get_u64_le().map(VoterId).map_err(|_| Refusal::Malformed("too short"));
+        let mut voter = || bytes.try_get_u64_le().map(VoterId).map_err(|_| RpcError::Malformed("too short"));
         Ok((Route { from: voter()?, to: voter()? }, bytes))
     }
 }
 
 /// Why an incoming RPC was not served. The voter's state has not changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum RpcError {
     /// Longer than [`RPC_BODY_BYTES_MAX`], or not a message of this protocol.
     #[error("malformed message of the Raft log: {0}")]
     Malformed(&'static str),
@@ -174,15 +174,15 @@ impl Request {
 
     /// Decodes a request and the group it is meant for. Checks that openraft can handle it and that
     /// `from` sent it in its own name.
-    pub(super) fn decode(from: VoterId, bytes: &[u8]) -> Result<(GroupId, Request), Refusal> {
+    pub(super) fn decode(from: VoterId, bytes: &[u8]) -> Result<(GroupId, Request), RpcError> {
         if bytes.len() > RPC_BODY_BYTES_MAX {
-            return Err(Refusal::Malformed("too long"));
+            return Err(RpcError::Malformed("too long"));
         }
         let (header, body) =
-            bytes.split_first_chunk::<HEADER_BYTES>().ok_or(Refusal::Malformed("too short"))?;
+            bytes.split_first_chunk::<HEADER_BYTES>().ok_or(RpcError::Malformed("too short"))?;
         let &[version, kind, ref group @ ..] = header;
         if version != WIRE_VERSION {
-            return Err(Refusal::Malformed("unknown version"));
+            return Err(RpcError::Malformed("unknown version"));
         }
         let group = GroupId::from_bytes(group);
         let request = match kind {
@@ -198,13 +198,13 @@ impl Request {
                 let TransferBody { from_leader, to, last_log_id } = whole(body)?;
                 Request::TransferLeader(TransferLeaderRequest::new(from_leader, to, last_log_id))
             }
-            _ => return Err(Refusal::Malformed("unknown kind")),
+            _ => return Err(RpcError::Malformed("unknown kind")),
         };
         request.check(from)?;
         Ok((group, request))
     }
 
-    fn check(&self, from: VoterId) -> Result<(), Refusal> {
+    fn check(&self, from: VoterId) -> Result<(), RpcError> {
         let (vote, committed) = match self {
             Request::Append(request) => {
                 check_entries(request)?;
@@ -213,7 +213,7 @@ impl Request {
             Request::InstallSnapshot(vote, Snapshot { meta, snapshot }) => {
                 check_membership(meta.last_membership.membership())?;
                 if snapshot.as_deref().is_some_and(|table| !is_sound(table)) {
-                    return Err(Refusal::Malformed("table"));
+                    return Err(RpcError::Malformed("table"));
                 }
                 (vote, true)
             }
@@ -221,10 +221,10 @@ impl Request {
             Request::TransferLeader(request) => (request.from_leader(), true),
         };
         if vote.leader_id.node_id != from {
-            return Err(Refusal::Malformed("in another node's name"));
+            return Err(RpcError::Malformed("in another node's name"));
         }
         if vote.committed != committed {
-            return Err(Refusal::Malformed("vote"));
+            return Err(RpcError::Malformed("vote"));
         }
         Ok(())
     }
@@ -256,8 +256,8 @@ pub(super) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
 /// again: for tests of the decoders with hostile bytes.
 ///
 /// # Errors
-/// [`Refusal`], as for an incoming request.
-pub fn recode(from: NodeId, bytes: &[u8]) -> Result<Option<Bytes>, Refusal> {
+/// [`RpcError`], as for an incoming request.
+pub fn recode(from: NodeId, bytes: &[u8]) -> Result<Option<Bytes>, RpcError> {
     fn response<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Bytes> {
         decode_response::<T>(bytes).as_ref().and_then(encode_response)
     }
@@ -276,29 +276,29 @@ pub fn recode(from: NodeId, bytes: &[u8]) -> Result<Option<Bytes>, Refusal> {
 }
 
 /// Decodes a body that must fill `bytes` exactly.
-fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Refusal> {
+fn whole<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, RpcError> {
     match postcard::take_from_bytes(bytes) {
         Ok((value, [])) => Ok(value),
-        Ok(_) => Err(Refusal::Malformed("trailing bytes")),
-        Err(_) => Err(Refusal::Malformed("body")),
+        Ok(_) => Err(RpcError::Malformed("trailing bytes")),
+        Err(_) => Err(RpcError::Malformed("body")),
     }
 }
 
 /// Checks that the entries are consecutive, and that the tables and memberships in them are valid.
-fn check_entries(request: &AppendEntriesRequest<LogTypes>) -> Result<(), Refusal> {
+fn check_entries(request: &AppendEntriesRequest<LogTypes>) -> Result<(), RpcError> {
     if request.entries.len() > ENTRIES_PER_RPC_MAX {
-        return Err(Refusal::Malformed("too many entries"));
+        return Err(RpcError::Malformed("too many entries"));
     }
     let mut previous = request.prev_log_id;
     for LogEntry { log_id, payload } in &request.entries {
         let expected_index = previous.map_or(Some(0), |id| id.index.checked_add(1));
         if Some(log_id.index) != expected_index || previous.is_some_and(|id| id.leader_id > log_id.leader_id)
         {
-            return Err(Refusal::Malformed("entries out of order"));
+            return Err(RpcError::Malformed("entries out of order"));
         }
         match payload {
             EntryPayload::Normal(LogCommand::Begin { table, .. }) if !is_sound(table) => {
-                return Err(Refusal::Malformed("table"));
+                return Err(RpcError::Malformed("table"));
             }
             EntryPayload::Membership(membership) => check_membership(membership)?,
             EntryPayload::Normal(_) | EntryPayload::Blank => {}
@@ -309,9 +309,9 @@ fn check_entries(request: &AppendEntriesRequest<LogTypes>) -> Result<(), Refusal
 }
 
 /// Checks that every voter has an address: openraft looks it up and doesn't expect a gap.
-fn check_membership(membership: &Membership<VoterId, Address>) -> Result<(), Refusal> {
+fn check_membership(membership: &Membership<VoterId, Address>) -> Result<(), RpcError> {
     let complete = membership.voter_ids().all(|id| membership.get_node(&id).is_some());
-    if complete { Ok(()) } else { Err(Refusal::Malformed("membership")) }
+    if complete { Ok(()) } else { Err(RpcError::Malformed("membership")) }
 }
 
 /// Whether the table is valid.

@@ -15,11 +15,11 @@ pub(super) struct Clocks {
 impl Clocks {
     pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
         let Seen { node, incarnation, partition, .. } = seen;
-        let Some(copy) = &partition.copy else {
+        let Some(replica) = &partition.replica else {
             self.latest.remove(&(node, partition.id));
             return Ok(());
         };
-        let now = (incarnation, copy.attempt, copy.hlc.last());
+        let now = (incarnation, replica.attempt, replica.hlc.last());
         let before = self.latest.insert((node, partition.id), now);
         match before {
             Some(before) if (before.0, before.1) == (now.0, now.1) && now.2 < before.2 => {

@@ -6,7 +6,7 @@ use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::table::Table;
 use ringdove_engine::partition::primary::Primary;
-use ringdove_engine::partition::{Copy, Role};
+use ringdove_engine::partition::{Replica, Role};
 use smallvec::SmallVec;
 use std::collections::BTreeMap;
 
@@ -68,14 +68,16 @@ impl Commits {
     /// Checks that a primary's new commits are present on all replicas that must have them.
     pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
         let Seen { cluster, node, incarnation, partition, .. } = seen;
-        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.copy) else { return Ok(()) };
+        let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else {
+            return Ok(());
+        };
         let (id, epoch) = (partition.id, partition.epoch);
-        let now = (incarnation, epoch, copy.commit);
+        let now = (incarnation, epoch, replica.commit);
         if self.seen.insert((node, id), now) == Some(now) {
             return Ok(());
         }
-        if copy.commit > copy.last {
-            return Err(format!("{node} {id}: commit {} beyond last {}", copy.commit, copy.last));
+        if replica.commit > replica.last {
+            return Err(format!("{node} {id}: commit {} beyond last {}", replica.commit, replica.last));
         }
         let agreed = cluster.agreed().filter(|table| table.incarnation == incarnation);
         let agreed = agreed.and_then(|table| table.assignment(id));
@@ -95,21 +97,21 @@ impl Commits {
         };
         // Skip nodes that have moved to another incarnation: they have started over, or follow another primary.
         let same = |holder: &&NodeId| cluster.engine(**holder).table().incarnation == incarnation;
-        for &holder in holders.iter().filter(|_| copy.commit > Sequence(0)).filter(same) {
+        for &holder in holders.iter().filter(|_| replica.commit > Sequence(0)).filter(same) {
             let other = cluster.engine(holder).partitions().get(id.index());
-            let held = other.and_then(|other| other.copy.as_ref()).map(|copy| copy.last);
-            if held.is_none_or(|held| held < copy.commit) {
-                let commit = copy.commit;
+            let held = other.and_then(|other| other.replica.as_ref()).map(|replica| replica.last);
+            if held.is_none_or(|held| held < replica.commit) {
+                let commit = replica.commit;
                 return Err(format!(
                     "{node} {id} {epoch}: committed {commit}, in-sync {holder} holds {held:?}"
                 ));
             }
         }
-        learners_hold(seen, primary, copy)?;
+        learners_hold(seen, primary, replica)?;
         let reached = self.reached.entry(id).or_default().entry((incarnation, epoch)).or_default();
-        reached.sequence = reached.sequence.max(copy.commit);
-        if copy.commit == copy.last {
-            reached.version = reached.version.max(copy.hlc.last());
+        reached.sequence = reached.sequence.max(replica.commit);
+        if replica.commit == replica.last {
+            reached.version = reached.version.max(replica.hlc.last());
         }
         let reached = *reached;
         for &holder in holders.iter().filter(same).chain([&node]) {
@@ -121,21 +123,24 @@ impl Commits {
     /// Checks that a new primary has every write committed so far, and that its clock is not behind those writes.
     pub(super) fn promoted(&self, seen: Seen<'_>) -> Finding {
         let Seen { node, incarnation, partition, .. } = seen;
-        let (true, Some(copy)) = (partition.is_primary(), &partition.copy) else { return Ok(()) };
+        let (true, Some(replica)) = (partition.is_primary(), &partition.replica) else { return Ok(()) };
         let (id, epoch) = (partition.id, partition.epoch);
         let known = self.seen.get(&(node, id));
         if known.is_some_and(|known| (known.0, known.1) == (incarnation, epoch)) {
             return Ok(());
         }
         let reached = self.until(id, (incarnation, epoch));
-        if copy.last < reached.sequence {
+        if replica.last < reached.sequence {
             let committed = reached.sequence;
-            return Err(format!("{node} {id} {epoch}: begins at {}, {committed} was committed", copy.last));
+            return Err(format!(
+                "{node} {id} {epoch}: begins at {}, {committed} was committed",
+                replica.last
+            ));
         }
-        if copy.hlc.last() < reached.version {
+        if replica.hlc.last() < reached.version {
             return Err(format!(
                 "(i) {node} {id} {epoch}: its clock reads {:?}, {:?} was given and committed",
-                copy.hlc.last(),
+                replica.hlc.last(),
                 reached.version
             ));
         }
@@ -145,7 +150,7 @@ impl Commits {
 
 /// Every attached learner has every committed write, too: if all in-sync replicas are lost, the learners'
 /// records decide whether an eligible replica is complete.
-fn learners_hold(seen: Seen<'_>, primary: &Primary, copy: &Copy) -> Finding {
+fn learners_hold(seen: Seen<'_>, primary: &Primary, replica: &Replica) -> Finding {
     let Seen { cluster, node, incarnation, partition, .. } = seen;
     for learner in
         primary.followers.iter().filter(|follower| follower.is_attached() && !follower.is_in_sync())
@@ -157,13 +162,14 @@ fn learners_hold(seen: Seen<'_>, primary: &Primary, copy: &Copy) -> Finding {
             continue;
         }
         // Skip a replica of a later attempt, because the primary has yet to be notified of that attempt.
-        let staged = other.staging.as_ref().filter(|it| it.attempt() == learner.attempt).map(|it| &it.copy);
+        let staged =
+            other.staging.as_ref().filter(|it| it.attempt() == learner.attempt).map(|it| &it.replica);
         let complete =
-            other.copy.as_ref().filter(|it| it.is_current(other.epoch) && it.attempt == learner.attempt);
+            other.replica.as_ref().filter(|it| it.is_current(other.epoch) && it.attempt == learner.attempt);
         if let Some(held) = staged.or(complete)
-            && held.last < copy.commit
+            && held.last < replica.commit
         {
-            let (id, commit) = (partition.id, copy.commit);
+            let (id, commit) = (partition.id, replica.commit);
             return Err(format!(
                 "{node} {id}: committed {commit}, learner {} holds {}",
                 learner.node, held.last

@@ -18,18 +18,18 @@ impl Leases {
     /// A primary that has committed a write of its own epoch must be the only node that serves reads.
     pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
         let Seen { incarnation, partition, .. } = seen;
-        let (Role::Primary(_), Some(copy)) = (&partition.role, &partition.copy) else { return Ok(()) };
-        let now = (incarnation, partition.epoch, copy.last);
+        let (Role::Primary(_), Some(replica)) = (&partition.role, &partition.replica) else { return Ok(()) };
+        let now = (incarnation, partition.epoch, replica.last);
         let began = self.began.entry(partition.id).or_insert(now);
         if (began.0, began.1) < (now.0, now.1) {
             *began = now;
         }
         // After a handover, the old primary may serve reads until the first write of the new one, which
         // needs its acknowledgement.
-        if (began.0, began.1) != (now.0, now.1) || copy.commit <= began.2 {
+        if (began.0, began.1) != (now.0, now.1) || replica.commit <= began.2 {
             return Ok(());
         }
-        alone(seen, copy.commit)
+        alone(seen, replica.commit)
     }
 }
 

@@ -4,48 +4,48 @@
 use super::Finding;
 use crate::cluster::Cluster;
 use ringdove_core::ids::{NodeId, PartitionId};
-use ringdove_engine::partition::Copy;
+use ringdove_engine::partition::Replica;
 use smallvec::SmallVec;
 
 /// The in-sync replicas of each partition in its current epoch, with the primary's replica first.
-fn primaries_of(cluster: &Cluster) -> impl Iterator<Item = (PartitionId, SmallVec<[(NodeId, &Copy); 4]>)> {
+fn primaries_of(cluster: &Cluster) -> impl Iterator<Item = (PartitionId, SmallVec<[(NodeId, &Replica); 4]>)> {
     let table = cluster.agreed();
     table.into_iter().flat_map(move |table| {
         table.partition_ids().map(move |id| {
             let assignment = &table.partitions[id.index()];
             let others = assignment.isr.iter().filter(|&&node| node != assignment.primary);
-            let copies = std::iter::once(&assignment.primary).chain(others).filter_map(|&node| {
+            let replicas = std::iter::once(&assignment.primary).chain(others).filter_map(|&node| {
                 let sim = cluster
                     .nodes
                     .get(&node)
                     .filter(|sim| sim.engine.table().incarnation == table.incarnation)?;
                 let partition = sim.engine.partitions().get(id.index())?;
-                let copy = partition.copy.as_ref()?;
-                (partition.epoch == assignment.epoch && copy.epoch == assignment.epoch)
-                    .then_some((node, copy))
+                let replica = partition.replica.as_ref()?;
+                (partition.epoch == assignment.epoch && replica.epoch == assignment.epoch)
+                    .then_some((node, replica))
             });
-            (id, copies.collect())
+            (id, replicas.collect())
         })
     })
 }
 
 /// Checks that no follower is ahead of its primary, and that the uncommitted records that both have are equal.
 pub(super) fn prefixes(cluster: &Cluster) -> Finding {
-    for (id, copies) in primaries_of(cluster) {
-        let Some(((primary, first), others)) = copies.split_first() else { continue };
+    for (id, replicas) in primaries_of(cluster) {
+        let Some(((primary, first), others)) = replicas.split_first() else { continue };
         if !cluster.engine(*primary).partitions()[id.index()].is_primary() {
             continue;
         }
-        for (node, copy) in others {
-            if copy.last > first.last {
+        for (node, replica) in others {
+            if replica.last > first.last {
                 return Err(format!(
                     "{id}: {node} holds {}, its primary {primary} {}",
-                    copy.last, first.last
+                    replica.last, first.last
                 ));
             }
             // Both are ordered by sequence.
             let mut ours = first.tail.groups().peekable();
-            for group in copy.tail.groups() {
+            for group in replica.tail.groups() {
                 while ours.peek().is_some_and(|ours| ours.first < group.first) {
                     ours.next();
                 }
@@ -66,19 +66,19 @@ pub(super) fn prefixes(cluster: &Cluster) -> Finding {
 
 /// Checks that replicas at the same sequence number have equal contents.
 pub(super) fn digests(cluster: &Cluster) -> Finding {
-    for (id, copies) in primaries_of(cluster) {
-        let Some(((primary, first), others)) = copies.split_first() else { continue };
+    for (id, replicas) in primaries_of(cluster) {
+        let Some(((primary, first), others)) = replicas.split_first() else { continue };
         if !cluster.engine(*primary).partitions()[id.index()].is_primary() {
             continue;
         }
-        for (node, copy) in others.iter().filter(|(_, copy)| copy.last == first.last) {
-            let (mine, theirs) = (first.shard.digest(), copy.shard.digest());
-            if mine != theirs || first.shard.len() != copy.shard.len() {
+        for (node, replica) in others.iter().filter(|(_, replica)| replica.last == first.last) {
+            let (mine, theirs) = (first.shard.digest(), replica.shard.digest());
+            if mine != theirs || first.shard.len() != replica.shard.len() {
                 return Err(format!(
                     "{id} at {}: {primary} has {} entries, {mine:016x}; {node} has {}, {theirs:016x}",
                     first.last,
                     first.shard.len(),
-                    copy.shard.len()
+                    replica.shard.len()
                 ));
             }
         }

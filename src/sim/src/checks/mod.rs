@@ -9,12 +9,12 @@
 mod alarms;
 mod clocks;
 mod commits;
-mod copies;
 mod leases;
 mod levels;
 mod logs;
 mod primaries;
 mod promises;
+mod replicas;
 pub(crate) mod settled;
 mod stand_ins;
 
@@ -77,18 +77,19 @@ struct Glance {
     epoch: Epoch,
     promised: Epoch,
     is_primary: bool,
-    copy: Option<(Sequence, Sequence, u64, Version)>,
+    replica: Option<(Sequence, Sequence, u64, Version)>,
 }
 
 impl Glance {
     fn at(incarnation: Incarnation, partition: &Partition) -> Glance {
-        let copy = partition.copy.as_ref();
+        let replica = partition.replica.as_ref();
         Glance {
             incarnation,
             epoch: partition.epoch,
             promised: partition.promised,
             is_primary: partition.is_primary(),
-            copy: copy.map(|copy| (copy.last, copy.commit, copy.attempt, copy.hlc.last())),
+            replica: replica
+                .map(|replica| (replica.last, replica.commit, replica.attempt, replica.hlc.last())),
         }
     }
 }
@@ -102,7 +103,7 @@ pub struct Checks {
     primaries: primaries::Primaries,
     promises: promises::Promises,
     commits: commits::Commits,
-    copies: copies::Copies,
+    replicas: replicas::Replicas,
     clocks: clocks::Clocks,
     leases: leases::Leases,
     stand_ins: stand_ins::StandIns,
@@ -163,7 +164,7 @@ impl Checks {
         named("(d) a new primary has every committed write", self.commits.promoted(seen))?;
         named("(c) all in-sync replicas have every committed write", self.commits.look(seen))?;
         named("(j) no read lease is valid after a later epoch commits", self.leases.look(seen))?;
-        named("(f) no complete copy is given up early", self.copies.look(seen, &self.commits))?;
+        named("(f) no complete copy is given up early", self.replicas.look(seen, &self.commits))?;
         named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.look(seen))?;
         named("(i) clocks never go back", self.clocks.look(seen))
     }

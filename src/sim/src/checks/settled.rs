@@ -30,7 +30,7 @@ pub fn uncopied(cluster: &Cluster) -> Option<&'static str> {
     match () {
         () if !live.iter().all(is_current) => Some("a node lacks the table"),
         () if table.live_members().count() != live.len() => Some("a dead node counts as live"),
-        () if table.is_short_of_copies() || !table.partitions.iter().all(is_whole) => {
+        () if table.is_short_of_replicas() || !table.partitions.iter().all(is_whole) => {
             Some("copies are being made")
         }
         () => None,
@@ -90,20 +90,20 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
         }
         let primary = &cluster.engine(assignment.primary).partitions()[id.index()];
         let Some(first) =
-            primary.copy.as_ref().filter(|copy| primary.is_primary() && copy.commit == copy.last)
+            primary.replica.as_ref().filter(|replica| primary.is_primary() && replica.commit == replica.last)
         else {
             return Some(format!("{id} is not served by {}", assignment.primary));
         };
         for &node in &live {
-            let copy = &cluster.engine(node).partitions()[id.index()].copy;
-            let equal = copy
-                .as_ref()
-                .is_some_and(|copy| copy.last == first.last && copy.shard.digest() == first.shard.digest());
+            let replica = &cluster.engine(node).partitions()[id.index()].replica;
+            let equal = replica.as_ref().is_some_and(|replica| {
+                replica.last == first.last && replica.shard.digest() == first.shard.digest()
+            });
             match assignment.isr.contains(&node) {
                 true if !equal => {
                     return Some(format!("{id} at {node} is not what {} has", assignment.primary));
                 }
-                false if copy.is_some() => return Some(format!("{id} is still kept by {node}")),
+                false if replica.is_some() => return Some(format!("{id} is still kept by {node}")),
                 _ => {}
             }
         }
@@ -115,9 +115,9 @@ pub fn unsettled(cluster: &Cluster, excused: &[PartitionId]) -> Option<String> {
 fn followers(cluster: &Cluster, id: PartitionId, assignment: &Assignment) -> String {
     let primary = cluster.nodes.get(&assignment.primary);
     let primary = primary.and_then(|sim| sim.engine.partitions().get(id.index()));
-    match primary.map(|primary| (&primary.role, &primary.copy)) {
-        Some((Role::Primary(primary), Some(copy))) => {
-            format!("at {} of {}, followed by {:?}", copy.commit, copy.last, primary.followers)
+    match primary.map(|primary| (&primary.role, &primary.replica)) {
+        Some((Role::Primary(primary), Some(replica))) => {
+            format!("at {} of {}, followed by {:?}", replica.commit, replica.last, primary.followers)
         }
         _ => "not led".into(),
     }

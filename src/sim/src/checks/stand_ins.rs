@@ -20,10 +20,12 @@ impl StandIns {
     /// Checks the learners of a primary whose snapshots are deferred.
     pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
         let Seen { cluster, node, engine, incarnation, partition, .. } = seen;
-        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.copy) else { return Ok(()) };
+        let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else {
+            return Ok(());
+        };
         let id = partition.id;
         let Some(assignment) = engine.table().assignment(id) else { return Ok(()) };
-        let Some(absent) = assignment.former.first() else { return Ok(()) };
+        let Some(absent) = assignment.eligible.first() else { return Ok(()) };
         for follower in primary.followers.iter().filter(|it| it.sending().is_some_and(|it| it.is_deferred)) {
             let learner = follower.node;
             let staging =
@@ -38,7 +40,7 @@ impl StandIns {
                          but its snapshot is deferred"
                     ));
                 }
-                None if copy.commit > after => drop(self.began_after.insert(key, after)),
+                None if replica.commit > after => drop(self.began_after.insert(key, after)),
                 _ => {}
             }
         }

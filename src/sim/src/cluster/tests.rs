@@ -36,15 +36,15 @@ fn call(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) -> Opt
         let spec = command::resolve(args).unwrap();
         let partition = engine.table().partition_of(Slot::of(args[1]));
         let op = Op::new(spec, partition, MapId(0), Proto::Resp2, args);
-        Some(engine.submit(now, Ticket { sink: 1, number }, &op, &mut out))
+        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
     });
-    if submitted.and_then(Submitted::fate).is_some() {
+    if submitted.and_then(Submitted::outcome).is_some() {
         return Some(out);
     }
     cluster.run_until(15_000_000, |cluster| {
-        cluster.replies.iter().any(|(_, ticket, _)| ticket.number == number)
+        cluster.replies.iter().any(|(_, request_id, _)| request_id.number == number)
     });
-    let index = cluster.replies.iter().position(|(_, ticket, _)| ticket.number == number)?;
+    let index = cluster.replies.iter().position(|(_, request_id, _)| request_id.number == number)?;
     Some(cluster.replies.remove(index).2.to_vec())
 }
 

@@ -68,7 +68,7 @@ impl Faults {
 fn exposed(cluster: &Cluster) -> Vec<NodeId> {
     let Some(table) = cluster.agreed() else { return Vec::new() };
     let alone = table.partitions.iter().filter(|assignment| {
-        assignment.isr.len() == 1 && !assignment.former.is_empty() && !assignment.learners.is_empty()
+        assignment.isr.len() == 1 && !assignment.eligible.is_empty() && !assignment.learners.is_empty()
     });
     alone.map(|assignment| assignment.primary).filter(|&node| cluster.lives(node)).collect()
 }

@@ -10,7 +10,7 @@ use crate::checks::settled::uncopied;
 use crate::cluster::{Cluster, Seat};
 use crate::disk::Disk;
 use ringdove_core::ids::{NodeId, Sequence};
-use ringdove_core::table::Former;
+use ringdove_core::table::EligibleReplica;
 use ringdove_engine::controller::pending_voters;
 use std::collections::BTreeMap;
 
@@ -372,11 +372,13 @@ impl Faults {
 fn has_unshared_write(cluster: &Cluster, node: NodeId) -> bool {
     let Some(table) = cluster.agreed() else { return false };
     table.partitions.iter().enumerate().any(|(index, held)| {
-        let is_behind = |former: &Former| {
-            let copy = cluster.engine(former.node).partitions().get(index).and_then(|it| it.copy.as_ref());
-            former.shared_until != Sequence::MAX && copy.is_none_or(|copy| copy.last < former.shared_until)
+        let is_behind = |eligible: &EligibleReplica| {
+            let replica =
+                cluster.engine(eligible.node).partitions().get(index).and_then(|it| it.replica.as_ref());
+            eligible.shared_until != Sequence::MAX
+                && replica.is_none_or(|replica| replica.last < eligible.shared_until)
         };
-        held.isr == [node] && !held.former.is_empty() && held.former.iter().all(is_behind)
+        held.isr == [node] && !held.eligible.is_empty() && held.eligible.iter().all(is_behind)
     })
 }
 

@@ -71,7 +71,7 @@ impl Faults {
 }
 
 /// Whether one node may leave while the other continues. If the cluster requires a majority, dead members still count,
-/// and neither of the two nodes can continue alone (`Table::copies_needed`).
+/// and neither of the two nodes can continue alone (`Table::replicas_needed`).
 fn may_leave(cluster: &Cluster, live: &[NodeId]) -> bool {
     let Some(table) = cluster.agreed() else { return false };
     !table.goes_by_majority() || table.members.keys().all(|node| live.contains(node))

@@ -206,10 +206,10 @@ fn any_op() -> impl Strategy<Value = Op> {
 fn served(plan: Vec<(Op, u64, u64, u8)>) -> Vec<Operation> {
     let mut current = None;
     let mut history = Vec::new();
-    for (i, (op, before_us, after_us, fate)) in plan.into_iter().enumerate() {
+    for (i, (op, before_us, after_us, ending)) in plan.into_iter().enumerate() {
         let at_us = 1_000 + i as u64 * 10;
-        let outcome = (fate != 1).then(|| serve(&mut current, &op));
-        let answer = outcome.filter(|_| fate > 1).map(|outcome| (at_us + after_us, outcome));
+        let outcome = (ending != 1).then(|| serve(&mut current, &op));
+        let answer = outcome.filter(|_| ending > 1).map(|outcome| (at_us + after_us, outcome));
         history.push(Operation { client: i as u64, invoke_us: at_us - before_us, op, answer });
     }
     history
@@ -244,7 +244,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_one_copy_answers_is_accepted(plan in any_plan(0..60)) {
+    fn whatever_one_replica_answers_is_accepted(plan in any_plan(0..60)) {
         // Many lost answers at once can make a history too hard; it must never look wrong.
         let checked = check(&served(plan), STEPS);
         prop_assert!(matches!(checked, Ok(()) | Err(Failure::TooHard)), "{:?}", checked);

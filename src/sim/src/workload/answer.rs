@@ -1,7 +1,7 @@
 //! Decodes and classifies the replies that simulated clients receive.
 
 use bytes::Bytes;
-use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 /// A reply, decoded as far as clients need it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,43 +18,43 @@ pub(super) enum Reply {
     InDoubt,
     /// The primary no longer remembers the reply: it is unknown whether the operation has happened.
     Forgotten,
-    /// A malformed reply, or one that does not match the `Fate` of its operation.
+    /// A malformed reply, or one that does not match the `OpOutcome` of its operation.
     Unexpected(String),
 }
 
 impl Reply {
     /// Decodes one RESP3 reply. The code of an error must match the fate.
-    pub(super) fn decode(fate: Fate, bytes: &[u8]) -> Reply {
-        let unexpected = || Reply::Unexpected(format!("{fate:?}: {}", String::from_utf8_lossy(bytes)));
+    pub(super) fn decode(outcome: OpOutcome, bytes: &[u8]) -> Reply {
+        let unexpected = || Reply::Unexpected(format!("{outcome:?}: {}", String::from_utf8_lossy(bytes)));
         if let Some(error) = bytes.strip_prefix(b"-") {
             let code = error.split(|&byte| byte == b' ').next().unwrap_or_default();
-            return match (fate, code) {
-                (Fate::NotRun(Unavailable::ChangingHands), b"TRYAGAIN")
-                | (Fate::NotRun(Unavailable::CopiesShort), b"NOREPLICAS")
-                | (Fate::NotRun(Unavailable::NoPrimary), b"CLUSTERDOWN") => Reply::Refused,
-                (Fate::Answered, b"OOM" | b"MISCONF") => Reply::Full,
-                (Fate::InDoubt, b"INDOUBT") => Reply::InDoubt,
-                (Fate::Forgotten, b"INDOUBT") => Reply::Forgotten,
+            return match (outcome, code) {
+                (OpOutcome::NotRun(Unavailable::TryAgain), b"TRYAGAIN")
+                | (OpOutcome::NotRun(Unavailable::NoReplicas), b"NOREPLICAS")
+                | (OpOutcome::NotRun(Unavailable::NoPrimary), b"CLUSTERDOWN") => Reply::Refused,
+                (OpOutcome::Answered, b"OOM" | b"MISCONF") => Reply::Full,
+                (OpOutcome::InDoubt, b"INDOUBT") => Reply::InDoubt,
+                (OpOutcome::Forgotten, b"INDOUBT") => Reply::Forgotten,
                 _ => unexpected(),
             };
         }
         let mut rest = bytes;
         match next(&mut rest) {
-            Some(reply) if rest.is_empty() && fate == Fate::Answered => reply,
+            Some(reply) if rest.is_empty() && outcome == OpOutcome::Answered => reply,
             _ => unexpected(),
         }
     }
 
-    /// Decodes a reply as a Redis client does, by inferring the `Fate` from the error code.
+    /// Decodes a reply as a Redis client does, by inferring the `OpOutcome` from the error code.
     pub(super) fn by_its_code(bytes: &[u8]) -> Reply {
-        let fate = match bytes.split(|&byte| byte == b' ').next() {
-            Some(b"-TRYAGAIN") => Fate::NotRun(Unavailable::ChangingHands),
-            Some(b"-NOREPLICAS") => Fate::NotRun(Unavailable::CopiesShort),
-            Some(b"-CLUSTERDOWN") => Fate::NotRun(Unavailable::NoPrimary),
-            Some(b"-INDOUBT") => Fate::InDoubt,
-            _ => Fate::Answered,
+        let outcome = match bytes.split(|&byte| byte == b' ').next() {
+            Some(b"-TRYAGAIN") => OpOutcome::NotRun(Unavailable::TryAgain),
+            Some(b"-NOREPLICAS") => OpOutcome::NotRun(Unavailable::NoReplicas),
+            Some(b"-CLUSTERDOWN") => OpOutcome::NotRun(Unavailable::NoPrimary),
+            Some(b"-INDOUBT") => OpOutcome::InDoubt,
+            _ => OpOutcome::Answered,
         };
-        Reply::decode(fate, bytes)
+        Reply::decode(outcome, bytes)
     }
 
     /// The reply as an unsigned number. Numbers that may be too large for a RESP integer arrive as bulk strings.

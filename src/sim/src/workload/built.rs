@@ -45,10 +45,10 @@ impl Built {
     }
 
     /// The arguments that copy or rename the hash to its destination key, or `None` if the hash is too old.
-    pub(super) fn give(&self, copies: bool, now_us: u64) -> Option<Vec<Vec<u8>>> {
+    pub(super) fn give(&self, replicas: bool, now_us: u64) -> Option<Vec<Vec<u8>>> {
         let Built { key, from, asked_us, .. } = self;
         let command =
-            if copies { format!("COPY {from} {key} REPLACE") } else { format!("RENAME {from} {key}") };
+            if replicas { format!("COPY {from} {key} REPLACE") } else { format!("RENAME {from} {key}") };
         (now_us < asked_us + MOVED_US_MAX).then(|| words(&command))
     }
 }

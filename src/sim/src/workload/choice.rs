@@ -38,10 +38,10 @@ impl Workload {
         let fresh = format!("{index}:{}", self.next_number);
         if let Some((key, seen, version)) = self.clients[index].swap.take() {
             let op = lin::Op::CompareAndSwap { expected: seen, value: Bytes::from(fresh.clone()) };
-            let ticket = self.history.invoke(index as u64, Bytes::from(key.clone()), op, now.mono_us);
+            let request_id = self.history.invoke(index as u64, Bytes::from(key.clone()), op, now.mono_us);
             return pending(
                 &["RD.CAS", &key, &version.to_string(), &fresh],
-                Intent::Recorded(ticket, Shape::Swapped),
+                Intent::Recorded(request_id, Shape::Swapped),
             );
         }
         if let Some((key, owner)) = self.clients[index].holds.take() {
@@ -100,8 +100,8 @@ impl Workload {
                         pending(&["GET", &key], Intent::Recorded(record(&key, lin::Op::Get), Shape::Value))
                     }
                     4..6 => {
-                        let ticket = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
-                        pending(&["SET", &key, &fresh], Intent::Recorded(ticket, Shape::Done))
+                        let request_id = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
+                        pending(&["SET", &key, &fresh], Intent::Recorded(request_id, Shape::Done))
                     }
                     6 => pending(
                         &["DEL", &key],
@@ -118,8 +118,11 @@ impl Workload {
                     0 => in_hash(&["GET", &key], Intent::Recorded(record(&key, lin::Op::Get), Shape::Value)),
                     _ => {
                         let delta = random.between(1, 9) as i64;
-                        let ticket = record(&key, lin::Op::Add(delta));
-                        in_hash(&["INCRBY", &key, &delta.to_string()], Intent::Recorded(ticket, Shape::Sum))
+                        let request_id = record(&key, lin::Op::Add(delta));
+                        in_hash(
+                            &["INCRBY", &key, &delta.to_string()],
+                            Intent::Recorded(request_id, Shape::Sum),
+                        )
                     }
                 }
             }
@@ -127,8 +130,8 @@ impl Workload {
                 let key = format!("private-{index}-{}", window % 1_000);
                 match random.below(4) {
                     0 => {
-                        let ticket = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
-                        in_hash(&["SET", &key, &fresh], Intent::Recorded(ticket, Shape::Done))
+                        let request_id = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
+                        in_hash(&["SET", &key, &fresh], Intent::Recorded(request_id, Shape::Done))
                     }
                     1 => in_hash(
                         &["DEL", &key],
@@ -208,8 +211,8 @@ impl Workload {
         let client = &mut self.clients[index];
         let (args, intent) = if let Some(built) = client.built.take() {
             let args = built.give(random.below(2) == 0, invoke_us)?;
-            let ticket = record(&built.key, lin::Op::Set(Bytes::from(built.value)));
-            (args, Intent::Recorded(ticket, Shape::Moved))
+            let request_id = record(&built.key, lin::Op::Set(Bytes::from(built.value)));
+            (args, Intent::Recorded(request_id, Shape::Moved))
         } else if random.below(100) >= BUILT_PERCENT {
             return None;
         } else if random.below(2) == 0 {
@@ -218,8 +221,8 @@ impl Workload {
             (built.build(), Intent::Build(built))
         } else {
             let key = built::key_of(invoke_us / WINDOW_US / BUILT_WINDOWS);
-            let ticket = record(&key, lin::Op::Get);
-            (vec![b"HVALS".to_vec(), key.into_bytes()], Intent::Recorded(ticket, Shape::Fields))
+            let request_id = record(&key, lin::Op::Get);
+            (vec![b"HVALS".to_vec(), key.into_bytes()], Intent::Recorded(request_id, Shape::Fields))
         };
         Some(Pending { node, invoke_us, args, intent })
     }
@@ -245,8 +248,8 @@ impl Workload {
             let fresh = format!("{index}:{}", self.next_number);
             let (key, value, intent) = match (name, is_register) {
                 ("MSET", true) => {
-                    let ticket = record(lin::Op::Set(Bytes::from(fresh.clone())));
-                    (register, Some(fresh), Intent::Recorded(ticket, Shape::Done))
+                    let request_id = record(lin::Op::Set(Bytes::from(fresh.clone())));
+                    (register, Some(fresh), Intent::Recorded(request_id, Shape::Done))
                 }
                 ("MSET", false) => {
                     let key = format!("unique-{fresh}");
@@ -254,8 +257,8 @@ impl Workload {
                     (key.clone(), Some(value), Intent::StoreUnique(key))
                 }
                 (_, true) => {
-                    let ticket = record(lin::Op::Get);
-                    (register, None, Intent::Recorded(ticket, Shape::Value))
+                    let request_id = record(lin::Op::Get);
+                    (register, None, Intent::Recorded(request_id, Shape::Value))
                 }
                 ("DEL", _) => {
                     let Some(key) = self.uniques.doom(random.next()) else { break };

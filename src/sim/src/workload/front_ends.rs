@@ -5,14 +5,14 @@
 
 use super::answer::Reply;
 use super::redis::RedisConnection;
-use super::tickets::Tickets;
+use super::requests::PendingRequests;
 use super::watched::Watched;
 use super::{Intent, Pending};
 use crate::cluster::Cluster;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_commands::session::{Call, Calls};
 use ringdove_core::ids::{MapId, NodeId};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_engine::sink::EngineSink;
 use std::collections::BTreeMap;
 
@@ -43,9 +43,9 @@ pub(super) struct FrontEnds {
     calls: BTreeMap<NodeId, Calls>,
     connections: BTreeMap<NodeId, RedisConnection>,
     /// Operations that engines have not answered yet.
-    operations: Tickets,
+    operations: PendingRequests,
     /// Commands that front ends have not answered yet.
-    commands: Tickets,
+    commands: PendingRequests,
 }
 
 impl FrontEnds {
@@ -72,12 +72,12 @@ impl FrontEnds {
             }
             let (call, mut out) = (Call { number, map: MapId(0), exactly_once, args: &args }, Vec::new());
             let submitted = calls.entry(node).or_default().submit(&call, &mut watched, &mut out);
-            Some(submitted.fate().map(|fate| Reply::decode(fate, &out)))
+            Some(submitted.outcome().map(|outcome| Reply::decode(outcome, &out)))
         });
         // A node that isn't running refuses everything.
         let reply = reply.unwrap_or(Some(Reply::Refused));
         if reply.is_none() {
-            commands.open(node, Ticket { sink: CLIENTS, number });
+            commands.open(node, RequestId { sink: CLIENTS, number });
         }
         reply
     }
@@ -87,25 +87,25 @@ impl FrontEnds {
         &mut self,
         cluster: &mut Cluster,
         node: NodeId,
-        ticket: Ticket,
+        request_id: RequestId,
         reply: ReplyBytes,
     ) -> Result<Vec<(u64, Reply)>, String> {
         let FrontEnds { calls, connections, operations, commands } = self;
-        operations.answered(node, ticket)?;
+        operations.answered(node, request_id)?;
         let answered = cluster.input(node, |engine, now| {
-            let mut watched = Watched { sink: EngineSink { engine, now, sink: ticket.sink }, operations };
-            if ticket.sink == Way::Pipeline.sink() {
+            let mut watched = Watched { sink: EngineSink { engine, now, sink: request_id.sink }, operations };
+            if request_id.sink == Way::Pipeline.sink() {
                 let connection = connections.get_mut(&node);
                 return connection
-                    .map(|connection| connection.take(ticket.number, &reply, watched))
+                    .map(|connection| connection.take(request_id.number, &reply, watched))
                     .unwrap_or_default();
             }
             let calls = calls.entry(node).or_default();
-            let answered = calls.reply(ticket.number, reply, &mut watched);
-            answered.map(|(call, reply)| (call, Reply::decode(reply.fate(), &reply))).into_iter().collect()
+            let answered = calls.reply(request_id.number, reply, &mut watched);
+            answered.map(|(call, reply)| (call, Reply::decode(reply.outcome(), &reply))).into_iter().collect()
         });
         for &(number, _) in &answered {
-            commands.answered(node, Ticket { sink: CLIENTS, number })?;
+            commands.answered(node, RequestId { sink: CLIENTS, number })?;
         }
         Ok(answered)
     }

@@ -18,8 +18,8 @@ mod front_ends;
 mod locks;
 mod pairs;
 mod redis;
+mod requests;
 mod several;
-mod tickets;
 mod uniques;
 mod verdicts;
 mod watched;
@@ -59,9 +59,9 @@ enum Intent {
     LoadUnique(String),
     DeleteUnique(String),
     LoadDeleted(String),
-    Recorded(lin::Ticket, Shape),
+    Recorded(lin::HistoryId, Shape),
     /// The first half of a compare-and-swap.
-    Observe(lin::Ticket, String),
+    Observe(lin::HistoryId, String),
     Count(String),
     CountOnce {
         key: String,
@@ -197,7 +197,7 @@ pub struct Workload {
     stored: BTreeMap<String, Mark>,
     deleted: BTreeMap<String, Mark>,
     /// Recorded answers that may turn out to come from an abandoned side of a split.
-    marked: Vec<(lin::Ticket, Mark)>,
+    marked: Vec<(lin::HistoryId, Mark)>,
     /// The number of unique keys lost in a split, for each primary that executed such writes.
     lost: BTreeMap<NodeId, u64>,
     /// Offline partitions, for which nothing is retried.
@@ -327,8 +327,8 @@ impl Workload {
     pub fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         // A reply may cause further parts of a command to be submitted, which may be answered at once.
         while !cluster.replies.is_empty() {
-            for (node, ticket, reply) in std::mem::take(&mut cluster.replies) {
-                let answered = self.front_ends.take(cluster, node, ticket, reply);
+            for (node, request_id, reply) in std::mem::take(&mut cluster.replies) {
+                let answered = self.front_ends.take(cluster, node, request_id, reply);
                 for (number, reply) in answered.map_err(|detail| violation(cluster, ANSWERED, detail))? {
                     self.answered(cluster, number, reply)?;
                 }
@@ -440,11 +440,11 @@ impl Workload {
     }
 
     /// Notes which side of a split gave a recorded answer.
-    fn note_branch(&mut self, cluster: &Cluster, pending: &Pending, ticket: &lin::Ticket) {
+    fn note_branch(&mut self, cluster: &Cluster, pending: &Pending, request_id: &lin::HistoryId) {
         if self.config.splits {
             let key = String::from_utf8_lossy(&pending.args[1]).into_owned();
             let mark = self.mark(cluster, pending, &key);
-            self.marked.push((ticket.clone(), mark));
+            self.marked.push((request_id.clone(), mark));
         }
     }
 
@@ -535,9 +535,9 @@ impl Workload {
             return Ok((keys, undecided));
         }
         if let Some(incarnation) = cluster.agreed().map(|table| table.incarnation) {
-            for (ticket, mark) in std::mem::take(&mut self.marked) {
+            for (request_id, mark) in std::mem::take(&mut self.marked) {
                 if !self.branches.is_part_of(&mark, incarnation) {
-                    self.history.cut_off(ticket);
+                    self.history.cut_off(request_id);
                 }
             }
         }

@@ -4,8 +4,8 @@ use super::answer::Reply;
 use super::watched::Watched;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_commands::session::{
-    Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, ConnectionLimits, Facts, Host, Stats,
-    Ticket,
+    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId,
+    Stats,
 };
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::pubsub::Registry;
@@ -57,7 +57,7 @@ impl RedisConnection {
         node: Watched<'_>,
     ) -> Vec<(u64, Reply)> {
         let now = node.sink.now;
-        self.connection.complete_as(Ticket(operation), reply.fate(), reply, &mut Node(node));
+        self.connection.complete_as(OpId(operation), reply.outcome(), reply, &mut Node(node));
         self.answered(now)
     }
 
@@ -72,7 +72,7 @@ impl RedisConnection {
             };
             let (reply, behind) = rest.split_at(length);
             rest = behind;
-            // A reply without a command gets number 0, which no command has, so that `Tickets` reports it as an error.
+            // A reply without a command gets number 0, which no command has, so that `PendingRequests` reports it as an error.
             let number = self.asked.pop_front().unwrap_or_default();
             answered.push((number, Reply::by_its_code(reply)));
         }
@@ -88,7 +88,7 @@ impl RedisConnection {
 /// A node as the connection sees it. Only operations on partitions reach it.
 struct Node<'a>(Watched<'a>);
 
-impl Facts for Node<'_> {
+impl NodeInfo for Node<'_> {
     fn now(&self) -> Now {
         self.0.sink.now
     }
@@ -124,13 +124,13 @@ impl Host for Node<'_> {
     fn redirect(&self, _: PartitionId) -> Option<SocketAddr> {
         None
     }
-    fn config_set(&mut self, _: &[(&str, &str)]) -> Result<(), (usize, ConfigRefusal)> {
-        Err((0, ConfigRefusal::Immutable))
+    fn config_set(&mut self, _: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
+        Err((0, ConfigSetError::Immutable))
     }
     fn reset_stats(&mut self) {}
     fn kill(&mut self, _: ConnectionId) {}
-    fn sleep(&mut self, _: Ticket, _: u64) {}
-    fn await_agreement(&mut self, _: Ticket) {}
-    fn swap(&mut self, _: Ticket, _: [u8; 2]) {}
-    fn open_map(&mut self, _: Ticket, _: &str) {}
+    fn sleep(&mut self, _: OpId, _: u64) {}
+    fn await_agreement(&mut self, _: OpId) {}
+    fn swap(&mut self, _: OpId, _: [u8; 2]) {}
+    fn open_map(&mut self, _: OpId, _: &str) {}
 }

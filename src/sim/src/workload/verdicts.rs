@@ -149,12 +149,12 @@ impl Workload {
         let Asked { cluster, index, pending } = *asked;
         let now = cluster.now();
         match (&pending.intent, reply) {
-            (Intent::Recorded(ticket, _) | Intent::Observe(ticket, _), Reply::Refused) => {
-                self.history.refused(ticket.clone())
+            (Intent::Recorded(request_id, _) | Intent::Observe(request_id, _), Reply::Refused) => {
+                self.history.refused(request_id.clone())
             }
             // A recorded operation is in doubt until its answer is recorded.
             (Intent::Recorded(..) | Intent::Observe(..), Reply::InDoubt) => {}
-            (Intent::Recorded(ticket, shape), reply) => {
+            (Intent::Recorded(request_id, shape), reply) => {
                 let outcome = match (shape, reply) {
                     (Shape::Value, Reply::Bulk(value)) => lin::Outcome::Value(value.clone()),
                     (Shape::Fields, Reply::Array(Some(fields))) => {
@@ -168,10 +168,10 @@ impl Workload {
                     (Shape::Swapped, reply) if reply.number().is_some() => lin::Outcome::Swapped(true),
                     _ => return Err(asked.odd(reply)),
                 };
-                self.history.answered(ticket.clone(), outcome, now.mono_us);
-                self.note_branch(cluster, pending, ticket);
+                self.history.answered(request_id.clone(), outcome, now.mono_us);
+                self.note_branch(cluster, pending, request_id);
             }
-            (Intent::Observe(ticket, key), reply) => {
+            (Intent::Observe(request_id, key), reply) => {
                 let seen = match reply {
                     Reply::Bulk(None) => (None, Some(0)),
                     Reply::Array(Some(parts)) => match &parts[..] {
@@ -181,8 +181,8 @@ impl Workload {
                     _ => return Err(asked.odd(reply)),
                 };
                 let (value, Some(version)) = seen else { return Err(asked.odd(reply)) };
-                self.history.answered(ticket.clone(), lin::Outcome::Value(value.clone()), now.mono_us);
-                self.note_branch(cluster, pending, ticket);
+                self.history.answered(request_id.clone(), lin::Outcome::Value(value.clone()), now.mono_us);
+                self.note_branch(cluster, pending, request_id);
                 if let Some(index) = index {
                     self.clients[index].swap = Some((key.clone(), value, version));
                 }

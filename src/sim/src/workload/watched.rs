@@ -1,9 +1,9 @@
 //! The backend of simulated commands: an engine whose pending operations are recorded.
 
-use super::tickets::Tickets;
-use ringdove_commands::session::{Backend, Op, Submitted, Ticket};
+use super::requests::PendingRequests;
+use ringdove_commands::session::{Backend, Op, OpId, Submitted};
 use ringdove_core::ids::{Level, PartitionId};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::pubsub::Publication;
 use ringdove_engine::sink::EngineSink;
@@ -11,14 +11,14 @@ use ringdove_engine::sink::EngineSink;
 /// An engine, and the operations that it has not answered yet.
 pub(super) struct Watched<'a> {
     pub sink: EngineSink<'a>,
-    pub operations: &'a mut Tickets,
+    pub operations: &'a mut PendingRequests,
 }
 
 impl Watched<'_> {
-    fn note(&mut self, ticket: Ticket, submitted: Submitted) -> Submitted {
-        if submitted.fate().is_none() {
-            let ticket = ringdove_core::outcome::Ticket { sink: self.sink.sink, number: ticket.0 };
-            self.operations.open(self.sink.engine.me(), ticket);
+    fn note(&mut self, request_id: OpId, submitted: Submitted) -> Submitted {
+        if submitted.outcome().is_none() {
+            let request_id = ringdove_core::outcome::RequestId { sink: self.sink.sink, number: request_id.0 };
+            self.operations.open(self.sink.engine.me(), request_id);
         }
         submitted
     }
@@ -33,14 +33,14 @@ impl Backend for Watched<'_> {
         self.sink.level()
     }
 
-    fn submit(&mut self, ticket: Ticket, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        let submitted = self.sink.submit(ticket, op, out);
-        self.note(ticket, submitted)
+    fn submit(&mut self, request_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
+        let submitted = self.sink.submit(request_id, op, out);
+        self.note(request_id, submitted)
     }
 
-    fn publish(&mut self, ticket: Ticket, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
-        let submitted = self.sink.publish(ticket, publication, out);
-        self.note(ticket, submitted)
+    fn publish(&mut self, request_id: OpId, publication: &Publication<'_>, out: &mut Vec<u8>) -> Submitted {
+        let submitted = self.sink.publish(request_id, publication, out);
+        self.note(request_id, submitted)
     }
 
     fn prefetch(&self, keys: &[(PartitionId, u64)], writes: bool) {
@@ -51,7 +51,7 @@ impl Backend for Watched<'_> {
         self.sink.entropy()
     }
 
-    fn accept_loss(&mut self, loss: Loss) -> Result<usize, LossRefusal> {
+    fn accept_loss(&mut self, loss: Loss) -> Result<usize, AcceptLossError> {
         self.sink.accept_loss(loss)
     }
 

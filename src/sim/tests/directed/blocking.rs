@@ -111,14 +111,14 @@ fn the_next_primary_serves_those_who_wait() {
         while !waiting.is_empty() {
             unlock(&mut cluster, others[0], holder);
             let served = cluster.run_until(5 * SECOND_US, |cluster| {
-                cluster.replies.iter().any(|(_, ticket, _)| waiting.contains(&ticket.number))
+                cluster.replies.iter().any(|(_, request_id, _)| waiting.contains(&request_id.number))
             });
             assert!(served, "seed {seed}: {waiting:?} wait");
-            let (_, ticket, granted) = cluster.replies.remove(0);
+            let (_, request_id, granted) = cluster.replies.remove(0);
             // A write in flight when its node died is in doubt.
             assert!(granted.starts_with(b"*3"), "seed {seed}: {}", granted.escape_ascii());
-            waiting.retain(|owner| *owner != ticket.number);
-            holder = ticket.number;
+            waiting.retain(|owner| *owner != request_id.number);
+            holder = request_id.number;
         }
     }
 }

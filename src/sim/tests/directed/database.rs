@@ -4,7 +4,7 @@ use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, NodeId};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -26,9 +26,9 @@ fn submit_in(
         let spread = Spread { map, partitions: engine.table().settings.partitions };
         let spec = command::resolve(args).expect("a command");
         let op = Op::new(spec, spread.partition(args[1]), map, Proto::Resp2, args);
-        Some(engine.submit(now, Ticket { sink: 1, number }, &op, &mut out))
+        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
     });
-    submitted.and_then(Submitted::fate).map(|_| out)
+    submitted.and_then(Submitted::outcome).map(|_| out)
 }
 
 /// Runs a command in a database.
@@ -155,9 +155,9 @@ fn databases_are_never_seen_half_swapped() {
                 }
             }
             cluster.run(500);
-            while let Some(&(_, ticket, _)) = cluster.replies.first() {
-                let reply = reply(&mut cluster, ticket.number).expect("it is the first");
-                if let Some((database, seen)) = reads.remove(&ticket.number) {
+            while let Some(&(_, request_id, _)) = cluster.replies.first() {
+                let reply = reply(&mut cluster, request_id.number).expect("it is the first");
+                if let Some((database, seen)) = reads.remove(&request_id.number) {
                     swaps.check(database, seen, &reply);
                 }
             }

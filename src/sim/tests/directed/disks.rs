@@ -208,7 +208,7 @@ fn a_power_cut_leaves_no_write_without_those_before_it() {
 
 /// Both nodes with the only copies of some partitions are killed, and one returns before the others notice.
 #[test]
-fn a_node_that_returns_at_once_keeps_its_copies() {
+fn a_node_that_returns_at_once_keeps_its_replicas() {
     for seed in 0..10 {
         let (mut cluster, nodes) = cluster(seed, 5);
         cluster.crash(nodes[0]);
@@ -276,7 +276,7 @@ fn a_node_that_returns_makes_up_for_one_that_is_lost() {
 
 /// A node is away while the others write. Then all stop, and one of the others never returns. Returns how many of the later
 /// writes are missing.
-fn a_folder_is_lost(seed: u64, mutation: Mutation) -> usize {
+fn a_directory_is_lost(seed: u64, mutation: Mutation) -> usize {
     let lost = 1 + (seed % 2) as u16;
     let (mut cluster, nodes) = writes_without_the_first(seed, 3, mutation);
     nodes[1..].iter().for_each(|&node| cluster.crash(node));
@@ -287,16 +287,16 @@ fn a_folder_is_lost(seed: u64, mutation: Mutation) -> usize {
 }
 
 #[test]
-fn a_folder_that_is_lost_costs_nothing_that_others_have() {
+fn a_directory_that_is_lost_costs_nothing_that_others_have() {
     for seed in 0..20 {
-        assert_eq!(a_folder_is_lost(seed, Mutation::default()), 0, "seed {seed}");
+        assert_eq!(a_directory_is_lost(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
 
 /// A node returns after its cluster has written more, and the one that it fetches the difference from is lost, perhaps after
 /// some more writes.
 #[test]
-fn a_node_that_fetches_what_it_missed_still_has_its_old_copies() {
+fn a_node_that_fetches_what_it_missed_still_has_its_old_replicas() {
     for seed in 0..30 {
         let (mut cluster, nodes) = cluster(seed, 5);
         let fields: Vec<String> = (0..20).map(|field| format!("f{field}")).collect();
@@ -392,7 +392,7 @@ fn a_learner_that_never_knew_has_lost_nothing() {
         // Once a learner has been removed, nothing shows what it had acknowledged, and the partition waits for its primary.
         let table = cluster.agreed().expect("a table");
         let needs_primary =
-            table.partitions.iter().any(|held| held.isr == [nodes[1]] && held.former.is_empty());
+            table.partitions.iter().any(|held| held.isr == [nodes[1]] && held.eligible.is_empty());
         let nodes = [0, 2, 3].map(|machine| cluster.start_on(seat(machine)));
         if needs_primary {
             cluster.start_on(seat(1));
@@ -425,7 +425,7 @@ fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
 }
 
 #[test]
-fn a_copy_counts_once_it_is_on_the_disk() {
+fn a_replica_counts_once_it_is_on_the_disk() {
     for seed in 0..5 {
         assert_eq!(killed_right_after_copying(seed, Mutation::default()), 0, "seed {seed}");
     }
@@ -433,7 +433,7 @@ fn a_copy_counts_once_it_is_on_the_disk() {
 
 /// With one copy of everything, two nodes return at each other's addresses, one of them late.
 #[test]
-fn folders_return_at_the_addresses_of_others() {
+fn directories_return_at_the_addresses_of_others() {
     for seed in 0..10 {
         let (mut cluster, nodes) = cluster_with(seed, 5, 1, Mutation::default());
         nodes[3..].iter().for_each(|&node| cluster.crash(node));
@@ -467,7 +467,7 @@ fn a_new_node_at_the_address_of_another_proves_no_loss() {
 
 /// All nodes are killed. One node returns with an old copy of its directory, and another node stays away. Returns how
 /// many of the later writes are missing.
-fn an_old_copy_returns(seed: u64, mutation: Mutation) -> usize {
+fn an_old_replica_returns(seed: u64, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 3, 2, mutation);
     let mut old = cluster.disks[&0].clone();
     old.is_copy = true;
@@ -484,9 +484,9 @@ fn an_old_copy_returns(seed: u64, mutation: Mutation) -> usize {
 }
 
 #[test]
-fn an_old_copy_of_a_folder_never_replaces_later_data() {
+fn an_old_replica_of_a_directory_never_replaces_later_data() {
     for seed in 0..10 {
-        assert_eq!(an_old_copy_returns(seed, Mutation::default()), 0, "seed {seed}");
+        assert_eq!(an_old_replica_returns(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
 
@@ -607,7 +607,7 @@ fn a_cluster_serves_within_15_s_after_a_restart_of_all_nodes() {
 
 /// The missing directory may have later writes, so it is waited for first.
 #[test]
-fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_folder_missing() {
+fn a_cluster_serves_within_45_s_after_a_power_cut_with_a_directory_missing() {
     for seed in 0..3 {
         let took_us = outage_us(seed, Cluster::cut_power, 2);
         assert!((30 * SECOND_US..=45 * SECOND_US).contains(&took_us), "seed {seed}: {took_us} µs");
@@ -637,8 +637,8 @@ fn the_mutants_lose_writes() {
         |test: fn(u64, Mutation) -> usize, mutant| (0..5).any(|seed| test(seed, Mutation::of(mutant)) > 0);
     assert!(loses(the_first_to_die_returns_first, Mutant::ReturnAlone));
     assert!(loses(killed_right_after_copying, Mutant::ReportUnsaved));
-    assert!(loses(a_folder_is_lost, Mutant::ForgetReceived));
-    assert!(loses(an_old_copy_returns, Mutant::TrustCopies));
+    assert!(loses(a_directory_is_lost, Mutant::ForgetReceived));
+    assert!(loses(an_old_replica_returns, Mutant::TrustReplicas));
     // Or the replay notices the hole, and refuses.
     let past_hole =
         |seed| std::panic::catch_unwind(|| writes_behind_a_hole(seed, Mutation::of(Mutant::ReplayPastHole)));

@@ -3,7 +3,7 @@
 use ringdove_commands::command;
 use ringdove_commands::op::Op;
 use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::Proto;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -12,12 +12,16 @@ use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit};
 use ringdove_store::Eviction;
 
 /// A cluster with one node per copy, 8 MiB of memory each, after `keys` SETs of 1,000 bytes.
-fn filled(seed: u64, copies: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
+fn filled(seed: u64, held_replicas: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
     let config =
         EngineConfig { bytes_max: 8 << 20, eviction: Eviction::AllKeysLru, ..EngineConfig::default() };
-    let settings =
-        ClusterSettings { partitions: 16, replicas: copies, min_copies: copies, survival: Survival::Auto };
-    let (mut cluster, nodes) = formed_with(seed, config, settings, usize::from(copies));
+    let settings = ClusterSettings {
+        partitions: 16,
+        replicas: held_replicas,
+        min_copies: held_replicas,
+        survival: Survival::Auto,
+    };
+    let (mut cluster, nodes) = formed_with(seed, config, settings, usize::from(held_replicas));
     let small = vec![b'v'; 1_000];
     for number in 0..keys {
         let key = format!("k{number}");
@@ -47,7 +51,7 @@ fn nodes_that_hold_the_same_make_room_together() {
     }
     for node in nodes {
         let led = cluster.engine(node).partitions().iter().filter(|partition| partition.is_primary());
-        let keys: usize = led.filter_map(|led| led.copy.as_ref()).map(|copy| copy.shard.len()).sum();
+        let keys: usize = led.filter_map(|led| led.replica.as_ref()).map(|replica| replica.shard.len()).sum();
         assert!(keys > 2_000, "{keys} keys are led by {node}");
         assert!(cluster.engine(node).bytes_used() < (8 << 20) + (256 << 10));
     }
@@ -68,8 +72,9 @@ fn a_large_value_pushes_out_small_ones() {
     assert!(cluster.engine(node).bytes_used() <= 8 << 20);
     // A value that can never fit evicts nothing.
     let keys = |cluster: &Cluster| -> usize {
-        let copies = cluster.engine(node).partitions().iter().filter_map(|partition| partition.copy.as_ref());
-        copies.map(|copy| copy.shard.len()).sum()
+        let held_replicas =
+            cluster.engine(node).partitions().iter().filter_map(|partition| partition.replica.as_ref());
+        held_replicas.map(|replica| replica.shard.len()).sum()
     };
     let before = keys(&cluster);
     let huge = vec![b'v'; 9 << 20];
@@ -107,7 +112,7 @@ fn a_patch_needs_room_for_itself_only() {
 
 /// Regression: keys were evicted although evicting all of them would not have made enough room.
 #[test]
-fn what_copies_of_others_leave_no_room_for_evicts_nothing() {
+fn what_replicas_of_others_leave_no_room_for_evicts_nothing() {
     let (mut cluster, nodes) = filled(62, 2, 6_000);
     let evicted = |cluster: &Cluster| -> Vec<u64> {
         nodes.iter().map(|&node| cluster.engine(node).stats().evicted).collect()
@@ -154,7 +159,7 @@ fn what_is_gone_makes_room_at_once() {
         let mut out = Vec::new();
         let op = Op::new(flush, PartitionId(partition), MapId(0), Proto::Resp2, &[b"FLUSHALL"]);
         cluster.input(node, |engine, now| {
-            engine.submit(now, Ticket { sink: 1, number: 90_000 + u64::from(partition) }, &op, &mut out);
+            engine.submit(now, RequestId { sink: 1, number: 90_000 + u64::from(partition) }, &op, &mut out);
         });
         assert_eq!(out, b"+OK\r\n");
     }
@@ -206,7 +211,10 @@ fn collections_are_evicted_whole() {
     let digests = |node: NodeId| -> Vec<_> {
         assert!(cluster.engine(node).bytes_used() < (8 << 20) + (256 << 10));
         let partitions = cluster.engine(node).partitions();
-        partitions.iter().map(|partition| partition.copy.as_ref().map(|copy| copy.shard.digest())).collect()
+        partitions
+            .iter()
+            .map(|partition| partition.replica.as_ref().map(|replica| replica.shard.digest()))
+            .collect()
     };
     assert_eq!(digests(nodes[0]), digests(nodes[1]));
 }

@@ -1,34 +1,34 @@
 //! Long values on all replicas: as records, and in snapshots.
 
-use ringdove_commands::op::{Long, Submitted};
+use ringdove_commands::op::{LargeArgs, Submitted};
 use ringdove_core::ids::NodeId;
-use ringdove_core::large::{LongInput, LongValue};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::large::{LargeInput, LargeValue};
+use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
-use ringdove_sim::testing::{SECOND_US, arrived, call, formed, op_of, submit_long, whole};
+use ringdove_sim::testing::{SECOND_US, arrived, call, formed, op_of, submit_large, whole};
 
-fn long_value(byte: u8, bytes: usize) -> LongValue {
-    let mut input = LongInput::new(bytes).expect("room");
+fn large_value(byte: u8, bytes: usize) -> LargeValue {
+    let mut input = LargeInput::new(bytes).expect("room");
     input.bytes().resize(bytes, byte);
     input.finish()
 }
 
 /// SETs a key to a value that is shared instead of copied.
-fn set(cluster: &mut Cluster, node: NodeId, number: u64, key: &[u8], value: &LongValue) {
+fn set(cluster: &mut Cluster, node: NodeId, number: u64, key: &[u8], value: &LargeValue) {
     let args: [&[u8]; 3] = [b"SET", key, value.bytes()];
-    let long = Long::of(vec![value.clone()]);
-    let out = submit_long(cluster, node, number, &args, Some(&long));
+    let long = LargeArgs::of(vec![value.clone()]);
+    let out = submit_large(cluster, node, number, &args, Some(&long));
     let out = out.or_else(|| arrived(cluster, number)).expect("it arrives");
     assert_eq!(out, b"+OK\r\n");
 }
 
 #[test]
-fn long_values_are_the_same_on_all_copies() {
+fn long_values_are_the_same_on_all_replicas() {
     let settings = ClusterSettings { partitions: 8, replicas: 2, min_copies: 1, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(1, settings, 1);
-    let values: Vec<LongValue> =
-        (1..=6u8).map(|byte| long_value(byte, 300_000 + usize::from(byte))).collect();
+    let values: Vec<LargeValue> =
+        (1..=6u8).map(|byte| large_value(byte, 300_000 + usize::from(byte))).collect();
     for (number, value) in values.iter().enumerate() {
         set(&mut cluster, nodes[0], number as u64, format!("alone:{number}").as_bytes(), value);
     }
@@ -56,12 +56,12 @@ fn long_values_are_the_same_on_all_copies() {
 fn a_long_value_is_not_read_before_it_is_committed() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 1, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(2, settings, 2);
-    let value = long_value(7, 300_000);
+    let value = large_value(7, 300_000);
     let args: [&[u8]; 2] = [b"GET", b"key"];
     let read = |cluster: &mut Cluster, node, number| {
-        let long = Long::default();
+        let long = LargeArgs::default();
         long.open(true);
-        (submit_long(cluster, node, number, &args, Some(&long)), long.take())
+        (submit_large(cluster, node, number, &args, Some(&long)), long.take())
     };
     let primary = cluster.engine(nodes[0]).table().partitions[0].primary;
     set(&mut cluster, primary, 1, b"key", &value);
@@ -71,12 +71,12 @@ fn a_long_value_is_not_read_before_it_is_committed() {
 
     // The next write is in flight when the key is read.
     let submitted = cluster.input(primary, |engine, now| {
-        let ticket = |number| Ticket { sink: 1, number };
+        let request_id = |number| RequestId { sink: 1, number };
         let append: [&[u8]; 3] = [b"APPEND", b"key", b"more"];
-        let written = engine.submit(now, ticket(3), &op_of(engine, &append, None), &mut Vec::new());
-        let long = Long::default();
+        let written = engine.submit(now, request_id(3), &op_of(engine, &append, None), &mut Vec::new());
+        let long = LargeArgs::default();
         long.open(true);
-        let read = engine.submit(now, ticket(4), &op_of(engine, &args, Some(&long)), &mut Vec::new());
+        let read = engine.submit(now, request_id(4), &op_of(engine, &args, Some(&long)), &mut Vec::new());
         assert!(long.take().is_none());
         Some((written, read))
     });

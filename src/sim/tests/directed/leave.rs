@@ -20,7 +20,7 @@ fn cluster(seed: u64, count: usize) -> (Cluster, Vec<NodeId>) {
 
 /// Regression: the survivor of two nodes left as soon as it was asked to, with the only copies.
 #[test]
-fn a_survivor_that_leaves_waits_for_somebody_to_take_its_copies() {
+fn a_survivor_that_leaves_waits_for_somebody_to_take_its_replicas() {
     for dies in [0, 1] {
         let (mut cluster, nodes) = cluster(31 + dies as u64, 2);
         let stays = nodes[1 - dies];
@@ -29,7 +29,7 @@ fn a_survivor_that_leaves_waits_for_somebody_to_take_its_copies() {
         cluster.leave(stays);
         cluster.run(20 * SECOND_US);
         assert!(!cluster.nodes[&stays].left, "it left with the only copies");
-        assert_eq!(cluster.engine(stays).only_here().keys, KEYS);
+        assert_eq!(cluster.engine(stays).unreplicated().keys, KEYS);
         let heir = cluster.start();
         assert!(cluster.run_until(20 * SECOND_US, |cluster| cluster.nodes[&stays].left), "never left");
         for i in 0..KEYS {

@@ -1,7 +1,7 @@
 //! Most members die at once, and an operator allows the others to continue.
 
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
-use ringdove_core::loss::{Loss, LossRefusal};
+use ringdove_core::loss::{AcceptLossError, Loss};
 use ringdove_core::table::{ClusterSettings, Survival, TableChange};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, call, formed, whole};
@@ -28,7 +28,7 @@ fn cluster_with(seed: u64, nodes: usize, survival: Survival) -> (Cluster, Vec<No
     (cluster, nodes)
 }
 
-fn accept_loss(cluster: &mut Cluster, node: NodeId, loss: Loss) -> Result<usize, LossRefusal> {
+fn accept_loss(cluster: &mut Cluster, node: NodeId, loss: Loss) -> Result<usize, AcceptLossError> {
     let accepted = cluster.input(node, |engine, now| Some(engine.accept_loss(now, loss)));
     accepted.expect("it runs")
 }
@@ -73,11 +73,11 @@ fn the_survivors_of_most_members_go_on_with_all_that_any_of_them_holds() {
         };
         let held = (0..KEYS).filter(|&number| held(number)).count();
         assert!(held > 0);
-        assert_eq!(accept_loss(&mut cluster, left[0], Loss::Members), Err(LossRefusal::Majority));
+        assert_eq!(accept_loss(&mut cluster, left[0], Loss::Members), Err(AcceptLossError::Majority));
         lost.iter().for_each(|&node| cluster.crash(node));
         cluster.run(SURE_US);
         assert_eq!(counts(&mut cluster, left[0]), [0, 0, KEYS as usize], "a minority serves nothing");
-        assert_eq!(accept_loss(&mut cluster, left[0], Loss::Partitions), Err(LossRefusal::NoMajority));
+        assert_eq!(accept_loss(&mut cluster, left[0], Loss::Partitions), Err(AcceptLossError::NoMajority));
         // Gossip takes longer to declare members down if most of them are gone.
         cluster.run(3 * SURE_US);
 
@@ -85,7 +85,7 @@ fn the_survivors_of_most_members_go_on_with_all_that_any_of_them_holds() {
         for node in others {
             // On all nodes at once, as by a script for all machines.
             let refused = accept_loss(&mut cluster, node, Loss::Members);
-            assert!(matches!(refused, Err(LossRefusal::Another { .. })), "{refused:?}");
+            assert!(matches!(refused, Err(AcceptLossError::Another { .. })), "{refused:?}");
         }
         assert_eq!(accept_loss(&mut cluster, decides, Loss::Members), Ok(lost.len()));
         cluster.run(SURE_US);
@@ -150,7 +150,7 @@ fn the_loss_of_most_voters_can_be_accepted_where_most_members_are_left() {
         cluster.pause(away, 20 * SECOND_US);
         cluster.run(11 * SECOND_US);
         assert!(!cluster.engine(decides).can_decide());
-        assert_eq!(accept_loss(&mut cluster, decides, Loss::Partitions), Err(LossRefusal::NoMajority));
+        assert_eq!(accept_loss(&mut cluster, decides, Loss::Partitions), Err(AcceptLossError::NoMajority));
         assert_eq!(accept_loss(&mut cluster, decides, Loss::Members), Ok(4));
         cluster.run(3 * SECOND_US);
         assert!(cluster.engine(decides).can_decide());

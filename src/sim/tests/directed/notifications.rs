@@ -69,9 +69,9 @@ impl Keys {
     fn pass(&mut self, us: u64) {
         self.cluster.run(us);
         let now_us = self.cluster.now().mono_us;
-        while let Some(&(_, ticket, _)) = self.cluster.replies.first() {
-            if reply(&mut self.cluster, ticket.number).is_some_and(|reply| reply == b"+OK\r\n") {
-                self.written.insert(ticket.number, now_us);
+        while let Some(&(_, request_id, _)) = self.cluster.replies.first() {
+            if reply(&mut self.cluster, request_id.number).is_some_and(|reply| reply == b"+OK\r\n") {
+                self.written.insert(request_id.number, now_us);
             }
         }
         for (node, _, message) in std::mem::take(&mut self.cluster.messages) {

@@ -67,7 +67,7 @@ fn requests_wait_for_a_failover() {
 
 /// Of two nodes with data and a witness, one is gone: no other node can take the second copy.
 #[test]
-fn writes_that_lack_a_copy_are_refused_at_once_and_reads_served() {
+fn writes_that_lack_a_replica_are_refused_at_once_and_reads_served() {
     let mut cluster = Cluster::new(3, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
     let seat = |machine, weight| Seat { machine, weight, clock: Clock::TRUE };
     let nodes = [(0, 100), (1, 100), (2, 0)].map(|(machine, weight)| cluster.start_on(seat(machine, weight)));

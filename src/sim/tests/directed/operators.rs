@@ -1,11 +1,11 @@
 //! Many or large operations and replies in flight between nodes.
 
 use ringdove_commands::op::{Op, OwnedOp, Submitted};
-use ringdove_core::database::Places;
+use ringdove_core::database::DatabaseMaps;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{ClientId, NodeId};
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::message::{self, Message};
 use ringdove_sim::cluster::Cluster;
@@ -32,9 +32,9 @@ fn a_pipeline_of_large_values_is_answered_by_way_of_another_node() {
     cluster.input(other, |engine, now| {
         for number in numbers.clone() {
             let args: [&[u8]; 2] = [b"GET", b"k"];
-            let ticket = Ticket { sink: 1, number };
+            let request_id = RequestId { sink: 1, number };
             let op = op_of(engine, &args, None);
-            assert_eq!(engine.submit(now, ticket, &op, &mut Vec::new()), Submitted::Pending(0));
+            assert_eq!(engine.submit(now, request_id, &op, &mut Vec::new()), Submitted::Pending(0));
         }
     });
     for number in numbers {
@@ -50,7 +50,7 @@ fn operations_wait_while_many_replies_are_on_their_way() {
     let mut frame = Vec::new();
     let engine = cluster.engine(primary);
     message::begin(engine.table().incarnation, &mut frame);
-    let get = OwnedOp::new(&op_of(engine, &[b"GET", b"k"], None), &Places::UNMOVED);
+    let get = OwnedOp::new(&op_of(engine, &[b"GET", b"k"], None), &DatabaseMaps::UNMOVED);
     for id in 1_000..2_000 {
         message::append(&Message::Forward { id, patience_ms: 8_000, op: get.encoded().0 }, &mut frame);
     }
@@ -82,7 +82,7 @@ fn count_once(cluster: &mut Cluster, node: NodeId, number: u64) -> Option<Submit
     cluster.input(node, |engine, now| {
         let args: [&[u8]; 2] = [b"INCR", b"k"];
         let op = Op { exactly_once: Some(tag), ..op_of(engine, &args, None) };
-        Some(engine.submit(now, Ticket { sink: 1, number }, &op, &mut Vec::new()))
+        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut Vec::new()))
     })
 }
 
@@ -110,8 +110,8 @@ fn replies_are_forgotten_without_further_writes() {
     count_once(&mut cluster, nodes[0], 1);
     assert_eq!(arrived(&mut cluster, 1), Some(b":1\r\n".to_vec()));
     let known = |cluster: &Cluster| {
-        let copies = nodes.iter().map(|&node| cluster.engine(node).partitions()[0].copy.as_ref());
-        copies.map(|copy| copy.expect("a copy").dedup.client_count()).collect::<Vec<_>>()
+        let held_replicas = nodes.iter().map(|&node| cluster.engine(node).partitions()[0].replica.as_ref());
+        held_replicas.map(|replica| replica.expect("a copy").dedup.client_count()).collect::<Vec<_>>()
     };
     assert_eq!(known(&cluster), [1, 1]);
     cluster.run(700 * SECOND_US);

@@ -17,7 +17,7 @@ fn recovers(cluster: &mut Cluster, seed: u64) {
 
 /// Regression: the other node took over, and began the leader's partitions empty.
 #[test]
-fn the_only_copies_return_with_the_leader_of_two() {
+fn the_only_replicas_return_with_the_leader_of_two() {
     for seed in 0..5 {
         let (mut cluster, nodes) = cluster_with(seed, 2, 1, Mutation::default());
         let lost = leader(&cluster, &nodes);
@@ -30,7 +30,7 @@ fn the_only_copies_return_with_the_leader_of_two() {
 }
 
 #[test]
-fn the_only_copies_return_with_two_nodes_of_three() {
+fn the_only_replicas_return_with_two_nodes_of_three() {
     for seed in 0..5 {
         let (mut cluster, nodes) = cluster_with(seed, 3, 1, Mutation::default());
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
@@ -42,7 +42,7 @@ fn the_only_copies_return_with_two_nodes_of_three() {
 }
 
 /// A node has keys, and is killed and started again when a second one has just become a member. Returns the second one.
-fn first_restarts_while_second_copies(cluster: &mut Cluster, seed: u64) -> NodeId {
+fn first_restarts_while_second_replicas(cluster: &mut Cluster, seed: u64) -> NodeId {
     let first = cluster.start_on(seat(0));
     recovers(cluster, seed);
     write(cluster, first, 0);
@@ -57,20 +57,20 @@ fn first_restarts_while_second_copies(cluster: &mut Cluster, seed: u64) -> NodeI
 
 /// Regression: the second could not take over, and no leader admitted the first.
 #[test]
-fn a_node_without_complete_copies_lets_the_other_of_two_in_again() {
+fn a_node_without_complete_replicas_lets_the_other_of_two_in_again() {
     for seed in 0..5 {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
-        let second = first_restarts_while_second_copies(&mut cluster, seed);
+        let second = first_restarts_while_second_replicas(&mut cluster, seed);
         audit(&mut cluster, second, 0);
     }
 }
 
 #[test]
-fn without_data_folders_it_needs_no_operator_either() {
+fn without_data_directories_it_needs_no_operator_either() {
     for seed in 0..5 {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         cluster.sync_us = None;
-        let second = first_restarts_while_second_copies(&mut cluster, seed);
+        let second = first_restarts_while_second_replicas(&mut cluster, seed);
         write(&mut cluster, second, 1);
         audit(&mut cluster, second, 1);
     }
@@ -78,7 +78,7 @@ fn without_data_folders_it_needs_no_operator_either() {
 
 /// Regression: the copy continued the cluster, as the other node was down in its partition table.
 #[test]
-fn a_copy_from_while_the_other_of_two_was_down_replaces_nothing() {
+fn a_replica_from_while_the_other_of_two_was_down_replaces_nothing() {
     for seed in 0..8 {
         let (mut cluster, nodes) = cluster(seed, 2);
         cluster.crash(nodes[1]);
@@ -107,7 +107,7 @@ fn a_copy_from_while_the_other_of_two_was_down_replaces_nothing() {
 
 /// Regression: after some starts, the copy was of a later incarnation than the other nodes, which took its data.
 #[test]
-fn a_copy_from_while_a_node_was_alone_replaces_nothing() {
+fn a_replica_from_while_a_node_was_alone_replaces_nothing() {
     for seed in 0..5 {
         let (mut cluster, mut nodes) = cluster(seed, 1);
         let old = cluster.disks[&0].clone();

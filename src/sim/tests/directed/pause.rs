@@ -26,9 +26,9 @@ impl Load {
                 None => drop(self.open_us.insert(self.number, cluster.now().mono_us)),
             }
             cluster.run(1_000);
-            for (_, ticket, reply) in std::mem::take(&mut cluster.replies) {
+            for (_, request_id, reply) in std::mem::take(&mut cluster.replies) {
                 assert_eq!(&reply[..], b"+OK\r\n", "a clean move is no error");
-                let since_us = self.open_us.remove(&ticket.number).expect("asked once");
+                let since_us = self.open_us.remove(&request_id.number).expect("asked once");
                 self.taken_us.push(cluster.now().mono_us - since_us);
             }
             if self.number.is_multiple_of(500) && done(cluster) {
@@ -113,7 +113,7 @@ fn a_backup_that_hears_late_of_a_reign_delays_no_write_for_long() {
 
 /// Regression: records were committed during every attempt to attach the learner, so each began again.
 #[test]
-fn a_busy_partition_gets_a_copy_on_a_distant_node() {
+fn a_busy_partition_gets_a_replica_on_a_distant_node() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(23, settings, 3);
     // Until all three know the leader.
@@ -121,16 +121,16 @@ fn a_busy_partition_gets_a_copy_on_a_distant_node() {
     let held = cluster.agreed().expect("a table").partitions[0].clone();
     let distant = nodes.into_iter().find(|&node| !held.holds(node)).expect("a node without a copy");
     cluster.network.slow_down(distant, 550_000);
-    let copies = CopyCounts { replicas: 3, min_copies: 2 };
-    assert!(cluster.input(held.primary, |engine, _| engine.set_copies(copies)));
+    let held_replicas = CopyCounts { replicas: 3, min_copies: 2 };
+    assert!(cluster.input(held.primary, |engine, _| engine.set_replicas(held_replicas)));
     let mut load = Load { number: 0, open_us: BTreeMap::new(), taken_us: Vec::new() };
     // Writes don't wait for a node that is too slow to attach.
     let until_us = cluster.now().mono_us + 6 * SECOND_US;
     assert!(load.run(&mut cluster, &[held.primary], |cluster| cluster.now().mono_us >= until_us));
     cluster.network.slow_down(distant, 10_000);
-    let has_copy =
+    let has_replica =
         |cluster: &Cluster| cluster.agreed().is_some_and(|table| table.partitions[0].isr.len() == 3);
-    assert!(load.run(&mut cluster, &[held.primary], has_copy));
+    assert!(load.run(&mut cluster, &[held.primary], has_replica));
     let longest = load.taken_us.iter().copied().max().expect("writes");
     assert!(longest < 200_000, "longest {longest} µs");
 }

@@ -1,7 +1,7 @@
 //! Blocking pops: who gets which element, also while nodes die and leave.
 
 use ringdove_core::ids::NodeId;
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::random::Random;
@@ -200,7 +200,7 @@ fn a_pop_that_is_cancelled_during_a_handover_ends() {
     for sink in clients.clone() {
         run.cluster.input(node, |engine, now| {
             let op = op_of(engine, &[b"BLPOP", b"q", b"0"], None);
-            engine.submit(now, Ticket { sink, number: sink }, &op, &mut Vec::new());
+            engine.submit(now, RequestId { sink, number: sink }, &op, &mut Vec::new());
         });
     }
     run.cluster.network.slow_down(node, 5_000);

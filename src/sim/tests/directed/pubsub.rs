@@ -2,7 +2,7 @@
 
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::NodeId;
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, NAME_BYTES_MAX, Publication};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -47,14 +47,15 @@ impl Channel {
         let said = self.said.entry(node).or_default();
         *said += 1;
         let (payload, mut out) = ([node.0, *said].map(u64::to_le_bytes).concat(), Vec::new());
-        let ticket = Ticket { sink: 1, number: node.0 ^ *said };
+        let request_id = RequestId { sink: 1, number: node.0 ^ *said };
         let publication = Publication { sharded: false, channel: b"channel", payload: &payload };
-        let submitted =
-            self.cluster.input(node, |engine, now| Some(engine.publish(now, ticket, &publication, &mut out)));
-        if submitted.and_then(Submitted::fate).is_some() {
+        let submitted = self
+            .cluster
+            .input(node, |engine, now| Some(engine.publish(now, request_id, &publication, &mut out)));
+        if submitted.and_then(Submitted::outcome).is_some() {
             return Some(count(&out));
         }
-        self.asked.insert(ticket.number, self.cluster.now().mono_us);
+        self.asked.insert(request_id.number, self.cluster.now().mono_us);
         None
     }
 

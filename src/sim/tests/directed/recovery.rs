@@ -58,8 +58,8 @@ impl Writers {
     }
 
     fn take_all(&mut self, cluster: &mut Cluster) {
-        for (_, ticket, reply) in std::mem::take(&mut cluster.replies) {
-            self.take(ticket.number, &reply);
+        for (_, request_id, reply) in std::mem::take(&mut cluster.replies) {
+            self.take(request_id.number, &reply);
         }
     }
 
@@ -84,7 +84,7 @@ struct Stage {
     writers: Writers,
     nodes: Vec<NodeId>,
     /// The maximum number of bytes that one node had in flight to eligible replicas.
-    overlays_bytes_max: usize,
+    deltas_bytes_max: usize,
 }
 
 impl Stage {
@@ -107,7 +107,7 @@ impl Stage {
             acknowledged: BTreeMap::new(),
             unsure: BTreeMap::new(),
         };
-        let mut stage = Stage { cluster, writers, nodes, overlays_bytes_max: 0 };
+        let mut stage = Stage { cluster, writers, nodes, deltas_bytes_max: 0 };
         for i in 0..KEYS {
             stage.writers.write(&mut stage.cluster, stage.nodes[0], &format!("k{i}"), 200);
         }
@@ -165,10 +165,10 @@ impl Stage {
             self.cluster.run(5_000);
             let in_flight = |node: &NodeId| {
                 let partitions = self.cluster.engine(*node).partitions();
-                partitions.iter().map(|partition| partition.overlay_in_flight_bytes()).sum::<usize>()
+                partitions.iter().map(|partition| partition.delta_in_flight_bytes()).sum::<usize>()
             };
             let most = self.cluster.live().iter().map(in_flight).max().unwrap_or_default();
-            self.overlays_bytes_max = self.overlays_bytes_max.max(most);
+            self.deltas_bytes_max = self.deltas_bytes_max.max(most);
         }
         let Some(table) = self.cluster.agreed() else { return 0 };
         let dead = exposed.iter().filter(|&&id| table.is_dead(id)).count();
@@ -196,7 +196,7 @@ fn recovers(seeds: std::ops::Range<u64>, writes: bool) -> usize {
         dead += stage.lose_both(away, dies, writes);
         // To each of two other nodes, a part is sent as long as the window has room.
         let bound = 2 * (WINDOW_BYTES + 2 * CHUNK_BYTES);
-        assert!(stage.overlays_bytes_max <= bound, "{} bytes at once", stage.overlays_bytes_max);
+        assert!(stage.deltas_bytes_max <= bound, "{} bytes at once", stage.deltas_bytes_max);
     }
     dead
 }
@@ -212,7 +212,7 @@ fn a_primary_dies_while_its_backup_is_away_and_writes_went_on() {
 }
 
 #[test]
-fn an_accepted_loss_goes_on_from_the_best_copy_there_is() {
+fn an_accepted_loss_goes_on_from_the_best_replica_there_is() {
     let mut stage = Stage::new(3);
     let (away, dies) = pairs(&stage).expect("four nodes have a bystander");
     let at = stage.bystander(&[away, dies]);
@@ -235,7 +235,7 @@ fn an_accepted_loss_goes_on_from_the_best_copy_there_is() {
         for &id in &exposed {
             stage.cluster.input(node, |engine, _| {
                 let partition = engine.partition_mut(id).0;
-                (partition.staging, partition.copy) = (None, None);
+                (partition.staging, partition.replica) = (None, None);
             });
         }
     }

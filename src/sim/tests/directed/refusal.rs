@@ -94,7 +94,7 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
         },
         &mut record,
     );
-    let last = cluster.engine(backup).partitions()[partition.index()].copy.as_ref().expect("a copy").last;
+    let last = cluster.engine(backup).partitions()[partition.index()].replica.as_ref().expect("a copy").last;
     let batch = |number| {
         Message::Batch(Batch {
             number,
@@ -114,7 +114,8 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
         commit: last,
         records: &record,
     };
-    let before = cluster.engine(backup).partitions()[partition.index()].copy.as_ref().map(|copy| copy.last);
+    let before =
+        cluster.engine(backup).partitions()[partition.index()].replica.as_ref().map(|replica| replica.last);
     let huge = vec![0; EngineConfig::default().records_bytes_max() + 1];
     let cases: [(&str, NodeId, Option<Incarnation>, Message<'_>); 11] = [
         ("epoch", primary, None, Message::Records(Records { epoch: Epoch(epoch.0 - 1), ..honest })),
@@ -138,7 +139,10 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
         let counted = forge(&mut cluster, from, backup, incarnation, &[batch(1), message.clone()]);
         let named: Vec<_> = counted.iter().map(|(name, _)| *name).collect();
         assert!(named.contains(&reason), "{message:?} from {from}: {counted:?}, not {reason}");
-        let held = cluster.engine(backup).partitions()[partition.index()].copy.as_ref().map(|copy| copy.last);
+        let held = cluster.engine(backup).partitions()[partition.index()]
+            .replica
+            .as_ref()
+            .map(|replica| replica.last);
         assert_eq!(held, before, "{message:?} changed something");
     }
 
@@ -148,7 +152,7 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
     let to_primary: [(&str, NodeId, Message<'_>); 6] = [
         ("sequence", backup, ack(u64::MAX, 1, Vec::new())),
         ("sequence", backup, ack(0, u64::MAX, Vec::new())),
-        ("partition", backup, ack(0, 1, vec![(PartitionId(999), message::Refusal::Unknown)])),
+        ("partition", backup, ack(0, 1, vec![(PartitionId(999), message::AppendError::Unknown)])),
         ("epoch", backup, Message::DigestMismatch { partition, epoch: epoch.next(), sequence: last }),
         ("sender", third, Message::DigestMismatch { partition, epoch, sequence: last }),
         ("sender", third, Message::Digest { partition, epoch, sequence: last, digest: 1 }),
@@ -264,13 +268,13 @@ fn a_member_that_says_wrong_things_all_the_time_harms_nobody() {
 }
 
 #[test]
-fn digests_find_a_corrupted_copy_and_it_is_rebuilt() {
+fn digests_find_a_corrupted_replica_and_it_is_rebuilt() {
     let (mut cluster, nodes) = cluster(12, 3, Survival::Auto);
     fill(&mut cluster, nodes[0]);
     let Cast { partition, primary, backup, .. } = cast(&cluster, &nodes);
     cluster.input(backup, |engine, now| {
         let (partition, lane) = engine.partition_mut(partition);
-        let copy = partition.copy.as_mut().expect("a copy");
+        let replica = partition.replica.as_mut().expect("a copy");
         let effect = Effect::Put {
             map: Default::default(),
             key: b"rotten",
@@ -279,7 +283,7 @@ fn digests_find_a_corrupted_copy_and_it_is_rebuilt() {
             expire_at_ms: 0,
             version: Version(1),
         };
-        copy.shard.apply(&mut lane.memory.arena, &effect, now);
+        replica.shard.apply(&mut lane.memory.arena, &effect, now);
     });
     assert!(!whole(&cluster), "it differs");
     // Writes continue all the time: anti-entropy doesn't wait for an idle partition.
@@ -296,7 +300,7 @@ fn digests_find_a_corrupted_copy_and_it_is_rebuilt() {
 }
 
 #[test]
-fn a_fenced_read_waits_for_the_copies_and_an_ordinary_one_does_not() {
+fn a_fenced_read_waits_for_the_replicas_and_an_ordinary_one_does_not() {
     let (mut cluster, nodes) = cluster(13, 3, Survival::Auto);
     fill(&mut cluster, nodes[0]);
     let Cast { partition, primary, backup, .. } = cast(&cluster, &nodes);
@@ -352,7 +356,7 @@ fn writes_apart_from_the_cluster_are_counted_and_dropped() {
 }
 
 #[test]
-fn large_values_fit_the_frames_that_copy_them() {
+fn large_values_fit_the_frames_that_replica_them() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut cluster = Cluster::new(15, NetworkConfig::default(), EngineConfig::default(), settings);
     let first = cluster.start();
@@ -421,11 +425,11 @@ fn writes_apart_are_counted_from_the_first_of_several_takeovers() {
     let seeds = SimSeeds { machines: vec![machine], ..SimSeeds::default() };
     let last = cluster.start_seeded(Seat { machine: 7, weight: 100, clock: Clock::TRUE }, seeds);
     part(&mut cluster, last);
-    let has_copies = |cluster: &Cluster| {
+    let has_replicas = |cluster: &Cluster| {
         let table = cluster.engine(last).table();
         table.partitions.len() == 16 && table.partitions.iter().all(|it| it.isr.contains(&last))
     };
-    assert!(cluster.run_until(60 * SECOND_US, has_copies), "it joins the first survivor");
+    assert!(cluster.run_until(60 * SECOND_US, has_replicas), "it joins the first survivor");
     let incarnation = cluster.engine(last).table().incarnation;
     cluster.crash(first);
     let took_over = |cluster: &Cluster| cluster.engine(last).table().incarnation > incarnation;

@@ -6,7 +6,7 @@ use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 
 /// Regression: the number of copies could not be changed after the cluster had formed.
 #[test]
-fn a_running_cluster_gets_more_copies_and_fewer() {
+fn a_running_cluster_gets_more_replicas_and_fewer() {
     let settings = ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(77, settings, 4);
     let keys: Vec<String> = (0..40).map(|number| format!("k{number}")).collect();
@@ -14,10 +14,10 @@ fn a_running_cluster_gets_more_copies_and_fewer() {
         assert_eq!(call(&mut cluster, nodes[0], number, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
     }
     let set = |cluster: &mut Cluster, replicas, min_copies| {
-        let copies = CopyCounts { replicas, min_copies };
-        assert!(cluster.input(nodes[3], |engine, _| engine.set_copies(copies)));
+        let held_replicas = CopyCounts { replicas, min_copies };
+        assert!(cluster.input(nodes[3], |engine, _| engine.set_replicas(held_replicas)));
         assert!(cluster.run_until(20 * SECOND_US, |cluster| {
-            cluster.agreed().is_some_and(|table| table.settings.copies() == copies) && whole(cluster)
+            cluster.agreed().is_some_and(|table| table.settings.copies() == held_replicas) && whole(cluster)
         }));
     };
     set(&mut cluster, 3, 2);
@@ -29,12 +29,13 @@ fn a_running_cluster_gets_more_copies_and_fewer() {
     // A change that is reverted at once. Regression: the second request was ignored, as it asks for
     // the value that is still in force.
     for replicas in [4, 3] {
-        let copies = CopyCounts { replicas, min_copies: 2 };
-        assert!(cluster.input(nodes[3], |engine, _| engine.set_copies(copies)));
+        let held_replicas = CopyCounts { replicas, min_copies: 2 };
+        assert!(cluster.input(nodes[3], |engine, _| engine.set_replicas(held_replicas)));
     }
     cluster.run(5 * SECOND_US);
     assert_eq!(cluster.agreed().map(|table| table.settings.replicas), Some(3));
     set(&mut cluster, 1, 1);
-    let copies = cluster.agreed().map(|table| table.partitions.iter().map(|held| held.isr.len()).sum());
-    assert_eq!(copies, Some(16));
+    let held_replicas =
+        cluster.agreed().map(|table| table.partitions.iter().map(|held| held.isr.len()).sum());
+    assert_eq!(held_replicas, Some(16));
 }

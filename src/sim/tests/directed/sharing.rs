@@ -92,7 +92,7 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
 }
 
 #[test]
-fn a_learner_frees_the_memory_of_cuts_before_its_copy_is_complete() {
+fn a_learner_frees_the_memory_of_cuts_before_its_replica_is_complete() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 1, survival: Survival::Auto };
     let config = EngineConfig { chunk_bytes: 500, snapshot_bytes_per_s: 1_000, ..EngineConfig::default() };
     let (mut cluster, nodes) = formed_with(1, config, settings, 1);

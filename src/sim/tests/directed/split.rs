@@ -71,7 +71,7 @@ fn a_minority_answers_soon_and_the_majority_serves() {
 
 /// Regression: partitions with all their copies on the smaller side were still served there.
 #[test]
-fn a_minority_serves_nothing_even_where_it_holds_all_copies() {
+fn a_minority_serves_nothing_even_where_it_holds_all_replicas() {
     let (mut cluster, nodes) = cluster(9);
     let (few, many) = nodes.split_at(2);
     let (key, _) = key(&cluster, few[0], |backup| few.contains(&backup)).expect("such a partition");
@@ -96,7 +96,7 @@ fn a_minority_serves_nothing_even_where_it_holds_all_copies() {
 /// Regression: on the smaller side of a split, a primary with the only copy kept answering fenced
 /// reads, as there was no replica that had to confirm its epoch.
 #[test]
-fn a_minority_reads_nothing_fenced_even_where_it_holds_the_only_copy() {
+fn a_minority_reads_nothing_fenced_even_where_it_holds_the_only_replica() {
     let settings = ClusterSettings { partitions: 32, replicas: 1, min_copies: 1, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(12, settings, 5);
     cluster.run(5 * SECOND_US);

@@ -44,7 +44,7 @@ impl Absence {
     fn short(&self) -> Vec<(PartitionId, Arc<Assignment>)> {
         let table = self.cluster.agreed().expect("a table");
         let all = table.partition_ids().zip(table.partitions.iter().cloned());
-        all.filter(|(_, held)| held.former.iter().any(|former| former.node == self.nodes[0])).collect()
+        all.filter(|(_, held)| held.eligible.iter().any(|eligible| eligible.node == self.nodes[0])).collect()
     }
 
     fn partition(&self, node: NodeId, id: PartitionId) -> &Partition {
@@ -88,14 +88,14 @@ impl Absence {
     }
 
     /// Asserts that the absent node's copies and the records of the stand-ins contain every committed write.
-    fn assert_stand_ins_complete_the_copies(&self) {
+    fn assert_stand_ins_complete_the_replicas(&self) {
         let short = self.short();
         assert!(!short.is_empty(), "no learner stands in");
         for (id, held) in short {
-            let copy_at = |node| self.partition(node, id).copy.as_ref().expect("a copy");
-            let (kept, commit) = (copy_at(self.nodes[0]).last, copy_at(held.primary).commit);
+            let replica_at = |node| self.partition(node, id).replica.as_ref().expect("a copy");
+            let (kept, commit) = (replica_at(self.nodes[0]).last, replica_at(held.primary).commit);
             let stagings = held.learners.iter().filter_map(|&node| self.partition(node, id).staging.as_ref());
-            let ranges: Vec<_> = stagings.map(|staging| (staging.after(), staging.copy.last)).collect();
+            let ranges: Vec<_> = stagings.map(|staging| (staging.after(), staging.replica.last)).collect();
             let is_complete = ranges.iter().any(|&(after, last)| after <= kept && last >= commit);
             assert!(
                 is_complete,
@@ -109,7 +109,7 @@ impl Absence {
         let before = self.sent_bytes();
         disturbance(self);
         self.cluster.run(2 * SECOND_US);
-        self.assert_stand_ins_complete_the_copies();
+        self.assert_stand_ins_complete_the_replicas();
         assert_eq!(self.sent_bytes(), before, "the partitions were copied before the delay was over");
     }
 
@@ -182,7 +182,7 @@ fn a_stand_in_keeps_its_records_after_a_failover() {
         absence.cluster.crash(held.primary);
         absence.cluster.run(12 * SECOND_US);
         assert!(absence.short().iter().any(|(other, now)| *other == id && now.primary != held.primary));
-        absence.assert_stand_ins_complete_the_copies();
+        absence.assert_stand_ins_complete_the_replicas();
     }
 }
 
@@ -237,14 +237,17 @@ fn the_records_of_several_attempts_survive_an_outage() {
 
 /// The learner is attached again after it has completed its copy, and before the partition table says so.
 #[test]
-fn a_stand_in_keeps_a_complete_copy() {
+fn a_stand_in_keeps_a_complete_replica() {
     for seed in 0..SEEDS {
         let mut absence = Absence::new(seed, 3, 2);
         let (primary, learner) = (absence.nodes[1], absence.nodes[2]);
         let (id, _) = absence.short().into_iter().find(|(_, held)| held.primary == primary).expect("one");
         let attempt = |cluster: &Cluster| {
-            let Partition { staging, copy, .. } = &cluster.engine(learner).partitions()[id.index()];
-            staging.as_ref().map(|staging| staging.attempt()).or(copy.as_ref().map(|copy| copy.attempt))
+            let Partition { staging, replica, .. } = &cluster.engine(learner).partitions()[id.index()];
+            staging
+                .as_ref()
+                .map(|staging| staging.attempt())
+                .or(replica.as_ref().map(|replica| replica.attempt))
         };
         let is_complete =
             |cluster: &Cluster| cluster.engine(learner).partitions()[id.index()].staging.is_none();
@@ -274,8 +277,8 @@ fn a_stand_in_that_is_ahead_of_the_next_primary_is_rebuilt_at_once() {
         }
         absence.cluster.run(SECOND_US / 10);
         let learner = held.learners[0];
-        let received = absence.partition(learner, id).staging.as_ref().expect("records").copy.last;
-        assert!(received > absence.partition(backup, id).copy.as_ref().expect("a copy").last);
+        let received = absence.partition(learner, id).staging.as_ref().expect("records").replica.last;
+        assert!(received > absence.partition(backup, id).replica.as_ref().expect("a copy").last);
         absence.cluster.crash(held.primary);
         let is_in_sync = |cluster: &Cluster| {
             cluster.agreed().is_some_and(|table| table.partitions[id.index()].isr.contains(&learner))
@@ -294,10 +297,13 @@ fn a_stand_in_that_restarts_is_rebuilt_at_once() {
             let machine = absence.nodes.iter().position(|&node| node == held.learners[0]).expect("a node");
             absence.cluster.crash(held.learners[0]);
             absence.cluster.start_on(seat(machine as u16));
-            let has_two_copies = |cluster: &Cluster| {
+            let has_two_replicas = |cluster: &Cluster| {
                 cluster.agreed().is_some_and(|table| table.partitions[id.index()].isr.len() >= 2)
             };
-            assert!(absence.cluster.run_until(20 * SECOND_US, has_two_copies), "seed {seed}, {count} nodes");
+            assert!(
+                absence.cluster.run_until(20 * SECOND_US, has_two_replicas),
+                "seed {seed}, {count} nodes"
+            );
             audit(&mut absence.cluster, held.primary, 1);
         }
     }

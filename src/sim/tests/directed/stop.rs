@@ -64,13 +64,13 @@ fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
             assert_eq!(writers.answered, writers.sent, "{case}: writes wait");
             nodes[usize::from(machine)] = cluster.start_on(seat(machine));
             // The next node stops while primaries are still being moved for balance.
-            let has_copies = |cluster: &Cluster| {
+            let has_replicas = |cluster: &Cluster| {
                 let table = cluster.engine(nodes[usize::from(machine)]).table();
                 table.is_live(nodes[usize::from(machine)])
                     && table.members.len() == nodes.len()
-                    && !table.is_short_of_copies()
+                    && !table.is_short_of_replicas()
             };
-            assert!(cluster.run_until(30 * SECOND_US, has_copies), "{case}: {:?}", cluster.agreed());
+            assert!(cluster.run_until(30 * SECOND_US, has_replicas), "{case}: {:?}", cluster.agreed());
         }
         assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
     }

@@ -214,7 +214,7 @@ fn a_node_that_returns_continues_with_one_of_two_sides() {
 
 /// A node returned with an empty directory. Later all nodes are killed, and one stays away, or two while the third runs.
 #[test]
-fn a_replaced_folder_is_no_missing_member() {
+fn a_replaced_directory_is_no_missing_member() {
     for seed in 0..9 {
         let (mut cluster, mut nodes) = cluster(seed, 3);
         cluster.crash(nodes[0]);

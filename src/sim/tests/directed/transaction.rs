@@ -4,7 +4,7 @@ use ringdove_commands::command::{self, CommandList};
 use ringdove_commands::op::{Op, Submitted};
 use ringdove_core::ids::{MapId, NodeId, PartitionId, Slot};
 use ringdove_core::mutants::Mutation;
-use ringdove_core::outcome::Ticket;
+use ringdove_core::outcome::RequestId;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
@@ -91,9 +91,9 @@ fn transact(
     let submitted = cluster.input(node, |engine, now| {
         let spec = command::resolve(&args).expect("a command");
         let op = Op::new(spec, PartitionId(0), MapId(0), Proto::Resp2, &args);
-        Some(engine.submit(now, Ticket { sink: 1, number }, &op, &mut out))
+        Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
     });
-    submitted.and_then(Submitted::fate).map(|_| out)
+    submitted.and_then(Submitted::outcome).map(|_| out)
 }
 
 /// Whether two keys that were read together have different values; `None` if they weren't read.
@@ -167,7 +167,7 @@ fn hits_and_misses_in_transactions_are_counted() {
 
 /// Reads are served where writes are refused, except reads that would delete an expired key.
 #[test]
-fn who_lacks_copies_reads_in_transactions_what_is_alive() {
+fn who_lacks_replicas_reads_in_transactions_what_is_alive() {
     let settings = ClusterSettings { partitions: 1, replicas: 3, min_copies: 3, survival: Survival::Auto };
     let (mut cluster, _) = formed_with(2, EngineConfig::default(), settings, 3);
     settle(&mut cluster);

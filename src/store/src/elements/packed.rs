@@ -4,7 +4,7 @@
 //! `expire_at_ms u48` (little-endian) if the `EXPIRES` flag is set, the name, and the value. The `REMOVED` flag marks
 //! the removal of an element, which has neither a value nor a value length. Only records contain removals.
 
-use super::{Order, Place};
+use super::{Order, SortKey};
 use crate::due::{NEVER_S, due_s};
 use arrayvec::ArrayVec;
 use std::ops::Range;
@@ -85,33 +85,37 @@ impl<'a> Change<'a> {
 /// The sort key of a name in a collection that is ordered by hash. It is padded with zeros to 8 bytes, because bounds
 /// of that length are compared as integers.
 #[inline]
-pub fn hashed_place(name: &[u8]) -> [u8; 8] {
+pub fn hashed_sort_key(name: &[u8]) -> [u8; 8] {
     (name_hash(name) & u64::MAX << (64 - ORDER_BITS)).to_be_bytes()
 }
 
 /// The sort key of the element with this name.
-pub fn place_of(order: Order, name: &[u8]) -> Place {
-    Place::from_slice(place_in(order, name, &mut [0; 8]))
+pub fn sort_key_of(order: Order, name: &[u8]) -> SortKey {
+    SortKey::from_slice(sort_key_in(order, name, &mut [0; 8]))
 }
 
-/// Like [`place_of`], but without copying: returns `name` itself, or its hash written to `room`.
+/// Like [`sort_key_of`], but without copying: returns `name` itself, or its hash written to `room`.
 #[inline]
-pub fn place_in<'n>(order: Order, name: &'n [u8], room: &'n mut [u8; 8]) -> &'n [u8] {
+pub fn sort_key_in<'n>(order: Order, name: &'n [u8], room: &'n mut [u8; 8]) -> &'n [u8] {
     if order == Order::Name {
         return name;
     }
-    *room = hashed_place(name);
+    *room = hashed_sort_key(name);
     room
 }
 
 /// The sort key at which a scan cursor continues; cursor 0 is the start.
-pub fn place_at(cursor: u64) -> Place {
-    if cursor == 0 { Place::new() } else { Place::from_slice(&(cursor << (64 - ORDER_BITS)).to_be_bytes()) }
+pub fn sort_key_at(cursor: u64) -> SortKey {
+    if cursor == 0 {
+        SortKey::new()
+    } else {
+        SortKey::from_slice(&(cursor << (64 - ORDER_BITS)).to_be_bytes())
+    }
 }
 
 /// The scan cursor for a sort key that is a hash.
-pub fn cursor_at(place: &Place) -> u64 {
-    place.iter().fold(0, |cursor, &byte| cursor << 8 | u64::from(byte)) >> (64 - ORDER_BITS)
+pub fn cursor_at(sort_key: &SortKey) -> u64 {
+    sort_key.iter().fold(0, |cursor, &byte| cursor << 8 | u64::from(byte)) >> (64 - ORDER_BITS)
 }
 
 /// The byte offset at which to insert `new` into a packed collection.
@@ -370,8 +374,8 @@ pub fn survey(bytes: &[u8]) -> (usize, u32) {
 /// The element with this name, and its byte range.
 #[inline]
 pub fn find<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Element<'a>)> {
-    let (place, found) = seek(Order::Hash, bytes, name);
-    found.map(|element| (place, element))
+    let (sort_key, found) = seek(Order::Hash, bytes, name);
+    found.map(|element| (sort_key, element))
 }
 
 /// Looks up a name in a piece of a large collection. Returns the element's byte range and the element, or else an empty
@@ -448,9 +452,9 @@ mod tests {
         written.iter().for_each(|change| push(change, &mut bytes));
         assert!(changes(&bytes).eq(written));
         assert!(is_valid(&bytes) && !is_valid(&bytes[..bytes.len() - 1]));
-        let (place, element) = find(&bytes, b"a").expect("it is there");
+        let (sort_key, element) = find(&bytes, b"a").expect("it is there");
         assert_eq!((element.value, find(&bytes, b"gone")), (&long[..], None));
-        assert!(changes(&bytes[place]).eq([written[2]]));
+        assert!(changes(&bytes[sort_key]).eq([written[2]]));
         let cut: Vec<usize> = parts(&bytes, 100).map(|part| changes(part).count()).collect();
         assert_eq!(cut, [3, 1, 1]);
         assert_eq!(parts(&bytes, 100).collect::<Vec<_>>().concat(), bytes);

@@ -7,15 +7,15 @@
 //! Pieces are copy-on-write: clones of a collection share them until one clone changes.
 
 use super::packed::{self, Change, Element};
-use super::{Changed, Order, PIECE_BYTES_MAX, Place};
+use super::{Changed, LEAF_BYTES_MAX, Order, SortKey};
 use crate::ScanLimit;
 use crate::due::NEVER_S;
 use arrayvec::ArrayVec;
 use bound::{Bound, Sought};
 use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
-use leaf::Piece;
-use sizes::PIECE_BYTES_MIN;
+use leaf::Leaf;
+use sizes::LEAF_BYTES_MIN;
 use smallvec::SmallVec;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -42,13 +42,13 @@ use prefetch::HINTS_MAX;
 pub use prefetch::Hint;
 
 /// Pieces of lists are larger, to offset the ten bytes that each item's name adds.
-const LIST_PIECE_BYTES_MAX: usize = 2 * PIECE_BYTES_MAX;
+const LIST_LEAF_BYTES_MAX: usize = 2 * LEAF_BYTES_MAX;
 /// The most list items that are removed in one batch. They are adjacent, so batches lose nothing. Other collections
 /// take all consecutive removals as one batch, because the names must be sorted first.
 const ITEMS_MAX: usize = 4_096;
 const GROUP_LEN_MAX: usize = 128;
 /// Looking at this many pieces takes as long as freeing one.
-const PIECES_PASSED: usize = 16;
+const LEAVES_PASSED: usize = 16;
 
 #[derive(Clone, Debug)]
 struct Group {
@@ -59,7 +59,7 @@ struct Group {
     digest: u64,
     expiries: Expiries,
     /// Never empty.
-    pieces: Arc<Vec<Piece>>,
+    leaves: Arc<Vec<Leaf>>,
 }
 
 /// Which index of its collection an [`Elements`] is. A sorted set has two.
@@ -85,8 +85,8 @@ impl Index {
         if self == Index::ByName { 0 } else { self.element_of(*entry).hash() }
     }
 
-    fn digest_of(self, pieces: &[Piece]) -> u64 {
-        let entries = pieces.iter().flat_map(|piece| packed::elements(&piece.bytes));
+    fn digest_of(self, leaves: &[Leaf]) -> u64 {
+        let entries = leaves.iter().flat_map(|leaf| packed::elements(&leaf.bytes));
         entries.fold(0, |sum, entry| sum.wrapping_add(self.hash_of(&entry)))
     }
 }
@@ -96,7 +96,7 @@ impl Index {
 pub struct Elements {
     order: Order,
     /// A piece with several elements is split when it exceeds this many bytes.
-    piece_bytes_max: usize,
+    leaf_bytes_max: usize,
     groups: Vec<Group>,
     count: usize,
     /// The sum of the elements' hashes.
@@ -108,9 +108,9 @@ pub struct Elements {
     index: Index,
     /// Groups that a cut has detached and that are not freed yet. They count towards `bytes`, but not `count` or
     /// `digest`.
-    cut: Vec<Group>,
+    detached: Vec<Group>,
     /// The number of elements in `cut`.
-    cut_count: usize,
+    lazy_free_count: usize,
     /// The earliest expiry of any element, rounded up to wall seconds. During [`Elements::change`] it may be too early.
     due_s: u32,
     is_due_too_early: bool,
@@ -125,15 +125,15 @@ impl Default for Elements {
     fn default() -> Elements {
         Elements {
             order: Order::default(),
-            piece_bytes_max: PIECE_BYTES_MAX - OVERHEAD_BYTES,
+            leaf_bytes_max: LEAF_BYTES_MAX - OVERHEAD_BYTES,
             groups: Vec::new(),
             count: 0,
             digest: 0,
             bytes: 0,
             ranking: None,
             index: Index::Only,
-            cut: Vec::new(),
-            cut_count: 0,
+            detached: Vec::new(),
+            lazy_free_count: 0,
             due_s: NEVER_S,
             is_due_too_early: false,
             longest_bits: 0,
@@ -160,13 +160,13 @@ fn member_of<'a>(entry: &Element<'a>) -> Element<'a> {
 
 impl Group {
     /// A group of these pieces, of which there is at least one.
-    fn of(pieces: Vec<Piece>, digest: u64) -> Group {
+    fn of(leaves: Vec<Leaf>, digest: u64) -> Group {
         Group {
-            from: pieces[0].from.clone(),
-            count: pieces.iter().map(|piece| piece.count as usize).sum(),
+            from: leaves[0].from.clone(),
+            count: leaves.iter().map(|leaf| leaf.count as usize).sum(),
             digest,
-            expiries: Expiries::of(&pieces),
-            pieces: Arc::new(pieces),
+            expiries: Expiries::of(&leaves),
+            leaves: Arc::new(leaves),
         }
     }
 }
@@ -181,7 +181,7 @@ impl Eq for Elements {}
 
 /// The sort key of a name in a collection that is ordered by hash, as an integer.
 fn hashed(name: &[u8]) -> u64 {
-    u64::from_be_bytes(packed::hashed_place(name))
+    u64::from_be_bytes(packed::hashed_sort_key(name))
 }
 
 /// Finds which of `items` (groups or pieces) holds the element at `position`. Returns the item's index and the position
@@ -230,7 +230,7 @@ impl Elements {
         let mut elements = Elements { order, ..Elements::default() };
         match order {
             Order::Hash => {}
-            Order::Name => elements.piece_bytes_max = LIST_PIECE_BYTES_MAX - OVERHEAD_BYTES,
+            Order::Name => elements.leaf_bytes_max = LIST_LEAF_BYTES_MAX - OVERHEAD_BYTES,
             Order::Value => {
                 let ranking = Elements { order: Order::Name, index: Index::ByValue, ..Elements::default() };
                 (elements.index, elements.ranking) = (Index::ByName, Some(Box::new(ranking)));
@@ -295,8 +295,8 @@ impl Elements {
     /// Like [`Elements::get`], but also finds a stale member: one that a cut has removed but not freed yet.
     #[inline(always)]
     fn stored(&self, name: &[u8]) -> Option<Element<'_>> {
-        let (group_at, at) = self.locate(packed::place_in(self.order, name, &mut [0; 8]))?;
-        packed::find(&self.groups[group_at].pieces[at].bytes, name).map(|(_, element)| element)
+        let (group_at, at) = self.locate(packed::sort_key_in(self.order, name, &mut [0; 8]))?;
+        packed::find(&self.groups[group_at].leaves[at].bytes, name).map(|(_, element)| element)
     }
 
     /// The element at a position; in a sorted set, the member of that rank.
@@ -304,9 +304,9 @@ impl Elements {
     pub fn at(&self, position: usize) -> Option<Element<'_>> {
         let &Elements { ref groups, count, index, .. } = self.ordered();
         let (at, position) = holding(groups, count, position, |group| group.count);
-        let Group { pieces, count, .. } = groups.get(at)?;
-        let (at, position) = holding(pieces, *count, position, |piece| piece.count as usize);
-        pieces[at].at(position).map(|entry| index.element_of(entry))
+        let Group { leaves, count, .. } = groups.get(at)?;
+        let (at, position) = holding(leaves, *count, position, |leaf| leaf.count as usize);
+        leaves[at].at(position).map(|entry| index.element_of(entry))
     }
 
     /// The elements from a [position](Elements::at) on.
@@ -315,8 +315,8 @@ impl Elements {
         let &Elements { ref groups, count, index, .. } = self.ordered();
         let (at, position) = holding(groups, count, position, |group| group.count);
         let [group, groups @ ..] = &groups[at..] else { return Iter::default() };
-        let (at, position) = holding(&group.pieces, group.count, position, |piece| piece.count as usize);
-        Iter::new(group.pieces[at].after(position), &group.pieces[at + 1..], groups, index)
+        let (at, position) = holding(&group.leaves, group.count, position, |leaf| leaf.count as usize);
+        Iter::new(group.leaves[at].after(position), &group.leaves[at + 1..], groups, index)
     }
 
     /// How many elements come before this value and name in the order by value.
@@ -324,15 +324,15 @@ impl Elements {
         self.count_before(&ranked(&Element::new(name, value)))
     }
 
-    /// How many elements of a list or a sorted set come before a [place](Order::cut_place).
-    pub fn count_before(&self, place: &[u8]) -> usize {
+    /// How many elements of a list or a sorted set come before a [place](Order::range_key).
+    pub fn count_before(&self, sort_key: &[u8]) -> usize {
         let ordered = self.ordered();
-        let Some((group_at, piece_at)) = ordered.locate(place) else { return 0 };
+        let Some((group_at, leaf_at)) = ordered.locate(sort_key) else { return 0 };
         let group = &ordered.groups[group_at];
         let before: usize = ordered.groups[..group_at].iter().map(|group| group.count).sum();
-        let pieces = group.pieces.iter().take(piece_at).map(|piece| piece.count as usize).sum::<usize>();
-        let piece = group.pieces.get(piece_at).map_or(&[][..], |piece| &piece.bytes[..]);
-        before + pieces + packed::elements(piece).take_while(|entry| entry.name < place).count()
+        let leaves = group.leaves.iter().take(leaf_at).map(|leaf| leaf.count as usize).sum::<usize>();
+        let leaf = group.leaves.get(leaf_at).map_or(&[][..], |leaf| &leaf.bytes[..]);
+        before + leaves + packed::elements(leaf).take_while(|entry| entry.name < sort_key).count()
     }
 
     /// All elements.
@@ -347,35 +347,37 @@ impl Elements {
     /// [Stale](Elements::is_stale) members are visited, too.
     pub fn walk<'a>(
         &'a self,
-        from: &Place,
+        from: &SortKey,
         mut visit: impl FnMut(Element<'a>),
         mut goes_on: impl FnMut() -> bool,
-    ) -> Option<Place> {
+    ) -> Option<SortKey> {
         let (group_at, at) = self.locate(from)?;
-        let mut pieces =
-            self.groups[group_at..].iter().flat_map(|group| group.pieces.iter()).skip(at).peekable();
+        let mut leaves =
+            self.groups[group_at..].iter().flat_map(|group| group.leaves.iter()).skip(at).peekable();
         // The piece that contains `from` may begin before it.
-        if let Some(piece) = pieces.next_if(|piece| *piece.from < **from) {
-            let later = packed::elements(&piece.bytes);
-            later.filter(|element| packed::place_of(self.order, element.name) >= *from).for_each(&mut visit);
+        if let Some(leaf) = leaves.next_if(|leaf| *leaf.from < **from) {
+            let later = packed::elements(&leaf.bytes);
+            later
+                .filter(|element| packed::sort_key_of(self.order, element.name) >= *from)
+                .for_each(&mut visit);
             if !goes_on() {
-                return pieces.peek().map(|piece| Place::from_slice(&piece.from));
+                return leaves.peek().map(|leaf| SortKey::from_slice(&leaf.from));
             }
         }
-        for piece in pieces.by_ref() {
-            packed::elements(&piece.bytes).for_each(&mut visit);
+        for leaf in leaves.by_ref() {
+            packed::elements(&leaf.bytes).for_each(&mut visit);
             if !goes_on() {
                 break;
             }
         }
-        pieces.peek().map(|piece| Place::from_slice(&piece.from))
+        leaves.peek().map(|leaf| SortKey::from_slice(&leaf.from))
     }
 
     /// Appends the packed elements from the place `from` on, and stops after the piece in which `limit` is reached.
     /// Returns the place to continue from (`None` at the end) and the number of elements appended.
     ///
     /// A sorted set is read by value: a member whose value changes between two calls may be missed, or read twice.
-    pub fn read(&self, from: &Place, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<Place>, usize) {
+    pub fn read(&self, from: &SortKey, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<SortKey>, usize) {
         let (count, bytes) = (Cell::new(0), Cell::new(0));
         let visit = |entry| {
             packed::push(&Change::Put(self.ordered().index.element_of(entry)), out);
@@ -388,8 +390,8 @@ impl Elements {
     }
 
     /// The place of the last element for [`Elements::read`]; `None` in the order by hash.
-    pub fn last_place(&self) -> Option<Place> {
-        self.order.cut_place(&self.at(self.len().checked_sub(1)?)?)
+    pub fn last_sort_key(&self) -> Option<SortKey> {
+        self.order.range_key(&self.at(self.len().checked_sub(1)?)?)
     }
 
     /// Applies the changes in order.
@@ -473,7 +475,7 @@ impl Elements {
     /// Removes `first`, which is the first of `names`, and the following names that belong to the same piece. Returns
     /// how many names were processed.
     fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> usize {
-        let located = self.locate(packed::place_in(self.order, first, &mut [0; 8]));
+        let located = self.locate(packed::sort_key_in(self.order, first, &mut [0; 8]));
         let Some((group_at, at)) = located else { return names.len() };
         let mut next = names.iter();
         let is_next = |name: &[u8]| next.next().is_some_and(|next| packed::is_same(next, name));
@@ -483,7 +485,7 @@ impl Elements {
             0
         };
         let is_here = |name: &&&[u8]| {
-            self.covers((group_at, at), Sought::new(packed::place_in(self.order, name, &mut [0; 8])))
+            self.covers((group_at, at), Sought::new(packed::sort_key_in(self.order, name, &mut [0; 8])))
         };
         let others = &names[removed..];
         let others = &others[..others.iter().take_while(is_here).count()];
@@ -491,12 +493,12 @@ impl Elements {
             self.change_at(group_at, at, &Change::Remove(first));
             return 1;
         }
-        let of_piece = removed + others.len();
+        let of_leaf = removed + others.len();
         if !others.is_empty() {
             removed += self.remove_from(group_at, at, others);
         }
         self.restore_sizes(group_at, at, removed > 0);
-        of_piece
+        of_leaf
     }
 
     /// Removes a run of adjacent elements from a piece that is ordered by name. The run starts at the name `from`, and
@@ -509,22 +511,22 @@ impl Elements {
         mut goes: impl FnMut(&[u8]) -> bool,
     ) -> usize {
         let group = &mut self.groups[group_at];
-        let piece = &mut Arc::make_mut(&mut group.pieces)[at];
-        let start = piece.seek(Order::Name, from).0.start;
-        let (mut rest, mut end, mut count, mut lost) = (&piece.bytes[start..], start, 0, 0u64);
+        let leaf = &mut Arc::make_mut(&mut group.leaves)[at];
+        let start = leaf.seek(Order::Name, from).0.start;
+        let (mut rest, mut end, mut count, mut lost) = (&leaf.bytes[start..], start, 0, 0u64);
         while let Some(element) = packed::take_element(&mut rest)
             && goes(element.name)
             && element.expire_at_ms == 0
         {
             lost = lost.wrapping_add(self.index.hash_of(&element));
-            (end, count) = (piece.bytes.len() - rest.len(), count + 1);
+            (end, count) = (leaf.bytes.len() - rest.len(), count + 1);
         }
         if count == 0 {
             return 0;
         }
-        self.bytes -= piece.size();
-        piece.remove(start..end, count);
-        self.bytes += piece.size();
+        self.bytes -= leaf.size();
+        leaf.remove(start..end, count);
+        self.bytes += leaf.size();
         (group.digest, self.digest) = (group.digest.wrapping_sub(lost), self.digest.wrapping_sub(lost));
         (group.count, self.count) = (group.count - count, self.count - count);
         count
@@ -536,17 +538,17 @@ impl Elements {
         if let Change::Put(element) = change {
             self.note_len(element);
         }
-        let located = self.locate(packed::place_in(self.order, change.name(), &mut [0; 8]));
-        let (group_at, at) = located.unwrap_or_else(|| self.add_first_piece());
+        let located = self.locate(packed::sort_key_in(self.order, change.name(), &mut [0; 8]));
+        let (group_at, at) = located.unwrap_or_else(|| self.add_first_leaf());
         self.change_at(group_at, at, change)
     }
 
     #[cold]
-    fn add_first_piece(&mut self) -> (usize, usize) {
-        let piece = Piece::new(Bound::default(), &[]);
-        self.bytes += piece.size();
+    fn add_first_leaf(&mut self) -> (usize, usize) {
+        let leaf = Leaf::new(Bound::default(), &[]);
+        self.bytes += leaf.size();
         // Most collections never have a second group.
-        self.groups = vec![Group::of(vec![piece], 0)];
+        self.groups = vec![Group::of(vec![leaf], 0)];
         (0, 0)
     }
 
@@ -554,10 +556,10 @@ impl Elements {
     fn change_at(&mut self, group_at: usize, at: usize, change: &Change<'_>) -> i32 {
         let is_last_group = group_at + 1 == self.groups.len();
         let group = &mut self.groups[group_at];
-        let pieces = Arc::make_mut(&mut group.pieces);
-        let is_last = is_last_group && at + 1 == pieces.len();
-        let piece = &mut pieces[at];
-        let (place, found) = piece.seek(self.order, change.name());
+        let leaves = Arc::make_mut(&mut group.leaves);
+        let is_last = is_last_group && at + 1 == leaves.len();
+        let leaf = &mut leaves[at];
+        let (sort_key, found) = leaf.seek(self.order, change.name());
         let name_hash = (self.index == Index::Only).then(|| packed::name_hash(change.name()));
         let hash = |element: &Element<'_>| match name_hash {
             Some(name_hash) => element.hash_with(name_hash),
@@ -571,17 +573,17 @@ impl Elements {
         {
             self.digest = self.digest.wrapping_add(gained);
             group.digest = group.digest.wrapping_add(gained);
-            piece.bytes.overwrite(place.end - new.value.len(), new.value);
+            leaf.bytes.overwrite(sort_key.end - new.value.len(), new.value);
             return 0;
         }
         if self.order == Order::Name
             && let (Change::Put(_), None) = (change, &found)
-            && piece.count > 0
-            && piece.bytes.len() + packed::len_of(change) > self.piece_bytes_max
+            && leaf.count > 0
+            && leaf.bytes.len() + packed::len_of(change) > self.leaf_bytes_max
         {
-            let is_first = group_at + at + place.start == 0;
-            if is_first || (is_last && place.end == piece.bytes.len()) {
-                self.add_piece(is_first, change.name());
+            let is_first = group_at + at + sort_key.start == 0;
+            if is_first || (is_last && sort_key.end == leaf.bytes.len()) {
+                self.add_leaf(is_first, change.name());
                 return self.change_one(change);
             }
         }
@@ -598,16 +600,16 @@ impl Elements {
         let new_ms = new.map_or(0, |element| element.expire_at_ms);
         self.digest = self.digest.wrapping_add(gained);
         group.digest = group.digest.wrapping_add(gained);
-        self.bytes -= piece.size();
-        piece.change(place, change);
-        let len = piece.bytes.len();
-        self.bytes += piece.size();
+        self.bytes -= leaf.size();
+        leaf.change(sort_key, change);
+        let len = leaf.bytes.len();
+        self.bytes += leaf.size();
         group.count = group.count.wrapping_add_signed(grown as isize);
         self.count = self.count.wrapping_add_signed(grown as isize);
         if old_ms | new_ms != 0 {
             self.note_expiry(group_at, at, old_ms, new_ms);
         }
-        if len > self.piece_bytes_max || (grown < 0 && len < PIECE_BYTES_MIN) {
+        if len > self.leaf_bytes_max || (grown < 0 && len < LEAF_BYTES_MIN) {
             self.restore_sizes(group_at, at, grown < 0);
         }
         ranking_grown.unwrap_or(grown)
@@ -621,21 +623,21 @@ impl Elements {
             }
             self.ranking = None;
         }
-        budget -= std::iter::from_fn(|| self.pop_cut()).take(budget).count();
+        budget -= std::iter::from_fn(|| self.pop_detached()).take(budget).count();
         while budget > 0
             && let Some(group) = self.groups.last_mut()
         {
-            let piece = Arc::get_mut(&mut group.pieces).and_then(Vec::pop);
-            if let Some(piece) = piece {
-                self.bytes -= piece.size();
+            let leaf = Arc::get_mut(&mut group.leaves).and_then(Vec::pop);
+            if let Some(leaf) = leaf {
+                self.bytes -= leaf.size();
                 budget -= 1;
             } else {
                 // The group is empty, or a clone of the collection shares it.
-                self.bytes -= group.pieces.iter().map(Piece::size).sum::<u64>();
-                budget = budget.saturating_sub(1 + group.pieces.len() / PIECES_PASSED);
+                self.bytes -= group.leaves.iter().map(Leaf::size).sum::<u64>();
+                budget = budget.saturating_sub(1 + group.leaves.len() / LEAVES_PASSED);
                 self.groups.pop();
             }
         }
-        self.groups.is_empty() && self.cut.is_empty()
+        self.groups.is_empty() && self.detached.is_empty()
     }
 }

@@ -38,8 +38,8 @@ fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
         primary.replicate(&mut backup, &mut backup_arena);
         let whole_bytes = primary.arena.map_bytes(SESSIONS);
         let used_bytes = primary.arena.bytes_used();
-        assert!(!primary.keyspace().cut(key, 100..60_001));
-        assert!(primary.keyspace().cut(key, 100..59_000));
+        assert!(!primary.keyspace().delete_range(key, 100..60_001));
+        assert!(primary.keyspace().delete_range(key, 100..59_000));
         model.drain(100..59_000);
         assert!(primary.arena.bytes_used() < used_bytes - whole_bytes * 9 / 10, "it counts as free at once");
         assert!(primary.log.records().len() < 100);
@@ -47,7 +47,7 @@ fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
         primary.keyspace().put_copy(copy, key, &value, 0);
         primary.replicate(&mut backup, &mut backup_arena);
         let mut steps = 0;
-        while primary.shard.free_cut(&mut primary.arena) {
+        while primary.shard.lazy_free_step(&mut primary.arena) {
             steps += 1;
         }
         assert!(steps > 20, "{steps} steps");
@@ -77,7 +77,7 @@ fn a_copy_with_some_of_the_elements_loses_those_of_the_range() {
             let some = || (1..4_000).filter(|number| number % every == 0);
             put(&mut partial, key, kind, &numbered(some()));
             primary.log.clear();
-            assert!(primary.keyspace().cut(key, 500..3_001));
+            assert!(primary.keyspace().delete_range(key, 500..3_001));
             primary.replicate(&mut partial.shard, &mut partial.arena);
             let kept = numbered(some().filter(|number| !(500..3_001).contains(number)));
             assert_eq!(elements_of(&partial.shard, &partial.arena, key), kept, "{kind:?} {every}");
@@ -96,7 +96,7 @@ fn a_cut_that_fits_no_collection_removes_nothing() {
     let middle = 500u64.to_be_bytes();
     for (key, from, until) in [(b"text", &b""[..], &b"z"[..]), (b"hash", b"", b"z"), (b"list", &middle, b"")]
     {
-        let effect = Effect::Cut {
+        let effect = Effect::RangeDelete {
             map: UNNAMED,
             key,
             from,
@@ -116,7 +116,7 @@ fn a_cut_that_fits_no_collection_removes_nothing() {
 fn the_memory_of_a_cut_is_not_part_of_the_budget_of_its_map() {
     let (mut primary, key) = (Primary::new(), KeyRef::new(BOUNDED, b"key"));
     put(&mut primary, key, EntryKind::SortedSet, &numbered(0..20_000));
-    assert!(primary.keyspace().cut(key, 100..20_000));
+    assert!(primary.keyspace().delete_range(key, 100..20_000));
     primary.keyspace().evict(Eviction::NoEviction, 0);
     assert_eq!(elements_of(&primary.shard, &primary.arena, key).len(), 100);
 }

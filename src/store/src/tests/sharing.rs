@@ -122,14 +122,14 @@ fn a_copy_is_one_short_record_if_all_receivers_can_look_the_elements_up() {
     fill(&mut primary, b"from", 20_000);
     let (from, to) = (KeyRef::new(UNNAMED, b"from"), KeyRef::new(UNNAMED, b"to"));
     primary.log.clear();
-    let mut logged = |shares, on_trial| {
+    let mut logged = |shares, in_transaction| {
         primary.log.set_sharing(shares);
         let mut keys = primary.keyspace();
-        if on_trial {
-            keys.begin_trial();
+        if in_transaction {
+            keys.begin_transaction();
         }
         copy(&mut keys, from, to);
-        keys.keep_trial();
+        keys.commit();
         let bytes = primary.log.records().len();
         primary.log.clear();
         bytes

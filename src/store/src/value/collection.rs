@@ -136,7 +136,7 @@ impl<'a> Collection<'a> {
                         visit(element);
                     }
                 };
-                let next = elements.walk(&packed::place_at(cursor), visit, || seen.get() < count);
+                let next = elements.walk(&packed::sort_key_at(cursor), visit, || seen.get() < count);
                 next.map_or(0, |place| packed::cursor_at(&place))
             }
         }

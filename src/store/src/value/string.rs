@@ -1,7 +1,7 @@
 //! Strings: any bytes. Long ones are reference-counted.
 
 use super::{EntryKind, Traits, Value};
-use ringdove_core::large::LongValue;
+use ringdove_core::large::LargeValue;
 use ringdove_core::number::parse_integer;
 
 /// The longest string that Redis stores with the encoding `embstr`.
@@ -24,7 +24,7 @@ pub struct StringValue<'a> {
     /// Its bytes.
     pub bytes: &'a [u8],
     /// The same bytes, if the string is long and can be shared.
-    pub long: Option<&'a LongValue>,
+    pub long: Option<&'a LargeValue>,
 }
 
 impl<'a> Value<'a> {

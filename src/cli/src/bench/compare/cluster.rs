@@ -32,7 +32,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
     )?;
     comparison.progress.step("three nodes: forming both clusters");
     let nodes = Node::cluster(&[&[], &[], &[]]).await?;
-    let redis = Redis::cluster(&comparison.folder).await?;
+    let redis = Redis::cluster(&comparison.directory).await?;
     let ours = || Side { at: nodes[0].resp, servers: nodes.iter().map(|node| &node.server).collect() };
     let theirs = || Side { at: redis[0].at, servers: redis.iter().map(|node| &node.server).collect() };
     let [shallow @ .., _] = &PIPELINES;

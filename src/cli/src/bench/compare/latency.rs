@@ -19,7 +19,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
     comparison.progress.step("latency: starting servers");
     let node = Node::start(&[]).await?;
     {
-        let redis = Redis::start(&comparison.folder, IN_MEMORY).await?;
+        let redis = Redis::start(&comparison.directory, IN_MEMORY).await?;
         let addresses = [node.resp, redis.at];
         for at in addresses {
             Load::new("0:1", 1, 64, 0).fill(at).await?;

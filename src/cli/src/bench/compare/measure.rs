@@ -1,7 +1,7 @@
 //! Measures rows: alternating runs of both sides. Each row is printed as soon as it is complete.
 
 use super::cost::{Cost, Costly, Side};
-use super::redis::Folder;
+use super::redis::TempDirectory;
 use super::rows::{Bar, Pair, Row, Samples, Section, Unit};
 use super::{Failure, table};
 use crate::progress::Progress;
@@ -21,15 +21,15 @@ pub struct Comparison {
     pub is_quick: bool,
     /// Number of entries for the measurement of memory.
     pub memory_keys: u64,
-    pub folder: Folder,
+    pub directory: TempDirectory,
     pub progress: Progress,
     sections: Vec<Section>,
 }
 
 impl Comparison {
     pub fn new(runs: usize, is_quick: bool, memory_keys: u64) -> Result<Comparison, Failure> {
-        let (folder, progress) = (Folder::create()?, Progress::new());
-        Ok(Comparison { runs, is_quick, memory_keys, folder, progress, sections: Vec::new() })
+        let (directory, progress) = (TempDirectory::create()?, Progress::new());
+        Ok(Comparison { runs, is_quick, memory_keys, directory, progress, sections: Vec::new() })
     }
 
     /// The measured sections.

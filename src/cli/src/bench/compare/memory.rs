@@ -34,7 +34,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
                     let node = Node::start(&[]).await?;
                     filled(fill, &node.server, node.resp).await
                 } else {
-                    let redis = Redis::start(&comparison.folder, IN_MEMORY).await?;
+                    let redis = Redis::start(&comparison.directory, IN_MEMORY).await?;
                     filled(fill, &redis.server, redis.at).await
                 }
             })

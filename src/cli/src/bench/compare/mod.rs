@@ -151,8 +151,8 @@ async fn compare(args: &CompareArgs) -> Outcome {
 /// Refuses files that can't be written, before anything is measured.
 fn check_files(args: &CompareArgs) -> Result<(), Failure> {
     for path in [&args.json, &args.chart, &args.markdown].into_iter().flatten() {
-        let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-        if path.is_dir() || folder.is_some_and(|folder| !folder.is_dir()) {
+        let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
+        if path.is_dir() || directory.is_some_and(|directory| !directory.is_dir()) {
             return Err(Failure(format!("{}: not a file in a directory that exists", path.display())));
         }
     }
@@ -180,8 +180,8 @@ fn write(args: &CompareArgs, report: &Report) -> Result<(), Failure> {
         write_file(path, &chart::svg(&panels(report)))?;
     }
     if let Some(path) = &args.markdown {
-        let folder = path.parent().unwrap_or(path);
-        let chart = args.chart.as_deref().map(|chart| chart.strip_prefix(folder).unwrap_or(chart));
+        let directory = path.parent().unwrap_or(path);
+        let chart = args.chart.as_deref().map(|chart| chart.strip_prefix(directory).unwrap_or(chart));
         write_file(path, &placed(path, &table::markdown(report, chart))?)?;
     }
     Ok(())

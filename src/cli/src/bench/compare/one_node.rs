@@ -39,7 +39,7 @@ pub struct Servers {
 
 impl Servers {
     pub async fn start(comparison: &Comparison) -> Result<Servers, Failure> {
-        let redis = Redis::start(&comparison.folder, IN_MEMORY).await?;
+        let redis = Redis::start(&comparison.directory, IN_MEMORY).await?;
         Ok(Servers { node: Node::start(&[]).await?, redis })
     }
 
@@ -84,11 +84,11 @@ pub async fn measure_on_disk(comparison: &mut Comparison) -> Result<(), Failure>
         "One node, on disk",
         format!("{CLIENTS} clients, {KEYS} keys of 16 B, synced every second"),
     )?;
-    let folder = comparison.folder.join("data");
-    let data = folder.to_str().ok_or_else(|| Failure(format!("{}: not UTF-8", folder.display())))?;
+    let directory = comparison.directory.join("data");
+    let data = directory.to_str().ok_or_else(|| Failure(format!("{}: not UTF-8", directory.display())))?;
     let servers = Servers {
         node: Node::start(&["--data", data, "--sync", "everysec"]).await?,
-        redis: Redis::start(&comparison.folder, ON_DISK).await?,
+        redis: Redis::start(&comparison.directory, ON_DISK).await?,
     };
     let servers = servers.fill(comparison, VALUE_BYTES).await?;
     let load_of = |comparison: &Comparison, pipeline, requests| {

@@ -43,23 +43,23 @@ pub async fn version() -> io::Result<String> {
 }
 
 /// A directory for Redis's files. It is removed when the handle is dropped.
-pub struct Folder(PathBuf);
+pub struct TempDirectory(PathBuf);
 
-impl Folder {
+impl TempDirectory {
     /// A directory in it.
     pub fn join(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
 
     /// Creates a directory that no other process uses.
-    pub fn create() -> io::Result<Folder> {
+    pub fn create() -> io::Result<TempDirectory> {
         let path = std::env::temp_dir().join(format!("ringdove-compare-{}", std::process::id()));
         std::fs::create_dir(&path)?;
-        Ok(Folder(path))
+        Ok(TempDirectory(path))
     }
 }
 
-impl Drop for Folder {
+impl Drop for TempDirectory {
     fn drop(&mut self) {
         // Files that can't be removed are small, and in the directory for temporary files.
         let _ = std::fs::remove_dir_all(&self.0);
@@ -74,15 +74,15 @@ pub struct Redis {
 
 impl Redis {
     /// Starts a standalone server that keeps its data [`IN_MEMORY`] or [`ON_DISK`].
-    pub async fn start(folder: &Folder, storage: &[&str]) -> io::Result<Redis> {
-        Redis::start_on_a_free_port(folder, storage, None).await
+    pub async fn start(directory: &TempDirectory, storage: &[&str]) -> io::Result<Redis> {
+        Redis::start_on_a_free_port(directory, storage, None).await
     }
 
     /// Three masters with a replica each.
-    pub async fn cluster(folder: &Folder) -> io::Result<Vec<Redis>> {
+    pub async fn cluster(directory: &TempDirectory) -> io::Result<Vec<Redis>> {
         let mut nodes = Vec::new();
         for _ in 0..6 {
-            nodes.push(Redis::start_on_a_free_port(folder, IN_CLUSTER, Some(BUS_OFFSET)).await?);
+            nodes.push(Redis::start_on_a_free_port(directory, IN_CLUSTER, Some(BUS_OFFSET)).await?);
         }
         let mut create = Command::new("redis-cli");
         create.args(["--cluster", "create"]).args(nodes.iter().map(|node| node.at.to_string()));
@@ -101,9 +101,13 @@ impl Redis {
         Ok(nodes)
     }
 
-    async fn start_on_a_free_port(folder: &Folder, flags: &[&str], above: Option<u16>) -> io::Result<Redis> {
+    async fn start_on_a_free_port(
+        directory: &TempDirectory,
+        flags: &[&str],
+        above: Option<u16>,
+    ) -> io::Result<Redis> {
         for _ in 0..PORTS_TRIED {
-            if let Some(redis) = Redis::start_at(free_port(above)?, &folder.0, flags).await? {
+            if let Some(redis) = Redis::start_at(free_port(above)?, &directory.0, flags).await? {
                 return Ok(redis);
             }
         }
@@ -111,8 +115,8 @@ impl Redis {
     }
 
     /// Starts a server and waits until it serves; `None` if it ends because its port is taken.
-    async fn start_at(port: u16, folder: &Path, flags: &[&str]) -> io::Result<Option<Redis>> {
-        let own = folder.join(port.to_string());
+    async fn start_at(port: u16, directory: &Path, flags: &[&str]) -> io::Result<Option<Redis>> {
+        let own = directory.join(port.to_string());
         std::fs::create_dir_all(&own)?;
         let mut command = Command::new("redis-server");
         command.args(["--port", &port.to_string(), "--bind", "127.0.0.1"]);

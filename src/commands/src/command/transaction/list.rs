@@ -1,6 +1,6 @@
 //! The flat encoding of a transaction's commands, used both to queue them until EXEC and as the arguments of `RD.EXEC`.
 
-use crate::command::error::Refusal;
+use crate::command::error::CommandError;
 use ringdove_core::number::parse_integer;
 use smallvec::SmallVec;
 
@@ -59,11 +59,11 @@ impl CommandList {
 }
 
 /// Takes the next command from `words`, which is untrusted input from a client. Returns `None` at the end.
-pub(super) fn next_command<'a>(words: &mut &'a [&'a [u8]]) -> Result<Option<&'a [&'a [u8]]>, Refusal> {
+pub(super) fn next_command<'a>(words: &mut &'a [&'a [u8]]) -> Result<Option<&'a [&'a [u8]]>, CommandError> {
     let Some((count, rest)) = words.split_first() else { return Ok(None) };
-    let count = parse_integer(count).ok_or(Refusal::NotInteger)?;
+    let count = parse_integer(count).ok_or(CommandError::NotInteger)?;
     let count = usize::try_from(count).ok().filter(|&count| count > 0);
-    let (args, rest) = count.and_then(|count| rest.split_at_checked(count)).ok_or(Refusal::Syntax)?;
+    let (args, rest) = count.and_then(|count| rest.split_at_checked(count)).ok_or(CommandError::Syntax)?;
     *words = rest;
     Ok(Some(args))
 }

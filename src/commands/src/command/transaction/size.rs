@@ -5,7 +5,7 @@
 //! Instead, their replies are [measured](Part::is_measured) after they have run.
 
 use super::Part;
-use crate::command::error::Refusal;
+use crate::command::error::CommandError;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
@@ -14,7 +14,7 @@ use ringdove_core::key_spec::{Access, Changes};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
 use ringdove_core::number::parse_integer;
 use ringdove_store::record::TOGETHER_BYTES_MAX;
-use ringdove_store::{Keyspace, ShownLen};
+use ringdove_store::{Keyspace, ReplyLen};
 
 /// An upper bound on the overhead of a record, a lock or a reply, excluding keys and values. It also bounds the length
 /// of an error.
@@ -47,12 +47,12 @@ pub(super) fn check<'a>(
     parts: &[Part<'_>],
     keys: &Keyspace<'_>,
     map: MapId,
-) -> Result<Size, Refusal> {
+) -> Result<Size, CommandError> {
     let of_watched = watched.map(|key| key.len() + AROUND_BYTES).sum();
     let mut size = Size { written: of_watched, replied: AROUND_BYTES };
     let needs_lengths = parts.iter().any(|part| part.shows_values() || part.spec.extends(part.args));
     // The maximum length that the value of each key may have at this point.
-    let mut lengths = HashedMap::<ShownLen>::default();
+    let mut lengths = HashedMap::<ReplyLen>::default();
     for part in parts {
         let Part { spec, args } = part;
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
@@ -70,7 +70,7 @@ pub(super) fn check<'a>(
         let (mut stored, mut longest_stored, mut longest_element) = (0, 0, 0);
         let elements_max = part.elements_max();
         for (key, access) in spec.accesses(args).map(|(key, access)| (KeyRef::new(map, key), access)) {
-            let length = *lengths.entry(key.hash).or_insert_with(|| keys.shown_len(&key));
+            let length = *lengths.entry(key.hash).or_insert_with(|| keys.reply_len(&key));
             // The old value of a destination key doesn't count, because the command replaces it.
             if access == Access::Write && spec.changes != Changes::All {
                 continue;
@@ -102,7 +102,7 @@ pub(super) fn check<'a>(
         }
     }
     if size.written > WRITTEN_BYTES_MAX || size.replied > OPERATION_BYTES_MAX {
-        return Err(Refusal::err(
+        return Err(CommandError::err(
             "the transaction is too large: what it writes, and its reply, may have 64 MiB each; send fewer commands at a time",
         ));
     }
@@ -112,13 +112,13 @@ pub(super) fn check<'a>(
 /// Updates `lengths` for a command that may store a combination of sets. The first key in `named` is the destination,
 /// and the others are the sources.
 fn note_stored<'k>(
-    lengths: &mut HashedMap<ShownLen>,
+    lengths: &mut HashedMap<ReplyLen>,
     mut named: impl Iterator<Item = KeyRef<'k>>,
     keys: &Keyspace<'_>,
 ) {
     let Some(to) = named.next() else { return };
-    let mut length_of = |key: &KeyRef<'_>| *lengths.entry(key.hash).or_insert_with(|| keys.shown_len(key));
-    let (old, mut new) = (length_of(&to), ShownLen::default());
+    let mut length_of = |key: &KeyRef<'_>| *lengths.entry(key.hash).or_insert_with(|| keys.reply_len(key));
+    let (old, mut new) = (length_of(&to), ReplyLen::default());
     for key in named {
         // Count other keys twice, because their members may gain scores in the destination.
         let (source, times) = (length_of(&key), if key.key == to.key { 1 } else { 2 });
@@ -126,7 +126,7 @@ fn note_stored<'k>(
         new.element = new.element.max(source.element + AROUND_BYTES).min(LEN_MAX);
     }
     // The destination keeps its old value if the command fails.
-    let combined = ShownLen { whole: new.whole.max(old.whole), element: new.element.max(old.element) };
+    let combined = ReplyLen { whole: new.whole.max(old.whole), element: new.element.max(old.element) };
     lengths.insert(to.hash, combined);
 }
 

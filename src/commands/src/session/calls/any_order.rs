@@ -1,10 +1,10 @@
 //! Calls that are answered in the order of completion: those of QUIC clients and embedding programs.
 
 use super::{Begun, Command, FanOut};
-use crate::command::{Refusal, SessionOp, resolve};
+use crate::command::{CommandError, SessionOp, resolve};
 use crate::op::{Op, ReplyBytes, Submitted};
 use crate::session::backend::Backend;
-use crate::session::host::Ticket;
+use crate::session::host::OpId;
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
@@ -55,28 +55,28 @@ impl Calls {
         call: &Call<'_>,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
-    ) -> Result<Submitted, Refusal> {
+    ) -> Result<Submitted, CommandError> {
         let &Call { number, map, exactly_once, args } = call;
         let spec = resolve(args)?;
         let command = Command { spec, map, proto: PROTO, long: None, args };
-        let (ticket, first) = (Ticket(number), Ticket(PART | self.fanned_out << INDEX_BITS));
-        let fate = match super::begin(&command, first, backend, out)? {
+        let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
+        let outcome = match super::begin(&command, first, backend, out)? {
             Begun::One { partition, .. } => {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());
                 let op = Op { exactly_once, ..Op::new(spec, partition, map, PROTO, args) };
-                return Ok(backend.submit(ticket, op, out));
+                return Ok(backend.submit(op_id, op, out));
             }
             Begun::Session(SessionOp::Publish(kind)) => {
-                return Ok(backend.publish(ticket, &super::publication(kind, args), out));
+                return Ok(backend.publish(op_id, &super::publication(kind, args), out));
             }
             Begun::Session(SessionOp::AcceptLoss) => {
                 super::accept_loss(args, backend, &mut ReplyWriter::new(out, PROTO))?
             }
             Begun::Session(SessionOp::Leave) => super::leave(backend, &mut ReplyWriter::new(out, PROTO))?,
             Begun::Session(_) => {
-                return Err(Refusal::err(format_args!("'{}' is for RESP connections only", spec.name)));
+                return Err(CommandError::err(format_args!("'{}' is for RESP connections only", spec.name)));
             }
-            Begun::Answered(fate) => fate,
+            Begun::Answered(outcome) => outcome,
             Begun::FanOut(fan_out) => {
                 self.fan_outs.insert(first.0 >> INDEX_BITS, (number, fan_out));
                 // This counter wraps around after 2³¹ calls. By then, no part of the first call can still be in
@@ -85,7 +85,7 @@ impl Calls {
                 return Ok(Submitted::Pending(0));
             }
         };
-        Ok(Submitted::of(fate))
+        Ok(Submitted::of(outcome))
     }
 
     /// Takes the reply of an operation. If that completes a call, returns the call and its reply.
@@ -101,8 +101,8 @@ impl Calls {
         let of = operation >> INDEX_BITS;
         let (call, fan_out) = self.fan_outs.get_mut(&of)?;
         let (call, mut whole) = (*call, Vec::new());
-        let fate = fan_out.take(Ticket(operation), reply.fate(), &reply, backend, &mut whole)?;
+        let outcome = fan_out.take(OpId(operation), reply.outcome(), &reply, backend, &mut whole)?;
         self.fan_outs.remove(&of);
-        Some((call, ReplyBytes::of(fate, whole)))
+        Some((call, ReplyBytes::of(outcome, whole)))
     }
 }

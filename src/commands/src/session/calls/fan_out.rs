@@ -6,11 +6,11 @@ use crate::command::{AtOnce, Gather, Gathering, Step};
 use crate::op::{Op, Submitted};
 use crate::session::backend::Backend;
 use crate::session::batch::{Key, locate};
-use crate::session::host::Ticket;
+use crate::session::host::OpId;
 use ringdove_core::database::Spread;
 use ringdove_core::ids::MapId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::outcome::Fate;
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::Proto;
 use smallvec::SmallVec;
 
@@ -25,19 +25,19 @@ const IN_PART: &[u8] = b"-INDOUBT Not done for all keys: ";
 pub(in crate::session) struct FanOut {
     gather: Box<Gather>,
     /// The ticket of its first part. Those of the other parts follow.
-    first: Ticket,
+    first: OpId,
     map: MapId,
     proto: Proto,
     writes: bool,
     /// The outcome of the first part that replied with an error. That error becomes the reply to the whole command.
-    fate: Fate,
+    outcome: OpOutcome,
     /// Whether a part succeeded, or may have run.
     may_have_run: bool,
 }
 
 impl FanOut {
     /// A command of which no part has run yet.
-    pub(super) fn new(gather: Box<Gather>, command: &Command<'_>, first: Ticket) -> FanOut {
+    pub(super) fn new(gather: Box<Gather>, command: &Command<'_>, first: OpId) -> FanOut {
         let &Command { spec, map, proto, .. } = command;
         let is_about_all = spec.is_about_all_databases() && map.database().is_some();
         let map = if is_about_all { MapId(0) } else { map };
@@ -47,7 +47,7 @@ impl FanOut {
             map,
             proto,
             writes: spec.is_write(),
-            fate: Fate::Answered,
+            outcome: OpOutcome::Answered,
             may_have_run: false,
         }
     }
@@ -57,7 +57,7 @@ impl FanOut {
     pub(super) fn per_key(
         gathering: Gathering,
         command: &Command<'_>,
-        first: Ticket,
+        first: OpId,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Begun {
@@ -78,7 +78,7 @@ impl FanOut {
             words.extend_from_slice(part);
             let op = Op { key_hash: Some(hash), long, ..Op::new(spec, partition, map, proto, &words) };
             let at = out.len();
-            let submitted = backend.submit(Ticket(first.0 + index as u64), op, out);
+            let submitted = backend.submit(OpId(first.0 + index as u64), op, out);
             if submitted == Submitted::Done && at_once.take(at, out) {
                 continue;
             }
@@ -86,20 +86,20 @@ impl FanOut {
             let gather = Gather::after(at_once, spec, args, proto, partition_count, body);
             let mut fan_out = FanOut::new(Box::new(gather), command, first);
             fan_out.may_have_run = index > 0;
-            if let Some(fate) = submitted.fate() {
-                fan_out.note(index as u32, fate, &out[at..], backend);
+            if let Some(outcome) = submitted.outcome() {
+                fan_out.note(index as u32, outcome, &out[at..], backend);
             }
             out.truncate(start);
             return fan_out.go_on(backend, out);
         }
         at_once.end(proto, out);
-        Begun::Answered(Fate::Answered)
+        Begun::Answered(OpOutcome::Answered)
     }
 
     /// Submits the parts that can be submitted now.
     pub(super) fn go_on(mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Begun {
         match self.advance(backend, out) {
-            Some(fate) => Begun::Answered(fate),
+            Some(outcome) => Begun::Answered(outcome),
             None => Begun::FanOut(self),
         }
     }
@@ -113,19 +113,19 @@ impl FanOut {
     /// whole reply to `out` and returns its fate.
     pub(in crate::session) fn take(
         &mut self,
-        part: Ticket,
-        fate: Fate,
+        part: OpId,
+        outcome: OpOutcome,
         reply: &[u8],
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
-    ) -> Option<Fate> {
-        match self.note((part.0 - self.first.0) as u32, fate, reply, backend) {
+    ) -> Option<OpOutcome> {
+        match self.note((part.0 - self.first.0) as u32, outcome, reply, backend) {
             Step::Wait => None,
             Step::Submit | Step::Done => self.advance(backend, out),
         }
     }
 
-    fn note(&mut self, index: u32, fate: Fate, reply: &[u8], backend: &impl Backend) -> Step {
+    fn note(&mut self, index: u32, outcome: OpOutcome, reply: &[u8], backend: &impl Backend) -> Step {
         let index = match index {
             0 | 1 if backend.mutation().is(Mutant::SwapParts) => 1 - index,
             _ => index,
@@ -133,28 +133,28 @@ impl FanOut {
         let had_error = self.gather.has_error();
         let step = self.gather.on_reply(index, reply);
         if self.gather.has_error() && !had_error {
-            self.fate = fate;
+            self.outcome = outcome;
         }
-        self.may_have_run |= match fate {
-            Fate::Answered => !reply.starts_with(b"-"),
-            Fate::NotRun(_) => false,
-            Fate::InDoubt | Fate::Forgotten => true,
+        self.may_have_run |= match outcome {
+            OpOutcome::Answered => !reply.starts_with(b"-"),
+            OpOutcome::NotRun(_) => false,
+            OpOutcome::InDoubt | OpOutcome::Forgotten => true,
         };
         step
     }
 
     /// Submits the parts that can be submitted now. If all parts have replied, appends the combined reply to `out` and
     /// returns its outcome.
-    fn advance(&mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Option<Fate> {
+    fn advance(&mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Option<OpOutcome> {
         let start = out.len();
         loop {
             let (index, submitted) = {
                 let Some(part) = self.gather.next_sub() else { break };
                 let op = Op::new(part.spec, part.partition, self.map, self.proto, &part.args);
-                (part.index, backend.submit(Ticket(self.first.0 + u64::from(part.index)), op, out))
+                (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))
             };
-            if let Some(fate) = submitted.fate() {
-                self.note(index, fate, &out[start..], backend);
+            if let Some(outcome) = submitted.outcome() {
+                self.note(index, outcome, &out[start..], backend);
             }
             out.truncate(start);
         }
@@ -164,13 +164,13 @@ impl FanOut {
         self.gather.write_reply(out);
         // An OOM error or an error of the engine tells the client that nothing was written. If another part may have
         // run, that is not true of the whole command, so the error becomes INDOUBT.
-        let denies = self.fate != Fate::Answered || out[start..].starts_with(b"-OOM");
+        let denies = self.outcome != OpOutcome::Answered || out[start..].starts_with(b"-OOM");
         if !(self.writes && self.gather.has_error() && self.may_have_run && denies) {
-            return Some(self.fate);
+            return Some(self.outcome);
         }
         if !out[start..].starts_with(b"-INDOUBT") {
             out.splice(start..=start, IN_PART.iter().copied());
         }
-        Some(Fate::InDoubt)
+        Some(OpOutcome::InDoubt)
     }
 }

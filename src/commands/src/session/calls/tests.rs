@@ -4,10 +4,10 @@ use super::{Call, Calls};
 use crate::op::{Failure, IN_DOUBT, ReplyBytes, Submitted};
 use crate::session::testing::TestNode;
 use ringdove_core::ids::MapId;
-use ringdove_core::outcome::{Fate, Unavailable};
+use ringdove_core::outcome::{OpOutcome, Unavailable};
 
 const REFUSED: Failure = Failure {
-    fate: Fate::NotRun(Unavailable::NoPrimary),
+    outcome: OpOutcome::NotRun(Unavailable::NoPrimary),
     error: "CLUSTERDOWN No primary for this key answers",
 };
 
@@ -24,14 +24,14 @@ impl Client {
     }
 
     /// Begins a command. Returns its reply and fate if it replied at once.
-    fn begin(&mut self, command: &[&str]) -> Option<(Fate, String)> {
+    fn begin(&mut self, command: &[&str]) -> Option<(OpOutcome, String)> {
         self.next += 1;
         let args: Vec<&[u8]> = command.iter().map(|arg| arg.as_bytes()).collect();
         let call = Call { number: self.next, map: MapId(0), exactly_once: None, args: &args };
         let mut out = Vec::new();
         let submitted = self.calls.submit(&call, &mut self.node, &mut out);
-        assert_eq!(submitted.fate().is_none(), out.is_empty(), "a reply or a promise of one");
-        submitted.fate().map(|fate| (fate, shown(&out)))
+        assert_eq!(submitted.outcome().is_none(), out.is_empty(), "a reply or a promise of one");
+        submitted.outcome().map(|outcome| (outcome, shown(&out)))
     }
 
     /// Begins a command whose parts will reply when they are released.
@@ -42,11 +42,11 @@ impl Client {
     }
 
     /// Completes the waiting operation number `index`, with `failure` if there is one.
-    fn release(&mut self, index: usize, failure: Option<Failure>) -> Option<(u64, Fate, String)> {
-        let (ticket, reply) = self.node.waiting.remove(index).expect("an operation is waiting");
+    fn release(&mut self, index: usize, failure: Option<Failure>) -> Option<(u64, OpOutcome, String)> {
+        let (op_id, reply) = self.node.waiting.remove(index).expect("an operation is waiting");
         let reply = failure.map_or(ReplyBytes::from(reply), ReplyBytes::from);
-        let (call, reply) = self.calls.reply(ticket.0, reply, &mut self.node)?;
-        Some((call, reply.fate(), shown(&reply)))
+        let (call, reply) = self.calls.reply(op_id.0, reply, &mut self.node)?;
+        Some((call, reply.outcome(), shown(&reply)))
     }
 }
 
@@ -54,8 +54,8 @@ fn shown(reply: &[u8]) -> String {
     String::from_utf8_lossy(reply).replace("\r\n", " ").trim_end().to_owned()
 }
 
-fn answered(reply: &str) -> Option<(Fate, String)> {
-    Some((Fate::Answered, reply.to_owned()))
+fn answered(reply: &str) -> Option<(OpOutcome, String)> {
+    Some((OpOutcome::Answered, reply.to_owned()))
 }
 
 #[test]
@@ -87,10 +87,10 @@ fn replies_come_in_any_order_and_go_where_they_belong() {
     // The waiting operations are a, b; c; d, c, a.
     assert_eq!(client.release(5, None), None);
     assert_eq!(client.release(1, None), None);
-    assert_eq!(client.release(1, None), Some((second, Fate::Answered, "$1 3".into())));
-    assert_eq!(client.release(0, None), Some((first, Fate::Answered, "*2 $1 1 $1 2".into())));
+    assert_eq!(client.release(1, None), Some((second, OpOutcome::Answered, "$1 3".into())));
+    assert_eq!(client.release(0, None), Some((first, OpOutcome::Answered, "*2 $1 1 $1 2".into())));
     assert_eq!(client.release(1, None), None);
-    assert_eq!(client.release(0, None), Some((third, Fate::Answered, "*3 $1 4 $1 3 $1 1".into())));
+    assert_eq!(client.release(0, None), Some((third, OpOutcome::Answered, "*3 $1 4 $1 3 $1 1".into())));
 }
 
 /// SCAN finds the key of a node, however many round trips that takes.
@@ -106,7 +106,7 @@ fn a_scan_goes_from_partition_to_partition() {
             break reply;
         }
     };
-    assert_eq!((reply, rounds), ((call, Fate::Answered, "*2 $1 0 *1 $4 only".into()), 16));
+    assert_eq!((reply, rounds), ((call, OpOutcome::Answered, "*2 $1 0 *1 $4 only".into()), 16));
     assert!(client.node.waiting.is_empty());
 }
 
@@ -114,28 +114,28 @@ fn a_scan_goes_from_partition_to_partition() {
 #[test]
 fn a_write_in_parts_was_not_done_only_if_none_was() {
     let write = ["MSET", "a", "1", "b", "2"];
-    let full = Failure { fate: Fate::Answered, error: "OOM command not allowed" };
-    for (failures, fate, code) in [
-        ([Some(REFUSED), Some(REFUSED)], REFUSED.fate, "-CLUSTERDOWN"),
-        ([Some(full), Some(REFUSED)], Fate::Answered, "-OOM"),
-        ([Some(REFUSED), None], Fate::InDoubt, "-INDOUBT"),
-        ([None, Some(REFUSED)], Fate::InDoubt, "-INDOUBT"),
-        ([None, Some(full)], Fate::InDoubt, "-INDOUBT"),
-        ([Some(REFUSED), Some(IN_DOUBT)], Fate::InDoubt, "-INDOUBT"),
-        ([None, None], Fate::Answered, "+OK"),
+    let full = Failure { outcome: OpOutcome::Answered, error: "OOM command not allowed" };
+    for (failures, outcome, code) in [
+        ([Some(REFUSED), Some(REFUSED)], REFUSED.outcome, "-CLUSTERDOWN"),
+        ([Some(full), Some(REFUSED)], OpOutcome::Answered, "-OOM"),
+        ([Some(REFUSED), None], OpOutcome::InDoubt, "-INDOUBT"),
+        ([None, Some(REFUSED)], OpOutcome::InDoubt, "-INDOUBT"),
+        ([None, Some(full)], OpOutcome::InDoubt, "-INDOUBT"),
+        ([Some(REFUSED), Some(IN_DOUBT)], OpOutcome::InDoubt, "-INDOUBT"),
+        ([None, None], OpOutcome::Answered, "+OK"),
     ] {
         let mut client = Client::new();
         let call = client.defer(&write);
         assert_eq!(client.release(0, failures[0]), None);
         let (done, found, reply) = client.release(0, failures[1]).expect("all have replied");
-        assert_eq!((done, found), (call, fate), "{failures:?}");
+        assert_eq!((done, found), (call, outcome), "{failures:?}");
         assert_eq!(reply.split(' ').next(), Some(code), "{failures:?}");
     }
     // A read keeps the fate of the part that was not run: repeating a read is harmless.
     let mut client = Client::new();
     client.defer(&["MGET", "a", "b"]);
     client.release(0, None);
-    assert_eq!(client.release(0, Some(REFUSED)).map(|(_, fate, _)| fate), Some(REFUSED.fate));
+    assert_eq!(client.release(0, Some(REFUSED)).map(|(_, outcome, _)| outcome), Some(REFUSED.outcome));
 }
 
 /// Stored values may look like errors, and received names may contain line breaks.
@@ -152,7 +152,7 @@ fn values_and_names_are_no_errors() {
 
 #[test]
 fn a_submission_has_the_fate_of_its_reply() {
-    for fate in [Fate::Answered, Fate::InDoubt, Fate::Forgotten, REFUSED.fate] {
-        assert_eq!(Submitted::of(fate).fate(), Some(fate));
+    for outcome in [OpOutcome::Answered, OpOutcome::InDoubt, OpOutcome::Forgotten, REFUSED.outcome] {
+        assert_eq!(Submitted::of(outcome).outcome(), Some(outcome));
     }
 }

@@ -1,7 +1,7 @@
 //! Handles the replies of pending commands. Each reply moves to the output once the replies to all earlier commands
 //! have done so.
 
-use super::{Fate, PART_BITS, Pending, Pipeline, Progress, State, Ticket};
+use super::{OpId, OpOutcome, PART_BITS, Pending, Pipeline, Progress, State};
 use crate::command::{Flags, lookup};
 use crate::session::{Backend, Host};
 use ringdove_core::mutants::Mutant;
@@ -18,9 +18,9 @@ impl Pending {
 }
 
 impl Pipeline {
-    pub(super) fn complete(&mut self, ticket: Ticket, fate: Fate, reply: &[u8], host: &mut impl Host) {
+    pub(super) fn complete(&mut self, op_id: OpId, outcome: OpOutcome, reply: &[u8], host: &mut impl Host) {
         let now = host.now();
-        let number = ticket.0 >> PART_BITS;
+        let number = op_id.0 >> PART_BITS;
         let first = self.next - self.pending.len() as u64;
         let Some(at) = number.checked_sub(first).map(|at| at as usize) else { return };
         let at = if host.backend().mutation().is(Mutant::AnswerFirst) { 0 } else { at };
@@ -28,14 +28,14 @@ impl Pipeline {
         match std::mem::replace(&mut pending.state, State::Waiting(0)) {
             State::Waiting(bytes) => {
                 self.pending_bytes -= bytes;
-                match fate == Fate::InDoubt && self.pending[at].waits_for_key() {
+                match outcome == OpOutcome::InDoubt && self.pending[at].waits_for_key() {
                     true => self.hang_up(at),
                     false => self.settle(at, reply, now),
                 }
             }
             State::Gathering(mut fan_out) => {
                 let mut whole = Vec::new();
-                match fan_out.take(ticket, fate, reply, host.backend(), &mut whole) {
+                match fan_out.take(op_id, outcome, reply, host.backend(), &mut whole) {
                     Some(_) => self.settle(at, &whole, now),
                     None => {
                         if !fan_out.has_more() && at + 1 == self.pending.len() {
@@ -57,14 +57,14 @@ impl Pipeline {
             State::Translating(bytes, mut translated) => {
                 self.pending_bytes -= bytes;
                 let mut whole = Vec::new();
-                match translated.take((ticket, fate, reply), host, &mut whole) {
+                match translated.take((op_id, outcome, reply), host, &mut whole) {
                     Progress::Done => self.settle(at, &whole, now),
                     Progress::Waiting(bytes) => {
                         self.pending_bytes += bytes;
                         self.pending[at].state = State::Translating(bytes, translated);
                     }
                     Progress::Sleeping(us) => {
-                        host.sleep(ticket, us);
+                        host.sleep(op_id, us);
                         self.pending[at].state = State::Translating(0, translated);
                     }
                 }

@@ -4,12 +4,12 @@ use crate::op::Splice;
 
 /// Large values of replies, each with its offset in the output.
 #[derive(Debug, Default)]
-pub(super) struct LongOutput {
+pub(super) struct LargeOutput {
     splices: Vec<Splice>,
     bytes: usize,
 }
 
-impl LongOutput {
+impl LargeOutput {
     /// The total length of the values.
     pub(super) fn bytes(&self) -> usize {
         self.bytes
@@ -24,7 +24,7 @@ impl LongOutput {
     /// Removes all values.
     pub(super) fn clear(&mut self) {
         if !self.splices.is_empty() {
-            *self = LongOutput::default();
+            *self = LargeOutput::default();
         }
     }
 
@@ -53,7 +53,7 @@ mod tests {
 
     #[test]
     fn pieces_from_every_place() {
-        let mut long = LongOutput::default();
+        let mut long = LargeOutput::default();
         for (at, bytes) in [(0, "AB"), (2, "CDE"), (2, "F"), (4, "G")] {
             long.push(Splice { at, bytes: bytes.into() });
         }

@@ -1,11 +1,11 @@
 //! The pub/sub part of a connection: it publishes the client's messages, and inserts messages for a subscriber between
 //! the replies.
 
-use super::{Connection, Pipeline, State, ticket};
+use super::{Connection, Pipeline, State, op_id};
 use crate::op::{Splice, Submitted};
 use crate::session::{Backend, Host, calls};
 use ringdove_core::pubsub::{Delivery, Kind};
-use ringdove_core::resp::{LONG_BYTES_MIN, ReplyWriter};
+use ringdove_core::resp::{LARGE_BYTES_MIN, ReplyWriter};
 
 /// Maximum bytes of unsent output. Above this, further messages wait outside the connection.
 const OUTPUT_BYTES_MAX: usize = 64 << 10;
@@ -24,7 +24,7 @@ impl Connection {
 
     /// Puts a message into the output, and makes the output due.
     pub fn put_message(&mut self, message: &Delivery) {
-        let Pipeline { session, output, long_output, is_due, .. } = &mut self.pipeline;
+        let Pipeline { session, output, large_output, is_due, .. } = &mut self.pipeline;
         let Delivery { kind, pattern, channel, payload } = message;
         let mut writer = ReplyWriter::new(output, session.proto());
         writer.push(if pattern.is_some() { 4 } else { 3 });
@@ -37,12 +37,12 @@ impl Connection {
             writer.bulk(pattern);
         }
         writer.bulk(channel);
-        if payload.len() < LONG_BYTES_MIN {
+        if payload.len() < LARGE_BYTES_MIN {
             writer.bulk(payload);
         } else {
             // All subscribers share the payload, also while it is being sent.
             let at = writer.bulk_around(payload.len());
-            long_output.push(Splice { at, bytes: payload.clone() });
+            large_output.push(Splice { at, bytes: payload.clone() });
         }
         *is_due = true;
     }
@@ -52,7 +52,7 @@ impl Pipeline {
     /// Begins PUBLISH or SPUBLISH.
     pub(super) fn publish(&mut self, kind: Kind, args: &[&[u8]], heard: bool, host: &mut impl Host) {
         let publication = calls::publication(kind, args);
-        match host.backend().publish(ticket(self.next, 0), &publication, &mut self.scratch) {
+        match host.backend().publish(op_id(self.next, 0), &publication, &mut self.scratch) {
             Submitted::Done | Submitted::Failed(_) => self.push_scratch(heard),
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;

@@ -1,13 +1,13 @@
 //! Runs Olric's map commands (`DM.*`) on a connection. Such a command may take several steps, which `session/olric/`
 //! defines.
 
-use super::{Connection, Pending, Pipeline, State, ticket};
-use crate::command::{DMapOp, Refusal};
+use super::{Connection, Pending, Pipeline, State, op_id};
+use crate::command::{CommandError, DMapOp};
 use crate::session::backend::Backend;
 use crate::session::olric::{Progress, Translation, map_name};
-use crate::session::{Host, Ticket};
+use crate::session::{Host, OpId};
 use ringdove_core::ids::MapId;
-use ringdove_core::outcome::Fate;
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// A command that waits for a partition, or for its map to exist.
@@ -22,7 +22,7 @@ pub(super) struct Translated {
 }
 
 /// The ticket of operations for a client that has disconnected.
-const NOBODY: Ticket = Ticket(u64::MAX);
+const NOBODY: OpId = OpId(u64::MAX);
 /// The number of arguments that are needed to interpret a reply: the name, the map and the key.
 const ARGS_TO_ANSWER: usize = 3;
 
@@ -42,9 +42,9 @@ impl Pipeline {
         args: &[&[u8]],
         heard: bool,
         host: &mut impl Host,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), CommandError> {
         let name = map_name(op, args, host.table())?;
-        let (proto, first) = (self.session.proto(), ticket(self.next, 0));
+        let (proto, first) = (self.session.proto(), op_id(self.next, 0));
         let mut translation = Translation::new(op, args, proto, first, host.backend())?;
         let map = host.table().map_id(name);
         let progress = match map {
@@ -112,7 +112,7 @@ impl Translated {
     /// Takes the reply to the last request, and continues.
     pub(super) fn take(
         &mut self,
-        answer: (Ticket, Fate, &[u8]),
+        answer: (OpId, OpOutcome, &[u8]),
         host: &mut impl Host,
         out: &mut Vec<u8>,
     ) -> Progress {

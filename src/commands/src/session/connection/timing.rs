@@ -1,7 +1,7 @@
 //! Measures the time from commands to their replies, and selects the commands for the slow log.
 
 use super::Pipeline;
-use crate::command::{CommandSpec, Flags, Refusal};
+use crate::command::{CommandError, CommandSpec, Flags};
 use crate::session::Host;
 use crate::session::batch::Batch;
 use crate::session::telemetry::{SlowCommand, shown, shown_of_resp};
@@ -201,10 +201,10 @@ impl Pipeline {
 
     /// Counts a command that was refused.
     #[cold]
-    pub(super) fn note_refusal(&self, refusal: &Refusal, has_run: bool) {
+    pub(super) fn note_refusal(&self, refusal: &CommandError, has_run: bool) {
         let name = match refusal {
-            Refusal::UnknownCommand { .. } | Refusal::UnknownSubcommand { .. } => None,
-            Refusal::Arity(name) => Some(*name),
+            CommandError::UnknownCommand { .. } | CommandError::UnknownSubcommand { .. } => None,
+            CommandError::Arity(name) => Some(*name),
             _ => Some(self.session.info.command),
         };
         self.telemetry.note_error(name, has_run, refusal.to_string().as_bytes());

@@ -1,11 +1,13 @@
 //! EXEC and WATCH: the part of transactions that involves partitions.
 
-use super::{Pipeline, State, ticket};
-use crate::command::{CommandList, CommandSpec, Flags, Place, Refusal, Route, SessionOp, place_of, resolve};
+use super::{Pipeline, State, op_id};
+use crate::command::{
+    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, place_of, resolve,
+};
 use crate::op::{Op, Submitted};
 use crate::session::state::Session;
-use crate::session::transaction::{self, Transaction, Whereabouts};
-use crate::session::{Backend, Host, Ticket, calls, cluster};
+use crate::session::transaction::{self, Transaction, TransactionRoute};
+use crate::session::{Backend, Host, OpId, calls, cluster};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::Level;
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
@@ -17,7 +19,7 @@ const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in transaction don't hash to the sam
 const WATCHED_SLOT: &str = "CROSSSLOT Keys in transaction don't hash to the slot of those that are watched";
 
 /// The error if a command of the transaction works on the whole cluster, where hash tags don't help.
-fn all_slots(name: &str, may_split: bool) -> Refusal {
+fn all_slots(name: &str, may_split: bool) -> CommandError {
     let name = name.to_ascii_uppercase();
     let otherwise = match may_split {
         true => {
@@ -25,7 +27,7 @@ fn all_slots(name: &str, may_split: bool) -> Refusal {
         }
         false => "",
     };
-    Refusal::Text(format!(
+    CommandError::Text(format!(
         "CROSSSLOT {name} works on the keys of all slots, not of one: send it without MULTI and EXEC{otherwise}"
     ))
 }
@@ -66,21 +68,21 @@ impl Pipeline {
         args: &[&[u8]],
         heard: bool,
         host: &mut impl Host,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, CommandError> {
         self.session.check_access(spec)?;
         if !self.session.is_in_transaction() || Session::runs_in_transaction(spec.route) {
             return Ok(false);
         }
         let spread = self.spread(host);
         let place = if is_publication(spec) {
-            Place::Anywhere
+            Locality::Anywhere
         } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
             // A primary of the first release would refuse it, even with a single partition.
-            Place::Apart
+            Locality::Apart
         } else {
             place_of(spec, args, spread, &host.table().places)?
         };
-        if let Place::Slot(slot) = place
+        if let Locality::Slot(slot) = place
             && let Some(address) = self.redirect(slot.partition(spread.partitions), host)
         {
             return Err(cluster::moved(slot, address));
@@ -96,24 +98,24 @@ impl Pipeline {
     }
 
     /// EXEC: runs all commands as one operation if their keys are in one slot.
-    pub(super) fn exec(&mut self, heard: bool, host: &mut impl Host) -> Result<(), Refusal> {
+    pub(super) fn exec(&mut self, heard: bool, host: &mut impl Host) -> Result<(), CommandError> {
         let Transaction { watched, commands, whereabouts, whole_cluster, flags, .. } =
             transaction::exec(&mut self.session)?;
         let spread = self.spread(host);
         let watched_slot = watched.first().map(|watched| spread.slot(&watched.key));
         let slot = match (whereabouts, watched_slot) {
-            (Whereabouts::Slot(slot), None) => slot,
-            (Whereabouts::Slot(slot), Some(watched)) if slot == watched => slot,
-            (Whereabouts::Anywhere, Some(watched)) => watched,
+            (TransactionRoute::Slot(slot), None) => slot,
+            (TransactionRoute::Slot(slot), Some(watched)) if slot == watched => slot,
+            (TransactionRoute::Anywhere, Some(watched)) => watched,
             (_, Some(_)) => {
-                let apart = || Refusal::Text(WATCHED_SLOT.to_owned());
+                let apart = || CommandError::Text(WATCHED_SLOT.to_owned());
                 return Err(whole_cluster.map_or_else(apart, |name| all_slots(name, false)));
             }
-            (Whereabouts::Apart, None) if !host.splits_transactions() => {
-                let apart = || Refusal::Text(SEVERAL_SLOTS.to_owned());
+            (TransactionRoute::Apart, None) if !host.splits_transactions() => {
+                let apart = || CommandError::Text(SEVERAL_SLOTS.to_owned());
                 return Err(whole_cluster.map_or_else(apart, |name| all_slots(name, true)));
             }
-            (Whereabouts::Apart | Whereabouts::Anywhere, None) => {
+            (TransactionRoute::Apart | TransactionRoute::Anywhere, None) => {
                 ReplyWriter::new(&mut self.scratch, self.session.proto()).array(commands.len());
                 self.push_scratch(heard);
                 self.split = Some(Box::new(Split { commands, at: 0, heard }));
@@ -139,7 +141,7 @@ impl Pipeline {
         }
         let partition = slot.partition(host.table().settings.partitions);
         let op = Op::new(spec, partition, spread.map, self.session.proto(), &args);
-        match host.backend().submit(ticket(self.next, 0), op, &mut self.scratch) {
+        match host.backend().submit(op_id(self.next, 0), op, &mut self.scratch) {
             Submitted::Done | Submitted::Failed(_) => {
                 self.scratch = self.publish_all(&commands, &self.scratch, host);
                 self.push_scratch(heard);
@@ -173,8 +175,8 @@ impl Pipeline {
                     let receivers = host.registry().publish(&publication, |_, _| {});
                     let before = whole.len();
                     // The replies of other nodes are ignored.
-                    let submitted = host.backend().publish(Ticket(u64::MAX), &publication, &mut whole);
-                    if submitted.fate().is_none() {
+                    let submitted = host.backend().publish(OpId(u64::MAX), &publication, &mut whole);
+                    if submitted.outcome().is_none() {
                         whole.truncate(before);
                         ReplyWriter::new(&mut whole, self.session.proto()).count(receivers);
                     }
@@ -212,7 +214,12 @@ impl Pipeline {
     }
 
     /// WATCH: requests the versions of the keys. Nothing else begins before they are known.
-    pub(super) fn watch(&mut self, args: &[&[u8]], heard: bool, host: &mut impl Host) -> Result<(), Refusal> {
+    pub(super) fn watch(
+        &mut self,
+        args: &[&[u8]],
+        heard: bool,
+        host: &mut impl Host,
+    ) -> Result<(), CommandError> {
         transaction::check_watched(args.len() - 1)?;
         // A key that is already watched keeps its earlier version.
         let keys: Vec<&[u8]> = args[1..].iter().filter(|key| !self.session.watches(key)).copied().collect();
@@ -231,7 +238,7 @@ impl Pipeline {
         let mut words: Vec<&[u8]> = vec![b"RD.VERSION"];
         words.extend(&keys);
         let op = Op::new(resolve(&words)?, partition, spread.map, self.session.proto(), &words);
-        match host.backend().submit(ticket(self.next, 0), op, &mut self.scratch) {
+        match host.backend().submit(op_id(self.next, 0), op, &mut self.scratch) {
             Submitted::Done | Submitted::Failed(_) => {
                 self.scratch = self.session.take_versions(keys.len(), &self.scratch);
                 self.push_scratch(heard);

@@ -1,7 +1,7 @@
 //! Arguments as Olric parses them: numbers with signs and leading zeros, seconds with fractions, options in any
 //! order.
 
-use crate::command::Refusal;
+use crate::command::CommandError;
 
 /// The longest key, in bytes: its length is one byte of the binary entry.
 pub(super) const KEY_BYTES_MAX: usize = 255;
@@ -11,31 +11,31 @@ const SECONDS_MAX: f64 = 9.2e9;
 const SHOWN_BYTES_MAX: usize = 64;
 
 /// The error for an argument that the command doesn't take.
-pub(super) fn invalid(argument: &[u8]) -> Refusal {
+pub(super) fn invalid(argument: &[u8]) -> CommandError {
     let shown = String::from_utf8_lossy(&argument[..argument.len().min(SHOWN_BYTES_MAX)]);
-    Refusal::Text(format!("INVALIDARGUMENT invalid argument: {shown}"))
+    CommandError::Text(format!("INVALIDARGUMENT invalid argument: {shown}"))
 }
 
 /// A 64-bit integer, as Go parses it.
-pub(super) fn integer(text: &[u8]) -> Result<i64, Refusal> {
+pub(super) fn integer(text: &[u8]) -> Result<i64, CommandError> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse().ok());
-    number.ok_or(Refusal::NotInteger)
+    number.ok_or(CommandError::NotInteger)
 }
 
 /// A floating-point number, as Go parses it, except for hexadecimal digits. Refuses a number that is too large.
-pub(super) fn float(text: &[u8]) -> Result<f64, Refusal> {
-    let text = std::str::from_utf8(text).map_err(|_| Refusal::NotFloat)?;
-    let number: f64 = text.parse().map_err(|_| Refusal::NotFloat)?;
+pub(super) fn float(text: &[u8]) -> Result<f64, CommandError> {
+    let text = std::str::from_utf8(text).map_err(|_| CommandError::NotFloat)?;
+    let number: f64 = text.parse().map_err(|_| CommandError::NotFloat)?;
     let is_too_large = number.is_infinite() && text.contains(|digit: char| digit.is_ascii_digit());
-    if is_too_large { Err(Refusal::NotFloat) } else { Ok(number) }
+    if is_too_large { Err(CommandError::NotFloat) } else { Ok(number) }
 }
 
 /// Parses seconds and returns milliseconds, rounded to the nearest. A nonzero number is never rounded to zero, because
 /// zero means "forever".
-pub(super) fn seconds(text: &[u8]) -> Result<i64, Refusal> {
+pub(super) fn seconds(text: &[u8]) -> Result<i64, CommandError> {
     let seconds = float(text)?;
     if seconds.is_nan() || seconds.abs() > SECONDS_MAX {
-        return Err(Refusal::NotFloat);
+        return Err(CommandError::NotFloat);
     }
     let ms = (seconds * 1e3).round() as i64;
     Ok(if ms == 0 && seconds != 0.0 { seconds.signum() as i64 } else { ms })
@@ -65,7 +65,7 @@ pub(super) struct PutOptions {
 
 impl PutOptions {
     /// Parses the arguments after the value.
-    pub fn parse(mut rest: &[&[u8]]) -> Result<PutOptions, Refusal> {
+    pub fn parse(mut rest: &[&[u8]]) -> Result<PutOptions, CommandError> {
         const EXPIRIES: [&str; 4] = ["EX", "PX", "EXAT", "PXAT"];
         let (mut options, mut times) = (PutOptions::default(), [0; 4]);
         while let Some((option, behind)) = rest.split_first() {
@@ -76,8 +76,8 @@ impl PutOptions {
             } else if is("XX") {
                 options.xx = true;
             } else {
-                let kind = EXPIRIES.iter().position(|name| is(name)).ok_or(Refusal::Syntax)?;
-                let (time, behind) = rest.split_first().ok_or(Refusal::Syntax)?;
+                let kind = EXPIRIES.iter().position(|name| is(name)).ok_or(CommandError::Syntax)?;
+                let (time, behind) = rest.split_first().ok_or(CommandError::Syntax)?;
                 times[kind] = if kind % 2 == 0 { seconds(time)? } else { integer(time)? };
                 rest = behind;
             }
@@ -94,18 +94,18 @@ impl PutOptions {
 }
 
 /// A lock's token: 32 hexadecimal digits in commands and replies, 16 bytes in the store.
-pub(super) fn token(text: &[u8]) -> Result<Vec<u8>, Refusal> {
+pub(super) fn token(text: &[u8]) -> Result<Vec<u8>, CommandError> {
     let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
     let byte = |pair: &[u8]| Some(digit(pair[0])? << 4 | digit(*pair.get(1)?)?);
     let bytes: Option<Vec<u8>> = text.chunks(2).map(byte).collect();
-    bytes.ok_or_else(|| Refusal::err("a lock's token has 32 hexadecimal digits"))
+    bytes.ok_or_else(|| CommandError::err("a lock's token has 32 hexadecimal digits"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn options(text: &str) -> Result<PutOptions, Refusal> {
+    fn options(text: &str) -> Result<PutOptions, CommandError> {
         let words: Vec<&[u8]> = text.split_whitespace().map(str::as_bytes).collect();
         PutOptions::parse(&words)
     }

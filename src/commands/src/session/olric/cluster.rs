@@ -6,8 +6,8 @@
 //!
 //! During an upgrade, nodes of earlier builds are not listed, because they don't know Olric's commands.
 
-use crate::command::Refusal;
-use crate::session::host::Facts;
+use crate::command::CommandError;
+use crate::session::host::NodeInfo;
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_core::table::{Assignment, Member};
@@ -23,31 +23,31 @@ pub(super) fn name(member: &Member) -> String {
 }
 
 /// The approximate start of a member, in Unix nanoseconds. All nodes return the same number.
-pub(super) fn birth_ns(facts: &impl Facts, node: NodeId) -> i64 {
+pub(super) fn birth_ns(node_info: &impl NodeInfo, node: NodeId) -> i64 {
     const HALF: u64 = 1 << (BIRTH_BITS - 1);
-    let began_ms = facts.began_ms(node).unwrap_or(facts.now().wall_ms);
+    let began_ms = node_info.began_ms(node).unwrap_or(node_info.now().wall_ms);
     let digits = node.0 & ((1 << BIRTH_BITS) - 1);
     let spans = (began_ms.saturating_mul(1_000_000) + HALF).saturating_sub(digits) >> BIRTH_BITS;
     i64::try_from(spans << BIRTH_BITS | digits).unwrap_or(i64::MAX)
 }
 
 /// The live members that answer Olric's clients, oldest first.
-pub(super) fn by_birth(facts: &impl Facts) -> Vec<(&Member, i64)> {
-    let members = facts.table().live_members().filter(|member| facts.answers_olric(member.node));
-    let mut members: Vec<_> = members.map(|member| (member, birth_ns(facts, member.node))).collect();
+pub(super) fn by_birth(node_info: &impl NodeInfo) -> Vec<(&Member, i64)> {
+    let members = node_info.table().live_members().filter(|member| node_info.answers_olric(member.node));
+    let mut members: Vec<_> = members.map(|member| (member, birth_ns(node_info, member.node))).collect();
     members.sort_by_key(|(member, birth_ns)| (*birth_ns, member.node));
     members
 }
 
 /// The coordinator of the cluster. In Olric that is the oldest member, here it is the leader of the Raft log.
-pub(super) fn coordinator(facts: &impl Facts) -> Option<NodeId> {
-    let leader = facts.leader().filter(|&leader| answers(facts, leader));
-    leader.or_else(|| by_birth(facts).first().map(|(member, _)| member.node))
+pub(super) fn coordinator(node_info: &impl NodeInfo) -> Option<NodeId> {
+    let leader = node_info.leader().filter(|&leader| answers(node_info, leader));
+    leader.or_else(|| by_birth(node_info).first().map(|(member, _)| member.node))
 }
 
 /// CLUSTER.MEMBERS.
-pub(in crate::session) fn members(facts: &impl Facts, reply: &mut ReplyWriter<'_>) {
-    let (members, coordinator) = (by_birth(facts), coordinator(facts));
+pub(in crate::session) fn members(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
+    let (members, coordinator) = (by_birth(node_info), coordinator(node_info));
     reply.array(members.len());
     for (member, birth_ns) in members {
         reply.array(3);
@@ -58,18 +58,18 @@ pub(in crate::session) fn members(facts: &impl Facts, reply: &mut ReplyWriter<'_
 }
 
 /// Whether a node is live and answers Olric's clients.
-fn answers(facts: &impl Facts, node: NodeId) -> bool {
-    facts.table().is_live(node) && facts.answers_olric(node)
+fn answers(node_info: &impl NodeInfo, node: NodeId) -> bool {
+    node_info.table().is_live(node) && node_info.answers_olric(node)
 }
 
 /// The owner to list for a partition: its primary, or another member if the primary doesn't answer these clients.
-fn owner<'f>(facts: &'f impl Facts, assignment: &Assignment) -> Option<&'f Member> {
+fn owner<'f>(node_info: &'f impl NodeInfo, assignment: &Assignment) -> Option<&'f Member> {
     let copies = [assignment.primary].into_iter().chain(assignment.isr.iter().copied());
-    let mut candidates = copies.chain([facts.me()]);
-    let owner = candidates.find(|&node| answers(facts, node));
+    let mut candidates = copies.chain([node_info.me()]);
+    let owner = candidates.find(|&node| answers(node_info, node));
     owner
-        .and_then(|node| facts.table().members.get(&node))
-        .or_else(|| by_birth(facts).first().map(|first| first.0))
+        .and_then(|node| node_info.table().members.get(&node))
+        .or_else(|| by_birth(node_info).first().map(|first| first.0))
 }
 
 /// CLUSTER.ROUTINGTABLE.
@@ -77,17 +77,18 @@ fn owner<'f>(facts: &'f impl Facts, assignment: &Assignment) -> Option<&'f Membe
 /// # Errors
 /// If the node is in no cluster yet: the number of partitions is not known then, and clients ask for it only once.
 pub(in crate::session) fn routing_table(
-    facts: &impl Facts,
+    node_info: &impl NodeInfo,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
-    let table = facts.table();
-    if table.incarnation.0 == 0 || by_birth(facts).is_empty() {
-        return Err(Refusal::Text("CLUSTERQUORUM this node has not joined a cluster yet".to_owned()));
+) -> Result<(), CommandError> {
+    let table = node_info.table();
+    if table.incarnation.0 == 0 || by_birth(node_info).is_empty() {
+        return Err(CommandError::Text("CLUSTERQUORUM this node has not joined a cluster yet".to_owned()));
     }
     reply.array(table.partitions.len());
     for (number, assignment) in table.partitions.iter().enumerate() {
-        let owner = owner(facts, assignment);
-        let is_backup = |node: &NodeId| answers(facts, *node) && Some(*node) != owner.map(|owner| owner.node);
+        let owner = owner(node_info, assignment);
+        let is_backup =
+            |node: &NodeId| answers(node_info, *node) && Some(*node) != owner.map(|owner| owner.node);
         let backups = assignment.isr.iter().filter(|&node| is_backup(node));
         let backups: Vec<&Member> = backups.filter_map(|node| table.members.get(node)).collect();
         reply.array(3);

@@ -3,7 +3,7 @@
 use super::arguments::invalid;
 use super::words::Words;
 use super::work::Next;
-use crate::command::Refusal;
+use crate::command::CommandError;
 use regex::bytes::{Regex, RegexBuilder};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::resp::{Reply, ReplyWriter};
@@ -34,11 +34,11 @@ pub(super) struct Scan {
 
 impl Scan {
     /// Parses the arguments.
-    pub fn new(args: &[&[u8]]) -> Result<Scan, Refusal> {
+    pub fn new(args: &[&[u8]]) -> Result<Scan, CommandError> {
         let number = |text: &[u8]| std::str::from_utf8(text).ok()?.parse::<u64>().ok();
-        let partition = number(args[1]).ok_or(Refusal::NotInteger)?;
+        let partition = number(args[1]).ok_or(CommandError::NotInteger)?;
         let partition = u16::try_from(partition).map_err(|_| invalid(args[1]))?;
-        let cursor = number(args[3]).ok_or(Refusal::Cursor)?;
+        let cursor = number(args[3]).ok_or(CommandError::Cursor)?;
         let (partition, count) = (PartitionId(partition), COUNT_DEFAULT);
         let mut scan = Scan { partition, cursor, count, expression: None, of_backup: false };
         let mut rest = &args[4..];
@@ -49,18 +49,18 @@ impl Scan {
                 scan.of_backup = true;
                 continue;
             }
-            let (value, behind) = rest.split_first().ok_or(Refusal::Syntax)?;
+            let (value, behind) = rest.split_first().ok_or(CommandError::Syntax)?;
             rest = behind;
             if is("MATCH") {
                 scan.expression = Some(compile(value)?);
             } else if is("COUNT") {
                 let count = number(value).and_then(|count| usize::try_from(count).ok());
-                scan.count = match count.ok_or(Refusal::NotInteger)? {
+                scan.count = match count.ok_or(CommandError::NotInteger)? {
                     0 => COUNT_DEFAULT,
                     count => count.min(COUNT_MAX),
                 };
             } else {
-                return Err(Refusal::Syntax);
+                return Err(CommandError::Syntax);
             }
         }
         scan.count = scan.count.min(scan.count_max());
@@ -90,7 +90,7 @@ impl Scan {
     /// entries of all maps are interleaved.
     pub fn take<'a>(&mut self, answer: Reply, reply: &mut ReplyWriter<'_>) -> Next<'a> {
         let Some((next, mut keys)) = page(answer) else {
-            reply.error(&Refusal::UnexpectedReply.to_string());
+            reply.error(&CommandError::UnexpectedReply.to_string());
             return Next::Done;
         };
         if let Some(expression) = &self.expression {
@@ -122,8 +122,8 @@ fn page(answer: Reply) -> Option<(u64, Vec<Vec<u8>>)> {
 
 /// Compiles an expression in Go's syntax. The time to match a text is proportional to its length, whatever the
 /// expression.
-fn compile(expression: &[u8]) -> Result<Regex, Refusal> {
-    let refuse = |reason: &str| Refusal::err(format_args!("error parsing regexp: {reason}"));
+fn compile(expression: &[u8]) -> Result<Regex, CommandError> {
+    let refuse = |reason: &str| CommandError::err(format_args!("error parsing regexp: {reason}"));
     if expression.len() > EXPRESSION_BYTES_MAX {
         return Err(refuse(&format!("it has more than {EXPRESSION_BYTES_MAX} bytes")));
     }

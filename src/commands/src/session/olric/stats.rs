@@ -5,8 +5,8 @@
 
 use super::arguments::invalid;
 use super::cluster::{birth_ns, by_birth, coordinator, name};
-use crate::command::Refusal;
-use crate::session::host::{Facts, Holding};
+use crate::command::CommandError;
+use crate::session::host::{LocalReplica, NodeInfo};
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::ReplyWriter;
 use serde_json::{Map, Value, json};
@@ -21,26 +21,26 @@ const MAPS_SHOWN_MAX: usize = 4_096;
 /// If an argument is unknown.
 pub(in crate::session) fn stats(
     args: &[&[u8]],
-    facts: &impl Facts,
+    node_info: &impl NodeInfo,
     reply: &mut ReplyWriter<'_>,
-) -> Result<(), Refusal> {
+) -> Result<(), CommandError> {
     let shows_runtime = match args {
         [_] => false,
         [_, option] if *option == b"CR" => true,
         [_, option, ..] => return Err(invalid(option)),
-        [] => return Err(Refusal::Syntax),
+        [] => return Err(CommandError::Syntax),
     };
-    let (table, figures) = (facts.table(), facts.stats());
+    let (table, figures) = (node_info.table(), node_info.stats());
     let shown = |node: NodeId| match table.members.get(&node) {
-        Some(member) => json!({ "name": name(member), "id": node.0, "birthdate": birth_ns(facts, node) }),
+        Some(member) => json!({ "name": name(member), "id": node.0, "birthdate": birth_ns(node_info, node) }),
         None => json!({ "name": "", "id": 0, "birthdate": 0 }),
     };
     let (mut partitions, mut backups, mut entries) = (Map::new(), Map::new(), 0);
     let mut maps_shown = 0;
-    facts.holdings(&mut |holding: &Holding<'_>| {
+    node_info.holdings(&mut |holding: &LocalReplica<'_>| {
         let assignment = table.assignment(holding.partition);
         let copies = assignment.map(|assignment| &assignment.isr[..]).unwrap_or_default();
-        let others = copies.iter().filter(|&&node| node != facts.me());
+        let others = copies.iter().filter(|&&node| node != node_info.me());
         maps_shown += holding.maps.len();
         let maps = if maps_shown <= MAPS_SHOWN_MAX { holding.maps } else { &[] };
         let maps = maps.iter().filter_map(|&(map, length)| {
@@ -60,7 +60,7 @@ pub(in crate::session) fn stats(
         side.insert(holding.partition.0.to_string(), shown);
     });
     let members =
-        by_birth(facts).into_iter().map(|(member, _)| (member.node.0.to_string(), shown(member.node)));
+        by_birth(node_info).into_iter().map(|(member, _)| (member.node.0.to_string(), shown(member.node)));
     let runtime = shows_runtime.then(|| {
         json!({
             "goos": if cfg!(target_os = "linux") { "linux" } else { "" },
@@ -80,8 +80,8 @@ pub(in crate::session) fn stats(
         "release_version": env!("CARGO_PKG_VERSION"),
         "uptime_seconds": figures.uptime_s,
         "runtime": runtime,
-        "cluster_coordinator": shown(coordinator(facts).unwrap_or(facts.me())),
-        "member": shown(facts.me()),
+        "cluster_coordinator": shown(coordinator(node_info).unwrap_or(node_info.me())),
+        "member": shown(node_info.me()),
         "partitions": partitions,
         "backups": backups,
         "cluster_members": members.collect::<Map<_, _>>(),

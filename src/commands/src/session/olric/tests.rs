@@ -307,8 +307,8 @@ fn a_map_begins_with_its_first_use() {
     node.open_maps(&mut connection);
     assert_eq!(sent(&mut connection), "+OK $1 v +PONG");
     connection.receive(b"DM.PUT other k v\r\n", &mut node);
-    let (ticket, _) = node.opening.pop().expect("a map to be opened");
-    connection.complete(ticket, b"-CLUSTERQUORUM nobody decides\r\n", &mut node);
+    let (op_id, _) = node.opening.pop().expect("a map to be opened");
+    connection.complete(op_id, b"-CLUSTERQUORUM nobody decides\r\n", &mut node);
     assert_eq!(sent(&mut connection), "-CLUSTERQUORUM nobody decides");
     let too_long = "m".repeat(256);
     script_on(

@@ -3,13 +3,13 @@
 use super::errors::{self, CONTENDED};
 use super::words::Words;
 use super::work::{Next, Work};
-use crate::command::{DMapOp, Refusal, resolve};
-use crate::op::{Long, Op, Submitted};
+use crate::command::{CommandError, DMapOp, resolve};
+use crate::op::{LargeArgs, Op, Submitted};
 use crate::session::backend::Backend;
 use crate::session::calls::{self, Begun, Command, FanOut};
-use crate::session::host::Ticket;
+use crate::session::host::OpId;
 use ringdove_core::ids::MapId;
-use ringdove_core::outcome::Fate;
+use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Proto, Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::table::{NAME_BYTES_MAX, Table};
 
@@ -26,7 +26,7 @@ pub(in crate::session) struct Translation {
     /// How to encode the reply.
     proto: Proto,
     /// The tickets of its requests follow this one.
-    first: Ticket,
+    first: OpId,
     asked: u32,
     parts: Option<FanOut>,
 }
@@ -50,8 +50,8 @@ pub(in crate::session) fn map_name<'a>(
     op: DMapOp,
     args: &[&'a [u8]],
     table: &Table,
-) -> Result<&'a str, Refusal> {
-    let refuse = |text: String| Refusal::Text(format!("INVALIDARGUMENT invalid argument: {text}"));
+) -> Result<&'a str, CommandError> {
+    let refuse = |text: String| CommandError::Text(format!("INVALIDARGUMENT invalid argument: {text}"));
     let name = std::str::from_utf8(args[if op == DMapOp::Scan { 2 } else { 1 }]);
     let name = name.ok().filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
     let name =
@@ -72,14 +72,14 @@ impl Translation {
         op: DMapOp,
         args: &[&[u8]],
         proto: Proto,
-        first: Ticket,
+        first: OpId,
         backend: &mut impl Backend,
-    ) -> Result<Translation, Refusal> {
+    ) -> Result<Translation, CommandError> {
         let work = Work::new(op, args, backend.partition_count(), || backend.entropy())?;
         if let Some(partition) = work.partition()
             && partition.0 >= backend.partition_count()
         {
-            return Err(Refusal::Text(format!(
+            return Err(CommandError::Text(format!(
                 "INVALIDARGUMENT invalid argument: no partition {}",
                 partition.0
             )));
@@ -104,13 +104,7 @@ impl Translation {
 
     /// Cancels the command of a client that has disconnected. `DM.DESTROY` empties no further partitions. `DM.LOCK`
     /// releases the lock if it was already taken, because no client would receive the token.
-    pub fn give_up(
-        &mut self,
-        map: Option<MapId>,
-        args: &[&[u8]],
-        nobody: Ticket,
-        backend: &mut impl Backend,
-    ) {
+    pub fn give_up(&mut self, map: Option<MapId>, args: &[&[u8]], nobody: OpId, backend: &mut impl Backend) {
         let (Some(words), Some(map)) = (self.work.give_up(args), map) else { return };
         let (args, mut reply) = (words.args(), Vec::new());
         let Ok(spec) = resolve(&args) else { return };
@@ -125,7 +119,7 @@ impl Translation {
         &mut self,
         map: MapId,
         args: &[&[u8]],
-        long: Option<&Long>,
+        long: Option<&LargeArgs>,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Progress {
@@ -138,16 +132,16 @@ impl Translation {
         &mut self,
         map: MapId,
         args: &[&[u8]],
-        answer: (Ticket, Fate, &[u8]),
+        answer: (OpId, OpOutcome, &[u8]),
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Progress {
-        let (ticket, fate, reply) = answer;
+        let (op_id, outcome, reply) = answer;
         let next = match &mut self.parts {
             None => self.answered(args, reply, out),
             Some(parts) => {
                 let mut whole = Vec::new();
-                if parts.take(ticket, fate, reply, backend, &mut whole).is_none() {
+                if parts.take(op_id, outcome, reply, backend, &mut whole).is_none() {
                     return Progress::Waiting(0);
                 }
                 self.parts = None;
@@ -162,7 +156,7 @@ impl Translation {
         match Reply::parse(reply, &ReplyLimits::default()) {
             Ok(Some((answer, _))) => self.work.take(args, answer, &mut writer),
             _ => {
-                writer.error(&Refusal::UnexpectedReply.to_string());
+                writer.error(&CommandError::UnexpectedReply.to_string());
                 Next::Done
             }
         }
@@ -174,7 +168,7 @@ impl Translation {
         mut next: Next<'a>,
         map: MapId,
         args: &[&'a [u8]],
-        long: Option<&Long>,
+        long: Option<&LargeArgs>,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Progress {
@@ -210,30 +204,30 @@ impl Translation {
         &mut self,
         words: &Words<'_>,
         map: MapId,
-        long: Option<&Long>,
+        long: Option<&LargeArgs>,
         backend: &mut impl Backend,
         reply: &mut Vec<u8>,
-    ) -> Result<Progress, Refusal> {
+    ) -> Result<Progress, CommandError> {
         let args = words.args();
         let spec = resolve(&args)?;
-        let ticket = Ticket(self.first.0 + u64::from(self.asked));
+        let op_id = OpId(self.first.0 + u64::from(self.asked));
         let partition = match self.work.partition() {
             Some(partition) => partition,
             None => {
                 let command = Command { spec, map, proto: ASKED, long, args: &args };
-                match calls::begin(&command, ticket, backend, reply)? {
+                match calls::begin(&command, op_id, backend, reply)? {
                     Begun::One { partition, .. } => partition,
                     Begun::Answered(_) => return Ok(Progress::Done),
                     Begun::FanOut(parts) => {
                         self.parts = Some(parts);
                         return Ok(Progress::Waiting(0));
                     }
-                    Begun::Session(_) => return Err(Refusal::NotForPartitions(spec.name)),
+                    Begun::Session(_) => return Err(CommandError::NotForPartitions(spec.name)),
                 }
             }
         };
         let op = Op { long, ..Op::new(spec, partition, map, ASKED, &args) };
-        Ok(match backend.submit(ticket, op, reply) {
+        Ok(match backend.submit(op_id, op, reply) {
             Submitted::Done | Submitted::Failed(_) => Progress::Done,
             Submitted::Pending(bytes) => Progress::Waiting(bytes),
         })

@@ -5,7 +5,7 @@ use super::entry::Entry;
 use super::errors::{self, KEY_FOUND, KEY_NOT_FOUND, KEY_TOO_LARGE, LOCK_NOT_ACQUIRED, NO_SUCH_LOCK};
 use super::scan::Scan;
 use super::words::Words;
-use crate::command::{DMapOp, Refusal};
+use crate::command::{CommandError, DMapOp};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::resp::{Reply, ReplyWriter};
 
@@ -97,10 +97,10 @@ impl Work {
         args: &[&[u8]],
         partition_count: u16,
         entropy: impl FnMut() -> u64,
-    ) -> Result<Work, Refusal> {
+    ) -> Result<Work, CommandError> {
         let has_key = !matches!(op, DMapOp::Del | DMapOp::Destroy | DMapOp::Scan);
         if has_key && args[KEY].len() > KEY_BYTES_MAX {
-            return Err(Refusal::Text(KEY_TOO_LARGE.to_owned()));
+            return Err(CommandError::Text(KEY_TOO_LARGE.to_owned()));
         }
         Ok(match op {
             DMapOp::Put => Work::Put(PutOptions::parse(&args[4..])?),
@@ -122,7 +122,7 @@ impl Work {
             DMapOp::Cas => {
                 let options = PutOptions::parse(&args[5..])?;
                 if options.nx || options.xx {
-                    return Err(Refusal::Syntax);
+                    return Err(CommandError::Syntax);
                 }
                 Work::Cas { expiry: options.expiry, writes: false }
             }
@@ -138,7 +138,7 @@ impl Work {
         })
     }
 
-    fn lock(args: &[&[u8]], mut entropy: impl FnMut() -> u64) -> Result<Work, Refusal> {
+    fn lock(args: &[&[u8]], mut entropy: impl FnMut() -> u64) -> Result<Work, CommandError> {
         let wait_ms = arguments::seconds(args[3])?;
         let ms = match &args[4..] {
             [] => 0,
@@ -341,7 +341,7 @@ fn is_held(answer: &Reply) -> bool {
 }
 
 /// Whether `name`, the command's only option, is given. The option must be in upper case.
-fn flag(rest: &[&[u8]], name: &[u8]) -> Result<bool, Refusal> {
+fn flag(rest: &[&[u8]], name: &[u8]) -> Result<bool, CommandError> {
     match rest {
         [] => Ok(false),
         [option] if *option == name => Ok(true),
@@ -398,7 +398,7 @@ fn entry_of(parts: Vec<Reply>) -> Result<Option<Entry>, String> {
         }
         _ => {}
     }
-    Err(Refusal::UnexpectedReply.to_string())
+    Err(CommandError::UnexpectedReply.to_string())
 }
 
 /// Whether the reply to a read means that the key holds a lock. Olric's locks are values, which its clients may read.
@@ -422,10 +422,10 @@ fn lock_of(parts: Vec<Reply>) -> Result<Option<Entry>, String> {
                 (Some(Reply::Bulk(value)), Some(&Reply::Integer(version))) => {
                     Ok(Some(Entry { value, version, expire_at_ms }))
                 }
-                _ => Err(Refusal::UnexpectedReply.to_string()),
+                _ => Err(CommandError::UnexpectedReply.to_string()),
             }
         }
-        _ => Err(Refusal::UnexpectedReply.to_string()),
+        _ => Err(CommandError::UnexpectedReply.to_string()),
     }
 }
 
@@ -434,7 +434,7 @@ fn write_found(is_found: bool, reply: &mut ReplyWriter<'_>) {
 }
 
 fn write_unexpected(reply: &mut ReplyWriter<'_>) {
-    reply.error(&Refusal::UnexpectedReply.to_string());
+    reply.error(&CommandError::UnexpectedReply.to_string());
 }
 
 /// In Olric, a value that is not a number counts as 0, and sums wrap around. Redis's commands refuse both, so these
@@ -448,7 +448,7 @@ fn add<'a>(
     reply: &mut ReplyWriter<'_>,
 ) -> Next<'a> {
     let refuses = |error: &str| {
-        let refusals = [Refusal::NotInteger, Refusal::Overflow, Refusal::DecrementOverflow];
+        let refusals = [CommandError::NotInteger, CommandError::Overflow, CommandError::DecrementOverflow];
         refusals.iter().any(|refusal| refusal.to_string() == error)
     };
     match (*step, answer) {

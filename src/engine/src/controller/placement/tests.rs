@@ -13,7 +13,7 @@ fn nodes(count: u64) -> Vec<Candidate> {
     (0..count).map(node).collect()
 }
 
-fn copies(placed: &[Vec<NodeId>], node: NodeId) -> usize {
+fn held_replicas(placed: &[Vec<NodeId>], node: NodeId) -> usize {
     placed.iter().filter(|owners| owners.contains(&node)).count()
 }
 
@@ -21,7 +21,7 @@ fn primaries(placed: &[Vec<NodeId>], node: NodeId) -> usize {
     placed.iter().filter(|owners| owners.first() == Some(&node)).count()
 }
 
-fn moved_copies(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> usize {
+fn moved_replicas(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> usize {
     before
         .iter()
         .zip(after)
@@ -53,7 +53,7 @@ fn check_even(members: &[Candidate], replicas: usize, placed: &[Vec<NodeId>]) {
         let led = primaries(placed, member.node);
         assert!((exact..=exact + 1).contains(&led), "{led} primaries of {exact}");
         let exact = placed.len() * replicas * own / weight;
-        let held = copies(placed, member.node);
+        let held = held_replicas(placed, member.node);
         assert!((exact..=exact + 1).contains(&held), "{held} copies of {exact}");
     }
 }
@@ -84,16 +84,16 @@ fn weights_are_shares_and_zero_holds_nothing() {
     members[3].weight = 0;
     let placed = desired(&members, PARTITIONS, 2, &placed);
     check_even(&members, 2, &placed);
-    assert_eq!(copies(&placed, members[3].node), 0);
+    assert_eq!(held_replicas(&placed, members[3].node), 0);
 }
 
 #[test]
-fn a_node_never_holds_two_copies_however_heavy() {
+fn a_node_never_holds_two_replicas_however_heavy() {
     let mut members = nodes(3);
     members[0].weight = 10_000;
     let placed = desired(&members, PARTITIONS, 2, &[]);
     check(&members, 2, &placed);
-    assert_eq!(copies(&placed, members[0].node), PARTITIONS);
+    assert_eq!(held_replicas(&placed, members[0].node), PARTITIONS);
 }
 
 #[test]
@@ -108,7 +108,7 @@ fn a_join_moves_only_the_newcomers_share() {
             continue;
         }
         let newcomer = joined[joined.len() - 1].node;
-        assert_eq!(moved_copies(&before, &after), copies(&after, newcomer));
+        assert_eq!(moved_replicas(&before, &after), held_replicas(&after, newcomer));
         let ideal = PARTITIONS as f64 / joined.len() as f64;
         let moved = moved_primaries(&before, &after) as f64;
         assert!(moved <= ideal + PARTITIONS as f64 * 0.02, "{count}: {moved} of {ideal}");
@@ -134,8 +134,8 @@ fn a_leave_moves_only_what_the_leaver_held() {
         let left: Vec<Candidate> = members.iter().filter(|member| member.node != gone).cloned().collect();
         let after = desired(&left, PARTITIONS, 2, &before);
         check_even(&left, 2, &after);
-        let ideal = copies(&before, gone);
-        let moved = moved_copies(&before, &after);
+        let ideal = held_replicas(&before, gone);
+        let moved = moved_replicas(&before, &after);
         assert!(moved <= ideal + PARTITIONS * 2 / 50, "{count}: {moved} of {ideal}");
     }
 }
@@ -172,7 +172,7 @@ fn a_dead_nodes_load_falls_on_all_alike() {
 }
 
 #[test]
-fn copies_stay_in_distinct_zones() {
+fn replicas_stay_in_distinct_zones() {
     let mut members = nodes(7);
     for (index, member) in members.iter_mut().enumerate() {
         member.zone = Some(["a", "b", "c"][[0, 0, 0, 1, 1, 2, 2][index]].into());
@@ -196,18 +196,18 @@ fn copies_stay_in_distinct_zones() {
 }
 
 #[test]
-fn a_lone_zone_holds_a_copy_of_everything() {
+fn a_lone_zone_holds_a_replica_of_everything() {
     let mut members = nodes(4);
     for (index, member) in members.iter_mut().enumerate() {
         member.zone = Some(if index == 0 { "a" } else { "b" }.into());
     }
     let placed = desired(&members, PARTITIONS, 2, &[]);
     check(&members, 2, &placed);
-    assert_eq!(copies(&placed, members[0].node), PARTITIONS);
+    assert_eq!(held_replicas(&placed, members[0].node), PARTITIONS);
 }
 
 #[test]
-fn copies_under_way_count_and_the_surplus_goes() {
+fn replicas_under_way_count_and_the_surplus_goes() {
     let members = nodes(4);
     let before = desired(&members[..3], PARTITIONS, 2, &[]);
     let target = desired(&members, PARTITIONS, 2, &before);
@@ -222,7 +222,7 @@ fn copies_under_way_count_and_the_surplus_goes() {
         .collect();
     let after = desired(&members, PARTITIONS, 2, &halfway);
     check_even(&members, 2, &after);
-    let further = moved_copies(&halfway, &after);
+    let further = moved_replicas(&halfway, &after);
     assert!(further <= PARTITIONS / 50, "{further} copies were begun in vain");
 }
 
@@ -233,13 +233,13 @@ fn a_thousand_nodes() {
     check_even(&members, 2, &before);
     let after = desired(&members[1..], PARTITIONS, 2, &before);
     check_even(&members[1..], 2, &after);
-    assert!(moved_copies(&before, &after) <= 2 * copies(&before, members[0].node) + 8);
+    assert!(moved_replicas(&before, &after) <= 2 * held_replicas(&before, members[0].node) + 8);
 }
 
 /// Regression: moving a replica can make another node the first owner of its partition. First owners are only counted
 /// at the start, so that node's count underflowed when it gave up replicas itself.
 #[test]
-fn a_node_that_became_first_by_others_moves_can_give_copies_up() {
+fn a_node_that_became_first_by_others_moves_can_give_replicas_up() {
     for seed in 0..20 {
         let members: Vec<Candidate> = (0..4).map(|id| node(id + 100 * seed)).collect();
         let full = |from: usize, to: usize| vec![members[from].node, members[to].node];

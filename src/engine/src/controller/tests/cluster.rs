@@ -33,7 +33,7 @@ pub(super) struct Fake {
     /// The epochs promised.
     pub(super) promised: BTreeMap<PartitionId, Epoch>,
     /// The last write of each copy.
-    pub(super) copies: BTreeMap<PartitionId, u64>,
+    pub(super) replicas: BTreeMap<PartitionId, u64>,
 }
 
 #[derive(Debug)]
@@ -141,7 +141,7 @@ impl Cluster {
 
     pub(super) fn kill(&mut self, id: u64) {
         self.node(id).alive = false;
-        self.node(id).copies.clear();
+        self.node(id).replicas.clear();
         self.cut(id);
     }
 
@@ -273,20 +273,20 @@ impl Cluster {
                 for (partition, epoch) in partitions {
                     let promised = fake.promised.entry(partition).or_default();
                     *promised = epoch.max(*promised);
-                    let last = Sequence(fake.copies.get(&partition).copied().unwrap_or_default());
+                    let last = Sequence(fake.replicas.get(&partition).copied().unwrap_or_default());
                     answers.push(SealedPartition { partition, epoch, last });
                 }
                 let us = MS + self.below(15 * MS);
                 self.after(us, Event::Sealed(to, Sealed { deposed, partitions: answers }));
             }
-            Order::Salvage { partitions, .. } => {
+            Order::SealEligible { partitions, .. } => {
                 // These members keep no copies to recover from.
                 let held = partitions
                     .into_iter()
                     .map(|(partition, epoch)| Held {
                         partition,
                         epoch,
-                        copy: None,
+                        replica: None,
                         current: false,
                         taken: Taken::Lost,
                     })
@@ -304,9 +304,9 @@ impl Cluster {
                     Report::HandoverCancel { partition, epoch }
                 } else {
                     // The primary has drained: its successor has all writes.
-                    let last = self.copy(to, partition);
+                    let last = self.replica(to, partition);
                     if let Some(fake) = self.nodes.get_mut(&heir) {
-                        fake.copies.insert(partition, last);
+                        fake.replicas.insert(partition, last);
                     }
                     Report::HandoverReady { partition, epoch, to: heir }
                 };
@@ -316,9 +316,9 @@ impl Cluster {
         }
     }
 
-    fn copy(&self, node: NodeId, partition: PartitionId) -> u64 {
+    fn replica(&self, node: NodeId, partition: PartitionId) -> u64 {
         let fake = self.nodes.get(&node);
-        fake.and_then(|fake| fake.copies.get(&partition)).copied().unwrap_or_default()
+        fake.and_then(|fake| fake.replicas.get(&partition)).copied().unwrap_or_default()
     }
 
     /// Primaries complete their learners, some of them each time.
@@ -358,10 +358,10 @@ impl Cluster {
             };
             let takers: Vec<NodeId> = assignment.isr.iter().copied().filter(accepts).collect();
             let whole = takers.len() == assignment.isr.len() && assignment.learners.iter().all(accepts);
-            let last = self.copy(assignment.primary, partition) + 1;
+            let last = self.replica(assignment.primary, partition) + 1;
             for node in takers {
                 if let Some(fake) = self.nodes.get_mut(&node) {
-                    fake.copies.insert(partition, last);
+                    fake.replicas.insert(partition, last);
                 }
             }
             if whole {
@@ -375,7 +375,7 @@ impl Cluster {
         self.table.apply(&entry);
         assert_eq!(self.table.checks(), Ok(()));
         assert_eq!(self.table.checks_after(&before), Ok(()));
-        self.check_copies(&before, &entry);
+        self.check_replicas(&before, &entry);
         for (partition, old) in before.partition_ids().zip(&before.partitions) {
             self.follow(partition, old);
         }
@@ -389,12 +389,12 @@ impl Cluster {
         if new.origin > old.origin {
             self.acked.insert(partition, 0);
             for fake in self.nodes.values_mut() {
-                fake.copies.insert(partition, 0);
+                fake.replicas.insert(partition, 0);
             }
         }
         let grew = new.isr.iter().any(|node| !old.isr.contains(node));
         if grew || new.epoch > old.epoch {
-            let last = self.copy(new.primary, partition);
+            let last = self.replica(new.primary, partition);
             let acked = self.acked.get(&partition).copied().unwrap_or_default();
             // Invariant (d). A process that has died since can't be checked.
             if self.nodes.get(&new.primary).is_some_and(|fake| fake.alive) {
@@ -402,14 +402,14 @@ impl Cluster {
             }
             for node in &new.isr {
                 if let Some(fake) = self.nodes.get_mut(node).filter(|fake| fake.alive) {
-                    fake.copies.insert(partition, last);
+                    fake.replicas.insert(partition, last);
                 }
             }
         }
     }
 
     /// Invariant (f): the number of live complete copies drops no further than to the wanted number.
-    fn check_copies(&self, before: &Table, entry: &TableEntry) {
+    fn check_replicas(&self, before: &Table, entry: &TableEntry) {
         if self.forgiving {
             return;
         }

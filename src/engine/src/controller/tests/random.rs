@@ -75,7 +75,7 @@ fn random_histories_come_to_rest() {
 }
 
 #[test]
-fn random_histories_with_three_copies() {
+fn random_histories_with_three_replicas() {
     for seed in 100..106 {
         history(seed, 3);
     }

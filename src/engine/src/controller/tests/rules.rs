@@ -45,7 +45,7 @@ fn a_second_member_is_attached_everywhere_at_once() {
 }
 
 #[test]
-fn copies_for_balance_are_attached_a_few_at_a_time() {
+fn replicas_for_balance_are_attached_a_few_at_a_time() {
     let mut cluster = Cluster::formed(settings(64, 2), 3);
     cluster.filling = false;
     cluster.join(member(4));
@@ -86,7 +86,7 @@ fn a_member_nobody_ever_heard_of_is_buried_at_last() {
 fn a_restart_at_the_same_address_buries_the_process_before() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     cluster.node(2).alive = false;
-    cluster.node(2).copies.clear();
+    cluster.node(2).replicas.clear();
     let mut again = member(4);
     again.quic = member(2).quic;
     cluster.join(again);
@@ -142,7 +142,7 @@ fn the_furthest_survivor_becomes_primary() {
     let leader = if assignment.primary.0 == 1 { 2 } else { 1 };
     cluster.lead(leader);
     // This replica has received more writes; they were never acknowledged.
-    *cluster.nodes.get_mut(&backups[0]).unwrap().copies.get_mut(&partition).unwrap() += 7;
+    *cluster.nodes.get_mut(&backups[0]).unwrap().replicas.get_mut(&partition).unwrap() += 7;
     cluster.kill(assignment.primary.0);
     cluster.run(2_000);
     let after = &cluster.table.partitions[0];
@@ -175,7 +175,7 @@ fn a_responder_that_dies_is_not_waited_for() {
 }
 
 #[test]
-fn a_partition_without_copies_is_dead_until_its_holder_returns() {
+fn a_partition_without_replicas_is_dead_until_its_holder_returns() {
     let mut cluster = Cluster::formed(settings(16, 1), 3);
     let led = cluster.primaries(2);
     cluster.cut(2);
@@ -248,7 +248,7 @@ fn a_member_back_before_its_failover_goes_on_as_primary() {
 }
 
 #[test]
-fn handovers_wait_for_the_copies_and_are_few_at_a_time() {
+fn handovers_wait_for_the_replicas_and_are_few_at_a_time() {
     let mut cluster = Cluster::formed(settings(64, 2), 2);
     let orders = cluster.orders.len();
     cluster.join(member(3));
@@ -313,7 +313,7 @@ fn a_leaver_is_emptied_and_removed() {
 }
 
 #[test]
-fn a_leaver_hands_over_before_copies_move() {
+fn a_leaver_hands_over_before_replicas_move() {
     let mut cluster = Cluster::formed(settings(64, 2), 3);
     cluster.filling = false;
     cluster.report(3, Report::Leave);
@@ -362,7 +362,7 @@ fn the_last_members_may_leave_together_or_alone() {
 }
 
 #[test]
-fn a_lagging_copy_is_replaced_elsewhere() {
+fn a_lagging_replica_is_replaced_elsewhere() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     cluster.forgiving = true;
     cluster.filling = false;
@@ -379,7 +379,7 @@ fn a_lagging_copy_is_replaced_elsewhere() {
 }
 
 #[test]
-fn a_lagging_copy_without_substitute_is_attached_again_after_a_pause() {
+fn a_lagging_replica_without_substitute_is_attached_again_after_a_pause() {
     let mut cluster = Cluster::formed(settings(16, 2), 2);
     cluster.forgiving = true;
     cluster.filling = false;

@@ -115,7 +115,7 @@ fn once_there_were_three_only_a_majority_goes_on() {
 }
 
 #[test]
-fn who_lacks_copies_or_was_buried_does_not_take_over() {
+fn who_lacks_replicas_or_was_buried_does_not_take_over() {
     let mut table = assigned(2, Survival::Auto);
     let epoch = table.partitions[0].epoch;
     set(&mut table, 2, MemberStatus::Down);

@@ -28,24 +28,24 @@ impl Node {
             running.into_iter().for_each(|node| self.ask_time(node));
             return None;
         }
-        self.facts.now = self.time.read(now);
+        self.view.now = self.time.read(now);
         // Raise the level again, because the original entry may only have been in another voter's log.
         let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
         // Mark all absent members down in one entry. While a dead primary counted as live, its in-sync replicas would
         // be removed one by one.
         let gone = table.live_members().map(|member| member.node).filter(|&node| !self.has_checked(node));
         let earlier = self.processes().iter().copied().filter(|node| !table.members.contains_key(node));
-        let gone = gone.chain(earlier).filter(|&node| node != self.facts.me);
+        let gone = gone.chain(earlier).filter(|&node| node != self.view.me);
         entry.extend(gone.map(|node| TableChange::SetStatus(node, MemberStatus::Down)));
         entry.push(TableChange::Enter(self.member.clone(), self.voter()));
         let is_own = |node: &NodeId| self.processes().contains(node);
         if table.live_members().all(|member| is_own(&member.node)) {
             // Partitions whose only replica is in this directory can return at once, without asking other nodes.
             let is_only_here = |held: &Assignment| {
-                held.epoch > Epoch(0) && held.former.is_empty() && held.ack_set().all(|node| is_own(&node))
+                held.epoch > Epoch(0) && held.eligible.is_empty() && held.ack_set().all(|node| is_own(&node))
             };
             let own = table.partition_ids().zip(&table.partitions).filter(|(_, held)| is_only_here(held));
-            let isr = vec![self.facts.me];
+            let isr = vec![self.view.me];
             entry.extend(own.map(|(partition, held)| TableChange::Return {
                 partition,
                 epoch: held.epoch,
@@ -84,7 +84,7 @@ impl Node {
         };
         let is_agreed = table.incarnation == home.table.incarnation
             || table.incarnation == self.directories.promised()
-            || table.carried_by == Some(self.facts.me);
+            || table.carried_by == Some(self.view.me);
         let cause = "other nodes have continued the cluster without this one, and may lack writes that only it had accepted";
         (!is_agreed && home.table.partitions.iter().any(lacks_founder))
             .then_some((home.table.incarnation, cause))
@@ -96,7 +96,7 @@ impl Node {
         if self.directories.own().is_none_or(|(own, _)| own.incarnation.0 == 0) {
             return;
         }
-        let (me, table) = (self.facts.me, self.facts.table.clone());
+        let (me, table) = (self.view.me, self.view.table.clone());
         for member in table.members.values().filter(|member| member.node != me) {
             let is_other = self
                 .peers

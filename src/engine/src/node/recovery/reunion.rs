@@ -7,7 +7,7 @@
 //!
 //! The node that starts the incarnation is its *founder*. A member that kept running is preferred, since it has its
 //! replicas in memory. Otherwise the node with the newest table is the founder. The founder first asks the returned
-//! nodes for consent ([`Message::Unite`]), as version 0.1.1 does. Each returned node writes that consent to its
+//! nodes for consent ([`Message::ProposeIncarnation`]), as version 0.1.1 does. Each returned node writes that consent to its
 //! journal, and only starts or accepts higher incarnations afterwards.
 
 use super::roll_call::RollCall;
@@ -17,7 +17,7 @@ use crate::node::directories::Returned;
 use crate::node::loss::Remaining;
 use crate::node::{Node, Output};
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
-use ringdove_core::loss::LossRefusal;
+use ringdove_core::loss::AcceptLossError;
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use ringdove_core::time::Now;
@@ -59,7 +59,7 @@ impl Node {
     pub(super) fn try_reunion(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
         let recovery = self.recovery.as_ref()?;
         let table = &recovery.latest;
-        let mutation = self.facts.config.mutation;
+        let mutation = self.view.config.mutation;
         let guesses = mutation.is(Mutant::ContinueWithoutOne) || mutation.is(Mutant::CountAddresses);
         let is_complete = match self.is_durable(table) {
             _ if mutation.is(Mutant::ReturnAlone) && !roll.missing.is_empty() => true,
@@ -106,7 +106,7 @@ impl Node {
     fn comes_before(&self, recovery: &Recovery, other: NodeId, returned: &Returned) -> bool {
         let Some(order) = recovery.home.compare(returned.incarnation) else { return false };
         let order =
-            order.then(returned.version.cmp(&recovery.home.table.version)).then(self.facts.me.cmp(&other));
+            order.then(returned.version.cmp(&recovery.home.table.version)).then(self.view.me.cmp(&other));
         order == Ordering::Greater
     }
 
@@ -123,7 +123,7 @@ impl Node {
         let Recovery { home, latest, .. } = self.recovery.as_ref()?;
         let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
         self.time.resume(now, incarnation, home.ahead_ms, home.latest_ms);
-        self.facts.now = self.time.read(now);
+        self.view.now = self.time.read(now);
         self.founded(incarnation);
         self.join_log(incarnation, former.level);
         let is_own = |node: &NodeId| self.processes().contains(node);
@@ -142,8 +142,8 @@ impl Node {
 
     /// An operator accepts that the missing members never return. Returns how many there are; `None` if this node is not
     /// returning.
-    pub(crate) fn continue_without_missing(&mut self) -> Option<Result<usize, LossRefusal>> {
-        let (now, recovery) = (self.facts.now, self.recovery.as_ref()?);
+    pub(crate) fn continue_without_missing(&mut self) -> Option<Result<usize, AcceptLossError>> {
+        let (now, recovery) = (self.view.now, self.recovery.as_ref()?);
         // A member that kept running has replicas in memory. That member must decide, so that those replicas are kept.
         let running = self.linked_members().find(|&(_, stated)| recovery.home.is_in(stated));
         let running = running.and_then(|(node, _)| self.peers.get(node)?.quic);
@@ -155,16 +155,16 @@ impl Node {
             || elects
             || !matches!(recovery.phase, Phase::Waiting | Phase::Voting)
         {
-            return Some(Err(LossRefusal::TooEarly));
+            return Some(Err(AcceptLossError::TooEarly));
         }
         if let Some(quic) = running.or_else(|| self.first_in_order(recovery)) {
-            return Some(Err(LossRefusal::Another { resp: None, quic }));
+            return Some(Err(AcceptLossError::Another { resp: None, quic }));
         }
         let missing = self.roll_call(now, recovery).absent().count();
         tracing::warn!(missing, "an operator accepted the loss of the members that have not returned");
         // If a missing member returns and restarts the cluster before it finds this node, the higher incarnation wins.
         let incarnation =
-            self.directories.latest_promised(self.former_incarnation()).decided_by(self.facts.me);
+            self.directories.latest_promised(self.former_incarnation()).decided_by(self.view.me);
         let phase = self.found(now, incarnation, missing > 0)?;
         self.recovery.as_mut()?.phase = phase;
         Some(Ok(missing))
@@ -174,7 +174,7 @@ impl Node {
     /// returned. A running member starts the next incarnation and admits them. Returns whether such a reunion has begun
     /// or is pending.
     pub(crate) fn tick_reunion(&mut self, now: Now) -> bool {
-        let table = self.facts.table.clone();
+        let table = self.view.table.clone();
         if !self.lacks_leader() || self.is_durable(&table) {
             return false;
         }
@@ -210,7 +210,9 @@ impl Node {
         }
         let Remaining { there, .. } = match self.remaining() {
             Ok(remaining) => remaining,
-            Err(refusal) => return matches!(refusal, LossRefusal::Another { .. } | LossRefusal::TooEarly),
+            Err(refusal) => {
+                return matches!(refusal, AcceptLossError::Another { .. } | AcceptLossError::TooEarly);
+            }
         };
         let Some(incarnation) = self.unites_with(now, &returned) else { return true };
         tracing::warn!(
@@ -219,7 +221,7 @@ impl Node {
              new incarnation of the cluster"
         );
         self.begin_incarnation(
-            (*table).clone().carried_on(incarnation, self.facts.me, |node| there.contains(&node)),
+            (*table).clone().carried_on(incarnation, self.view.me, |node| there.contains(&node)),
         );
         true
     }
@@ -239,7 +241,7 @@ impl Node {
         let former = self.former_incarnation();
         let latest = self.directories.latest_promised(former);
         if latest == former || latest > self.reunion.proposed {
-            self.reunion.proposed = latest.successor(self.facts.me);
+            self.reunion.proposed = latest.successor(self.view.me);
         }
         let incarnation = self.reunion.proposed;
         let has_agreed = |node: &NodeId| {
@@ -251,25 +253,30 @@ impl Node {
         if returned.iter().all(has_agreed) {
             return Some(incarnation);
         }
-        let ask = Message::Unite { asked_us: now.mono_us, incarnation, agreed: false };
+        let ask = Message::ProposeIncarnation { asked_us: now.mono_us, incarnation, agreed: false };
         returned.iter().for_each(|&node| self.peers.send_control(node, &ask));
         None
     }
 
     /// Records a returned node's consent to this node starting `incarnation`.
-    pub(crate) fn agreed_to_unite(&mut self, from: NodeId, asked_us: u64, incarnation: Incarnation) {
-        if asked_us <= self.facts.now.mono_us {
+    pub(crate) fn accepted_incarnation(&mut self, from: NodeId, asked_us: u64, incarnation: Incarnation) {
+        if asked_us <= self.view.now.mono_us {
             self.reunion.agreed.insert(from, (asked_us, incarnation));
         }
     }
 
     /// Handles another node's request for consent to start `incarnation`. Returns whether this node consents. The
     /// consent must be in the journal before the answer is sent.
-    pub(crate) fn asked_to_unite(&mut self, from: NodeId, asked_us: u64, incarnation: Incarnation) -> bool {
+    pub(crate) fn incarnation_proposed(
+        &mut self,
+        from: NodeId,
+        asked_us: u64,
+        incarnation: Incarnation,
+    ) -> bool {
         let Some(stated) = self.peers.get(from).and_then(|peer| peer.stated) else { return false };
         let is_founder = match &self.recovery {
             // A new node's consent doesn't matter, but version 0.1.1 asks for it anyway.
-            None => self.facts.table.incarnation.0 == 0,
+            None => self.view.table.incarnation.0 == 0,
             Some(Recovery { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
             Some(recovery) if stated.0 != 0 => recovery.home.is_in(stated),
             Some(recovery) => {
@@ -287,14 +294,14 @@ impl Node {
             self.tell_directory(from);
             return false;
         }
-        self.reunion.backs = Some((from, self.facts.now.mono_us));
-        self.peers.send_control(from, &Message::Unite { asked_us, incarnation, agreed: true });
+        self.reunion.backs = Some((from, self.view.now.mono_us));
+        self.peers.send_control(from, &Message::ProposeIncarnation { asked_us, incarnation, agreed: true });
         true
     }
 
     /// The founder that this node has just consented to.
     fn backed(&self) -> Option<NodeId> {
         let (node, agreed_us) = self.reunion.backs?;
-        (self.facts.now.mono_us < agreed_us + BACKED_US && !self.has_ended(node)).then_some(node)
+        (self.view.now.mono_us < agreed_us + BACKED_US && !self.has_ended(node)).then_some(node)
     }
 }

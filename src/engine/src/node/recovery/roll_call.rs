@@ -39,7 +39,7 @@ impl RollCall {
 
 /// What has become of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Attendance {
     Present,
     Lost { has_directory: bool },
     Unknown,
@@ -51,21 +51,21 @@ impl Node {
         let table = &recovery.latest;
         let is_own = |member: &Member| {
             self.processes().contains(&member.node)
-                || member.node == self.facts.me
+                || member.node == self.view.me
                 || table.voter_of(member.node) == self.voter()
-                || self.facts.config.mutation.is(Mutant::CountAddresses) && self.had_address(table, member)
+                || self.view.config.mutation.is(Mutant::CountAddresses) && self.had_address(table, member)
         };
         let mut roll = RollCall::default();
         for member in table.members.values().filter(|member| !is_own(member)) {
-            match (self.fate_of(now, recovery, member), table.is_live(member.node)) {
-                (Fate::Present, _) => roll.present += 1,
-                (Fate::Lost { has_directory }, true) => {
+            match (self.attendance_of(now, recovery, member), table.is_live(member.node)) {
+                (Attendance::Present, _) => roll.present += 1,
+                (Attendance::Lost { has_directory }, true) => {
                     roll.lost.push(member.node);
                     roll.without_directory += usize::from(!has_directory);
                 }
-                (Fate::Unknown, true) => roll.missing.push(member.node),
-                (Fate::Unknown, false) => roll.unheard += 1,
-                (Fate::Lost { .. }, false) => {}
+                (Attendance::Unknown, true) => roll.missing.push(member.node),
+                (Attendance::Unknown, false) => roll.unheard += 1,
+                (Attendance::Lost { .. }, false) => {}
             }
         }
         roll
@@ -77,7 +77,7 @@ impl Node {
         member.quic == self.member.quic || own.any(|own| own.quic == member.quic)
     }
 
-    fn fate_of(&self, now: Now, recovery: &Recovery, member: &Member) -> Fate {
+    fn attendance_of(&self, now: Now, recovery: &Recovery, member: &Member) -> Attendance {
         let table = &recovery.latest;
         let voter = table.voter_of(member.node);
         let holder = self.holder_of(member.node).map(|(node, _)| node);
@@ -87,7 +87,7 @@ impl Node {
             .flatten()
             .any(|node| self.has_checked(node) && !self.directories.refuses(node))
         {
-            return Fate::Present;
+            return Attendance::Present;
         }
         let newcomers = self.peers.iter().filter(|&(node, _)| self.has_checked(node));
         for (node, peer) in newcomers {
@@ -96,7 +96,7 @@ impl Node {
             let has_stayed = |us: u64| now.mono_us >= peer.linked_us + us;
             let Some(other) = self.directories.of(node) else {
                 if is_at_address && is_out && (!table.has_store(member.node) || has_stayed(DISPLACED_US)) {
-                    return Fate::Lost { has_directory: false };
+                    return Attendance::Lost { has_directory: false };
                 }
                 continue;
             };
@@ -120,10 +120,10 @@ impl Node {
                 }
             };
             if is_lost {
-                return Fate::Lost { has_directory: true };
+                return Attendance::Lost { has_directory: true };
             }
         }
-        Fate::Unknown
+        Attendance::Unknown
     }
 
     /// The linked nodes that are in no cluster yet, and have returned with a member's directory that is neither a copy

@@ -128,7 +128,7 @@ impl Node {
             is_moved: home.is_moved,
             entry: Entry::Waiting,
         };
-        let now = self.facts.now;
+        let now = self.view.now;
         self.recovery = Some(Recovery {
             phase: if home.is_copy { Phase::Waiting } else { Phase::Checking },
             home,
@@ -143,7 +143,7 @@ impl Node {
     }
 
     /// Starts with a data directory that holds no cluster. `processes` are the directory's earlier processes.
-    pub(crate) fn begins_folder(&mut self, processes: Vec<NodeId>, standing: Standing) {
+    pub(crate) fn begins_directory(&mut self, processes: Vec<NodeId>, standing: Standing) {
         let returned =
             Returned { is_whole: true, processes: bounded(processes, None), ..Returned::default() };
         let store = Store {

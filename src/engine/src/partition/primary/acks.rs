@@ -4,7 +4,7 @@
 use super::{Context, Follower, Primary};
 use crate::controller::Report;
 use crate::lane::LaneState;
-use crate::message::Refusal;
+use crate::message::AppendError;
 use crate::partition::{Partition, Role};
 use crate::peers::Mark;
 use ringdove_core::ids::{NodeId, Sequence};
@@ -21,15 +21,15 @@ impl Partition {
         let Some(index) = primary.place_of(node) else { return };
         let follower = &mut primary.followers[index];
         follower.confirmed = follower.confirmed.max(fence);
-        if follower.is_of(attempt) || cx.lane.facts.config.mutation.is(Mutant::CountStaleAcks) {
+        if follower.is_of(attempt) || cx.lane.view.config.mutation.is(Mutant::CountStaleAcks) {
             if sequence > follower.acked {
                 follower.acked = sequence;
                 follower.sent = follower.sent.max(sequence);
             }
-            follower.progress_us = cx.lane.facts.now.mono_us;
+            follower.progress_us = cx.lane.view.now.mono_us;
             follower.lagging_since_us = None;
             let under_way = follower.sent > follower.acked;
-            if !under_way && cx.copy.tail.last().is_some_and(|last| sequence < last) {
+            if !under_way && cx.replica.tail.last().is_some_and(|last| sequence < last) {
                 // All in-flight records are acknowledged and the follower still lags: send the next range.
                 primary.resend(&mut cx, index);
             }
@@ -45,17 +45,17 @@ impl Partition {
     }
 
     /// Handles the refusal by `node` of records that were sent under `attempt`.
-    pub fn refused(&mut self, lane: &mut LaneState, node: NodeId, attempt: u64, refusal: Refusal) {
+    pub fn refused(&mut self, lane: &mut LaneState, node: NodeId, attempt: u64, refusal: AppendError) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(index) = primary.place_of(node) else { return };
         let is_current = primary.followers[index].is_of(attempt);
         match refusal {
-            Refusal::Gap(_) | Refusal::Unknown if !is_current => {}
-            Refusal::Gap(expected) => {
+            AppendError::Gap(_) | AppendError::Unknown if !is_current => {}
+            AppendError::Gap(expected) => {
                 primary.fill_gap(&mut cx, index, expected);
                 self.advance_commit(lane);
             }
-            Refusal::Fenced(promised) => {
+            AppendError::Fenced(promised) => {
                 cx.lane.stats.fenced += 1;
                 cx.lane.outbox.pull_table(node);
                 if promised > cx.epoch {
@@ -63,15 +63,15 @@ impl Partition {
                     cx.lane.outbox.report(Report::HandoverCancel { partition: cx.id, epoch: cx.epoch });
                 }
             }
-            Refusal::Unknown => {
+            AppendError::Unknown => {
                 // The follower lacks the table, or has lost its attachment. The timer resends the records.
                 let follower = &mut primary.followers[index];
                 if !follower.is_bound() {
                     return primary.restart_snapshot(&mut cx, index);
                 }
                 follower.sent = follower.acked;
-                follower.progress_us = cx.lane.facts.now.mono_us;
-                let version = cx.lane.facts.table.version;
+                follower.progress_us = cx.lane.view.now.mono_us;
+                let version = cx.lane.view.table.version;
                 follower.lacks_table = (version > follower.sent_again_for).then_some(version);
             }
         }
@@ -96,12 +96,12 @@ impl Partition {
 
     /// Starts the lag timer of each follower that has no link, even if the partition is idle.
     pub fn look_for_links(&mut self, lane: &mut LaneState) {
-        if lane.facts.config.mutation.is(Mutant::IdleCopiesStay) {
+        if lane.view.config.mutation.is(Mutant::IdleReplicasStay) {
             return;
         }
         let Role::Primary(primary) = &mut self.role else { return };
         for follower in primary.followers.iter_mut().filter(|follower| !lane.peers.linked(follower.node)) {
-            follower.lagging_since_us.get_or_insert(lane.facts.now.mono_us);
+            follower.lagging_since_us.get_or_insert(lane.view.now.mono_us);
             lane.needs_tick.insert(self.id);
         }
     }
@@ -142,8 +142,8 @@ impl Primary {
 
     /// Handles a follower's report that it lacks the records from `expected` on.
     fn fill_gap(&mut self, cx: &mut Context<'_>, index: usize, expected: Sequence) {
-        let sent_last = self.sent_last(cx.copy);
-        let Context { lane, copy, id: partition, epoch } = cx;
+        let sent_last = self.sent_last(cx.replica);
+        let Context { lane, replica, id: partition, epoch } = cx;
         let (partition, epoch) = (*partition, *epoch);
         let follower = &mut self.followers[index];
         let node = follower.node;
@@ -151,18 +151,18 @@ impl Primary {
             // The refusal is stale, because the follower has acknowledged more records since.
             return;
         }
-        if expected.0 == 0 || expected > copy.last.next() {
+        if expected.0 == 0 || expected > replica.last.next() {
             // The follower has records beyond this log, so its log isn't a prefix of this
             // one (invariant e). Rebuild it.
             lane.stats.refused.sequence += 1;
             lane.stats.invariant_alarms += u64::from(follower.is_in_sync());
             tracing::warn!(
-                %partition, %node, %expected, last = %copy.last,
+                %partition, %node, %expected, last = %replica.last,
                 "a replica has records that its primary lacks; it will be rebuilt"
             );
             return lane.outbox.report(Report::Lagging { partition, epoch, node, sound: false });
         }
-        if expected <= sent_last && copy.tail.from(expected).is_none() {
+        if expected <= sent_last && replica.tail.from(expected).is_none() {
             // The missing records are no longer kept, so the follower needs a snapshot.
             lane.outbox.report(Report::Lagging { partition, epoch, node, sound: true });
         }
@@ -174,7 +174,7 @@ impl Primary {
 
     /// Runs the timers of one follower.
     fn tick_follower(&mut self, cx: &mut Context<'_>, index: usize) {
-        let (partition, epoch, now_us) = (cx.id, cx.epoch, cx.lane.facts.now.mono_us);
+        let (partition, epoch, now_us) = (cx.id, cx.epoch, cx.lane.view.now.mono_us);
         let follower = &mut self.followers[index];
         let node = follower.node;
         let lagging = Report::Lagging { partition, epoch, node, sound: true };
@@ -183,7 +183,7 @@ impl Primary {
             let since_us = follower.lagging_since(now_us, cx.lane.runs_since_us);
             // A member that has just joined may still be dialling.
             let was_linked = cx.lane.peers.get(node).is_some();
-            let config = &cx.lane.facts.config;
+            let config = &cx.lane.view.config;
             let limit_us = if was_linked { config.unlinked_us_max } else { config.lag_us_max };
             if cx.lane.reaches_controller() && now_us >= since_us + limit_us {
                 follower.lagging_since_us = Some(now_us);
@@ -191,9 +191,9 @@ impl Primary {
             }
             return;
         }
-        if follower.is_attached() && follower.acked < cx.copy.last {
+        if follower.is_attached() && follower.acked < cx.replica.last {
             let since_us = follower.lagging_since(now_us, cx.lane.runs_since_us);
-            if now_us >= since_us + cx.lane.facts.config.lag_us_max {
+            if now_us >= since_us + cx.lane.view.config.lag_us_max {
                 follower.lagging_since_us = Some(now_us);
                 cx.lane.outbox.report(lagging);
             }
@@ -202,8 +202,9 @@ impl Primary {
                 follower.sent = follower.acked;
                 self.resend(cx, index);
             }
-        } else if follower.is_attached() && follower.commit_told < cx.copy.commit && self.log.count() == 0 {
-            follower.commit_told = cx.copy.commit;
+        } else if follower.is_attached() && follower.commit_told < cx.replica.commit && self.log.count() == 0
+        {
+            follower.commit_told = cx.replica.commit;
             self.probe(cx, index);
         }
         self.tick_snapshot(cx, index);
@@ -211,15 +212,15 @@ impl Primary {
 
     /// Commits the records that the whole ack set has.
     fn commit(&mut self, cx: &mut Context<'_>) {
-        let Context { lane, copy, .. } = cx;
+        let Context { lane, replica, .. } = cx;
         let ack_set = || self.followers.iter().filter(|follower| follower.is_attached());
-        let reach = if ack_set().next().is_some() { self.sent_last(copy) } else { copy.last };
-        let counts = |_: &&Follower| !lane.facts.config.mutation.is(Mutant::AcknowledgeEarly);
+        let reach = if ack_set().next().is_some() { self.sent_last(replica) } else { replica.last };
+        let counts = |_: &&Follower| !lane.view.config.mutation.is(Mutant::AcknowledgeEarly);
         let commit = ack_set().filter(counts).map(|follower| follower.acked).fold(reach, Sequence::min);
-        let commit = copy.tail.between_operations(commit);
-        debug_assert!(commit <= copy.last);
-        copy.committed(commit);
-        if copy.commit == copy.last {
+        let commit = replica.tail.between_operations(commit);
+        debug_assert!(commit <= replica.last);
+        replica.committed(commit);
+        if replica.commit == replica.last {
             self.pending.clear();
         }
     }

@@ -31,7 +31,7 @@ const RETRY_US: u64 = 50_000;
 /// The result of a command that had no effect and may block. It is retried at wall time `at_ms`, even if its key is not
 /// written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct LookAgain {
+pub(super) struct Recheck {
     pub at_ms: u64,
 }
 
@@ -39,7 +39,7 @@ impl Primary {
     /// Whether an operation with this deadline still has time to wait for a key.
     #[inline]
     pub(super) fn may_wait(lane: &LaneState, deadline_us: u64) -> bool {
-        lane.facts.now.mono_us < lane.facts.waits_until_us(deadline_us)
+        lane.view.now.mono_us < lane.view.waits_until_us(deadline_us)
     }
 
     /// Runs a blocking command. If the command has to wait, queues it until one of its keys is written.
@@ -67,9 +67,9 @@ impl Primary {
         // Locks are granted in the order in which the requests reached this primary.
         let position =
             blocked.new_position(if pops.is_some() { arrived_us(cx.lane, op, deadline_us) } else { 0 });
-        let presence = if is_behind { Presence::heard(cx.lane.facts.now.mono_us) } else { Presence::Unknown };
+        let presence = if is_behind { Presence::heard(cx.lane.view.now.mono_us) } else { Presence::Unknown };
         let (op, again_us) =
-            (OwnedOp::new(op, &cx.lane.facts.table.places), again_us(cx.lane, deadline_us, look));
+            (OwnedOp::new(op, &cx.lane.view.table.places), again_us(cx.lane, deadline_us, look));
         blocked.push(position, BlockedOp { reply_to, op, deadline_us, keys, pops, presence, again_us });
         if is_behind {
             blocked.note_keys_of(position);
@@ -114,7 +114,7 @@ impl Primary {
         deadline_us: u64,
         sources: Sources,
         out: &mut Vec<u8>,
-    ) -> Result<Executed, LookAgain> {
+    ) -> Result<Executed, Recheck> {
         cx.lane.has_made_room = true;
         let executed = self.run(cx, op, reply_to, deadline_us, sources, out);
         cx.lane.has_made_room = false;
@@ -136,14 +136,14 @@ impl Primary {
 
     /// Runs a blocked operation and answers it. If it has to keep waiting, returns the time of its next check.
     fn try_again(&mut self, cx: &mut Context<'_>, waiting: &BlockedOp, sources: Sources) -> Option<u64> {
-        let now_us = cx.lane.facts.now.mono_us;
+        let now_us = cx.lane.view.now.mono_us;
         let (reply_to, deadline_us) = (waiting.reply_to, waiting.deadline_us);
-        let opened = waiting.op.encoded().open(&cx.lane.facts.table.places)?;
+        let opened = waiting.op.encoded().open(&cx.lane.view.table.places)?;
         let (op, mut out) = (opened.as_op(), Vec::new());
         match self.obstacle_to(cx, &op) {
             None => match self.run_with_room(cx, &op, reply_to, deadline_us, sources, &mut out) {
                 Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
-                Ok(Executed::Failed(fate)) => deliver(cx.lane, reply_to, ReplyBytes::of(fate, out)),
+                Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
                 Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full) => {}
                 Err(look) => return Some(again_us(cx.lane, deadline_us, look)),
             },
@@ -170,23 +170,23 @@ impl Primary {
 /// When the client's node received the operation. The time is derived from the deadline, which is preserved when the
 /// operation moves to another primary.
 fn arrived_us(lane: &LaneState, op: &Op<'_>, deadline_us: u64) -> i64 {
-    let arrived_us = deadline_us as i64 - (lane.facts.config.op_timeout_us + op.wait_us()) as i64;
-    arrived_us.min(lane.facts.now.mono_us as i64)
+    let arrived_us = deadline_us as i64 - (lane.view.config.op_timeout_us + op.wait_us()) as i64;
+    arrived_us.min(lane.view.now.mono_us as i64)
 }
 
 /// When to retry an operation even if its keys are not written: at the wall time that the command requested, or at its
 /// timeout if that is earlier.
-fn again_us(lane: &LaneState, deadline_us: u64, look: LookAgain) -> u64 {
-    let now = lane.facts.now;
+fn again_us(lane: &LaneState, deadline_us: u64, look: Recheck) -> u64 {
+    let now = lane.view.now;
     let look_us = now.mono_us.saturating_add(look.at_ms.saturating_sub(now.wall_ms).saturating_mul(1_000));
-    look_us.min(lane.facts.waits_until_us(deadline_us))
+    look_us.min(lane.view.waits_until_us(deadline_us))
 }
 
 /// Hands a reply to its receiver.
 pub(super) fn deliver(lane: &mut LaneState, reply_to: ReplyTo, reply: ReplyBytes) {
     match reply_to {
         ReplyTo::Nobody => {}
-        ReplyTo::Local(ticket) => lane.outbox.complete(ticket, reply),
+        ReplyTo::Local(request_id) => lane.outbox.complete(request_id, reply),
         ReplyTo::Node(node, id) => lane.outbox.reply(node, id, ForwardOutcome::Done, &reply),
     }
 }
@@ -199,7 +199,7 @@ impl Partition {
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(blocked) = &mut primary.blocked else { return };
-        for position in blocked.take_due(cx.lane.facts.now.mono_us) {
+        for position in blocked.take_due(cx.lane.view.now.mono_us) {
             primary.look_at(&mut cx, position);
         }
         primary.serve(&mut cx);
@@ -213,7 +213,7 @@ impl Partition {
     pub fn claim(&mut self, lane: &mut LaneState, node: NodeId, id: u64) -> bool {
         let is_sealed = self.promised > self.epoch;
         let Some((primary, mut cx)) = self.as_primary(lane) else { return false };
-        let now_us = cx.lane.facts.now.mono_us;
+        let now_us = cx.lane.view.now.mono_us;
         let waits = primary.blocked.as_mut().is_some_and(|blocked| blocked.claim(node, id, now_us));
         if waits && !is_sealed {
             primary.serve(&mut cx);
@@ -229,7 +229,7 @@ impl Partition {
         for position in gone.map(|(&position, _)| position).collect::<Vec<_>>() {
             if let Some(ended) = blocked.remove(position) {
                 blocked.note_ended(&ended);
-                let reason = Unavailable::ChangingHands;
+                let reason = Unavailable::TryAgain;
                 refuse_waiter(lane, self.id, ended.reply_to, ReleaseCondition::Leases, reason);
             }
         }
@@ -244,15 +244,12 @@ impl Primary {
         for BlockedOp { reply_to, op, deadline_us, .. } in blocked.ops.into_values() {
             match reply_to {
                 ReplyTo::Node(node, id) => {
-                    let outcome = ForwardOutcome::Stale(lane.facts.table.version);
+                    let outcome = ForwardOutcome::Stale(lane.view.table.version);
                     lane.outbox.reply(node, id, outcome, &[]);
                 }
-                _ => lane.outbox.to_retry(Parked {
-                    reply_to,
-                    op,
-                    deadline_us,
-                    reason: Unavailable::ChangingHands,
-                }),
+                _ => {
+                    lane.outbox.to_retry(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain })
+                }
             }
         }
     }

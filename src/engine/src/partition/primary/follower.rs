@@ -1,7 +1,7 @@
 //! A primary's view of another replica of its partition.
 
 use crate::lane::LaneState;
-use crate::partition::snapshot::Sending;
+use crate::partition::snapshot::SnapshotSender;
 use ringdove_core::ids::{NodeId, Sequence, TableVersion};
 
 /// Another replica of the partition, as its primary sees it.
@@ -40,12 +40,12 @@ pub struct Follower {
 #[derive(Debug)]
 pub enum Stage {
     /// A learner that was asked to attach, and acknowledges nothing yet.
-    Attaching(Box<Sending>),
+    Attaching(Box<SnapshotSender>),
     /// A learner that acknowledges records, while it receives a snapshot of the entries before them.
-    Copying(Box<Sending>),
+    Copying(Box<SnapshotSender>),
     /// A learner with a complete replica. The primary repeats its report to the controller until the partition table
     /// lists the learner as in sync.
-    Complete(Box<Sending>),
+    Complete(Box<SnapshotSender>),
     /// Listed as in sync in the partition table.
     InSync,
 }
@@ -115,7 +115,7 @@ impl Follower {
     }
 
     /// The state of the follower's snapshot, if the follower is a learner.
-    pub fn sending(&self) -> Option<&Sending> {
+    pub fn sending(&self) -> Option<&SnapshotSender> {
         match &self.stage {
             Stage::Attaching(sending) | Stage::Copying(sending) | Stage::Complete(sending) => Some(sending),
             Stage::InSync => None,
@@ -123,7 +123,7 @@ impl Follower {
     }
 
     /// The state of the follower's snapshot, if the follower is in the `Copying` stage.
-    pub(in crate::partition) fn copying(&mut self) -> Option<&mut Sending> {
+    pub(in crate::partition) fn copying(&mut self) -> Option<&mut SnapshotSender> {
         if let Stage::Copying(sending) = &mut self.stage { Some(sending) } else { None }
     }
 
@@ -131,7 +131,7 @@ impl Follower {
     /// has answered later batches. A slow link preserves order, so records that are merely still in flight are not
     /// resent.
     pub(super) fn may_have_lost(&self, lane: &LaneState) -> bool {
-        lane.facts.now.mono_us >= self.progress_us + lane.facts.config.resend_us
+        lane.view.now.mono_us >= self.progress_us + lane.view.config.resend_us
             && lane.peers.answered_us(self.node) >= self.progress_us
     }
 

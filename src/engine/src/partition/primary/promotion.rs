@@ -14,30 +14,30 @@ use ringdove_core::table::Assignment;
 impl Partition {
     /// Makes this node the primary, with the data of its replica.
     pub(in crate::partition) fn promote(&mut self, lane: &mut LaneState, assignment: &Assignment) {
-        let Some(copy) = &mut self.copy else { return };
-        copy.lead_from_here();
+        let Some(replica) = &mut self.replica else { return };
+        replica.lead_from_here();
         let mut primary = Primary::default();
         if let Role::Follower { primary: before, .. } = self.role
             && !assignment.isr.contains(&before)
         {
-            copy.part_from(before, copy.last);
+            replica.part_from(before, replica.last);
         }
         // Records that are not known to be committed stay pending until the whole in-sync set has them.
-        for group in copy.tail.groups() {
+        for group in replica.tail.groups() {
             let mut rest = &group.records[..];
             while !rest.is_empty() {
                 let Ok(effect) = ringdove_store::record::decode(&mut rest) else {
                     break;
                 };
                 let hash = effect.key_ref().map_or(WHOLE_PARTITION, |key| key.hash);
-                primary.pending.insert(hash, copy.last, copy.commit);
+                primary.pending.insert(hash, replica.last, replica.commit);
             }
         }
         // A replica built from a snapshot has only the records after the snapshot, so an earlier write to any key may
         // still be pending.
-        let covered = copy.tail.groups().next().map_or(copy.last, |group| Sequence(group.first.0 - 1));
-        if covered > copy.commit {
-            primary.pending.insert(WHOLE_PARTITION, copy.last, copy.commit);
+        let covered = replica.tail.groups().next().map_or(replica.last, |group| Sequence(group.first.0 - 1));
+        if covered > replica.commit {
+            primary.pending.insert(WHOLE_PARTITION, replica.last, replica.commit);
         }
         self.role = Role::Primary(Box::new(primary));
         self.update_ack_set(lane, assignment, true);
@@ -56,7 +56,7 @@ impl Partition {
         }
         // Moves the log into the tail, from which it is sent to the followers in the new epoch.
         primary.send_log(&mut cx);
-        cx.copy.tail.trim(cx.copy.commit);
+        cx.replica.tail.trim(cx.replica.commit);
         self.update_ack_set(lane, assignment, true);
     }
 
@@ -71,7 +71,7 @@ impl Partition {
         let is_sealed = self.promised > self.epoch;
         let mut earlier_leases = self.earlier_leases.clone();
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        primary.replaceable = !assignment.former.is_empty();
+        primary.replaceable = !assignment.eligible.is_empty();
         primary.absent_since_us = absent_since_us;
         // Send the executed effects before the set changes: all records of a group go to the same replicas.
         if primary.log.count() > 0 && primary.has_subscribers() {
@@ -87,7 +87,7 @@ impl Partition {
         }
         primary.old_leases = earlier_leases;
         primary.drop_followers(&mut cx, assignment);
-        let me = cx.lane.facts.me;
+        let me = cx.lane.view.me;
         for &node in assignment.isr.iter().filter(|node| **node != me) {
             primary.follow_in_sync(&mut cx, node);
         }
@@ -108,26 +108,22 @@ impl Partition {
             self.role = role;
             return;
         };
-        if let Some(copy) = &mut self.copy {
-            copy.led_until_here();
+        if let Some(replica) = &mut self.replica {
+            replica.led_until_here();
         }
         primary.hand_over_blocked(lane);
         while let Some(waiter) = next_waiter(lane, &mut primary.waiters) {
             match (waiter.reply_to, waiter.again) {
-                (ReplyTo::Local(ticket), Some(op)) => {
-                    lane.outbox.to_retry(Parked::new(ticket, op, lane.facts.next_deadline_us()))
+                (ReplyTo::Local(request_id), Some(op)) => {
+                    lane.outbox.to_retry(Parked::new(request_id, op, lane.view.next_deadline_us()))
                 }
                 (ReplyTo::Node(node, id), _) if waiter.release.condition != ReleaseCondition::Commit => {
-                    let outcome = ForwardOutcome::Stale(lane.facts.table.version);
+                    let outcome = ForwardOutcome::Stale(lane.view.table.version);
                     lane.outbox.reply(node, id, outcome, &[]);
                 }
-                (reply_to, _) => refuse_waiter(
-                    lane,
-                    self.id,
-                    reply_to,
-                    waiter.release.condition,
-                    Unavailable::ChangingHands,
-                ),
+                (reply_to, _) => {
+                    refuse_waiter(lane, self.id, reply_to, waiter.release.condition, Unavailable::TryAgain)
+                }
             }
         }
         for follower in &primary.followers {
@@ -144,10 +140,10 @@ impl Partition {
 impl Primary {
     /// Drops the replicas that the table no longer lists.
     fn drop_followers(&mut self, cx: &mut Context<'_>, assignment: &Assignment) {
-        let Context { lane, copy, .. } = cx;
+        let Context { lane, replica, .. } = cx;
         for follower in self.followers.iter().filter(|follower| follower.is_in_sync()) {
             if !assignment.holds(follower.node) {
-                copy.part_from(follower.node, follower.acked);
+                replica.part_from(follower.node, follower.acked);
             }
         }
         // A learner that was removed and added again meanwhile has lost the records of its earlier attachment.
@@ -162,13 +158,13 @@ impl Primary {
             }
             stays
         });
-        copy.parted.retain(|node, _| !assignment.isr.contains(node));
+        replica.parted.retain(|node, _| !assignment.isr.contains(node));
     }
 
     /// Adds or updates the follower for `node`, which the table lists as in sync.
     fn follow_in_sync(&mut self, cx: &mut Context<'_>, node: NodeId) {
         let Some(index) = self.place_of(node) else {
-            let (commit, last, now_us) = (cx.copy.commit, cx.copy.last, cx.lane.facts.now.mono_us);
+            let (commit, last, now_us) = (cx.replica.commit, cx.replica.last, cx.lane.view.now.mono_us);
             self.followers.push(Follower::in_sync(node, commit, last, now_us));
             return self.probe(cx, self.followers.len() - 1);
         };
@@ -195,18 +191,18 @@ impl Primary {
         if self.place_of(node).is_some() {
             return;
         }
-        let shared = Shared::uncommitted(cx.copy);
+        let shared = Shared::uncommitted(cx.replica);
         if is_sealed && shared.is_some() {
             // A sealed primary cannot log the shared elements. The primary of the next epoch adds the learner.
             return;
         }
         let since = assignment.attachment(node).unwrap_or_default();
-        self.followers.push(Follower::learner(node, since, cx.copy.last, cx.lane.facts.now.mono_us));
+        self.followers.push(Follower::learner(node, since, cx.replica.last, cx.lane.view.now.mono_us));
         if let Some(shared) = shared {
             self.spell_out(cx, &shared);
         }
         // A learner that an earlier table added may have been attached in an earlier epoch.
-        let is_repeated = is_new_epoch && since < cx.lane.facts.table.version;
+        let is_repeated = is_new_epoch && since < cx.lane.view.table.version;
         self.begin_attempt(cx, self.followers.len() - 1, is_repeated);
     }
 }

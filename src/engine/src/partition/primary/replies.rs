@@ -6,7 +6,7 @@ use crate::lane::LaneState;
 use crate::message::ForwardOutcome;
 use crate::partition::Partition;
 use crate::partition::queues::Queue;
-use ringdove_commands::op::{IN_DOUBT, Long, Op, OwnedOp, ReplyBytes, Splice};
+use ringdove_commands::op::{IN_DOUBT, LargeArgs, Op, OwnedOp, ReplyBytes, Splice};
 use ringdove_core::ids::{PartitionId, Sequence};
 use ringdove_core::outcome::Unavailable;
 
@@ -64,10 +64,10 @@ pub(super) fn refuse_waiter(
     lane.stats.in_doubt += u64::from(!reads && reply_to != ReplyTo::Nobody);
     match reply_to {
         ReplyTo::Nobody => {}
-        ReplyTo::Local(ticket) if reads => {
-            lane.outbox.complete_error(ticket, lane.facts.refusal(partition, reason))
+        ReplyTo::Local(request_id) if reads => {
+            lane.outbox.complete_error(request_id, lane.view.refusal(partition, reason))
         }
-        ReplyTo::Local(ticket) => lane.outbox.complete_error(ticket, IN_DOUBT),
+        ReplyTo::Local(request_id) => lane.outbox.complete_error(request_id, IN_DOUBT),
         ReplyTo::Node(node, id) => {
             let outcome = if reads { ForwardOutcome::Expired(reason) } else { ForwardOutcome::InDoubt };
             lane.outbox.reply(node, id, outcome, &[]);
@@ -81,16 +81,16 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let is_fenced = |waiter: &Waiter| matches!(waiter.release.condition, ReleaseCondition::Fence(_));
         let fenced = cx.lane.waiters.iter(&primary.waiters).any(is_fenced);
-        let now_us = cx.lane.facts.now.mono_us;
-        if fenced && now_us >= primary.fence_sent_us + cx.lane.facts.config.resend_us {
+        let now_us = cx.lane.view.now.mono_us;
+        if fenced && now_us >= primary.fence_sent_us + cx.lane.view.config.resend_us {
             // The probe may have been lost, or sent to an earlier ack set.
             primary.send_fence(&mut cx);
         }
         let Context { lane, id, .. } = cx;
-        let reason = if primary.is_short(lane) { Unavailable::CopiesShort } else { Unavailable::NoPrimary };
+        let reason = if primary.is_short(lane) { Unavailable::NoReplicas } else { Unavailable::NoPrimary };
         let before_us = match primary.gives_up && !primary.leased(lane) {
             true => u64::MAX,
-            false => now_us.saturating_sub(lane.facts.present_timeout_us()),
+            false => now_us.saturating_sub(lane.view.present_timeout_us()),
         };
         while lane.waiters.front(&primary.waiters).is_some_and(|waiter| waiter.since_us < before_us) {
             let Some(waiter) = next_waiter(lane, &mut primary.waiters) else { break };
@@ -111,7 +111,7 @@ impl Primary {
             ReleaseCondition::Commit => true,
             ReleaseCondition::Leases => leased(),
             // A primary without followers is always confirmed, even in a minority, so check the majority too.
-            ReleaseCondition::Fence(round) => self.is_confirmed(round) && lane.facts.sees_majority(),
+            ReleaseCondition::Fence(round) => self.is_confirmed(round) && lane.view.sees_majority(),
         }
     }
 
@@ -134,7 +134,7 @@ impl Primary {
     pub(super) fn send_fence(&mut self, cx: &mut Context<'_>) {
         self.fence_due = false;
         self.fence_round += 1;
-        self.fence_sent_us = cx.lane.facts.now.mono_us;
+        self.fence_sent_us = cx.lane.view.now.mono_us;
         for index in 0..self.followers.len() {
             if self.followers[index].is_attached() {
                 self.probe(cx, index);
@@ -153,8 +153,8 @@ impl Primary {
         out: &mut Vec<u8>,
         start: usize,
     ) -> Executed {
-        debug_assert!(release.sequence <= cx.copy.last);
-        let committed = release.sequence <= cx.copy.commit;
+        debug_assert!(release.sequence <= cx.replica.last);
+        let committed = release.sequence <= cx.replica.commit;
         if committed && self.may_release(cx.lane, release.condition, || self.leased(cx.lane)) {
             return Executed::Done;
         }
@@ -179,16 +179,16 @@ impl Primary {
         }
         let again = match reply_to {
             ReplyTo::Local(_) => {
-                op.filter(|op| !op.spec.is_write()).map(|op| OwnedOp::new(op, &lane.facts.table.places))
+                op.filter(|op| !op.spec.is_write()).map(|op| OwnedOp::new(op, &lane.view.table.places))
             }
             _ => None,
         };
-        let (since_us, reply) = (lane.facts.now.mono_us, ReplyBytes::new());
+        let (since_us, reply) = (lane.view.now.mono_us, ReplyBytes::new());
         let waiter = Waiter { release, since_us, reply_to, reply, again };
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.
         let reply = &mut lane.waiters.push_back(&mut self.waiters, waiter).reply;
-        match op.and_then(|op| op.long).and_then(Long::take) {
+        match op.and_then(|op| op.long).and_then(LargeArgs::take) {
             None => reply.extend_from_slice(&out[start..]),
             // A large value is copied if its reply has to wait.
             Some(Splice { at, bytes }) => {
@@ -209,16 +209,16 @@ impl Primary {
 
     /// Releases, in order, the replies whose conditions hold.
     pub(super) fn release(&mut self, cx: &mut Context<'_>) {
-        let Context { lane, copy, id, .. } = cx;
+        let Context { lane, replica, id, .. } = cx;
         let is_next =
-            lane.waiters.front(&self.waiters).is_some_and(|next| next.release.sequence <= copy.commit);
-        if !is_next || !lane.facts.sees_majority() {
+            lane.waiters.front(&self.waiters).is_some_and(|next| next.release.sequence <= replica.commit);
+        if !is_next || !lane.view.sees_majority() {
             return;
         }
         let (leased, short) = (self.leased(lane), self.is_short(lane));
         while let Some(&Waiter { release: Release { sequence, condition }, .. }) =
             lane.waiters.front(&self.waiters)
-            && sequence <= copy.commit
+            && sequence <= replica.commit
         {
             if !self.may_release(lane, condition, || leased) {
                 break;
@@ -226,7 +226,7 @@ impl Primary {
             let Some(waiter) = next_waiter(lane, &mut self.waiters) else { break };
             if short && condition == ReleaseCondition::Commit {
                 // Fewer replicas have the write than an acknowledgement promises.
-                refuse_waiter(lane, *id, waiter.reply_to, condition, Unavailable::CopiesShort);
+                refuse_waiter(lane, *id, waiter.reply_to, condition, Unavailable::NoReplicas);
                 continue;
             }
             deliver(lane, waiter.reply_to, waiter.reply);

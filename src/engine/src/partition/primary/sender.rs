@@ -4,7 +4,7 @@ use super::{Context, Primary};
 use crate::lane::LaneState;
 use crate::message::{Message, Records};
 use crate::partition::log::{GroupLimits, take_groups};
-use crate::partition::{Copy, Partition, Role};
+use crate::partition::{Partition, Replica, Role};
 use crate::peers::Mark;
 use ringdove_core::ids::{Level, NodeId, Sequence};
 
@@ -13,58 +13,58 @@ const GROUP_RECORDS_MAX: usize = 256;
 
 impl Primary {
     /// The sequence of the last record that was sent, or that the replica already had when this node became primary.
-    pub(in crate::partition) fn sent_last(&self, copy: &Copy) -> Sequence {
-        Sequence(copy.last.0 - self.log.count() as u64)
+    pub(in crate::partition) fn sent_last(&self, replica: &Replica) -> Sequence {
+        Sequence(replica.last.0 - self.log.count() as u64)
     }
 
     /// Moves the log into the tail, and sends it to each follower that has been sent all earlier records.
     pub(super) fn send_log(&mut self, cx: &mut Context<'_>) {
-        let Context { lane, copy, id, epoch } = cx;
-        let config = &lane.facts.config;
+        let Context { lane, replica, id, epoch } = cx;
+        let config = &lane.view.config;
         let limits = GroupLimits {
             count: GROUP_RECORDS_MAX,
             bytes: config.group_bytes_max,
             together_bytes: config.together_bytes_max,
-            spans: lane.facts.table.level >= Level(3),
+            spans: lane.view.table.level >= Level(3),
         };
-        let mut first = self.sent_last(copy).next();
+        let mut first = self.sent_last(replica).next();
         for group in take_groups(&mut self.log, first, limits) {
             let last = group.last();
-            lane.outbox.encode_records(&group.message(*id, *epoch, copy.commit));
+            lane.outbox.encode_records(&group.message(*id, *epoch, replica.commit));
             for follower in self.followers.iter_mut().filter(|follower| follower.is_attached()) {
                 if follower.sent.next() == first {
                     if follower.acked == follower.sent {
                         // Nothing was in flight: the resend timer starts now.
-                        follower.progress_us = lane.facts.now.mono_us;
+                        follower.progress_us = lane.view.now.mono_us;
                     }
                     follower.sent = last;
-                    follower.commit_told = copy.commit;
+                    follower.commit_told = replica.commit;
                     lane.outbox.send_records(follower.node, group.mark(*id, *epoch, follower.attempt));
                 }
             }
             first = last.next();
-            copy.tail.push(group);
+            replica.tail.push(group);
         }
-        debug_assert_eq!(first, copy.last.next());
+        debug_assert_eq!(first, replica.last.next());
     }
 
     /// Sends a follower the records that it lacks, if the tail has them; otherwise sends a probe.
     pub(in crate::partition) fn resend(&mut self, cx: &mut Context<'_>, index: usize) {
-        let sendable = self.sent_last(cx.copy);
+        let sendable = self.sent_last(cx.replica);
         let follower = &mut self.followers[index];
         let next = follower.sent.next();
-        if next > sendable || cx.copy.tail.from(next).is_none() {
+        if next > sendable || cx.replica.tail.from(next).is_none() {
             return self.probe(cx, index);
         }
-        let Context { lane, copy, id, epoch } = cx;
+        let Context { lane, replica, id, epoch } = cx;
         let mut bytes = 0;
-        for group in copy.tail.from(next).into_iter().flatten() {
-            lane.outbox.encode_records(&group.message(*id, *epoch, copy.commit));
+        for group in replica.tail.from(next).into_iter().flatten() {
+            lane.outbox.encode_records(&group.message(*id, *epoch, replica.commit));
             lane.outbox.send_records(follower.node, group.mark(*id, *epoch, follower.attempt));
             follower.sent = group.last();
             lane.stats.resent += u64::from(group.count);
             bytes += group.records.len();
-            if bytes > lane.facts.config.group_bytes_max {
+            if bytes > lane.view.config.group_bytes_max {
                 break;
             }
         }
@@ -72,16 +72,16 @@ impl Primary {
 
     /// Sends a follower an empty `Records` message, which checks its last sequence and tells it the commit.
     pub(in crate::partition) fn probe(&mut self, cx: &mut Context<'_>, index: usize) {
-        let &mut Context { ref mut lane, ref copy, id: partition, epoch } = cx;
+        let &mut Context { ref mut lane, ref replica, id: partition, epoch } = cx;
         let (follower, fence) = (&self.followers[index], self.fence_round);
-        let last = self.sent_last(copy);
+        let last = self.sent_last(replica);
         let message = Records {
             partition,
             epoch,
             first: last.next(),
             count: 0,
             goes_on: false,
-            commit: copy.commit,
+            commit: replica.commit,
             records: &[],
         };
         lane.outbox.encode_records(&message);
@@ -95,23 +95,23 @@ impl Primary {
 impl Partition {
     /// Anti-entropy: sends the digest to the in-sync followers that were sent all records.
     pub fn send_digest(&self, lane: &mut LaneState) {
-        let (Role::Primary(primary), Some(copy)) = (&self.role, &self.copy) else { return };
+        let (Role::Primary(primary), Some(replica)) = (&self.role, &self.replica) else { return };
         if primary.unsent() > 0 {
             return;
         }
         // Send the digest after the records, so that followers compare it at the same sequence even in a busy
         // partition.
-        let digest = copy.shard.digest();
-        for follower in primary.followers.iter().filter(|it| it.is_in_sync() && it.sent == copy.last) {
+        let digest = replica.shard.digest();
+        for follower in primary.followers.iter().filter(|it| it.is_in_sync() && it.sent == replica.last) {
             let message =
-                Message::Digest { partition: self.id, epoch: self.epoch, sequence: copy.last, digest };
+                Message::Digest { partition: self.id, epoch: self.epoch, sequence: replica.last, digest };
             lane.outbox.send_behind_records(follower.node, &message);
         }
     }
 
     /// Continues the overlay or the snapshot for `node`.
     pub fn pump_to(&mut self, lane: &mut LaneState, node: NodeId) {
-        self.pump_overlay(lane, node);
+        self.pump_delta(lane, node);
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         if let Some(index) = primary.place_of(node) {
             primary.pump(&mut cx, index);

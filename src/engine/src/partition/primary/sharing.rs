@@ -10,7 +10,7 @@
 
 use super::{Context, Follower, Primary};
 use crate::lane::LaneState;
-use crate::partition::Copy;
+use crate::partition::Replica;
 use ringdove_core::ids::{MapId, Sequence};
 use ringdove_core::key::KeyRef;
 use ringdove_core::mutants::Mutant;
@@ -27,9 +27,9 @@ pub(super) struct Shared {
 
 impl Shared {
     /// `None` if no uncommitted record shares a collection.
-    pub(super) fn uncommitted(copy: &Copy) -> Option<Shared> {
+    pub(super) fn uncommitted(replica: &Replica) -> Option<Shared> {
         let mut shared: Option<Shared> = None;
-        for group in copy.tail.groups().filter(|group| group.last() > copy.commit) {
+        for group in replica.tail.groups().filter(|group| group.last() > replica.commit) {
             let mut rest = &group.records[..];
             while let Ok(effect) = record::decode(&mut rest) {
                 if let Effect::Share { map, key, .. } = effect {
@@ -47,7 +47,7 @@ impl Primary {
     #[inline]
     pub(super) fn may_share(&self, lane: &LaneState) -> bool {
         self.followers.iter().all(Follower::is_bound)
-            || lane.facts.config.mutation.is(Mutant::ShareWithLearners)
+            || lane.view.config.mutation.is(Mutant::ShareWithLearners)
     }
 
     /// Logs the elements of the shared collections, so that learners receive them. All earlier records must have been
@@ -57,10 +57,10 @@ impl Primary {
         for (map, key) in &shared.keys {
             let key = KeyRef::new(*map, key);
             let mut push = |effect: &Effect<'_>| self.log.push_hashed(effect, Some(key.hash));
-            match cx.copy.shard.get(&cx.lane.memory.arena, key) {
+            match cx.replica.shard.get(&cx.lane.memory.arena, key) {
                 Some(entry) => entry.each_effect(push),
                 // The key has been deleted since. The operation still needs a final record, so log the delete.
-                None => push(&Effect::Delete { map: *map, key: key.key, version: cx.copy.hlc.last() }),
+                None => push(&Effect::Delete { map: *map, key: key.key, version: cx.replica.hlc.last() }),
             }
         }
         let logged = self.log.count();
@@ -69,9 +69,9 @@ impl Primary {
             "a learner is added while renamed or copied collections are not committed: logging their elements"
         );
         self.log.join_last(logged);
-        cx.copy.tail.continue_from(shared.from);
+        cx.replica.tail.continue_from(shared.from);
         self.account(cx, logged);
         self.send_log(cx);
-        cx.copy.tail.trim(cx.copy.commit);
+        cx.replica.tail.trim(cx.replica.commit);
     }
 }

@@ -9,14 +9,14 @@ use super::source::Reader;
 use super::staging::Staging;
 use crate::lane::LaneState;
 use crate::message::Message;
-use crate::partition::{Copy, Partition};
+use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
 use ringdove_store::{Arena, ScanLimit, Shard};
 use std::collections::VecDeque;
 
 /// The size of one entry in an outline: a key hash and a version, 8 bytes each.
-const OUTLINED_BYTES: usize = 16;
+const MANIFEST_ENTRY_BYTES: usize = 16;
 /// The maximum number of entries in one outline.
 const ENTRIES_MAX: usize = 1_024;
 /// The maximum number of keys that a learner has requested and that are not sent yet.
@@ -24,7 +24,7 @@ const LACKED_MAX: usize = 1 << 20;
 
 /// The primary's state: how much of its replica it has outlined, and which keys the learner has requested.
 #[derive(Debug, Default)]
-pub struct Outlining {
+pub struct ManifestSender {
     cursor: u64,
     lacked: VecDeque<u64>,
 }
@@ -34,7 +34,7 @@ fn number(bytes: &[u8]) -> u64 {
     bytes.first_chunk().map_or(0, |number| u64::from_le_bytes(*number))
 }
 
-impl Outlining {
+impl ManifestSender {
     /// Whether everything was outlined, and everything that the learner lacks was read.
     pub fn is_at_end(&self) -> bool {
         self.cursor == Shard::CURSOR_END && self.lacked.is_empty()
@@ -48,16 +48,16 @@ impl Outlining {
     /// Outlines about `bytes_max` bytes of entries. Returns the outline, and the size of the keys and values that it
     /// covers.
     pub fn next(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize) -> (Vec<u8>, usize) {
-        let (mut outline, mut bytes) = (Vec::new(), 0);
+        let (mut manifest, mut bytes) = (Vec::new(), 0);
         if self.cursor != Shard::CURSOR_END {
             let limit = ScanLimit { count: ENTRIES_MAX, bytes: bytes_max };
             self.cursor = shard.scan_ahead(arena, self.cursor..Shard::CURSOR_END, limit, true, |entry| {
-                outline.extend_from_slice(&KeyRef::new(entry.map, entry.key).hash.to_le_bytes());
-                outline.extend_from_slice(&entry.version.0.to_le_bytes());
+                manifest.extend_from_slice(&KeyRef::new(entry.map, entry.key).hash.to_le_bytes());
+                manifest.extend_from_slice(&entry.version.0.to_le_bytes());
                 bytes += entry.key.len() + entry.value.len();
             });
         }
-        (outline, bytes)
+        (manifest, bytes)
     }
 
     /// Queues the key hashes that the learner lacks, up to `LACKED_MAX`.
@@ -67,10 +67,10 @@ impl Outlining {
     }
 }
 
-impl Copy {
+impl Replica {
     /// Whether a learner may reuse the entries of this old replica.
     fn is_base(&self) -> bool {
-        self.is_back && self.is_saved && !self.is_spoilt
+        self.is_back && self.is_saved && !self.is_inconsistent
     }
 }
 
@@ -80,8 +80,8 @@ impl Partition {
     /// If some entries cannot be returned, the partition cannot be recovered from the old replica until the next
     /// restart, which restores the whole replica from the journal. A learner can still reuse the remaining entries.
     pub(in crate::partition) fn save_base(&mut self, lane: &mut LaneState) {
-        let Some(base) = self.copy.as_mut().filter(|base| base.is_used_up) else { return };
-        let Some(staging) = self.staging.as_mut().filter(|_| !base.is_spoilt) else { return };
+        let Some(base) = self.replica.as_mut().filter(|base| base.is_used_up) else { return };
+        let Some(staging) = self.staging.as_mut().filter(|_| !base.is_inconsistent) else { return };
         let adopted = std::mem::take(&mut staging.adopted);
         let count = lane.entries_to_restore(adopted.len());
         base.has_lost |= staging.has_lost || count < adopted.len();
@@ -96,8 +96,8 @@ impl Partition {
     ///
     /// Each call moves a limited number of entries. Returns false if another call is needed.
     pub(in crate::partition) fn restore_base(&mut self, lane: &mut LaneState) -> bool {
-        let can_be_whole = |base: &&mut Copy| base.is_used_up && !base.is_spoilt && !base.has_lost;
-        let Some(base) = self.copy.as_mut().filter(can_be_whole) else { return true };
+        let can_be_whole = |base: &&mut Replica| base.is_used_up && !base.is_inconsistent && !base.has_lost;
+        let Some(base) = self.replica.as_mut().filter(can_be_whole) else { return true };
         let Some(staging) = &mut self.staging else { return true };
         let count = lane.entries_to_restore(staging.adopted.len());
         for hash in staging.adopted.split_off(staging.adopted.len() - count) {
@@ -107,18 +107,18 @@ impl Partition {
             return false;
         }
         // The journal contains the old replica, so these changes must be written to the journal too.
-        let part_bytes = lane.facts.config.chunk_bytes;
-        for part in staging.overlay_changes(&lane.memory.arena, part_bytes) {
-            base.overlay(lane, self.id, &part);
+        let part_bytes = lane.view.config.chunk_bytes;
+        for part in staging.delta_changes(&lane.memory.arena, part_bytes) {
+            base.delta(lane, self.id, &part);
         }
         let mut reader = Reader::default();
         while !reader.is_at_end() {
             let mut part = Vec::new();
-            staging.overlay_entries(&lane.memory.arena, &mut reader, part_bytes, &mut part);
-            base.overlay(lane, self.id, &part);
+            staging.delta_entries(&lane.memory.arena, &mut reader, part_bytes, &mut part);
+            base.delta(lane, self.id, &part);
         }
         // After a gap, a collection may have the latest version without the changes in between.
-        base.is_spoilt = staging.first_version.is_some() && base.last < staging.after();
+        base.is_inconsistent = staging.first_version.is_some() && base.last < staging.after();
         base.is_used_up = false;
         true
     }
@@ -126,10 +126,10 @@ impl Partition {
     /// Asks the primary for outlines, which the primary never defers. A learner asks if it already has entries, from an
     /// old replica or an earlier attempt, or if it cannot wait for its snapshot.
     pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
-        let has_entries = self.copy.as_ref().is_some_and(Copy::is_base)
+        let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
             || self.has_completed();
-        if (has_entries || self.needs_snapshot_now()) && lane.facts.table.level >= Level(3) {
+        if (has_entries || self.needs_snapshot_now()) && lane.view.table.level >= Level(3) {
             lane.outbox.send(primary, &Message::Base { partition: self.id, attempt });
         }
     }
@@ -143,7 +143,7 @@ impl Partition {
     }
 
     /// Applies a part of the primary's outline, or buffers it until the records that it depends on have arrived.
-    pub fn outline(
+    pub fn manifest(
         &mut self,
         lane: &mut LaneState,
         from: NodeId,
@@ -153,18 +153,18 @@ impl Partition {
         entries: &[u8],
     ) {
         let Some(staging) = &mut self.staging else {
-            let answer = Message::Lacks { partition: self.id, attempt, number, hashes: &[] };
+            let answer = Message::MissingKeys { partition: self.id, attempt, number, hashes: &[] };
             return self.skip_chunk(lane, from, attempt, &answer);
         };
         if !staging.is_sent_by(lane, from, attempt, self.epoch) {
             return;
         }
-        if entries.is_empty() || !entries.len().is_multiple_of(OUTLINED_BYTES) {
+        if entries.is_empty() || !entries.len().is_multiple_of(MANIFEST_ENTRY_BYTES) {
             lane.stats.refused.malformed += 1;
             return;
         }
-        match as_of <= staging.copy.last {
-            true => staging.take_outline(lane, self.copy.as_mut(), self.id, number, entries),
+        match as_of <= staging.replica.last {
+            true => staging.take_manifest(lane, self.replica.as_mut(), self.id, number, entries),
             false => staging.keep_early(lane, number, as_of, entries, &[], true),
         }
     }
@@ -180,12 +180,12 @@ impl Partition {
 
 impl Staging {
     /// Moves a reused entry back to the old replica. Returns false if the entry has since been changed or deleted.
-    fn return_entry(&mut self, lane: &mut LaneState, base: &mut Copy, hash: u64) -> bool {
+    fn return_entry(&mut self, lane: &mut LaneState, base: &mut Replica, hash: u64) -> bool {
         let arena = &mut lane.memory.arena;
         let changed_from = self.first_version.unwrap_or(Version::MAX);
-        let found = self.copy.shard.key_of(arena, hash, |version| version < changed_from);
+        let found = self.replica.shard.key_of(arena, hash, |version| version < changed_from);
         let Some((map, key)) = found else { return false };
-        base.shard.adopt(arena, &mut self.copy.shard, &KeyRef::new(map, &key));
+        base.shard.adopt(arena, &mut self.replica.shard, &KeyRef::new(map, &key));
         true
     }
 
@@ -193,7 +193,7 @@ impl Staging {
     pub(super) fn has_received(&self, arena: &Arena, hash: u64, version: Version) -> bool {
         let mut is_whole = false;
         let is_adopted = || self.adopted_earlier().binary_search(&hash).is_ok();
-        self.copy.shard.with_hash(arena, hash, |entry| {
+        self.replica.shard.with_hash(arena, hash, |entry| {
             // For a collection, records contain only the changed elements.
             is_whole |= entry.version >= version && (!entry.value.kind().is_collection() || is_adopted());
         });
@@ -201,25 +201,25 @@ impl Staging {
     }
 
     /// Takes the outlined entries that `base` has, and asks for the others.
-    pub(super) fn take_outline(
+    pub(super) fn take_manifest(
         &mut self,
         lane: &mut LaneState,
-        base: Option<&mut Copy>,
+        base: Option<&mut Replica>,
         partition: PartitionId,
         chunk: u32,
-        outline: &[u8],
+        manifest: &[u8],
     ) {
         let arena = &mut lane.memory.arena;
         let (mut base, mut lacking) = (base.filter(|base| base.is_base()), Vec::new());
-        let (entries, _) = outline.as_chunks::<OUTLINED_BYTES>();
-        for (at, outlined) in entries.iter().enumerate() {
-            base.iter().for_each(|base| base.shard.prefetch_outlined(arena, entries, at));
-            let (hash, version) = (number(outlined), Version(number(&outlined[8..])));
+        let (entries, _) = manifest.as_chunks::<MANIFEST_ENTRY_BYTES>();
+        for (at, listed) in entries.iter().enumerate() {
+            base.iter().for_each(|base| base.shard.prefetch_listed(arena, entries, at));
+            let (hash, version) = (number(listed), Version(number(&listed[8..])));
             let found = base.as_ref().and_then(|base| base.shard.key_of(arena, hash, |held| held == version));
             match (&mut base, found) {
                 (Some(base), Some((map, key))) if !self.is_changed(arena, map, &key, version) => {
-                    self.copy.shard.adopt(arena, &mut base.shard, &KeyRef::new(map, &key));
-                    self.copy.hlc.observe(version);
+                    self.replica.shard.adopt(arena, &mut base.shard, &KeyRef::new(map, &key));
+                    self.replica.hlc.observe(version);
                     // The journal keeps the whole old replica until the new one is complete.
                     base.is_used_up = true;
                     self.adopted.push(hash);
@@ -228,8 +228,9 @@ impl Staging {
                 _ => lacking.extend_from_slice(&hash.to_le_bytes()),
             }
         }
-        lane.stats.snapshot_bytes_received += outline.len() as u64;
-        let answer = Message::Lacks { partition, attempt: self.attempt(), number: chunk, hashes: &lacking };
+        lane.stats.snapshot_bytes_received += manifest.len() as u64;
+        let answer =
+            Message::MissingKeys { partition, attempt: self.attempt(), number: chunk, hashes: &lacking };
         lane.outbox.send(self.primary(), &answer);
     }
 }

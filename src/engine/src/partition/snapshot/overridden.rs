@@ -3,7 +3,7 @@
 
 use ringdove_core::ids::{MapId, Version};
 use ringdove_store::EntryKind;
-use ringdove_store::elements::{Change, Element, Place, packed};
+use ringdove_store::elements::{Change, Element, SortKey, packed};
 use ringdove_store::record::Effect;
 use ringdove_store::value::collection::Collection;
 use std::collections::{BTreeMap, HashSet};
@@ -17,19 +17,19 @@ pub(super) struct Overridden {
     /// have removed them by a score that older states do not have.
     names: HashSet<Box<[u8]>>,
     /// The ranges removed by cuts, as a map from start to end. The ranges do not overlap.
-    cuts: BTreeMap<Box<[u8]>, Box<[u8]>>,
+    deleted_ranges: BTreeMap<Box<[u8]>, Box<[u8]>>,
 }
 
 impl Overridden {
     pub(super) fn new(kind: EntryKind) -> Overridden {
-        Overridden { kind, names: HashSet::new(), cuts: BTreeMap::new() }
+        Overridden { kind, names: HashSet::new(), deleted_ranges: BTreeMap::new() }
     }
 
     /// Notes a change or a cut.
     pub(super) fn note(&mut self, effect: &Effect<'_>) {
         match *effect {
             Effect::Change { changes, .. } => self.note_changes(changes),
-            Effect::Cut { from, until, .. } => self.note_cut(from..until),
+            Effect::RangeDelete { from, until, .. } => self.note_range_delete(from..until),
             _ => {}
         }
     }
@@ -44,32 +44,32 @@ impl Overridden {
         }
     }
 
-    fn note_cut(&mut self, places: Range<&[u8]>) {
-        if places.is_empty() {
+    fn note_range_delete(&mut self, sort_keys: Range<&[u8]>) {
+        if sort_keys.is_empty() {
             return;
         }
-        let (mut from, mut until): (Box<[u8]>, Box<[u8]>) = (places.start.into(), places.end.into());
-        while let Some((start, end)) = self.last_cut_from(&until).filter(|&(_, end)| *end >= *from) {
+        let (mut from, mut until): (Box<[u8]>, Box<[u8]>) = (sort_keys.start.into(), sort_keys.end.into());
+        while let Some((start, end)) = self.last_range_from(&until).filter(|&(_, end)| *end >= *from) {
             let (start, end): (Box<[u8]>, Box<[u8]>) = (start.into(), end.into());
-            self.cuts.remove(&start);
+            self.deleted_ranges.remove(&start);
             (from, until) = (from.min(start), until.max(end));
         }
-        self.cuts.insert(from, until);
+        self.deleted_ranges.insert(from, until);
     }
 
-    /// The last range that starts at or before `place`.
-    fn last_cut_from(&self, place: &[u8]) -> Option<(&[u8], &[u8])> {
-        let last = self.cuts.range::<[u8], _>((Unbounded, Included(place))).next_back();
+    /// The last range that starts at or before `sort_key`.
+    fn last_range_from(&self, sort_key: &[u8]) -> Option<(&[u8], &[u8])> {
+        let last = self.deleted_ranges.range::<[u8], _>((Unbounded, Included(sort_key))).next_back();
         last.map(|(start, end)| (&start[..], &end[..]))
     }
 
     /// Whether records have overridden this element of a chunk. The caller also checks the elements that the learner
     /// holds.
     pub(super) fn has(&self, element: &Element<'_>) -> bool {
-        let is_cut = |place: &[u8]| self.last_cut_from(place).is_some_and(|(_, end)| place < end);
+        let is_cut = |sort_key: &[u8]| self.last_range_from(sort_key).is_some_and(|(_, end)| sort_key < end);
         self.names.contains(element.name)
-            || (!self.cuts.is_empty()
-                && self.kind.order().cut_place(element).is_some_and(|place| is_cut(&place)))
+            || (!self.deleted_ranges.is_empty()
+                && self.kind.order().range_key(element).is_some_and(|sort_key| is_cut(&sort_key)))
     }
 
     /// Visits the effects that remove these elements from another replica, in parts of about `part_bytes`. The caller
@@ -94,25 +94,25 @@ impl Overridden {
         }
         // Elements may have been added to a range after it was cut, as on a stack. Send them together with the cut,
         // because the other replica may have them and must not lose them if the overlay is interrupted.
-        let (held, place_of) =
-            (held.unwrap_or(Collection::EMPTY), |it: &Element<'_>| kind.order().cut_place(it));
-        for (from, until) in &self.cuts {
+        let (held, sort_key_of) =
+            (held.unwrap_or(Collection::EMPTY), |it: &Element<'_>| kind.order().range_key(it));
+        for (from, until) in &self.deleted_ranges {
             let first = held.large().map_or(0, |elements| elements.count_before(from));
-            let placed = held.iter_from(first).filter_map(|element| Some((place_of(&element)?, element)));
-            let later = placed.skip_while(|(place, _)| **place < **from);
-            let mut added = later.take_while(|(place, _)| **place < **until).peekable();
-            let mut start = Some(Place::from_slice(from));
+            let placed = held.iter_from(first).filter_map(|element| Some((sort_key_of(&element)?, element)));
+            let later = placed.skip_while(|(sort_key, _)| **sort_key < **from);
+            let mut added = later.take_while(|(sort_key, _)| **sort_key < **until).peekable();
+            let mut start = Some(SortKey::from_slice(from));
             while let Some(from) = &start.take() {
                 changes.clear();
                 while let Some((_, element)) = added.next_if(|_| changes.len() < part_bytes.max(1)) {
                     packed::push(&Change::Put(element), &mut changes);
                 }
-                start = added.peek().map(|(place, _)| place.clone());
+                start = added.peek().map(|(sort_key, _)| sort_key.clone());
                 let (until, changes) = (start.as_deref().unwrap_or(until), &changes[..]);
-                let cut = Effect::Cut { map, key, from, until, kind, expire_at_ms, version };
+                let deleted = Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version };
                 match changes {
-                    [] => visit(&[cut]),
-                    _ => visit(&[cut, Effect::Change { map, key, changes, kind, expire_at_ms, version }]),
+                    [] => visit(&[deleted]),
+                    _ => visit(&[deleted, Effect::Change { map, key, changes, kind, expire_at_ms, version }]),
                 }
             }
         }
@@ -125,7 +125,7 @@ mod tests {
     use crate::config::EngineConfig;
     use crate::lane::LaneState;
     use crate::message::Records;
-    use crate::partition::Copy;
+    use crate::partition::Replica;
     use crate::partition::snapshot::source::Reader;
     use crate::partition::snapshot::staging::Staging;
     use proptest::collection::vec;
@@ -139,12 +139,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn ranges_are_merged_without_gaining_or_losing_a_place(ranges in vec((0..30u8, 0..30u8), 0..8)) {
+        fn ranges_are_merged_without_gaining_or_losing_a_sort_key(ranges in vec((0..30u8, 0..30u8), 0..8)) {
             let mut overridden = Overridden::new(EntryKind::List);
-            ranges.iter().for_each(|&(from, until)| overridden.note_cut(&[from][..]..&[until][..]));
-            for place in 0..31 {
-                let is_cut = ranges.iter().any(|&(from, until)| (from..until).contains(&place));
-                prop_assert_eq!(overridden.has(&Element::new(&[place], b"")), is_cut);
+            ranges.iter().for_each(|&(from, until)| overridden.note_range_delete(&[from][..]..&[until][..]));
+            for sort_key in 0..31 {
+                let is_cut = ranges.iter().any(|&(from, until)| (from..until).contains(&sort_key));
+                prop_assert_eq!(overridden.has(&Element::new(&[sort_key], b"")), is_cut);
             }
         }
     }
@@ -168,7 +168,10 @@ mod tests {
             let from = random.below(NAMES);
             let ends = if random.below(5) == 0 { [0, NAMES] } else { [from, from + random.below(60)] };
             let [from, until] = &ends.map(u64::to_be_bytes);
-            record::encode(&Effect::Cut { map, key, from, until, kind, expire_at_ms, version }, &mut record);
+            record::encode(
+                &Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version },
+                &mut record,
+            );
             return record;
         }
         let mut changes = Vec::new();
@@ -191,16 +194,16 @@ mod tests {
     /// Chunks arrive late, and the primary may die at any time. The learner's overlay must then bring up to date a
     /// replica that stopped when the learner attached.
     #[test]
-    fn a_learner_and_its_overlay_end_with_the_elements_of_the_primary() {
+    fn a_learner_and_its_delta_end_with_the_elements_of_the_primary() {
         let now = Now { mono_us: 0, wall_ms: 0 };
         for seed in 0..300 {
             let (mut random, mut lane) =
                 (Random(seed + 1), LaneState::new(NodeId(2), EngineConfig::default(), 1));
-            let [mut primary, mut eligible] = [(); 2].map(|()| Copy::empty(Epoch(1)));
+            let [mut primary, mut eligible] = [(); 2].map(|()| Replica::empty(Epoch(1)));
             let (mut arena, mut staging) = (Arena::new(), Staging::new(Epoch(1), NodeId(1), 1, Sequence(0)));
             let first = random_record(&primary.shard, &arena, Version(1), &mut random);
-            for copy in [&mut primary, &mut eligible] {
-                copy.replay(&mut arena, now, &first).expect("a record");
+            for replica in [&mut primary, &mut eligible] {
+                replica.replay(&mut arena, now, &first).expect("a record");
             }
             let (mut reader, mut chunks) = (Reader::default(), VecDeque::new());
             for sequence in 1..random.below(30) {
@@ -217,22 +220,22 @@ mod tests {
                     staging.chunk(&mut lane, &chunk).expect("a chunk");
                 }
             }
-            let mut overlay = staging.overlay_changes(&lane.memory.arena, 100);
-            assert!(overlay.iter().all(|part| part.len() < 350), "seed {seed}: a long part");
-            while staging.copy.shard.free_cut(&mut lane.memory.arena) {}
-            let entries = overlay.push_back_mut(Vec::new());
-            staging.overlay_entries(&lane.memory.arena, &mut Reader::default(), 1 << 20, entries);
-            overlay.iter().for_each(|part| eligible.replay(&mut arena, now, part).expect("records"));
+            let mut delta = staging.delta_changes(&lane.memory.arena, 100);
+            assert!(delta.iter().all(|part| part.len() < 350), "seed {seed}: a long part");
+            while staging.replica.shard.lazy_free_step(&mut lane.memory.arena) {}
+            let entries = delta.push_back_mut(Vec::new());
+            staging.delta_entries(&lane.memory.arena, &mut Reader::default(), 1 << 20, entries);
+            delta.iter().for_each(|part| eligible.replay(&mut arena, now, part).expect("records"));
             assert_eq!(eligible.shard.digest(), primary.shard.digest(), "the overlay of seed {seed}");
             reader.read(&primary.shard, &arena, 1 << 20, |_| true, chunks.push_back_mut(Vec::new()));
             chunks.iter().for_each(|chunk| staging.chunk(&mut lane, chunk).expect("a chunk"));
-            assert_eq!(staging.copy.shard.digest(), primary.shard.digest(), "the learner of seed {seed}");
+            assert_eq!(staging.replica.shard.digest(), primary.shard.digest(), "the learner of seed {seed}");
         }
     }
 
     /// Regression: one part of an overlay cut items that were pushed after a pop, and only a later part restored them.
     #[test]
-    fn no_part_of_an_overlay_removes_items_that_the_learner_has() {
+    fn no_part_of_an_delta_removes_items_that_the_learner_has() {
         let (now, mut lane) =
             (Now { mono_us: 0, wall_ms: 0 }, LaneState::new(NodeId(2), EngineConfig::default(), 1));
         let (map, key, kind, expire_at_ms, mut arena) =
@@ -243,19 +246,22 @@ mod tests {
                 packed::push(&Change::Put(Element::new(&at.to_be_bytes(), b"v")), &mut changes)
             });
             let ([from, until], version) = (&[11, 400].map(u64::to_be_bytes), Version(1));
-            record::encode(&Effect::Cut { map, key, from, until, kind, expire_at_ms, version }, &mut records);
+            record::encode(
+                &Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version },
+                &mut records,
+            );
             let (changes, version) = (&changes[..], Version(2));
             record::encode(&Effect::Change { map, key, changes, kind, expire_at_ms, version }, &mut records);
             let (mut eligible, mut staging) =
-                (Copy::empty(Epoch(1)), Staging::new(Epoch(1), NodeId(1), 1, Sequence(0)));
+                (Replica::empty(Epoch(1)), Staging::new(Epoch(1), NodeId(1), 1, Sequence(0)));
             let (partition, epoch, first, commit) = (PartitionId(0), Epoch(1), Sequence(1), Sequence(0));
             let message =
                 Records { partition, epoch, first, count: 2, goes_on: false, commit, records: &records };
             staging.records(&mut lane, &message).expect("taken");
             eligible.replay(&mut arena, now, &records).expect("records");
-            for part in staging.overlay_changes(&lane.memory.arena, 100) {
+            for part in staging.delta_changes(&lane.memory.arena, 100) {
                 eligible.replay(&mut arena, now, &part).expect("records");
-                assert_eq!(eligible.shard.digest(), staging.copy.shard.digest(), "{pushed} items");
+                assert_eq!(eligible.shard.digest(), staging.replica.shard.digest(), "{pushed} items");
             }
         }
     }

@@ -6,7 +6,7 @@ use crate::controller::Report;
 use crate::lane::LaneState;
 use crate::message::{Message, SnapshotVerdict};
 use crate::partition::primary::{Context, Follower, Primary, Stage};
-use crate::partition::{Copy, Partition};
+use crate::partition::{Partition, Replica};
 use ringdove_core::ids::{Level, NodeId, Sequence, TableVersion};
 use std::collections::BTreeMap;
 
@@ -18,7 +18,7 @@ const COMPLETE_REPEAT_US: u64 = 300_000;
 
 /// A snapshot being sent to a learner.
 #[derive(Debug, Default)]
-pub struct Sending {
+pub struct SnapshotSender {
     attached_us: u64,
     /// Commits are held until this time, or until the learner attaches.
     holds_commits_until_us: u64,
@@ -41,15 +41,15 @@ pub struct Sending {
     pub started_us: u64,
 }
 
-impl Sending {
+impl SnapshotSender {
     /// Bytes sent and not yet acknowledged.
     pub fn in_flight_bytes(&self) -> usize {
         self.unacked.values().sum()
     }
 
-    /// Estimated bytes of `copy` still to be sent, as if all entries were of one size.
-    pub fn left_bytes(&self, copy: &Copy) -> u64 {
-        self.source.left_bytes(copy)
+    /// Estimated bytes of `replica` still to be sent, as if all entries were of one size.
+    pub fn left_bytes(&self, replica: &Replica) -> u64 {
+        self.source.left_bytes(replica)
     }
 
     /// Entries sent, for progress reports.
@@ -73,8 +73,8 @@ impl Primary {
         index: usize,
         is_repeated: bool,
     ) {
-        let executed = self.sent_last(cx.copy);
-        let Context { lane, copy, id, .. } = cx;
+        let executed = self.sent_last(cx.replica);
+        let Context { lane, replica, id, .. } = cx;
         let follower = &mut self.followers[index];
         debug_assert!(!follower.is_bound(), "a reported learner stays in the ack set");
         lane.abandon_sending(follower);
@@ -84,18 +84,18 @@ impl Primary {
         // Send the learner the uncommitted records too, so that it has a record of every write that is acknowledged
         // from now on. Its records never start before the commit, because a learner's last record is used as an upper
         // bound on the acknowledged writes.
-        let kept_from = copy.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
-        follower.sent = kept_from.filter(|&after| after >= copy.commit).unwrap_or(executed);
-        let now_us = lane.facts.now.mono_us;
+        let kept_from = replica.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
+        follower.sent = kept_from.filter(|&after| after >= replica.commit).unwrap_or(executed);
+        let now_us = lane.view.now.mono_us;
         // Below this level, the learner may be a build that drops its records without saying so.
-        let may_forget = is_repeated && lane.facts.table.level < Level::STAND_INS;
+        let may_forget = is_repeated && lane.view.table.level < Level::STAND_INS;
         let is_urgent = may_forget || follower.sending().is_some_and(|earlier| earlier.is_urgent);
-        let sending = Sending {
+        let sending = SnapshotSender {
             started_us: now_us,
             last_progress_us: now_us,
             is_repeated,
             is_urgent,
-            ..Sending::default()
+            ..SnapshotSender::default()
         };
         follower.stage = Stage::Attaching(Box::new(sending));
         lane.mark_for_tick(*id);
@@ -106,7 +106,7 @@ impl Primary {
     fn attach(&mut self, cx: &mut Context<'_>, index: usize) {
         let Follower { node, since, attempt, sent: after, ref mut stage, .. } = self.followers[index];
         let Stage::Attaching(sending) = stage else { return };
-        sending.attached_us = cx.lane.facts.now.mono_us;
+        sending.attached_us = cx.lane.view.now.mono_us;
         if !cx.lane.peers.has_table(node, since) {
             // The heartbeat's ack arrives before `Attached`, and reports the learner's table version.
             cx.lane.outbox.send_heartbeat_now(node);
@@ -116,7 +116,7 @@ impl Primary {
 
     /// Runs the timers of one learner's snapshot.
     pub(in crate::partition) fn tick_snapshot(&mut self, cx: &mut Context<'_>, index: usize) {
-        let now_us = cx.lane.facts.now.mono_us;
+        let now_us = cx.lane.view.now.mono_us;
         let Follower { node, since, ref mut stage, .. } = self.followers[index];
         match stage {
             Stage::InSync => {}
@@ -128,7 +128,7 @@ impl Primary {
                 }
             }
             Stage::Copying(sending) => {
-                let stalled_us = sending.last_progress_us + cx.lane.facts.config.snapshot_timeout_us;
+                let stalled_us = sending.last_progress_us + cx.lane.view.config.snapshot_timeout_us;
                 if !sending.unacked.is_empty() && now_us >= stalled_us {
                     tracing::warn!(partition = %cx.id, learner = %node, "snapshot to a learner stalled; sending it again");
                     return self.restart_snapshot(cx, index);
@@ -156,28 +156,28 @@ impl Primary {
         let absent_since_us = self.absent_since_us;
         let Follower { node, attempt, sent, .. } = self.followers[index];
         let Some(sending) = self.followers[index].copying() else { return };
-        let &mut Context { ref mut lane, ref mut copy, id: partition, .. } = cx;
+        let &mut Context { ref mut lane, ref mut replica, id: partition, .. } = cx;
         sending.is_deferred = !sending.is_urgent
             && absent_since_us.is_some_and(|since_us| lane.expects_return(partition, node, since_us));
         if sending.is_deferred {
             return;
         }
         while !sending.source.is_at_end() && lane.snapshots.may_send(node, partition) {
-            let bytes_max = lane.facts.config.chunk_bytes;
-            let next = sending.source.next(copy, &lane.memory.arena, bytes_max);
-            let Some(Chunk { entries, dedup, outline, bytes }) = next else { continue };
+            let bytes_max = lane.view.config.chunk_bytes;
+            let next = sending.source.next(replica, &lane.memory.arena, bytes_max);
+            let Some(Chunk { entries, dedup, manifest, bytes }) = next else { continue };
             let number = sending.next_chunk;
             sending.next_chunk += 1;
             sending.unacked.insert(number, bytes);
-            let sent = entries.len() + dedup.len() + outline.len();
+            let sent = entries.len() + dedup.len() + manifest.len();
             sending.bytes_sent += sent as u64;
-            sending.last_progress_us = lane.facts.now.mono_us;
+            sending.last_progress_us = lane.view.now.mono_us;
             lane.snapshot_sent(node, bytes, sent);
-            let (as_of, crc) = (copy.last, crc32fast::hash(&entries));
-            if !outline.is_empty() {
-                let entries = &outline[..];
-                let outline = Message::Outline { partition, attempt, number, as_of, entries };
-                lane.outbox.send_bulk(node, entries.len(), &outline);
+            let (as_of, crc) = (replica.last, crc32fast::hash(&entries));
+            if !manifest.is_empty() {
+                let entries = &manifest[..];
+                let manifest = Message::Manifest { partition, attempt, number, as_of, entries };
+                lane.outbox.send_bulk(node, entries.len(), &manifest);
                 continue;
             }
             let (entries, dedup) = (&entries[..], &dedup[..]);
@@ -191,17 +191,17 @@ impl Primary {
             && unsent == 0
             && !has_old_leases
             && !awaits_learner
-            && sent == copy.last
+            && sent == replica.last
         {
-            sending.end_sent_us = Some(lane.facts.now.mono_us);
+            sending.end_sent_us = Some(lane.view.now.mono_us);
             sending.end_told = true;
             let end = Message::SnapshotEnd {
                 partition,
                 attempt,
-                sequence: copy.last,
-                count: copy.shard.len() as u64,
-                digest: copy.shard.digest(),
-                clock: copy.hlc.last(),
+                sequence: replica.last,
+                count: replica.shard.len() as u64,
+                digest: replica.shard.digest(),
+                clock: replica.hlc.last(),
             };
             lane.outbox.send_behind_records(node, &end);
         }
@@ -225,7 +225,7 @@ impl Follower {
     pub(super) fn hurry(&mut self) {
         match &mut self.stage {
             Stage::Attaching(sending) => {
-                sending.source.outline();
+                sending.source.manifest();
                 sending.is_urgent = true;
             }
             Stage::Copying(sending) => sending.is_urgent = true,
@@ -276,7 +276,7 @@ impl Partition {
         if follower.is_attached() || !cx.lane.peers.has_table(from, follower.since) {
             return;
         }
-        let now_us = cx.lane.facts.now.mono_us;
+        let now_us = cx.lane.view.now.mono_us;
         let is_prompt =
             follower.sending().is_some_and(|sending| now_us < sending.started_us + COMMITS_HELD_US / 2);
         follower.stage.advance();
@@ -286,8 +286,8 @@ impl Partition {
         // An attached learner must have every committed record. So the records since `Attach` are sent only if none of
         // them is committed yet. Otherwise a new attempt begins, and its snapshot covers them.
         let sent = follower.sent;
-        let is_behind = sent < primary.sent_last(cx.copy);
-        if sent < cx.copy.commit || (is_behind && cx.copy.tail.from(sent.next()).is_none()) {
+        let is_behind = sent < primary.sent_last(cx.replica);
+        if sent < cx.replica.commit || (is_behind && cx.replica.tail.from(sent.next()).is_none()) {
             // The learner has answered in this epoch and cannot continue from its records, so the attempt does not
             // count as repeated.
             primary.begin_attempt(&mut cx, index, false);
@@ -312,7 +312,7 @@ impl Partition {
         let landed = self.sending_to(lane, from, attempt).and_then(|(primary, mut cx, index)| {
             let sending = primary.followers[index].copying()?;
             let bytes = sending.unacked.remove(&number)?;
-            sending.last_progress_us = cx.lane.facts.now.mono_us;
+            sending.last_progress_us = cx.lane.view.now.mono_us;
             cx.lane.snapshots.landed(from, bytes);
             primary.pump(&mut cx, index);
             Some(())
@@ -342,7 +342,7 @@ impl Partition {
         let Stage::Copying(sending) = stage else { return };
         match verdict {
             SnapshotVerdict::Equal => {
-                sending.last_progress_us = cx.lane.facts.now.mono_us;
+                sending.last_progress_us = cx.lane.view.now.mono_us;
                 stage.advance();
                 cx.lane.stats.snapshots_sent += 1;
                 cx.report_complete(from, since);
@@ -365,7 +365,7 @@ impl Partition {
 mod tests {
     use super::*;
     use crate::config::EngineConfig;
-    use crate::lane::PeerFact;
+    use crate::lane::PeerView;
     use ringdove_core::ids::{Epoch, PartitionId};
     use ringdove_core::table::Assignment;
 
@@ -383,14 +383,14 @@ mod tests {
             isr: vec![me],
             learners: vec![learner],
             since: [(learner, since)].into(),
-            former: Vec::new(),
+            eligible: Vec::new(),
         };
         partition.install(&mut lane, &assignment);
-        for (table_version, copies) in [(TableVersion(3), 1), (since, 2)] {
-            lane.peers.tell(learner, Some(PeerFact { linked: true, table_version, ..PeerFact::default() }));
+        for (table_version, replicas) in [(TableVersion(3), 1), (since, 2)] {
+            lane.peers.tell(learner, Some(PeerView { linked: true, table_version, ..PeerView::default() }));
             let attempt = partition.as_primary(&mut lane).expect("the primary").0.followers[0].attempt;
             partition.attached(&mut lane, learner, attempt);
-            assert_eq!(partition.as_primary(&mut lane).expect("the primary").0.ack_set_len(), copies);
+            assert_eq!(partition.as_primary(&mut lane).expect("the primary").0.ack_set_len(), replicas);
         }
     }
 }

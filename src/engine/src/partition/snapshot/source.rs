@@ -1,10 +1,10 @@
 //! Reads a replica as records, one chunk at a time, while writes to it continue.
 
-use super::base::Outlining;
-use crate::partition::Copy;
+use super::base::ManifestSender;
+use crate::partition::Replica;
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
-use ringdove_store::elements::Place;
+use ringdove_store::elements::SortKey;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 
@@ -29,15 +29,15 @@ pub struct Reader {
 struct Unread {
     map: MapId,
     key: Box<[u8]>,
-    from: Place,
+    from: SortKey,
     /// For an ordered collection, the place of the last element when reading began. Reading stops there, because later
     /// elements arrive as records, and may be added faster than they can be read.
-    last: Option<Place>,
+    last: Option<SortKey>,
 }
 
 impl Unread {
     fn of(map: MapId, key: Box<[u8]>) -> Unread {
-        Unread { map, key, from: Place::new(), last: None }
+        Unread { map, key, from: SortKey::new(), last: None }
     }
 }
 
@@ -118,13 +118,13 @@ impl Reader {
         Unread { from, last, .. }: &mut Unread,
         bytes_max: usize,
         out: &mut Vec<u8>,
-    ) -> Option<Place> {
+    ) -> Option<SortKey> {
         let EntryView { map, key, expire_at_ms, version, ref value, .. } = *entry;
         let (mut changes, kind) = (Vec::new(), value.kind());
         let limit = ScanLimit { count: self.elements_left.unwrap_or(usize::MAX), bytes: bytes_max };
         let elements = value.large_collection()?;
         if from.is_empty() {
-            *last = elements.last_place();
+            *last = elements.last_sort_key();
         }
         let (next, count) = elements.read(from, limit, &mut changes);
         self.elements_left = self.elements_left.map(|left| left.saturating_sub(count));
@@ -150,7 +150,7 @@ fn whole<'a>(entry: &EntryView<'a>) -> Effect<'a> {
 pub struct Source {
     reader: Reader,
     /// Set if the learner is sent outlines, because it may already have some entries.
-    outlining: Option<Outlining>,
+    manifest_sender: Option<ManifestSender>,
     entries: u64,
     has_dedup: bool,
 }
@@ -162,7 +162,7 @@ pub struct Chunk {
     /// Exactly-once state; usually empty.
     pub dedup: Vec<u8>,
     /// An outline of entries. If it is not empty, `entries` and `dedup` are empty.
-    pub outline: Vec<u8>,
+    pub manifest: Vec<u8>,
     /// The learner's cost of applying the chunk, expressed in bytes of entries.
     pub bytes: usize,
 }
@@ -170,20 +170,22 @@ pub struct Chunk {
 impl Source {
     /// Whether everything was read.
     pub fn is_at_end(&self) -> bool {
-        self.reader.is_at_end() && self.has_dedup && self.outlining.as_ref().is_none_or(Outlining::is_at_end)
+        self.reader.is_at_end()
+            && self.has_dedup
+            && self.manifest_sender.as_ref().is_none_or(ManifestSender::is_at_end)
     }
 
     /// Switches to sending outlines, for a learner that has an old replica. Has no effect once entries have been read.
-    pub fn outline(&mut self) {
-        if self.entries == 0 && self.outlining.is_none() {
+    pub fn manifest(&mut self) {
+        if self.entries == 0 && self.manifest_sender.is_none() {
             self.reader.skip_all();
-            self.outlining = Some(Outlining::default());
+            self.manifest_sender = Some(ManifestSender::default());
         }
     }
 
     /// Queues the entries that the learner lacks, given their key hashes.
     pub fn lacks(&mut self, hashes: &[u8]) {
-        self.outlining.iter_mut().for_each(|outlining| outlining.lacks(hashes));
+        self.manifest_sender.iter_mut().for_each(|manifest_sender| manifest_sender.lacks(hashes));
     }
 
     /// Entries read so far.
@@ -192,22 +194,22 @@ impl Source {
     }
 
     /// Estimated bytes still to be read, as if all entries were of one size.
-    pub fn left_bytes(&self, copy: &Copy) -> u64 {
-        let entries = copy.shard.len() as u64;
+    pub fn left_bytes(&self, replica: &Replica) -> u64 {
+        let entries = replica.shard.len() as u64;
         match self.reader.is_at_end() {
             true => 0,
-            false => copy.shard.bytes() / entries.max(1) * entries.saturating_sub(self.entries),
+            false => replica.shard.bytes() / entries.max(1) * entries.saturating_sub(self.entries),
         }
     }
 
     /// Reads about `bytes_max` bytes; `None` if there was nothing to read.
-    pub fn next(&mut self, copy: &mut Copy, arena: &Arena, bytes_max: usize) -> Option<Chunk> {
+    pub fn next(&mut self, replica: &mut Replica, arena: &Arena, bytes_max: usize) -> Option<Chunk> {
         let mut entries = Vec::with_capacity(bytes_max + 4096);
-        if let Some(outlining) = &mut self.outlining {
+        if let Some(manifest_sender) = &mut self.manifest_sender {
             while entries.len() < bytes_max
-                && let Some(hash) = outlining.next_lacked()
+                && let Some(hash) = manifest_sender.next_lacked()
             {
-                copy.shard.with_hash(arena, hash, |entry| match entry.value.is_large_collection() {
+                replica.shard.with_hash(arena, hash, |entry| match entry.value.is_large_collection() {
                     true => self.reader.add(entry.map, entry.key.into()),
                     false => record::encode(&whole(entry), &mut entries),
                 });
@@ -215,28 +217,28 @@ impl Source {
             }
             if entries.is_empty() {
                 // The learner checks entries faster than it stores them, so an outline covers more bytes than a chunk.
-                let (outline, bytes) = outlining.next(&copy.shard, arena, 8 * bytes_max);
-                if !outline.is_empty() {
-                    let bytes = outline.len().max(bytes / 8);
-                    return Some(Chunk { entries, dedup: Vec::new(), outline, bytes });
+                let (manifest, bytes) = manifest_sender.next(&replica.shard, arena, 8 * bytes_max);
+                if !manifest.is_empty() {
+                    let bytes = manifest.len().max(bytes / 8);
+                    return Some(Chunk { entries, dedup: Vec::new(), manifest, bytes });
                 }
             }
         }
         if entries.is_empty() && self.reader.is_at_end() {
             let mut dedup = Vec::new();
             if !std::mem::replace(&mut self.has_dedup, true) {
-                copy.dedup.encode(&mut dedup);
+                replica.dedup.encode(&mut dedup);
             }
             let bytes = dedup.len();
-            return (bytes > 0).then(|| Chunk { entries, dedup, outline: Vec::new(), bytes });
+            return (bytes > 0).then(|| Chunk { entries, dedup, manifest: Vec::new(), bytes });
         }
         self.reader.elements_left = Some(ELEMENTS_PER_CHUNK);
         if entries.is_empty() {
-            self.entries += self.reader.read(&copy.shard, arena, bytes_max, |_| true, &mut entries);
+            self.entries += self.reader.read(&replica.shard, arena, bytes_max, |_| true, &mut entries);
         }
         let bytes_min = if self.reader.elements_left == Some(0) { bytes_max / SHORT_CHUNKS_MAX } else { 0 };
         let bytes = entries.len().max(bytes_min);
-        (bytes > 0).then(|| Chunk { entries, dedup: Vec::new(), outline: Vec::new(), bytes })
+        (bytes > 0).then(|| Chunk { entries, dedup: Vec::new(), manifest: Vec::new(), bytes })
     }
 }
 
@@ -250,15 +252,15 @@ mod tests {
 
     #[test]
     fn chunks_of_a_large_collection_have_few_elements() {
-        let (mut copy, mut arena, mut changes) = (Copy::empty(Epoch(1)), Arena::new(), Vec::new());
+        let (mut replica, mut arena, mut changes) = (Replica::empty(Epoch(1)), Arena::new(), Vec::new());
         (0..5_000u128).for_each(|name| {
             packed::push(&Change::Put(Element::new(&name.to_be_bytes(), b"")), &mut changes)
         });
         let (map, kind, version) = (MapId(0), EntryKind::Set, Version(1));
         let effect = Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
-        copy.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
+        replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
         let (mut source, mut counts) = (Source::default(), Vec::new());
-        while let Some(chunk) = source.next(&mut copy, &arena, 16 << 10) {
+        while let Some(chunk) = source.next(&mut replica, &arena, 16 << 10) {
             if let Ok(Effect::Change { changes, .. }) = record::decode(&mut &chunk.entries[..]) {
                 counts.push(packed::elements(changes).count());
             }
@@ -270,7 +272,8 @@ mod tests {
     #[test]
     fn reading_ends_though_a_collection_grows_faster() {
         for kind in [EntryKind::List, EntryKind::SortedSet] {
-            let (mut copy, mut arena, mut source) = (Copy::empty(Epoch(1)), Arena::new(), Source::default());
+            let (mut replica, mut arena, mut source) =
+                (Replica::empty(Epoch(1)), Arena::new(), Source::default());
             let ends = (0..50u64).any(|round| {
                 let mut changes = Vec::new();
                 for name in (round * 500..(round + 1) * 500).map(u64::to_be_bytes) {
@@ -279,8 +282,8 @@ mod tests {
                 let (map, version) = (MapId(0), Version(round + 1));
                 let effect =
                     Effect::Change { map, key: b"k", changes: &changes, kind, expire_at_ms: 0, version };
-                copy.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
-                source.next(&mut copy, &arena, 1 << 10);
+                replica.shard.apply(&mut arena, &effect, Now { mono_us: 0, wall_ms: 0 });
+                source.next(&mut replica, &arena, 1 << 10);
                 source.is_at_end()
             });
             assert!(ends, "{kind:?}");

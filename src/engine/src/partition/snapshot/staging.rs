@@ -4,8 +4,8 @@
 use super::overridden::Overridden;
 use super::source::Reader;
 use crate::lane::LaneState;
-use crate::message::{Message, Records, Refusal, SnapshotVerdict};
-use crate::partition::{Copy, Kept, Partition, Role, apply_effect, check_records};
+use crate::message::{AppendError, Message, Records, SnapshotVerdict};
+use crate::partition::{Kept, Partition, Replica, Role, apply_effect, check_records};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
 use ringdove_core::ids::{Epoch, MapId, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::key::KeyRef;
@@ -18,7 +18,7 @@ use std::collections::{HashMap, VecDeque};
 /// A staging replica: the replica that a learner is still building.
 pub struct Staging {
     /// The data received so far.
-    pub copy: Copy,
+    pub replica: Replica,
     attempt: u64,
     primary: NodeId,
     /// Deletes and expiry changes that records made to keys whose older entries may still arrive in a chunk.
@@ -28,7 +28,7 @@ pub struct Staging {
     cleared: Vec<(MapId, Version)>,
     /// Chunks that wait for records, in order of arrival. The primary's send window bounds this queue, because a chunk
     /// is acknowledged only when it is applied.
-    early: VecDeque<Early>,
+    early: VecDeque<EarlyChunk>,
     early_bytes: usize,
     /// The sequence at which the learner attached. Later writes arrive as records.
     after: Sequence,
@@ -47,13 +47,13 @@ pub struct Staging {
 }
 
 /// A chunk that arrived before the records of the writes that it contains.
-struct Early {
+struct EarlyChunk {
     number: u32,
     as_of: Sequence,
     entries: Vec<u8>,
     dedup: Vec<u8>,
     /// Whether `entries` is an outline.
-    is_outline: bool,
+    is_manifest: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -85,8 +85,12 @@ impl Partition {
         }
         // Each primary numbers its own attempts, so only those of one epoch can be compared.
         let known = match &self.staging {
-            Some(staging) => (staging.copy.epoch == epoch).then_some(staging.attempt),
-            None => self.copy.as_ref().filter(|copy| copy.is_current(epoch)).map(|copy| copy.attempt),
+            Some(staging) => (staging.replica.epoch == epoch).then_some(staging.attempt),
+            None => self
+                .replica
+                .as_ref()
+                .filter(|replica| replica.is_current(epoch))
+                .map(|replica| replica.attempt),
         };
         if known.is_some_and(|known| known > attempt) {
             return;
@@ -94,8 +98,8 @@ impl Partition {
         if known != Some(attempt) {
             self.unfinished.clear();
             match self.can_continue_after(after) {
-                true => self.continue_copy(lane, from, attempt),
-                false => self.begin_copy(lane, from, attempt, after),
+                true => self.continue_replica(lane, from, attempt),
+                false => self.begin_replica(lane, from, attempt, after),
             }
         }
         self.took = true;
@@ -104,40 +108,40 @@ impl Partition {
     }
 
     /// Starts an empty staging replica, which receives the records after `after`.
-    fn begin_copy(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64, after: Sequence) {
+    fn begin_replica(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64, after: Sequence) {
         self.drop_staging(lane);
         // An existing complete replica becomes an old one, which is kept only until it is replaced.
-        self.copy.iter_mut().for_each(|copy| copy.former = true);
-        if lane.facts.config.mutation.is(Mutant::WipeOnReattach) {
-            self.discard_copy(lane);
+        self.replica.iter_mut().for_each(|replica| replica.eligible = true);
+        if lane.view.config.mutation.is(Mutant::WipeOnReattach) {
+            self.discard_replica(lane);
         }
         self.staging = Some(Box::new(Staging::new(self.epoch, primary, attempt, after)));
-        self.attachment.is_prefix = !lane.facts.config.mutation.is(Mutant::StandInForgets);
+        self.attachment.is_prefix = !lane.view.config.mutation.is(Mutant::StandInForgets);
         lane.journal_learns(self.id, after);
     }
 
     /// Carries the learner's replica, staging or complete, over to a new attempt. This needs no journal item, because
     /// the next records directly follow those already in the journal.
-    fn continue_copy(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
+    fn continue_replica(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         if let Some(staging) = &mut self.staging {
-            (staging.copy.epoch, staging.primary, staging.attempt) = (self.epoch, primary, attempt);
+            (staging.replica.epoch, staging.primary, staging.attempt) = (self.epoch, primary, attempt);
             staging.early.clear();
             staging.early_bytes = 0;
             staging.adopted.sort_unstable();
             staging.adopted_earlier = staging.adopted.len();
-        } else if let Some(copy) = &mut self.copy {
-            (copy.epoch, copy.attempt) = (self.epoch, attempt);
+        } else if let Some(replica) = &mut self.replica {
+            (replica.epoch, replica.attempt) = (self.epoch, attempt);
             // A disk sync that is already in progress confirms the replica only for the earlier attempt.
-            if !copy.is_saved && !lane.unsaved.contains(&self.id) {
+            if !replica.is_saved && !lane.unsaved.contains(&self.id) {
                 lane.unsaved.push_back(self.id);
             }
         }
     }
 
     /// This learner's complete replica, if it belongs to the given attempt of primary `from`.
-    fn completed_in(&self, from: NodeId, attempt: u64) -> Option<&Copy> {
-        let copy = self.copy.as_ref().filter(|_| self.follows(from));
-        copy.filter(|copy| copy.is_current(self.epoch) && copy.attempt == attempt)
+    fn completed_in(&self, from: NodeId, attempt: u64) -> Option<&Replica> {
+        let replica = self.replica.as_ref().filter(|_| self.follows(from));
+        replica.filter(|replica| replica.is_current(self.epoch) && replica.attempt == attempt)
     }
 
     /// Handles a chunk or an outline that arrives when there is no staging replica. If the attempt continues from a
@@ -179,7 +183,7 @@ impl Partition {
             lane.stats.refused.oversize += 1;
             return;
         }
-        if as_of <= staging.copy.last {
+        if as_of <= staging.replica.last {
             staging.take_chunk(lane, self.id, number, entries, dedup);
             return;
         }
@@ -206,47 +210,48 @@ impl Partition {
         let Some(staging) = &mut self.staging else {
             // The replica is already complete. Either the verdict was lost or was waiting for the disk, or an earlier
             // attempt completed the replica.
-            let Some(copy) = self.completed_in(from, attempt) else {
+            let Some(replica) = self.completed_in(from, attempt) else {
                 lane.stats.refused.unasked += 1;
                 return;
             };
-            if copy.last == sequence && copy.shard.digest() != digest && self.has_completed() {
+            if replica.last == sequence && replica.shard.digest() != digest && self.has_completed() {
                 self.give_up_records(lane, Sequence::MAX);
                 return reply(lane, SnapshotVerdict::Different);
             }
-            let verdict = copy.verdict(lane);
+            let verdict = replica.verdict(lane);
             return reply(lane, verdict);
         };
         if !staging.is_sent_by(lane, from, attempt, self.epoch) {
             return;
         }
-        if staging.copy.last != sequence {
+        if staging.replica.last != sequence {
             reply(lane, SnapshotVerdict::NotYet);
             return;
         }
-        let equal = staging.copy.shard.len() as u64 == count && staging.copy.shard.digest() == digest;
-        if !equal && !lane.facts.config.mutation.is(Mutant::CompleteTooEarly) {
-            self.copy.iter_mut().for_each(|base| base.is_spoilt = true);
+        let equal = staging.replica.shard.len() as u64 == count && staging.replica.shard.digest() == digest;
+        if !equal && !lane.view.config.mutation.is(Mutant::CompleteTooEarly) {
+            self.replica.iter_mut().for_each(|base| base.is_inconsistent = true);
             self.give_up_records(lane, Sequence::MAX);
             reply(lane, SnapshotVerdict::Different);
             return;
         }
-        staging.copy.hlc.observe(clock);
+        staging.replica.hlc.observe(clock);
         // Only now that its replacement is complete may the old replica be dropped.
         if let Some(staging) = self.staging.take() {
-            let until = staging.first_version.unwrap_or(Version(staging.copy.hlc.last().0.saturating_add(1)));
+            let until =
+                staging.first_version.unwrap_or(Version(staging.replica.hlc.last().0.saturating_add(1)));
             let kept = Kept::of(staging.adopted, until);
-            self.take_copy(lane, Copy { epoch: self.epoch, attempt, kept, ..staging.copy });
+            self.take_replica(lane, Replica { epoch: self.epoch, attempt, kept, ..staging.replica });
         }
-        let verdict = self.copy.as_ref().map_or(SnapshotVerdict::NotYet, |copy| copy.verdict(lane));
+        let verdict = self.replica.as_ref().map_or(SnapshotVerdict::NotYet, |replica| replica.verdict(lane));
         reply(lane, verdict);
     }
 }
 
-impl Copy {
+impl Replica {
     /// The verdict for a replica that equals the primary's: `NotYet` until the replica is saved.
     fn verdict(&self, lane: &LaneState) -> SnapshotVerdict {
-        match self.is_saved || lane.facts.config.mutation.is(Mutant::ReportUnsaved) {
+        match self.is_saved || lane.view.config.mutation.is(Mutant::ReportUnsaved) {
             true => SnapshotVerdict::Equal,
             false => SnapshotVerdict::NotYet,
         }
@@ -256,11 +261,11 @@ impl Copy {
 impl Staging {
     /// Creates an empty staging replica, which receives the records after `after`.
     pub(crate) fn new(epoch: Epoch, primary: NodeId, attempt: u64, after: Sequence) -> Staging {
-        let mut copy = Copy::empty(epoch);
+        let mut replica = Replica::empty(epoch);
         // The primary will send the commit.
-        copy.last = after;
+        replica.last = after;
         Staging {
-            copy,
+            replica,
             attempt,
             primary,
             overrides: HashMap::new(),
@@ -300,7 +305,7 @@ impl Staging {
             lane.stats.refused.sender += 1;
             return false;
         }
-        let is_current = self.attempt == attempt && self.copy.epoch == epoch;
+        let is_current = self.attempt == attempt && self.replica.epoch == epoch;
         if !is_current {
             lane.stats.refused.unasked += 1;
         }
@@ -315,17 +320,17 @@ impl Staging {
         as_of: Sequence,
         entries: &[u8],
         dedup: &[u8],
-        is_outline: bool,
+        is_manifest: bool,
     ) {
         let bytes = entries.len() + dedup.len();
-        let bytes_max = lane.facts.config.snapshot_window_bytes + lane.facts.config.records_bytes_max();
+        let bytes_max = lane.view.config.snapshot_window_bytes + lane.view.config.records_bytes_max();
         if self.early_bytes + bytes > bytes_max {
             lane.stats.refused.oversize += 1;
             return;
         }
         self.early_bytes += bytes;
         let (entries, dedup) = (entries.to_vec(), dedup.to_vec());
-        self.early.push_back(Early { number, as_of, entries, dedup, is_outline });
+        self.early.push_back(EarlyChunk { number, as_of, entries, dedup, is_manifest });
     }
 
     /// Applies a chunk whose records have all arrived, and acknowledges it.
@@ -337,7 +342,7 @@ impl Staging {
         entries: &[u8],
         dedup: &[u8],
     ) {
-        let is_lost = number == 0 && lane.facts.config.mutation.is(Mutant::CompleteTooEarly);
+        let is_lost = number == 0 && lane.view.config.mutation.is(Mutant::CompleteTooEarly);
         if !is_lost && self.chunk(lane, entries).is_err() {
             lane.stats.refused.malformed += 1;
             return;
@@ -347,7 +352,7 @@ impl Staging {
                 lane.stats.refused.malformed += 1;
                 return;
             };
-            self.copy.dedup.merge(&table);
+            self.replica.dedup.merge(&table);
         }
         self.has_chunks = true;
         lane.stats.snapshot_bytes_received += entries.len() as u64;
@@ -359,34 +364,36 @@ impl Staging {
     pub(in crate::partition) fn take_early_chunks(
         &mut self,
         lane: &mut LaneState,
-        mut base: Option<&mut Copy>,
+        mut base: Option<&mut Replica>,
         partition: PartitionId,
     ) {
-        while let Some(early) = self.early.pop_front_if(|early| early.as_of <= self.copy.last) {
+        while let Some(early) = self.early.pop_front_if(|early| early.as_of <= self.replica.last) {
             self.early_bytes -= early.entries.len() + early.dedup.len();
-            match early.is_outline {
-                true => self.take_outline(lane, base.as_deref_mut(), partition, early.number, &early.entries),
+            match early.is_manifest {
+                true => {
+                    self.take_manifest(lane, base.as_deref_mut(), partition, early.number, &early.entries)
+                }
                 false => self.take_chunk(lane, partition, early.number, &early.entries, &early.dedup),
             }
         }
     }
 
     /// Applies records to the staging replica, and remembers the changes that later chunks must not undo.
-    pub(crate) fn records(&mut self, lane: &mut LaneState, message: &Records<'_>) -> Result<(), Refusal> {
-        let copy = &mut self.copy;
-        if message.first > copy.last.next() {
-            return Err(Refusal::Gap(copy.last.next()));
+    pub(crate) fn records(&mut self, lane: &mut LaneState, message: &Records<'_>) -> Result<(), AppendError> {
+        let replica = &mut self.replica;
+        if message.first > replica.last.next() {
+            return Err(AppendError::Gap(replica.last.next()));
         }
         let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
-        if message.count == 0 || last <= copy.last {
-            return if message.count == 0 && last < copy.last {
-                Err(Refusal::Gap(copy.last.next()))
+        if message.count == 0 || last <= replica.last {
+            return if message.count == 0 && last < replica.last {
+                Err(AppendError::Gap(replica.last.next()))
             } else {
                 Ok(())
             };
         }
-        if message.first != copy.last.next() {
-            return Err(Refusal::Gap(copy.last.next()));
+        if message.first != replica.last.next() {
+            return Err(AppendError::Gap(replica.last.next()));
         }
         check_records(message.count, message.records).inspect_err(|_| {
             lane.stats.refused.malformed += 1;
@@ -418,7 +425,7 @@ impl Staging {
                     self.overrides.insert(key, Override::Deleted(version));
                 }
                 Effect::Change { map, key, kind, expire_at_ms, version, .. }
-                | Effect::Cut { map, key, kind, expire_at_ms, version, .. } => {
+                | Effect::RangeDelete { map, key, kind, expire_at_ms, version, .. } => {
                     let key = (map, Box::from(key));
                     if self.removed.get(&key).is_some_and(|removed| removed.kind != kind) {
                         // The kind has changed, so earlier records removed all elements of the key's previous
@@ -435,7 +442,7 @@ impl Staging {
                     }
                 }
                 Effect::Expire { map, key, expire_at_ms, version } => {
-                    let held = copy.shard.get(&lane.memory.arena, KeyRef::new(map, key));
+                    let held = replica.shard.get(&lane.memory.arena, KeyRef::new(map, key));
                     let key = (map, Box::from(key));
                     // Even if the collection exists here, more elements may arrive in chunks, with the earlier expiry.
                     if held.is_none_or(|entry| entry.value.kind().is_collection())
@@ -453,15 +460,15 @@ impl Staging {
                 Effect::Share { .. } | Effect::Remember(_) => {}
             }
             apply_effect(
-                &mut copy.shard,
-                &mut copy.hlc,
-                &mut copy.dedup,
+                &mut replica.shard,
+                &mut replica.hlc,
+                &mut replica.dedup,
                 &mut lane.memory.arena,
-                lane.facts.now,
+                lane.view.now,
                 &effect,
             );
         }
-        copy.last = last;
+        replica.last = last;
         Ok(())
     }
 
@@ -472,12 +479,8 @@ impl Staging {
 
     /// Encodes the changes since attaching that the entries do not show: clears, deletes, expiry changes and removed
     /// elements. Returns parts of about `part_bytes`, which must be applied in order and before
-    /// [`Staging::overlay_entries`].
-    pub(in crate::partition) fn overlay_changes(
-        &self,
-        arena: &Arena,
-        part_bytes: usize,
-    ) -> VecDeque<Vec<u8>> {
+    /// [`Staging::delta_entries`].
+    pub(in crate::partition) fn delta_changes(&self, arena: &Arena, part_bytes: usize) -> VecDeque<Vec<u8>> {
         let mut parts = VecDeque::new();
         let mut push = |effects: &[Effect<'_>]| {
             if parts.back().is_none_or(|part: &Vec<u8>| part.len() >= part_bytes) {
@@ -505,7 +508,7 @@ impl Staging {
         removed.sort_unstable_by_key(|(key, _)| *key);
         for (key, removed) in removed {
             if let Some(&Override::Expires(version, expire_at_ms)) = self.overrides.get(key) {
-                let held = self.copy.shard.get(arena, KeyRef::new(key.0, &key.1));
+                let held = self.replica.shard.get(arena, KeyRef::new(key.0, &key.1));
                 let held = held.and_then(|entry| entry.value.collection(removed.kind));
                 removed.each_effect((key.0, &key.1), (version, expire_at_ms), held, part_bytes, &mut push);
             }
@@ -514,7 +517,7 @@ impl Staging {
     }
 
     /// Appends about `part_bytes` of the entries that were written since the learner attached.
-    pub(in crate::partition) fn overlay_entries(
+    pub(in crate::partition) fn delta_entries(
         &self,
         arena: &Arena,
         reader: &mut Reader,
@@ -522,7 +525,7 @@ impl Staging {
         part: &mut Vec<u8>,
     ) {
         let Some(first_version) = self.first_version else { return reader.skip_all() };
-        reader.read(&self.copy.shard, arena, part_bytes, |entry| entry.version >= first_version, part);
+        reader.read(&self.replica.shard, arena, part_bytes, |entry| entry.version >= first_version, part);
     }
 
     pub(super) fn chunk(&mut self, lane: &mut LaneState, entries: &[u8]) -> Result<(), record::RecordError> {
@@ -542,7 +545,7 @@ impl Staging {
                 let change = self.overrides.get(&(map, Box::from(key)));
                 is_touched = change.is_some();
                 match change {
-                    Some(_) if lane.facts.config.mutation.is(Mutant::ResurrectDeleted) => {}
+                    Some(_) if lane.view.config.mutation.is(Mutant::ResurrectDeleted) => {}
                     Some(&Override::Deleted(at)) if version <= at || kind.is_collection() => continue,
                     Some(&Override::Expires(at, expiry)) if version < at => {
                         version = at;
@@ -551,11 +554,11 @@ impl Staging {
                     _ => {}
                 }
             }
-            self.copy.hlc.observe(version);
-            let (arena, now) = (&mut lane.memory.arena, lane.facts.now);
+            self.replica.hlc.observe(version);
+            let (arena, now) = (&mut lane.memory.arena, lane.view.now);
             if kind.is_collection() {
                 let key_ref = KeyRef::new(map, key);
-                let held = self.copy.shard.get(arena, key_ref);
+                let held = self.replica.shard.get(arena, key_ref);
                 if held.is_some_and(|held| held.value.kind() != kind && held.version > version) {
                     // A record has replaced the collection since.
                     continue;
@@ -563,10 +566,10 @@ impl Staging {
                 let missing = is_touched.then(|| self.missing(arena, key_ref, kind, value));
                 let changes = missing.as_deref().unwrap_or(value);
                 let effect = Effect::Change { map, key, changes, kind, expire_at_ms, version };
-                self.copy.shard.apply(arena, &effect, now);
+                self.replica.shard.apply(arena, &effect, now);
             } else {
                 let entry = Effect::Put { map, key, value, kind, expire_at_ms, version };
-                self.copy.shard.apply_if_newer(arena, &entry, now);
+                self.replica.shard.apply_if_newer(arena, &entry, now);
             }
         }
         Ok(())
@@ -575,13 +578,13 @@ impl Staging {
     /// Whether records received since attaching have changed or deleted the key. `version` is that of the old entry.
     pub(super) fn is_changed(&self, arena: &Arena, map: MapId, key: &[u8], version: Version) -> bool {
         self.cleared.iter().any(|&(cleared, at)| cleared == map && version <= at)
-            || self.copy.shard.get(arena, KeyRef::new(map, key)).is_some()
+            || self.replica.shard.get(arena, KeyRef::new(map, key)).is_some()
             || (!self.overrides.is_empty() && self.overrides.contains_key(&(map, Box::from(key))))
     }
 
     /// The elements of a chunk that the records received so far have not set or removed.
     fn missing(&self, arena: &Arena, key: KeyRef<'_>, kind: EntryKind, chunk: &[u8]) -> Vec<u8> {
-        let held = self.copy.shard.get(arena, key).and_then(|entry| entry.value.collection(kind));
+        let held = self.replica.shard.get(arena, key).and_then(|entry| entry.value.collection(kind));
         let removed = self.removed.get(&(key.map, Box::from(key.key)));
         let is_known = |element: &Element<'_>| {
             held.is_some_and(|held| held.get(element.name).is_some())
@@ -647,8 +650,8 @@ mod tests {
         chunk(&mut partition, &mut lane, 0, &entries, &[]);
         chunk(&mut partition, &mut lane, 1, &[], &dedup_bytes);
         let staging = partition.staging.as_ref().expect("it learns");
-        assert_eq!((staging.copy.shard.len(), staging.early.len()), (0, 2));
-        assert_eq!(staging.copy.dedup.check(&tag, 6), Verdict::Fresh);
+        assert_eq!((staging.replica.shard.len(), staging.early.len()), (0, 2));
+        assert_eq!(staging.replica.dedup.check(&tag, 6), Verdict::Fresh);
         assert_eq!(lane.stats.snapshot_bytes_received, 0, "acknowledged by nobody");
 
         let records = Bytes::copy_from_slice(log.records());
@@ -664,8 +667,8 @@ mod tests {
         };
         partition.records(&mut lane, primary, &records, &message).expect("taken");
         let staging = partition.staging.as_ref().expect("it learns");
-        assert_eq!((staging.copy.shard.len(), staging.early.len()), (1, 0));
-        assert_eq!(staging.copy.dedup.check(&tag, 6), Verdict::Duplicate(b":54\r\n"));
+        assert_eq!((staging.replica.shard.len(), staging.early.len()), (1, 0));
+        assert_eq!(staging.replica.dedup.check(&tag, 6), Verdict::Duplicate(b":54\r\n"));
         assert_eq!(lane.stats.snapshot_bytes_received, entries.len() as u64);
     }
 
@@ -710,13 +713,13 @@ mod tests {
         let crc = crc32fast::hash(&chunk);
         partition.snapshot_chunk(&mut lane, primary, attempt, 0, Sequence(0), crc, &chunk, &[]);
         let staging = partition.staging.as_ref().expect("it learns");
-        let held = staging.copy.shard.get(&lane.memory.arena, KeyRef::new(MapId(0), b"k"));
+        let held = staging.replica.shard.get(&lane.memory.arena, KeyRef::new(MapId(0), b"k"));
         assert_eq!(held.expect("an entry").value.kind(), EntryKind::String);
     }
 
     /// Regression: a follower that was started with lower limits than its primary could never rebuild its replica.
     #[test]
-    fn copies_take_what_their_primary_took_whatever_their_own_limits() {
+    fn replicas_take_what_their_primary_took_whatever_their_own_limits() {
         let (primary, epoch, attempt) = (NodeId(1), Epoch(1), 7);
         let limits = Limits { key_bytes_max: 1, value_bytes_max: 1 };
         let config = EngineConfig { limits, ..EngineConfig::default() };
@@ -751,8 +754,8 @@ mod tests {
         };
         assert_eq!(take(&mut partition, Sequence(1), b"learner"), Ok(()));
         let staging = partition.staging.take().expect("it learns");
-        assert_eq!(staging.copy.shard.len(), 2);
-        partition.copy = Some(staging.copy);
+        assert_eq!(staging.replica.shard.len(), 2);
+        partition.replica = Some(staging.replica);
         assert_eq!(take(&mut partition, Sequence(2), b"backup"), Ok(()));
     }
 }

@@ -1,4 +1,4 @@
-//! Implements the `Host` and `Facts` traits, through which a Redis connection accesses the engine, the node's
+//! Implements the `Host` and `NodeInfo` traits, through which a Redis connection accesses the engine, the node's
 //! configuration and statistics, and other connections.
 
 use super::{RespFront, RespSink};
@@ -7,8 +7,8 @@ use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
 use crate::process;
 use ringdove_client::error::Error;
 use ringdove_commands::session::{
-    Backend, ClientInfo, ConfigRefusal, Connection, ConnectionId, EVENTS, Facts, Holding, Host, LinkInfo,
-    Stats, Ticket,
+    Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, EVENTS, Host, LinkInfo, LocalReplica,
+    NodeInfo, OpId, Stats,
 };
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -56,10 +56,10 @@ impl RespHost<'_> {
         &mut self,
         parameters: &[(&str, &str)],
         at: usize,
-    ) -> Result<(), (usize, ConfigRefusal)> {
+    ) -> Result<(), (usize, ConfigSetError)> {
         let Some(classes) = Classes::parse(parameters[at].1) else {
             let reason = "Invalid event class character. Use 'Ag$lshzxeKEtmdn'.".to_owned();
-            return Err((at, ConfigRefusal::Invalid(reason)));
+            return Err((at, ConfigSetError::Invalid(reason)));
         };
         let others = [&parameters[..at], &parameters[at + 1..]].concat();
         self.config_set(&others).map_err(|(index, refusal)| (index + usize::from(index >= at), refusal))?;
@@ -70,7 +70,7 @@ impl RespHost<'_> {
     }
 
     /// The error for a cluster-wide setting that can't be changed at the moment.
-    fn cannot_decide(&self) -> ConfigRefusal {
+    fn cannot_decide(&self) -> ConfigSetError {
         let reason = match self.sink.engine.table().incarnation.0 {
             0 => "this node is in no cluster yet: nothing was changed",
             _ if self.sink.engine.table().level < Level(3) => {
@@ -78,11 +78,11 @@ impl RespHost<'_> {
             }
             _ => "no majority of the members answers: nothing was changed",
         };
-        ConfigRefusal::Invalid(reason.to_owned())
+        ConfigSetError::Invalid(reason.to_owned())
     }
 }
 
-impl Facts for RespHost<'_> {
+impl NodeInfo for RespHost<'_> {
     fn now(&self) -> Now {
         self.sink.now
     }
@@ -207,12 +207,12 @@ impl Facts for RespHost<'_> {
         self.sink.engine.peers().leader
     }
 
-    fn holdings(&self, visit: &mut dyn FnMut(&Holding<'_>)) {
+    fn holdings(&self, visit: &mut dyn FnMut(&LocalReplica<'_>)) {
         for partition in self.sink.engine.partitions().iter() {
-            let Some(copy) = &partition.copy else { continue };
+            let Some(copy) = &partition.replica else { continue };
             let maps: Vec<_> = copy.shard.named_maps().map(|map| (map, copy.shard.len_of(map))).collect();
             let (keys, is_primary) = (copy.shard.len(), partition.is_primary());
-            visit(&Holding { partition: partition.id, is_primary, keys, maps: &maps });
+            visit(&LocalReplica { partition: partition.id, is_primary, keys, maps: &maps });
         }
     }
 
@@ -244,7 +244,7 @@ impl Host for RespHost<'_> {
         (primary != self.sink.engine.me()).then(|| table.members.get(&primary).map(|member| member.resp))?
     }
 
-    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigRefusal)> {
+    fn config_set(&mut self, parameters: &[(&str, &str)]) -> Result<(), (usize, ConfigSetError)> {
         let is_of_events = |(name, _): &(&str, &str)| *name == EVENTS;
         if let Some(at) = parameters.iter().position(is_of_events) {
             return self.config_set_events(parameters, at);
@@ -257,7 +257,7 @@ impl Host for RespHost<'_> {
         for warning in config.warnings().iter().filter(|warning| !warnings.contains(warning)) {
             tracing::warn!("{warning}");
         }
-        if config.cluster != before && !self.sink.engine.set_copies(config.cluster.copies()) {
+        if config.cluster != before && !self.sink.engine.set_replicas(config.cluster.copies()) {
             let of_copies = |(name, _): &(&str, &str)| matches!(*name, "replicas" | "min-copies");
             let index = parameters.iter().position(of_copies).unwrap_or_default();
             return Err((index, self.cannot_decide()));
@@ -306,7 +306,7 @@ impl Host for RespHost<'_> {
         }
     }
 
-    fn sleep(&mut self, ticket: Ticket, us: u64) {
+    fn sleep(&mut self, request_id: OpId, us: u64) {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         tokio::task::spawn_local(async move {
             match us {
@@ -314,29 +314,29 @@ impl Host for RespHost<'_> {
                 0 => tokio::task::yield_now().await,
                 us => tokio::time::sleep(Duration::from_micros(us)).await,
             }
-            sink.complete(ticket.0, ReplyBytes::from_slice(b"+OK\r\n"));
+            sink.complete(request_id.0, ReplyBytes::from_slice(b"+OK\r\n"));
         });
     }
 
-    fn await_agreement(&mut self, ticket: Ticket) {
+    fn await_agreement(&mut self, request_id: OpId) {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
             raft_tasks::everywhere(&core).await;
-            sink.complete(ticket.0, ReplyBytes::from_slice(b"+OK\r\n"));
+            sink.complete(request_id.0, ReplyBytes::from_slice(b"+OK\r\n"));
         });
     }
 
-    fn swap(&mut self, ticket: Ticket, databases: [u8; 2]) {
+    fn swap(&mut self, request_id: OpId, databases: [u8; 2]) {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
             let reply = raft_tasks::swap(&core, databases).await;
-            sink.complete(ticket.0, ReplyBytes::from_slice(reply.as_bytes()));
+            sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
         });
     }
 
-    fn open_map(&mut self, ticket: Ticket, name: &str) {
+    fn open_map(&mut self, request_id: OpId, name: &str) {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         let (core, name) = (self.front.core.clone(), name.to_owned());
         tokio::task::spawn_local(async move {
@@ -345,7 +345,7 @@ impl Host for RespHost<'_> {
                 Err(Error::MapRefused(reason)) => format!("-INVALIDARGUMENT invalid argument: {reason}\r\n"),
                 Err(error) => format!("-CLUSTERQUORUM the map is not defined yet: {error}\r\n"),
             };
-            sink.complete(ticket.0, ReplyBytes::from_slice(reply.as_bytes()));
+            sink.complete(request_id.0, ReplyBytes::from_slice(reply.as_bytes()));
         });
     }
 }

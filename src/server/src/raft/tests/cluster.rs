@@ -24,7 +24,7 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 /// State that all links share.
 #[derive(Default)]
 struct Links {
-    logs: Mutex<BTreeMap<VoterId, AgreedLog>>,
+    logs: Mutex<BTreeMap<VoterId, RaftLog>>,
     cut: Mutex<BTreeSet<VoterId>>,
     /// Requests sent, by sender and by receiver, and how many were refused.
     traffic: watch::Sender<Traffic>,
@@ -103,7 +103,7 @@ impl Cluster {
         let cluster = Cluster { links: Arc::default(), config };
         for node in 1..=count {
             let link = Arc::new(Link { links: cluster.links.clone() });
-            let log = AgreedLog::start(VoterId(node), cluster.config.clone(), link).await.unwrap();
+            let log = RaftLog::start(VoterId(node), cluster.config.clone(), link).await.unwrap();
             cluster.links.logs.lock().unwrap().insert(VoterId(node), log);
         }
         cluster
@@ -113,7 +113,7 @@ impl Cluster {
     pub async fn restart(&self, node: u64, directory: &Path) -> Option<StoredLog> {
         self.log(node).shutdown().await;
         let link = Arc::new(Link { links: self.links.clone() });
-        let log = AgreedLog::start(AgreedLog::NOBODY, self.config.clone(), link).await.unwrap();
+        let log = RaftLog::start(RaftLog::NOBODY, self.config.clone(), link).await.unwrap();
         let loaded = Loaded::read(directory).await.unwrap().unwrap();
         let stored = loaded.summary();
         log.keep_on(loaded).await;
@@ -126,7 +126,7 @@ impl Cluster {
         &self.config
     }
 
-    pub fn log(&self, node: u64) -> AgreedLog {
+    pub fn log(&self, node: u64) -> RaftLog {
         self.links.logs.lock().unwrap()[&VoterId(node)].clone()
     }
 

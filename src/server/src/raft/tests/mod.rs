@@ -297,12 +297,12 @@ async fn hostile_bytes_are_refused() {
                 let mut body = vec![fill; length];
                 body.iter_mut().zip([1, kind]).for_each(|(byte, header)| *byte = header);
                 let refusal = log.handle(from, Bytes::from(body)).await.unwrap_err();
-                assert!(matches!(refusal, Refusal::Malformed(_)), "{refusal}");
+                assert!(matches!(refusal, RpcError::Malformed(_)), "{refusal}");
             }
         }
     }
     let huge = Bytes::from(vec![0; RPC_BODY_BYTES_MAX + 1]);
-    assert_eq!(log.handle(from, huge).await.unwrap_err(), Refusal::Malformed("too long"));
+    assert_eq!(log.handle(from, huge).await.unwrap_err(), RpcError::Malformed("too long"));
     log.propose(entry("still here")).await.unwrap();
 }
 

@@ -1,25 +1,28 @@
 //! The lower bounds of pieces. Their first 8 bytes are stored inline, so that most comparisons are of integers.
 
-use crate::elements::Place;
+use crate::elements::SortKey;
 use std::ops::Deref;
 
 /// The *head* of a place: its first 8 bytes, padded with zeros. Places with different heads sort like their heads.
 #[inline]
-fn head_of(place: &[u8]) -> [u8; 8] {
-    place.first_chunk().copied().unwrap_or_else(|| std::array::from_fn(|at| *place.get(at).unwrap_or(&0)))
+fn head_of(sort_key: &[u8]) -> [u8; 8] {
+    sort_key
+        .first_chunk()
+        .copied()
+        .unwrap_or_else(|| std::array::from_fn(|at| *sort_key.get(at).unwrap_or(&0)))
 }
 
 /// The place that a search looks for, with its head as an integer.
 #[derive(Clone, Copy)]
 pub(super) struct Sought<'a> {
     pub head: u64,
-    place: &'a [u8],
+    sort_key: &'a [u8],
 }
 
 impl Sought<'_> {
     #[inline]
-    pub(super) fn new(place: &[u8]) -> Sought<'_> {
-        Sought { head: u64::from_be_bytes(head_of(place)), place }
+    pub(super) fn new(sort_key: &[u8]) -> Sought<'_> {
+        Sought { head: u64::from_be_bytes(head_of(sort_key)), sort_key }
     }
 }
 
@@ -28,20 +31,20 @@ impl Sought<'_> {
 pub(super) struct Bound {
     head: [u8; 8],
     /// The full place, if `head` alone can't represent it. Without it, a head of all zeros means the empty place.
-    other: Option<Box<Place>>,
+    other: Option<Box<SortKey>>,
 }
 
 impl Bound {
-    pub(super) fn new(place: &[u8]) -> Bound {
-        let bound = Bound { head: head_of(place), other: None };
-        if *bound == *place { bound } else { Bound { other: Some(Box::new(place.into())), ..bound } }
+    pub(super) fn new(sort_key: &[u8]) -> Bound {
+        let bound = Bound { head: head_of(sort_key), other: None };
+        if *bound == *sort_key { bound } else { Bound { other: Some(Box::new(sort_key.into())), ..bound } }
     }
 
-    /// A bound that is above `below` and at most `place`: the shortest prefix of `place` that differs from `below`, but
+    /// A bound that is above `below` and at most `sort_key`: the shortest prefix of `sort_key` that differs from `below`, but
     /// no shorter than a head.
-    pub(super) fn between(below: &[u8], place: &[u8]) -> Bound {
-        let same = below.iter().zip(place).take_while(|(a, b)| a == b).count();
-        Bound::new(&place[..place.len().min(size_of::<u64>().max(same + 1))])
+    pub(super) fn between(below: &[u8], sort_key: &[u8]) -> Bound {
+        let same = below.iter().zip(sort_key).take_while(|(a, b)| a == b).count();
+        Bound::new(&sort_key[..sort_key.len().min(size_of::<u64>().max(same + 1))])
     }
 
     #[inline]
@@ -51,12 +54,16 @@ impl Bound {
 
     #[inline]
     pub(super) fn is_above(&self, sought: Sought<'_>) -> bool {
-        if self.head() == sought.head { self.is_above_place(sought.place) } else { self.head() > sought.head }
+        if self.head() == sought.head {
+            self.is_above_sort_key(sought.sort_key)
+        } else {
+            self.head() > sought.head
+        }
     }
 
     #[cold]
-    fn is_above_place(&self, place: &[u8]) -> bool {
-        **self > *place
+    fn is_above_sort_key(&self, sort_key: &[u8]) -> bool {
+        **self > *sort_key
     }
 }
 
@@ -65,7 +72,7 @@ impl Deref for Bound {
 
     fn deref(&self) -> &[u8] {
         match &self.other {
-            Some(place) => place,
+            Some(sort_key) => sort_key,
             None if self.head() == 0 => &[],
             None => &self.head,
         }
@@ -81,15 +88,15 @@ mod tests {
     proptest! {
         /// With few different bytes, heads are often equal.
         #[test]
-        fn bounds_are_compared_as_their_places(
-            places in vec((0..10usize, vec(0..2u8, 0..4)), 2..8),
+        fn bounds_are_compared_as_their_sort_keys(
+            sort_keys in vec((0..10usize, vec(0..2u8, 0..4)), 2..8),
         ) {
-            let places: Vec<_> = places.into_iter().map(|(zeros, end)| [vec![0; zeros], end].concat()).collect();
-            for place in &places {
-                let bound = Bound::new(place);
-                prop_assert_eq!(&*bound, &place[..]);
-                for other in &places {
-                    prop_assert_eq!(bound.is_above(Sought::new(other)), place > other);
+            let sort_keys: Vec<_> = sort_keys.into_iter().map(|(zeros, end)| [vec![0; zeros], end].concat()).collect();
+            for sort_key in &sort_keys {
+                let bound = Bound::new(sort_key);
+                prop_assert_eq!(&*bound, &sort_key[..]);
+                for other in &sort_keys {
+                    prop_assert_eq!(bound.is_above(Sought::new(other)), sort_key > other);
                 }
             }
         }

@@ -1,14 +1,14 @@
 //! Bulk loading: builds a large collection by sorting its elements first, so that each piece is written only once.
 
-use super::{Bound, Elements, GROUP_LEN_MAX, Group, OVERHEAD_BYTES, Piece, hashed, ranked};
+use super::{Bound, Elements, GROUP_LEN_MAX, Group, Leaf, OVERHEAD_BYTES, hashed, ranked};
 use crate::due::NEVER_S;
 use crate::elements::packed::{self, Change, Element};
-use crate::elements::{Order, PIECE_BYTES_MAX, Place};
+use crate::elements::{LEAF_BYTES_MAX, Order, SortKey};
 
 /// From this many bytes of elements on, bulk loading is faster than inserting one by one.
-pub const BUILT_BYTES_MIN: usize = 8 * PIECE_BYTES_MAX;
+pub const BUILT_BYTES_MIN: usize = 8 * LEAF_BYTES_MAX;
 /// New pieces and groups have some room for later elements.
-const PIECE_BYTES: usize = PIECE_BYTES_MAX / 8 * 7 - OVERHEAD_BYTES;
+const LEAF_BYTES: usize = LEAF_BYTES_MAX / 8 * 7 - OVERHEAD_BYTES;
 const GROUP_LEN: usize = GROUP_LEN_MAX / 4 * 3;
 
 impl Elements {
@@ -22,8 +22,8 @@ impl Elements {
             }
         };
         // Stable: equal names keep their order.
-        sorted.sort_by(|(place, element), (other_place, other)| {
-            (place, element.name).cmp(&(other_place, other.name))
+        sorted.sort_by(|(sort_key, element), (other_sort_key, other)| {
+            (sort_key, element.name).cmp(&(other_sort_key, other.name))
         });
         sorted.reverse();
         sorted.dedup_by(|(_, earlier), (_, later)| earlier.name == later.name);
@@ -36,37 +36,37 @@ impl Elements {
         }
         self.count = elements.len();
         elements.iter().for_each(|element| self.note_len(element));
-        let pieces = pieces_of(order, &elements);
-        self.bytes = pieces.iter().map(Piece::size).sum();
-        self.due_s = pieces.iter().map(|piece| piece.due_s).min().unwrap_or(NEVER_S);
-        let mut pieces = pieces.into_iter().peekable();
-        while pieces.peek().is_some() {
-            let pieces: Vec<_> = pieces.by_ref().take(GROUP_LEN).collect();
-            let digest = self.index.digest_of(&pieces);
+        let leaves = pieces_of(order, &elements);
+        self.bytes = leaves.iter().map(Leaf::size).sum();
+        self.due_s = leaves.iter().map(|leaf| leaf.due_s).min().unwrap_or(NEVER_S);
+        let mut leaves = leaves.into_iter().peekable();
+        while leaves.peek().is_some() {
+            let leaves: Vec<_> = leaves.by_ref().take(GROUP_LEN).collect();
+            let digest = self.index.digest_of(&leaves);
             self.digest = self.digest.wrapping_add(digest);
-            self.groups.push(Group::of(pieces, digest));
+            self.groups.push(Group::of(leaves, digest));
         }
     }
 }
 
 /// Packs elements that are in order.
-fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Piece> {
-    let mut pieces = Vec::new();
-    let (mut from, mut last) = (Bound::default(), Place::new());
-    let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX);
+fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Leaf> {
+    let mut leaves = Vec::new();
+    let (mut from, mut last) = (Bound::default(), SortKey::new());
+    let mut bytes = Vec::with_capacity(LEAF_BYTES_MAX);
     for element in elements {
-        let (change, place) = (Change::Put(*element), packed::place_of(order, element.name));
+        let (change, sort_key) = (Change::Put(*element), packed::sort_key_of(order, element.name));
         // Elements with the same sort key must stay in the same piece.
-        if !bytes.is_empty() && bytes.len() + packed::len_of(&change) > PIECE_BYTES && place != last {
-            pieces.push(Piece::new(std::mem::take(&mut from), &[&bytes]));
+        if !bytes.is_empty() && bytes.len() + packed::len_of(&change) > LEAF_BYTES && sort_key != last {
+            leaves.push(Leaf::new(std::mem::take(&mut from), &[&bytes]));
             bytes.clear();
-            from = Bound::between(&last, &place);
+            from = Bound::between(&last, &sort_key);
         }
         packed::push(&change, &mut bytes);
-        last = place;
+        last = sort_key;
     }
     if !bytes.is_empty() {
-        pieces.push(Piece::new(from, &[&bytes]));
+        leaves.push(Leaf::new(from, &[&bytes]));
     }
-    pieces
+    leaves
 }

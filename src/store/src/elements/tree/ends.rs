@@ -1,6 +1,6 @@
 //! Fast paths for adding elements at either end of a collection that is ordered by name, as list pushes do.
 
-use super::{Bound, Elements, GROUP_LEN_MAX, Piece};
+use super::{Bound, Elements, GROUP_LEN_MAX, Leaf};
 use crate::elements::packed::{self, Element};
 use std::sync::Arc;
 
@@ -15,24 +15,24 @@ impl Elements {
         let ([first, second, ..], Some(last_at)) = (new, self.groups.len().checked_sub(1)) else { return 0 };
         let is_front = packed::is_before(second.name, first.name);
         let group = &mut self.groups[if is_front { 0 } else { last_at }];
-        let at = if is_front { 0 } else { group.pieces.len() - 1 };
-        let piece = &group.pieces[at];
-        let outermost = piece.at(if is_front { 0 } else { (piece.count as usize).saturating_sub(1) });
+        let at = if is_front { 0 } else { group.leaves.len() - 1 };
+        let leaf = &group.leaves[at];
+        let outermost = leaf.at(if is_front { 0 } else { (leaf.count as usize).saturating_sub(1) });
         let Some(Element { name: mut outermost, .. }) = outermost else { return 0 };
-        let mut len = piece.bytes.len();
+        let mut len = leaf.bytes.len();
         let fits = new.iter().take_while(|item| {
             let (lower, upper) = if is_front { (item.name, outermost) } else { (outermost, item.name) };
             (outermost, len) = (item.name, len + packed::len_of(&packed::Change::Put(**item)));
-            packed::is_before(lower, upper) && len <= self.piece_bytes_max && item.expire_at_ms == 0
+            packed::is_before(lower, upper) && len <= self.leaf_bytes_max && item.expire_at_ms == 0
         });
         let added = &new[..fits.count()];
         if added.is_empty() {
             return 0;
         }
-        let piece = &mut Arc::make_mut(&mut group.pieces)[at];
-        self.bytes -= piece.size();
-        piece.add_at_end(is_front, added);
-        self.bytes += piece.size();
+        let leaf = &mut Arc::make_mut(&mut group.leaves)[at];
+        self.bytes -= leaf.size();
+        leaf.add_at_end(is_front, added);
+        self.bytes += leaf.size();
         let gained = added.iter().fold(0u64, |sum, item| sum.wrapping_add(self.index.hash_of(item)));
         (group.digest, self.digest) = (group.digest.wrapping_add(gained), self.digest.wrapping_add(gained));
         (group.count, self.count) = (group.count + added.len(), self.count + added.len());
@@ -42,26 +42,26 @@ impl Elements {
 
     /// Adds an empty piece at one end, for an element with this name. Unlike a split, this keeps the other pieces full
     /// while a list grows.
-    pub(super) fn add_piece(&mut self, is_first: bool, name: &[u8]) {
+    pub(super) fn add_leaf(&mut self, is_first: bool, name: &[u8]) {
         let group_at = if is_first { 0 } else { self.groups.len() - 1 };
-        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
-        let mut piece = Piece::new(Bound::default(), &[]);
-        self.bytes += piece.size();
-        let at = if is_first { 0 } else { pieces.len() - 1 };
-        let neighbour = if is_first { 0 } else { pieces[at].count as usize - 1 };
-        let neighbour = pieces[at].at(neighbour).map_or(&[][..], |element| element.name);
+        let leaves = Arc::make_mut(&mut self.groups[group_at].leaves);
+        let mut leaf = Leaf::new(Bound::default(), &[]);
+        self.bytes += leaf.size();
+        let at = if is_first { 0 } else { leaves.len() - 1 };
+        let neighbour = if is_first { 0 } else { leaves[at].count as usize - 1 };
+        let neighbour = leaves[at].at(neighbour).map_or(&[][..], |element| element.name);
         if is_first {
             // The first piece has the lowest bound, whatever it contains.
             let from = Bound::between(name, neighbour);
-            piece.from = std::mem::replace(&mut pieces[0].from, from);
-            pieces.insert(0, piece);
+            leaf.from = std::mem::replace(&mut leaves[0].from, from);
+            leaves.insert(0, leaf);
         } else {
-            piece.from = Bound::between(neighbour, name);
-            pieces.push(piece);
+            leaf.from = Bound::between(neighbour, name);
+            leaves.push(leaf);
         }
-        if pieces.len() > GROUP_LEN_MAX {
-            let pieces_at = if is_first { END_GROUP_LEN } else { pieces.len() - END_GROUP_LEN };
-            self.split_group(group_at, pieces_at);
+        if leaves.len() > GROUP_LEN_MAX {
+            let leaves_at = if is_first { END_GROUP_LEN } else { leaves.len() - END_GROUP_LEN };
+            self.split_group(group_at, leaves_at);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! expiries, so that expired elements can usually be counted and found without visiting every element, even if millions
 //! expire at once.
 
-use super::{Elements, Group, Piece};
+use super::{Elements, Group, Leaf};
 use crate::due::{NEVER_S, due_s};
 use crate::elements::packed::{self, Change};
 use std::sync::Arc;
@@ -28,11 +28,11 @@ impl Default for Expiries {
 
 impl Expiries {
     /// Computes the summary for these pieces.
-    pub(super) fn of(pieces: &[Piece]) -> Expiries {
+    pub(super) fn of(leaves: &[Leaf]) -> Expiries {
         let mut expiries = Expiries::default();
-        for piece in pieces.iter().filter(|piece| piece.due_s != NEVER_S) {
-            expiries.due_s = expiries.due_s.min(piece.due_s);
-            for element in packed::elements(&piece.bytes).filter(|element| element.expire_at_ms != 0) {
+        for leaf in leaves.iter().filter(|leaf| leaf.due_s != NEVER_S) {
+            expiries.due_s = expiries.due_s.min(leaf.due_s);
+            for element in packed::elements(&leaf.bytes).filter(|element| element.expire_at_ms != 0) {
                 expiries.count += 1;
                 expiries.from_ms = expiries.from_ms.min(element.expire_at_ms);
                 expiries.until_ms = expiries.until_ms.max(element.expire_at_ms);
@@ -53,21 +53,21 @@ impl Expiries {
 
     /// Records that the expiry of an element in piece `at` changed from `old_ms` to `new_ms`. 0 means that the element
     /// has no expiry or doesn't exist.
-    fn note(&mut self, pieces: &mut [Piece], at: usize, old_ms: u64, new_ms: u64) {
+    fn note(&mut self, leaves: &mut [Leaf], at: usize, old_ms: u64, new_ms: u64) {
         if new_ms != 0 {
             self.count += 1;
             self.from_ms = self.from_ms.min(new_ms);
             self.until_ms = self.until_ms.max(new_ms);
         }
-        let piece = &mut pieces[at];
-        let before_s = piece.due_s;
-        piece.due_s = match due_s(new_ms) {
+        let leaf = &mut leaves[at];
+        let before_s = leaf.due_s;
+        leaf.due_s = match due_s(new_ms) {
             new_s if new_s <= before_s => new_s,
-            _ if due_s(old_ms) == before_s => packed::survey(&piece.bytes).1,
+            _ if due_s(old_ms) == before_s => packed::survey(&leaf.bytes).1,
             _ => before_s,
         };
         self.note_gone(usize::from(old_ms != 0));
-        self.note_due(pieces, at, before_s);
+        self.note_due(leaves, at, before_s);
     }
 
     /// Records that `count` expiring elements were removed. The bounds are only reset once none are left.
@@ -79,11 +79,11 @@ impl Expiries {
     }
 
     /// Updates `due_s` after the earliest expiry of piece `at` has changed from `before_s`.
-    fn note_due(&mut self, pieces: &[Piece], at: usize, before_s: u32) {
-        if pieces[at].due_s <= self.due_s {
-            self.due_s = pieces[at].due_s;
+    fn note_due(&mut self, leaves: &[Leaf], at: usize, before_s: u32) {
+        if leaves[at].due_s <= self.due_s {
+            self.due_s = leaves[at].due_s;
         } else if before_s == self.due_s {
-            self.due_s = pieces.iter().map(|piece| piece.due_s).min().unwrap_or(NEVER_S);
+            self.due_s = leaves.iter().map(|leaf| leaf.due_s).min().unwrap_or(NEVER_S);
         }
     }
 }
@@ -113,9 +113,9 @@ impl Elements {
     /// Records that the expiry of an element changed from `old_ms` to `new_ms`. 0 means that the element has no expiry
     /// or doesn't exist.
     pub(super) fn note_expiry(&mut self, group: usize, at: usize, old_ms: u64, new_ms: u64) {
-        let Group { expiries, pieces, .. } = &mut self.groups[group];
+        let Group { expiries, leaves, .. } = &mut self.groups[group];
         let before_s = expiries.due_s;
-        expiries.note(Arc::make_mut(pieces).as_mut_slice(), at, old_ms, new_ms);
+        expiries.note(Arc::make_mut(leaves).as_mut_slice(), at, old_ms, new_ms);
         self.note_due(group, before_s);
     }
 
@@ -132,11 +132,11 @@ impl Elements {
     /// Removes several elements of one piece: the piece is copied only once. Returns how many of them were there.
     pub(super) fn remove_from(&mut self, group_at: usize, at: usize, names: &[&[u8]]) -> usize {
         let group = &mut self.groups[group_at];
-        let pieces = Arc::make_mut(&mut group.pieces);
-        let piece = &mut pieces[at];
-        let kept_max = if names.len() < piece.count as usize { piece.bytes.len() } else { 0 };
+        let leaves = Arc::make_mut(&mut group.leaves);
+        let leaf = &mut leaves[at];
+        let kept_max = if names.len() < leaf.count as usize { leaf.bytes.len() } else { 0 };
         let (mut kept, mut next, mut expired) = (Vec::with_capacity(kept_max), 0, 0);
-        for element in packed::elements(&piece.bytes) {
+        for element in packed::elements(&leaf.bytes) {
             // The names are usually in the same order as the piece's elements.
             match names[next..].iter().position(|name| packed::is_same(name, element.name)) {
                 Some(0) => next += 1,
@@ -150,15 +150,15 @@ impl Elements {
             (self.digest, group.digest) = (self.digest.wrapping_sub(hash), group.digest.wrapping_sub(hash));
             expired += usize::from(element.expire_at_ms != 0);
         }
-        let changed = Piece::new(piece.from.clone(), &[&kept]);
-        let old = std::mem::replace(piece, changed);
-        let removed = (old.count - piece.count) as usize;
-        self.bytes = self.bytes + piece.size() - old.size();
+        let changed = Leaf::new(leaf.from.clone(), &[&kept]);
+        let old = std::mem::replace(leaf, changed);
+        let removed = (old.count - leaf.count) as usize;
+        self.bytes = self.bytes + leaf.size() - old.size();
         self.count -= removed;
         group.count -= removed;
         let before_s = group.expiries.due_s;
         group.expiries.note_gone(expired);
-        group.expiries.note_due(pieces, at, old.due_s);
+        group.expiries.note_due(leaves, at, old.due_s);
         self.note_due(group_at, before_s);
         removed
     }
@@ -173,8 +173,8 @@ impl Elements {
     #[cfg(test)]
     pub(super) fn check_expiries(&self) {
         for group in &self.groups {
-            assert!(group.pieces.iter().all(|piece| piece.due_s == packed::survey(&piece.bytes).1));
-            let (known, exact) = (group.expiries, Expiries::of(&group.pieces));
+            assert!(group.leaves.iter().all(|leaf| leaf.due_s == packed::survey(&leaf.bytes).1));
+            let (known, exact) = (group.expiries, Expiries::of(&group.leaves));
             assert_eq!((known.count, known.due_s), (exact.count, exact.due_s));
             assert!(known.from_ms <= exact.from_ms && known.until_ms >= exact.until_ms);
         }
@@ -196,13 +196,13 @@ impl Elements {
         if !may_have_expired(self.due_s, now_ms) {
             return self.len();
         }
-        let live_in = |piece: &Piece| match may_have_expired(piece.due_s, now_ms) {
-            true => packed::elements(&piece.bytes).filter(|element| !element.has_expired(now_ms)).count(),
-            false => piece.count as usize,
+        let live_in = |leaf: &Leaf| match may_have_expired(leaf.due_s, now_ms) {
+            true => packed::elements(&leaf.bytes).filter(|element| !element.has_expired(now_ms)).count(),
+            false => leaf.count as usize,
         };
         let of_group = |group: &Group| match group.live_count(now_ms) {
             Some(count) => count,
-            None => group.pieces.iter().map(live_in).sum(),
+            None => group.leaves.iter().map(live_in).sum(),
         };
         self.groups.iter().map(of_group).sum()
     }
@@ -212,7 +212,7 @@ impl Elements {
         self.ordered().groups.iter().any(|group| match group.live_count(now_ms) {
             Some(count) => count > 0,
             None => {
-                let mut elements = group.pieces.iter().flat_map(|piece| packed::elements(&piece.bytes));
+                let mut elements = group.leaves.iter().flat_map(|leaf| packed::elements(&leaf.bytes));
                 elements.any(|element| !element.has_expired(now_ms))
             }
         })
@@ -224,8 +224,8 @@ impl Elements {
         let now_s = now_ms / 1_000;
         let is_due = |due_s: u32| u64::from(due_s) <= now_s;
         let groups = self.groups.iter().filter(|group| is_due(group.expiries.due_s));
-        let pieces = groups.flat_map(|group| group.pieces.iter()).filter(|piece| is_due(piece.due_s));
-        let elements = pieces.flat_map(|piece| packed::elements(&piece.bytes));
+        let leaves = groups.flat_map(|group| group.leaves.iter()).filter(|leaf| is_due(leaf.due_s));
+        let elements = leaves.flat_map(|leaf| packed::elements(&leaf.bytes));
         let expired = elements.filter(|element| element.has_expired(now_ms)).take(count_max);
         expired.map(|element| packed::push(&Change::Remove(element.name), changes)).count()
     }

@@ -1,6 +1,6 @@
 //! Iteration over the elements of a collection.
 
-use super::{Group, Index, Piece};
+use super::{Group, Index, Leaf};
 use crate::elements::packed::{self, Element};
 use std::slice;
 
@@ -8,7 +8,7 @@ use std::slice;
 #[derive(Default)]
 pub struct Iter<'a> {
     rest: &'a [u8],
-    pieces: slice::Iter<'a, Piece>,
+    leaves: slice::Iter<'a, Leaf>,
     groups: slice::Iter<'a, Group>,
     index: Index,
 }
@@ -20,17 +20,17 @@ impl<'a> Iter<'a> {
     }
 
     /// The elements in `rest`, then those of the pieces, and of the groups.
-    pub(super) fn new(rest: &'a [u8], pieces: &'a [Piece], groups: &'a [Group], index: Index) -> Iter<'a> {
-        Iter { rest, pieces: pieces.iter(), groups: groups.iter(), index }
+    pub(super) fn new(rest: &'a [u8], leaves: &'a [Leaf], groups: &'a [Group], index: Index) -> Iter<'a> {
+        Iter { rest, leaves: leaves.iter(), groups: groups.iter(), index }
     }
 
     #[cold]
-    fn next_piece(&mut self) -> Option<&'a [u8]> {
+    fn next_leaf(&mut self) -> Option<&'a [u8]> {
         loop {
-            match self.pieces.next() {
-                Some(piece) if piece.bytes.is_empty() => {}
-                Some(piece) => return Some(&piece.bytes),
-                None => self.pieces = self.groups.next()?.pieces.iter(),
+            match self.leaves.next() {
+                Some(leaf) if leaf.bytes.is_empty() => {}
+                Some(leaf) => return Some(&leaf.bytes),
+                None => self.leaves = self.groups.next()?.leaves.iter(),
             }
         }
     }
@@ -42,7 +42,7 @@ impl<'a> Iterator for Iter<'a> {
     #[inline(always)]
     fn next(&mut self) -> Option<Element<'a>> {
         if self.rest.is_empty() {
-            self.rest = self.next_piece()?;
+            self.rest = self.next_leaf()?;
         }
         packed::take_element(&mut self.rest).map(|entry| self.index.element_of(entry))
     }

@@ -4,11 +4,11 @@ use super::bound::Bound;
 use super::buffer::Buffer;
 use super::hashed;
 use crate::elements::packed::{self, Change, Element};
-use crate::elements::{Order, PIECE_BYTES_MAX};
+use crate::elements::{LEAF_BYTES_MAX, Order};
 use std::ops::Range;
 
 #[derive(Clone, Debug)]
-pub(super) struct Piece {
+pub(super) struct Leaf {
     pub from: Bound,
     pub count: u32,
     /// The earliest expiry of any element, rounded up to wall seconds.
@@ -18,17 +18,17 @@ pub(super) struct Piece {
     pub bytes: Buffer,
 }
 
-impl Piece {
-    pub(super) fn new(from: Bound, parts: &[&[u8]]) -> Piece {
+impl Leaf {
+    pub(super) fn new(from: Bound, parts: &[&[u8]]) -> Leaf {
         let bytes = Buffer::of(parts);
         let (count, due_s) = packed::survey(&bytes);
         let stride = bytes.len() / count.max(1);
         let is_even = packed::parts(&bytes, 1).all(|element| element.len() == stride);
-        Piece { from, count: count as u32, due_s, stride: if is_even { stride as u32 } else { 0 }, bytes }
+        Leaf { from, count: count as u32, due_s, stride: if is_even { stride as u32 } else { 0 }, bytes }
     }
 
     pub(super) fn size(&self) -> u64 {
-        self.bytes.size() + size_of::<Piece>() as u64
+        self.bytes.size() + size_of::<Leaf>() as u64
     }
 
     /// The elements after the first `count`.
@@ -50,8 +50,8 @@ impl Piece {
     #[inline]
     pub(super) fn seek(&self, order: Order, name: &[u8]) -> (Range<usize>, Option<Element<'_>>) {
         let skipped = if order == Order::Name && self.stride > 0 { self.bytes_before(name) } else { 0 };
-        let (place, found) = packed::seek(order, &self.bytes[skipped..], name);
-        (skipped + place.start..skipped + place.end, found)
+        let (sort_key, found) = packed::seek(order, &self.bytes[skipped..], name);
+        (skipped + sort_key.start..skipped + sort_key.end, found)
     }
 
     /// The byte offset at which to start searching for `name`: that of the first element not before `name`, or of the
@@ -77,22 +77,22 @@ impl Piece {
         self.at(position).is_some_and(|element| packed::is_before(element.name, name))
     }
 
-    /// Applies a change at the byte range that [`Piece::seek`] returned.
+    /// Applies a change at the byte range that [`Leaf::seek`] returned.
     #[inline]
-    pub(super) fn change(&mut self, place: Range<usize>, change: &Change<'_>) {
-        self.count -= u32::from(!place.is_empty());
-        let Change::Put(_) = change else { return self.bytes.replace(place, [&[]; 3]) };
+    pub(super) fn change(&mut self, sort_key: Range<usize>, change: &Change<'_>) {
+        self.count -= u32::from(!sort_key.is_empty());
+        let Change::Put(_) = change else { return self.bytes.replace(sort_key, [&[]; 3]) };
         let mut header = packed::Header::new();
         let parts = packed::encode(change, &mut header);
         let len = parts.iter().map(|part| part.len()).sum::<usize>() as u32;
         self.stride = if self.count == 0 || len == self.stride { len } else { 0 };
         self.count += 1;
-        self.bytes.replace(place, parts);
+        self.bytes.replace(sort_key, parts);
     }
 
     /// Adds elements without an expiry at the back, or at the front in reverse order.
     pub(super) fn add_at_end(&mut self, is_front: bool, new: &[Element<'_>]) {
-        let mut bytes = Vec::with_capacity(PIECE_BYTES_MAX / 2);
+        let mut bytes = Vec::with_capacity(LEAF_BYTES_MAX / 2);
         for at in 0..new.len() {
             let start = bytes.len();
             packed::push(&Change::Put(new[if is_front { new.len() - 1 - at } else { at }]), &mut bytes);
@@ -112,32 +112,32 @@ impl Piece {
     }
 
     /// Moves the upper half of the elements into a new piece; `None` if there is no valid split point.
-    pub(super) fn split(&mut self, order: Order) -> Option<Piece> {
+    pub(super) fn split(&mut self, order: Order) -> Option<Leaf> {
         let (lower, upper) =
             if order == Order::Name { self.halves_by_name() } else { self.halves_by_hash() }?;
         *self = lower;
         Some(upper)
     }
 
-    fn halves_by_name(&self) -> Option<(Piece, Piece)> {
+    fn halves_by_name(&self) -> Option<(Leaf, Leaf)> {
         let middle = self.after((self.count as usize / 2).checked_sub(1)?);
         let mut names = packed::elements(middle).map(|element| element.name);
         let from = Bound::between(names.next()?, names.next()?);
         let (lower, upper) = self.bytes.split_at(self.bytes.len() - packed::after(middle, 1).len());
-        Some((Piece::new(self.from.clone(), &[lower]), Piece::new(from, &[upper])))
+        Some((Leaf::new(self.from.clone(), &[lower]), Leaf::new(from, &[upper])))
     }
 
-    fn halves_by_hash(&self) -> Option<(Piece, Piece)> {
-        let places = packed::elements(&self.bytes).map(|element| hashed(element.name));
+    fn halves_by_hash(&self) -> Option<(Leaf, Leaf)> {
+        let sort_keys = packed::elements(&self.bytes).map(|element| hashed(element.name));
         let mut sorted = Vec::with_capacity(self.count as usize);
-        sorted.extend(places.zip(packed::parts(&self.bytes, 1)));
-        sorted.sort_unstable_by_key(|&(place, _)| place);
+        sorted.extend(sort_keys.zip(packed::parts(&self.bytes, 1)));
+        sorted.sort_unstable_by_key(|&(sort_key, _)| sort_key);
         // Elements with the same sort key must stay in the same piece.
         let cuts = (1..sorted.len()).filter(|&at| sorted[at - 1].0 != sorted[at].0);
         let middle = cuts.min_by_key(|at| at.abs_diff(sorted.len() / 2))?;
         let from = Bound::new(&sorted[middle].0.to_be_bytes());
         let parts: Vec<&[u8]> = sorted.iter().map(|&(_, part)| part).collect();
-        Some((Piece::new(self.from.clone(), &parts[..middle]), Piece::new(from, &parts[middle..])))
+        Some((Leaf::new(self.from.clone(), &parts[..middle]), Leaf::new(from, &parts[middle..])))
     }
 }
 
@@ -151,16 +151,16 @@ mod tests {
         /// Most values have one length, so that pieces gain and lose their stride.
         #[test]
         fn a_stride_changes_no_result(steps in vec((0..24u8, 0..40usize, any::<bool>()), 0..120)) {
-            let mut piece = Piece::new(Bound::default(), &[]);
+            let mut leaf = Leaf::new(Bound::default(), &[]);
             for (name, len, is_put) in steps {
                 let (name, value) = ([name], vec![7; if len < 38 { 4 } else { len - 35 + len % 2 }]);
-                let found = piece.seek(Order::Name, &name);
-                prop_assert_eq!(&found, &packed::seek(Order::Name, &piece.bytes, &name));
+                let found = leaf.seek(Order::Name, &name);
+                prop_assert_eq!(&found, &packed::seek(Order::Name, &leaf.bytes, &name));
                 let change = if is_put { Change::Put(Element::new(&name, &value)) } else { Change::Remove(&name) };
-                piece.change(found.0, &change);
-                for piece in [&piece, &Piece::new(Bound::default(), &[&piece.bytes])] {
-                    let by_position = (0..=piece.count as usize).map(|position| piece.at(position));
-                    prop_assert!(by_position.eq(packed::elements(&piece.bytes).map(Some).chain([None])));
+                leaf.change(found.0, &change);
+                for leaf in [&leaf, &Leaf::new(Bound::default(), &[&leaf.bytes])] {
+                    let by_position = (0..=leaf.count as usize).map(|position| leaf.at(position));
+                    prop_assert!(by_position.eq(packed::elements(&leaf.bytes).map(Some).chain([None])));
                 }
             }
         }

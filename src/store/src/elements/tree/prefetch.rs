@@ -5,7 +5,7 @@
 //! can do several in parallel, so this module requests those of a whole batch together. The rest of a command's piece
 //! is prefetched while the previous command runs.
 
-use super::{Elements, Group, Piece, Sought};
+use super::{Elements, Group, Leaf, Sought};
 use crate::elements::{Order, packed};
 use arrayvec::ArrayVec;
 use prefetch_index::prefetch_index;
@@ -50,22 +50,22 @@ impl Elements {
     pub fn find_hints<'a, 'h>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8], &'h mut Option<Hint>)>) {
         let far = lookups.filter(|(elements, ..)| elements.groups.len() > 1 && elements.order != Order::Name);
         let mut guesses = far.filter_map(|(elements, name, hint)| {
-            let place = packed::hashed_place(name);
-            let (group_at, guess) = elements.approach(Sought::new(&place))?;
-            Some((&elements.groups[group_at], place, hint.insert(Hint(group_at, guess))))
+            let sort_key = packed::hashed_sort_key(name);
+            let (group_at, guess) = elements.approach(Sought::new(&sort_key))?;
+            Some((&elements.groups[group_at], sort_key, hint.insert(Hint(group_at, guess))))
         });
         // Keep each loop that misses the cache short, so that more misses overlap.
         loop {
             let mut next = ArrayVec::<_, HINTS_MAX>::new();
             next.extend(guesses.by_ref().take(HINTS_MAX));
-            next.iter().for_each(|(group, _, hint)| prefetch_index(&group.pieces[..], hint.1));
+            next.iter().for_each(|(group, _, hint)| prefetch_index(&group.leaves[..], hint.1));
             next.iter().for_each(|(group, _, hint)| group.prefetch_around(hint.1));
-            let mut pieces = [&[][..]; HINTS_MAX];
-            for ((group, place, hint), bytes) in next.iter_mut().zip(&mut pieces) {
-                hint.1 = group.covering(Sought::new(place), hint.1);
-                *bytes = &group.pieces[hint.1].bytes;
+            let mut leaves = [&[][..]; HINTS_MAX];
+            for ((group, sort_key, hint), bytes) in next.iter_mut().zip(&mut leaves) {
+                hint.1 = group.covering(Sought::new(sort_key), hint.1);
+                *bytes = &group.leaves[hint.1].bytes;
             }
-            for bytes in &pieces[..next.len()] {
+            for bytes in &leaves[..next.len()] {
                 prefetch_index(bytes, 0);
                 prefetch_index(bytes, bytes.len().saturating_sub(1));
             }
@@ -78,8 +78,8 @@ impl Elements {
     /// Prefetches all elements of a piece.
     #[inline]
     pub fn prefetch(&self, Hint(group_at, at): Hint) {
-        if let Some(piece) = self.groups.get(group_at).and_then(|group| group.pieces.get(at)) {
-            piece.prefetch();
+        if let Some(leaf) = self.groups.get(group_at).and_then(|group| group.leaves.get(at)) {
+            leaf.prefetch();
         }
     }
 
@@ -95,11 +95,11 @@ impl Group {
     #[inline(always)]
     pub(super) fn prefetch_around(&self, guess: usize) {
         let first = guess.saturating_sub(3);
-        (first..first + 8).for_each(|at| prefetch_index(&self.pieces[..], at));
+        (first..first + 8).for_each(|at| prefetch_index(&self.leaves[..], at));
     }
 }
 
-impl Piece {
+impl Leaf {
     /// Prefetches its elements.
     #[inline(always)]
     pub(super) fn prefetch(&self) {

@@ -4,37 +4,37 @@
 //! a sorted set remain in its index by name, where they are called *stale*. A member exists only if the index by value
 //! has it, too.
 
-use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Piece, member_of, ranked};
+use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Leaf, member_of, ranked};
 use crate::due::NEVER_S;
 use crate::elements::packed::{self, Change, Element};
-use crate::elements::{Changed, Order, Place};
+use crate::elements::{Changed, Order, SortKey};
 use std::ops::Range;
 use std::sync::Arc;
 
 /// Freeing this many pieces of a list takes about as long as removing the stale members of one piece.
-const LIST_PIECES_PER_STEP: usize = 64;
+const LIST_LEAVES_PER_STEP: usize = 64;
 /// A range of a list counts as short up to this many pieces. Detaching groups may have to hash as many pieces.
-const SHORT_PIECES_MAX: usize = GROUP_LEN_MAX / 2;
+const SHORT_LEAVES_MAX: usize = GROUP_LEN_MAX / 2;
 
 impl Order {
     /// The sort key by which cuts select an element; `None` for unordered collections.
-    pub fn cut_place(self, element: &Element<'_>) -> Option<Place> {
+    pub fn range_key(self, element: &Element<'_>) -> Option<SortKey> {
         match self {
             Order::Hash => None,
-            Order::Name => Some(Place::from_slice(element.name)),
-            Order::Value => Some(Place::from_slice(&ranked(element))),
+            Order::Name => Some(SortKey::from_slice(element.name)),
+            Order::Value => Some(SortKey::from_slice(&ranked(element))),
         }
     }
 }
 
 impl Elements {
-    /// Removes the elements whose [places](Order::cut_place) are in a range. Call [`Elements::free_cut`] later to free
+    /// Removes the elements whose [places](Order::range_key) are in a range. Call [`Elements::lazy_free_step`] later to free
     /// the remaining memory.
-    pub fn cut(&mut self, places: Range<&[u8]>) -> Changed {
+    pub fn delete_range(&mut self, sort_keys: Range<&[u8]>) -> Changed {
         let before = self.len();
         match &mut self.ranking {
-            Some(ranking) => ranking.cut_groups(places),
-            None if self.order == Order::Name => self.cut_items(places),
+            Some(ranking) => ranking.detach_groups(sort_keys),
+            None if self.order == Order::Name => self.delete_items(sort_keys),
             None => {}
         }
         Changed { removed: before - self.len(), count: self.len(), ..Changed::default() }
@@ -42,47 +42,50 @@ impl Elements {
 
     /// Removes a range of a list. A short range is removed in place and freed at once, because splitting off a new
     /// group would shift all other groups.
-    fn cut_items(&mut self, places: Range<&[u8]>) {
-        let (Some((group_at, first)), Some(last)) = (self.locate(places.start), self.locate(places.end))
+    fn delete_items(&mut self, sort_keys: Range<&[u8]>) {
+        let (Some((group_at, first)), Some(last)) =
+            (self.locate(sort_keys.start), self.locate(sort_keys.end))
         else {
             return;
         };
-        if group_at != last.0 || !(first..first + SHORT_PIECES_MAX).contains(&last.1) || self.expires() {
-            return self.cut_groups(places);
+        if group_at != last.0 || !(first..first + SHORT_LEAVES_MAX).contains(&last.1) || self.expires() {
+            return self.detach_groups(sort_keys);
         }
         if first < last.1 {
-            self.remove_pieces(group_at, first + 1..last.1);
-            self.cut_piece((group_at, first + 1), &places);
+            self.remove_leaves(group_at, first + 1..last.1);
+            self.delete_from_leaf((group_at, first + 1), &sort_keys);
         }
         // The pieces may have been merged.
-        self.locate(places.start).into_iter().for_each(|first| self.cut_piece(first, &places));
+        self.locate(sort_keys.start).into_iter().for_each(|first| self.delete_from_leaf(first, &sort_keys));
     }
 
     /// Removes whole pieces. The range must not include the first piece of the group.
-    fn remove_pieces(&mut self, group_at: usize, range: Range<usize>) {
+    fn remove_leaves(&mut self, group_at: usize, range: Range<usize>) {
         let group = &mut self.groups[group_at];
-        let lost = self.index.digest_of(&group.pieces[range.clone()]);
+        let lost = self.index.digest_of(&group.leaves[range.clone()]);
         (group.digest, self.digest) = (group.digest.wrapping_sub(lost), self.digest.wrapping_sub(lost));
-        for piece in Arc::make_mut(&mut group.pieces).drain(range) {
-            (group.count, self.count) =
-                (group.count - piece.count as usize, self.count - piece.count as usize);
-            self.bytes -= piece.size();
+        for leaf in Arc::make_mut(&mut group.leaves).drain(range) {
+            (group.count, self.count) = (group.count - leaf.count as usize, self.count - leaf.count as usize);
+            self.bytes -= leaf.size();
         }
     }
 
-    fn cut_piece(&mut self, (group_at, at): (usize, usize), places: &Range<&[u8]>) {
-        let removed =
-            self.remove_neighbours((group_at, at), places.start, |name| packed::is_before(name, places.end));
+    fn delete_from_leaf(&mut self, (group_at, at): (usize, usize), sort_keys: &Range<&[u8]>) {
+        let removed = self.remove_neighbours((group_at, at), sort_keys.start, |name| {
+            packed::is_before(name, sort_keys.end)
+        });
         self.restore_sizes(group_at, at, removed > 0);
     }
 
-    fn cut_groups(&mut self, places: Range<&[u8]>) {
-        let first = self.split_at(places.start);
-        let end = if places.start < places.end { self.split_at(places.end).max(first) } else { first };
+    fn detach_groups(&mut self, sort_keys: Range<&[u8]>) {
+        let first = self.split_at(sort_keys.start);
+        let end =
+            if sort_keys.start < sort_keys.end { self.split_at(sort_keys.end).max(first) } else { first };
         for group in self.groups.drain(first..end) {
-            (self.count, self.cut_count) = (self.count - group.count, self.cut_count + group.count);
+            (self.count, self.lazy_free_count) =
+                (self.count - group.count, self.lazy_free_count + group.count);
             self.digest = self.digest.wrapping_sub(group.digest);
-            self.cut.push(group);
+            self.detached.push(group);
         }
         self.lower_first_bound();
         self.merge_group(first.saturating_sub(1));
@@ -91,20 +94,20 @@ impl Elements {
     }
 
     /// Splits the piece and the group that cover a place. Returns the number of groups before it.
-    fn split_at(&mut self, place: &[u8]) -> usize {
-        let Some((group_at, at)) = self.locate(place) else { return 0 };
-        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
-        let piece = &pieces[at];
-        let (lower, upper) = piece.bytes.split_at(piece.seek(Order::Name, place).0.start);
+    fn split_at(&mut self, sort_key: &[u8]) -> usize {
+        let Some((group_at, at)) = self.locate(sort_key) else { return 0 };
+        let leaves = Arc::make_mut(&mut self.groups[group_at].leaves);
+        let leaf = &leaves[at];
+        let (lower, upper) = leaf.bytes.split_at(leaf.seek(Order::Name, sort_key).0.start);
         let before = at + usize::from(!lower.is_empty());
         let neighbours = packed::elements(lower).last().zip(packed::elements(upper).next());
         if let Some((last, next)) = neighbours {
             let from = Bound::between(last.name, next.name);
-            let halves = [Piece::new(piece.from.clone(), &[lower]), Piece::new(from, &[upper])];
-            self.bytes = self.bytes + halves[0].size() + halves[1].size() - piece.size();
-            pieces.splice(at..=at, halves);
+            let halves = [Leaf::new(leaf.from.clone(), &[lower]), Leaf::new(from, &[upper])];
+            self.bytes = self.bytes + halves[0].size() + halves[1].size() - leaf.size();
+            leaves.splice(at..=at, halves);
         }
-        if (1..pieces.len()).contains(&before) {
+        if (1..leaves.len()).contains(&before) {
             self.split_group(group_at, before);
         }
         group_at + usize::from(before > 0)
@@ -112,15 +115,15 @@ impl Elements {
 
     /// Whether memory of a cut is still to be freed.
     #[inline]
-    pub fn has_cut(&self) -> bool {
-        !self.ordered().cut.is_empty()
+    pub fn needs_lazy_free(&self) -> bool {
+        !self.ordered().detached.is_empty()
     }
 
     /// An estimate of the [bytes](Elements::bytes) that are still to be freed, assuming that all elements have equal
     /// size.
     #[inline]
-    pub fn cut_bytes(&self) -> u64 {
-        match self.ordered().cut_count as u128 {
+    pub fn lazy_free_bytes(&self) -> u64 {
+        match self.ordered().lazy_free_count as u128 {
             0 => 0,
             count => (u128::from(self.bytes()) * count / (count + self.len() as u128)) as u64,
         }
@@ -129,7 +132,7 @@ impl Elements {
     /// Whether an element of the index by name was removed by a cut.
     #[inline]
     pub fn is_stale(&self, element: &Element<'_>) -> bool {
-        self.ranking.as_deref().is_some_and(|ranking| !ranking.cut.is_empty() && ranking.lacks(element))
+        self.ranking.as_deref().is_some_and(|ranking| !ranking.detached.is_empty() && ranking.lacks(element))
     }
 
     /// Whether this index by value has no entry for a member.
@@ -139,12 +142,12 @@ impl Elements {
     }
 
     /// Frees some memory of a cut, in a few microseconds. The collection's elements stay the same.
-    pub fn free_cut(&mut self) {
+    pub fn lazy_free_step(&mut self) {
         let Some(mut ranking) = self.ranking.take() else {
-            return std::iter::from_fn(|| self.pop_cut()).take(LIST_PIECES_PER_STEP).for_each(drop);
+            return std::iter::from_fn(|| self.pop_detached()).take(LIST_LEAVES_PER_STEP).for_each(drop);
         };
-        if let Some(piece) = ranking.pop_cut() {
-            let members = packed::elements(&piece.bytes).map(|entry| member_of(&entry));
+        if let Some(leaf) = ranking.pop_detached() {
+            let members = packed::elements(&leaf.bytes).map(|entry| member_of(&entry));
             // Some may have been added again since.
             let gone: Vec<_> = members.filter(|member| ranking.lacks(member)).collect();
             for gone in gone.chunks(HINTS_MAX) {
@@ -161,18 +164,18 @@ impl Elements {
     }
 
     /// Removes one piece from the detached groups, so that the caller can free it.
-    pub(super) fn pop_cut(&mut self) -> Option<Piece> {
-        let pieces = Arc::make_mut(&mut self.cut.last_mut()?.pieces);
-        let piece = pieces.pop();
-        if pieces.is_empty() {
-            self.cut.pop();
+    pub(super) fn pop_detached(&mut self) -> Option<Leaf> {
+        let leaves = Arc::make_mut(&mut self.detached.last_mut()?.leaves);
+        let leaf = leaves.pop();
+        if leaves.is_empty() {
+            self.detached.pop();
         }
-        if self.cut.is_empty() {
-            self.cut = Vec::new();
+        if self.detached.is_empty() {
+            self.detached = Vec::new();
         }
-        piece.inspect(|piece| {
-            self.bytes -= piece.size();
-            self.cut_count -= piece.count as usize;
+        leaf.inspect(|leaf| {
+            self.bytes -= leaf.size();
+            self.lazy_free_count -= leaf.count as usize;
         })
     }
 }

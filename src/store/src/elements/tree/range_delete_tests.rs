@@ -5,9 +5,10 @@ use super::*;
 use crate::keyspace::mix;
 
 /// The places of the elements for cuts, in order, with their names.
-fn places(order: Order, model: &Model) -> Vec<(Place, Vec<u8>)> {
-    let place = |name, value| order.cut_place(&Element::new(name, value)).expect("an order");
-    let mut all: Vec<_> = model.iter().map(|(name, (value, _))| (place(name, value), name.clone())).collect();
+fn sort_keys(order: Order, model: &Model) -> Vec<(SortKey, Vec<u8>)> {
+    let sort_key = |name, value| order.range_key(&Element::new(name, value)).expect("an order");
+    let mut all: Vec<_> =
+        model.iter().map(|(name, (value, _))| (sort_key(name, value), name.clone())).collect();
     all.sort_unstable();
     all
 }
@@ -15,15 +16,15 @@ fn places(order: Order, model: &Model) -> Vec<(Place, Vec<u8>)> {
 /// Checks the collection as scans, snapshots and rank queries see it.
 fn check_readers(elements: &Elements, order: Order, model: &Model) {
     check(elements, model);
-    let (mut from, mut read) = (Some(Place::new()), Vec::new());
+    let (mut from, mut read) = (Some(SortKey::new()), Vec::new());
     while let Some(at) = from {
         from = elements.read(&at, ScanLimit { count: 100, bytes: usize::MAX }, &mut read).0;
     }
     assert!(packed::elements(&read).eq(elements.iter()));
     let mut scanned = 0;
-    elements.walk(&Place::new(), |element| scanned += usize::from(!elements.is_stale(&element)), || true);
+    elements.walk(&SortKey::new(), |element| scanned += usize::from(!elements.is_stale(&element)), || true);
     assert_eq!(scanned, model.len());
-    for (position, (_, name)) in places(order, model).iter().enumerate().step_by(97) {
+    for (position, (_, name)) in sort_keys(order, model).iter().enumerate().step_by(97) {
         assert_eq!(elements.at(position).map(|element| element.name), Some(&name[..]));
         assert!(order == Order::Name || elements.rank_of(&model[name].0, name) == position);
     }
@@ -61,21 +62,21 @@ fn what_is_cut_is_gone_at_once_and_may_be_added_again() {
                 }));
                 assert_eq!(changed, Changed { count: model.len(), ..expected });
             }
-            let (copy, of_copy, all) = (elements.clone(), model.clone(), places(order, &model));
+            let (copy, of_copy, all) = (elements.clone(), model.clone(), sort_keys(order, &model));
             let mut end =
                 |outermost| if below(3) == 0 { outermost } else { below(all.len() as u64 + 1) as usize };
             let (one, other) = (end(0), end(all.len()));
             let range = one.min(other)..one.max(other);
-            let place = |at: usize| all.get(at).map_or(&[0xff][..], |(place, _)| place);
-            let changed = elements.cut(place(range.start)..place(range.end));
+            let sort_key = |at: usize| all.get(at).map_or(&[0xff][..], |(sort_key, _)| sort_key);
+            let changed = elements.delete_range(sort_key(range.start)..sort_key(range.end));
             all[range.clone()].iter().for_each(|(_, name)| drop(model.remove(name)));
             assert_eq!((changed.removed, changed.count), (range.len(), model.len()));
-            (0..below(60)).for_each(|_| elements.free_cut());
+            (0..below(60)).for_each(|_| elements.lazy_free_step());
             check_readers(&elements, order, &model);
             check(&copy, &of_copy);
         }
-        while elements.has_cut() {
-            elements.free_cut();
+        while elements.needs_lazy_free() {
+            elements.lazy_free_step();
         }
         assert_eq!(elements.count, model.len(), "no stale member is left");
         check_readers(&elements, order, &model);
@@ -83,7 +84,7 @@ fn what_is_cut_is_gone_at_once_and_may_be_added_again() {
 }
 
 #[test]
-fn items_that_are_added_together_fill_the_pieces_at_the_ends() {
+fn items_that_are_added_together_fill_the_leaves_at_the_ends() {
     const MIDDLE: u64 = 1 << 40;
     let (mut elements, mut model) = (Elements::of(Order::Name, &[]), Model::new());
     let (mut first, mut last) = (MIDDLE, MIDDLE);
@@ -119,7 +120,7 @@ fn short_ranges_of_a_list_are_cut_wherever_they_lie() {
         let [from, until] = [10, below(4, if step % 20 == 0 { 2_000 } else { 150 })]
             .map(|add| (below(3, 30_000) + add).to_be_bytes().to_vec());
         let gone = model.extract_if(from.clone()..until.clone().max(from.clone()), |_, _| true).count();
-        assert_eq!(elements.cut(&from[..]..&until[..]).removed, gone, "step {step}");
+        assert_eq!(elements.delete_range(&from[..]..&until[..]).removed, gone, "step {step}");
         if step % 500 == 0 {
             check_readers(&elements, Order::Name, &model);
         }

@@ -33,74 +33,74 @@ fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usiz
 
 impl Group {
     #[inline(always)]
-    pub(super) fn covering(&self, place: Sought<'_>, guess: usize) -> usize {
-        covering(&self.pieces, guess, |piece| piece.from.is_above(place))
+    pub(super) fn covering(&self, sort_key: Sought<'_>, guess: usize) -> usize {
+        covering(&self.leaves, guess, |leaf| leaf.from.is_above(sort_key))
     }
 }
 
 impl Elements {
     /// The index of the group that covers a place, and a guess at the index of the piece.
     #[inline(always)]
-    pub(super) fn approach(&self, place: Sought<'_>) -> Option<(usize, usize)> {
+    pub(super) fn approach(&self, sort_key: Sought<'_>) -> Option<(usize, usize)> {
         let groups = &self.groups[..];
-        let is_above = |group: &Group| group.from.is_above(place);
+        let is_above = |group: &Group| group.from.is_above(sort_key);
         let at = match groups {
             [] => return None,
-            _ if self.order != Order::Name => self.hashed_group(place),
+            _ if self.order != Order::Name => self.hashed_group(sort_key),
             // Lists are used at their ends.
             [_, second, ..] if is_above(second) => return Some((0, 0)),
-            [.., last] if !is_above(last) => return Some((groups.len() - 1, last.pieces.len() - 1)),
+            [.., last] if !is_above(last) => return Some((groups.len() - 1, last.leaves.len() - 1)),
             _ => groups.partition_point(|group| !is_above(group)).saturating_sub(1),
         };
-        Some((at, self.guess(at, place)))
+        Some((at, self.guess(at, sort_key)))
     }
 
     /// The index of the group that covers a place in the order by hash.
     #[inline(always)]
-    fn hashed_group(&self, place: Sought<'_>) -> usize {
-        let guess = (u128::from(place.head) * self.groups.len() as u128) >> u64::BITS;
-        covering(&self.groups, guess as usize, |group| group.from.is_above(place))
+    fn hashed_group(&self, sort_key: Sought<'_>) -> usize {
+        let guess = (u128::from(sort_key.head) * self.groups.len() as u128) >> u64::BITS;
+        covering(&self.groups, guess as usize, |group| group.from.is_above(sort_key))
     }
 
     /// A guess at the index of the piece that covers a place, in the group at an index.
     #[inline(always)]
-    fn guess(&self, at: usize, place: Sought<'_>) -> usize {
+    fn guess(&self, at: usize, sort_key: Sought<'_>) -> usize {
         let end = self.groups.get(at + 1).map_or(u64::MAX, |next| next.from.head());
-        interpolated(place.head, self.groups[at].from.head()..end, self.groups[at].pieces.len())
+        interpolated(sort_key.head, self.groups[at].from.head()..end, self.groups[at].leaves.len())
     }
 
     /// Whether the piece at these indexes covers a place.
     #[inline(always)]
-    pub(super) fn covers(&self, (group_at, at): (usize, usize), place: Sought<'_>) -> bool {
-        let Some([piece, later @ ..]) = self.groups.get(group_at).and_then(|group| group.pieces.get(at..))
+    pub(super) fn covers(&self, (group_at, at): (usize, usize), sort_key: Sought<'_>) -> bool {
+        let Some([leaf, later @ ..]) = self.groups.get(group_at).and_then(|group| group.leaves.get(at..))
         else {
             return false;
         };
         let next_group = || self.groups.get(group_at + 1).map(|group| &group.from);
         let end = later.first().map(|next| &next.from).or_else(next_group);
-        !piece.from.is_above(place) && end.is_none_or(|end| end.is_above(place))
+        !leaf.from.is_above(sort_key) && end.is_none_or(|end| end.is_above(sort_key))
     }
 
     /// The indexes of the group and the piece that cover a place; `None` if there are no pieces.
     #[inline(always)]
-    pub(super) fn locate(&self, place: &[u8]) -> Option<(usize, usize)> {
-        let (place, expected) = (Sought::new(place), self.expected.get());
-        if self.covers(expected, place) { Some(expected) } else { self.search(place) }
+    pub(super) fn locate(&self, sort_key: &[u8]) -> Option<(usize, usize)> {
+        let (sort_key, expected) = (Sought::new(sort_key), self.expected.get());
+        if self.covers(expected, sort_key) { Some(expected) } else { self.search(sort_key) }
     }
 
     #[inline(never)]
-    fn search(&self, place: Sought<'_>) -> Option<(usize, usize)> {
-        let (group_at, guess) = self.approach(place)?;
+    fn search(&self, sort_key: Sought<'_>) -> Option<(usize, usize)> {
+        let (group_at, guess) = self.approach(sort_key)?;
         let group = &self.groups[group_at];
         // The ends of a list are probably cached, so they need no prefetching.
         let is_end = (group_at, guess) == (0, 0)
-            || (group_at + 1, guess + 1) == (self.groups.len(), group.pieces.len());
+            || (group_at + 1, guess + 1) == (self.groups.len(), group.leaves.len());
         if !is_end {
             group.prefetch_around(guess);
         }
-        let at = group.covering(place, guess);
+        let at = group.covering(sort_key, guess);
         if !is_end {
-            group.pieces[at].prefetch();
+            group.leaves[at].prefetch();
         }
         self.expected.set((group_at, at));
         Some((group_at, at))
@@ -115,13 +115,13 @@ mod tests {
     fn any_guess_leads_to_the_same_item() {
         for len in 0..40usize {
             let bounds: Vec<usize> = (0..len).map(|at| 2 * at + 1).collect();
-            for place in 0..2 * len + 2 {
-                let expected = bounds.iter().rposition(|&bound| bound <= place).unwrap_or(0);
+            for sort_key in 0..2 * len + 2 {
+                let expected = bounds.iter().rposition(|&bound| bound <= sort_key).unwrap_or(0);
                 for guess in 0..len.max(1) {
                     assert_eq!(
-                        covering(&bounds, guess, |&bound| bound > place),
+                        covering(&bounds, guess, |&bound| bound > sort_key),
                         expected,
-                        "{len} {place} {guess}"
+                        "{len} {sort_key} {guess}"
                     );
                 }
             }

@@ -1,65 +1,65 @@
 //! Pieces and groups are split and merged as they grow and shrink.
 
-use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Piece};
-use crate::elements::PIECE_BYTES_MAX;
+use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf};
+use crate::elements::LEAF_BYTES_MAX;
 use std::sync::Arc;
 
 /// A piece that gets smaller than this is merged with a neighbour.
-pub(super) const PIECE_BYTES_MIN: usize = PIECE_BYTES_MAX / 4;
+pub(super) const LEAF_BYTES_MIN: usize = LEAF_BYTES_MAX / 4;
 const GROUP_LEN_MIN: usize = GROUP_LEN_MAX / 8;
 
 impl Elements {
     /// Splits or merges the piece at a position, if a change has made it too large or too small.
     pub(super) fn restore_sizes(&mut self, group_at: usize, at: usize, has_shrunk: bool) {
-        let pieces = Arc::make_mut(&mut self.groups[group_at].pieces);
-        let piece = &mut pieces[at];
-        if piece.bytes.len() > self.piece_bytes_max && piece.count > 1 {
-            self.bytes -= piece.size();
-            let upper = piece.split(self.order);
-            self.bytes += piece.size() + upper.as_ref().map_or(0, Piece::size);
-            upper.into_iter().for_each(|upper| pieces.insert(at + 1, upper));
-            if pieces.len() > GROUP_LEN_MAX {
+        let leaves = Arc::make_mut(&mut self.groups[group_at].leaves);
+        let leaf = &mut leaves[at];
+        if leaf.bytes.len() > self.leaf_bytes_max && leaf.count > 1 {
+            self.bytes -= leaf.size();
+            let upper = leaf.split(self.order);
+            self.bytes += leaf.size() + upper.as_ref().map_or(0, Leaf::size);
+            upper.into_iter().for_each(|upper| leaves.insert(at + 1, upper));
+            if leaves.len() > GROUP_LEN_MAX {
                 self.split_group(group_at, GROUP_LEN_MAX / 2);
             }
-        } else if has_shrunk && piece.bytes.len() < PIECE_BYTES_MIN {
-            let is_empty = piece.bytes.is_empty();
-            let merged = if at + 1 < pieces.len() { at } else { at.saturating_sub(1) };
-            if is_empty && pieces.len() > 1 {
-                let empty = pieces.remove(at);
+        } else if has_shrunk && leaf.bytes.len() < LEAF_BYTES_MIN {
+            let is_empty = leaf.bytes.is_empty();
+            let merged = if at + 1 < leaves.len() { at } else { at.saturating_sub(1) };
+            if is_empty && leaves.len() > 1 {
+                let empty = leaves.remove(at);
                 self.bytes -= empty.size();
                 if at == 0 {
-                    pieces[0].from = empty.from;
+                    leaves[0].from = empty.from;
                 }
-            } else if let [lower, upper, ..] = &pieces[merged..]
-                && lower.bytes.len() + upper.bytes.len() <= PIECE_BYTES_MAX - PIECE_BYTES_MIN
+            } else if let [lower, upper, ..] = &leaves[merged..]
+                && lower.bytes.len() + upper.bytes.len() <= LEAF_BYTES_MAX - LEAF_BYTES_MIN
             {
-                let whole = Piece::new(lower.from.clone(), &[&lower.bytes, &upper.bytes]);
+                let whole = Leaf::new(lower.from.clone(), &[&lower.bytes, &upper.bytes]);
                 self.bytes = self.bytes + whole.size() - lower.size() - upper.size();
-                pieces[merged] = whole;
-                pieces.remove(merged + 1);
+                leaves[merged] = whole;
+                leaves.remove(merged + 1);
             }
-            if pieces.len() < GROUP_LEN_MIN {
+            if leaves.len() < GROUP_LEN_MIN {
                 self.merge_group(group_at);
             }
         }
     }
 
     /// Moves the pieces of a group from an index on into a new group.
-    pub(super) fn split_group(&mut self, at: usize, pieces_at: usize) {
+    pub(super) fn split_group(&mut self, at: usize, leaves_at: usize) {
         let lower = &mut self.groups[at];
-        let pieces = Arc::make_mut(&mut lower.pieces);
-        let upper = pieces.split_off(pieces_at);
+        let leaves = Arc::make_mut(&mut lower.leaves);
+        let upper = leaves.split_off(leaves_at);
         // Hash only the smaller part, and derive the other digest by subtraction.
-        let digest = match upper.len() <= pieces.len() {
+        let digest = match upper.len() <= leaves.len() {
             true => self.index.digest_of(&upper),
-            false => lower.digest.wrapping_sub(self.index.digest_of(pieces)),
+            false => lower.digest.wrapping_sub(self.index.digest_of(leaves)),
         };
         let upper = Group::of(upper, digest);
         // Release the spare capacity, because a list that grows at its end adds no more pieces to this group.
-        pieces.shrink_to_fit();
+        leaves.shrink_to_fit();
         lower.count -= upper.count;
         lower.digest = lower.digest.wrapping_sub(upper.digest);
-        lower.expiries = Expiries::of(pieces);
+        lower.expiries = Expiries::of(leaves);
         self.groups.insert(at + 1, upper);
     }
 
@@ -67,14 +67,14 @@ impl Elements {
     /// size of its neighbours.
     pub(super) fn merge_group(&mut self, at: usize) {
         if self.groups.len() > 1 && self.groups[at].count == 0 {
-            self.bytes -= self.groups.remove(at).pieces.iter().map(Piece::size).sum::<u64>();
+            self.bytes -= self.groups.remove(at).leaves.iter().map(Leaf::size).sum::<u64>();
             return self.lower_first_bound();
         }
         let at = if at + 1 < self.groups.len() { at } else { at.saturating_sub(1) };
         if let [lower, upper, ..] = &mut self.groups[at..]
-            && lower.pieces.len() + upper.pieces.len() <= GROUP_LEN_MAX / 2
+            && lower.leaves.len() + upper.leaves.len() <= GROUP_LEN_MAX / 2
         {
-            Arc::make_mut(&mut lower.pieces).extend(upper.pieces.iter().cloned());
+            Arc::make_mut(&mut lower.leaves).extend(upper.leaves.iter().cloned());
             lower.count += upper.count;
             lower.digest = lower.digest.wrapping_add(upper.digest);
             lower.expiries = lower.expiries.and(upper.expiries);
@@ -86,7 +86,7 @@ impl Elements {
     pub(super) fn lower_first_bound(&mut self) {
         if let Some(group) = self.groups.first_mut().filter(|group| !group.from.is_empty()) {
             group.from = Bound::default();
-            Arc::make_mut(&mut group.pieces)[0].from = Bound::default();
+            Arc::make_mut(&mut group.leaves)[0].from = Bound::default();
         }
     }
 }

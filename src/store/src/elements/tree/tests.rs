@@ -23,17 +23,17 @@ pub(super) fn check(elements: &Elements, model: &Model) {
 }
 
 fn check_index(elements: &Elements) {
-    let pieces = || elements.groups.iter().flat_map(|group| group.pieces.iter());
-    let cut = elements.cut.iter().flat_map(|group| group.pieces.iter());
-    assert_eq!(elements.bytes, pieces().chain(cut).map(Piece::size).sum::<u64>());
-    assert!(pieces().next().is_none_or(|first| first.from.is_empty()));
-    assert!(pieces().map(|piece| &*piece.from).is_sorted_by(|a, b| a < b));
+    let leaves = || elements.groups.iter().flat_map(|group| group.leaves.iter());
+    let cut = elements.detached.iter().flat_map(|group| group.leaves.iter());
+    assert_eq!(elements.bytes, leaves().chain(cut).map(Leaf::size).sum::<u64>());
+    assert!(leaves().next().is_none_or(|first| first.from.is_empty()));
+    assert!(leaves().map(|leaf| &*leaf.from).is_sorted_by(|a, b| a < b));
     for (group, next) in elements.groups.iter().zip(elements.groups.iter().skip(1)) {
-        assert!(*group.pieces.last().expect("a piece").from < *next.from);
+        assert!(*group.leaves.last().expect("a piece").from < *next.from);
     }
     for group in &elements.groups {
-        assert_eq!(*group.from, *group.pieces[0].from);
-        let exact = Group::of(group.pieces.to_vec(), elements.index.digest_of(&group.pieces));
+        assert_eq!(*group.from, *group.leaves[0].from);
+        let exact = Group::of(group.leaves.to_vec(), elements.index.digest_of(&group.leaves));
         assert_eq!((group.count, group.digest), (exact.count, exact.digest));
     }
 }
@@ -97,7 +97,7 @@ fn a_walk_visits_what_stays_exactly_once() {
     for number in 0..5_000 {
         elements.change([Change::Put(Element::new(&name(number), b"value"))].into_iter());
     }
-    let (mut visited, mut from, mut step) = (BTreeMap::<Vec<u8>, u32>::new(), Some(Place::new()), 0);
+    let (mut visited, mut from, mut step) = (BTreeMap::<Vec<u8>, u32>::new(), Some(SortKey::new()), 0);
     while let Some(at) = from {
         let mut seen = 0;
         let visit = |element: Element<'_>| *visited.entry(element.name.to_vec()).or_default() += 1;

@@ -53,7 +53,7 @@ impl BlockedOp {
 /// The kind of the collection at the key with this hash, and the number of its elements.
 fn collection(cx: &Context<'_>, key: u64) -> Option<(EntryKind, usize)> {
     let mut found = None;
-    cx.copy.shard.with_hash(&cx.lane.memory.arena, key, |entry| {
+    cx.replica.shard.with_hash(&cx.lane.memory.arena, key, |entry| {
         let kind = entry.value.kind();
         found = entry.value.collection(kind).map(|collection| (kind, collection.len()));
     });
@@ -70,7 +70,7 @@ impl Blocked {
     /// the nodes of as many pops as there are elements.
     pub(super) fn next_pop(&mut self, cx: &mut Context<'_>, key: u64) -> Option<Position> {
         let (kind, elements) = collection(cx, key)?;
-        let now_us = cx.lane.facts.now.mono_us;
+        let now_us = cx.lane.view.now.mono_us;
         let (mut kept, mut asked) = (0, SmallVec::<[(Position, Presence); 4]>::new());
         let mut next = None;
         for position in self.line(key, Some(kind)) {
@@ -126,7 +126,7 @@ impl Blocked {
     /// pop could not run earlier.
     pub(super) fn look_at_pop(&mut self, lane: &mut LaneState, position: Position) {
         let Some(blocked) = self.ops.get_mut(&position) else { return };
-        let (now_us, ends_us) = (lane.facts.now.mono_us, lane.facts.waits_until_us(blocked.deadline_us));
+        let (now_us, ends_us) = (lane.view.now.mono_us, lane.view.waits_until_us(blocked.deadline_us));
         blocked.again_us = ends_us;
         match (blocked.presence, blocked.reply_to) {
             (Presence::Asked { until_us, .. } | Presence::Silent { until_us }, _) if now_us < until_us => {
@@ -142,7 +142,7 @@ impl Blocked {
     /// Lets other pops overtake all pops of a silent node, until the node answers for each of them. Otherwise an
     /// element would be reserved for each of that node's pops in turn.
     fn pass_over(&mut self, lane: &mut LaneState, node: NodeId) {
-        let now_us = lane.facts.now.mono_us;
+        let now_us = lane.view.now.mono_us;
         let is_passed = |blocked: &BlockedOp| {
             matches!(blocked.reply_to, ReplyTo::Node(from, _) if from == node)
                 && blocked.pops.is_some()
@@ -159,7 +159,7 @@ impl Blocked {
     /// The key from which a timed-out pop may still take an element: one that has more elements than there are pops
     /// ahead of it.
     pub(super) fn last_chance(&self, cx: &Context<'_>, position: Position) -> Sources {
-        let present = self.ops.get(&position).filter(|blocked| blocked.is_present(cx.lane.facts.now.mono_us));
+        let present = self.ops.get(&position).filter(|blocked| blocked.is_present(cx.lane.view.now.mono_us));
         let Some(BlockedOp { keys, pops, .. }) = present else { return Sources::None };
         let has_enough = |&&key: &&u64| {
             collection(cx, key).is_some_and(|(kind, elements)| {

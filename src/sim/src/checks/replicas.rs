@@ -9,19 +9,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The nodes that were seen with a complete replica.
 #[derive(Debug, Default)]
-pub(super) struct Copies {
+pub(super) struct Replicas {
     held: BTreeSet<(NodeId, PartitionId, Incarnation)>,
     /// For each replica that was dropped, the nodes whose complete replicas were needed to justify dropping it.
     relied_on: BTreeMap<(NodeId, PartitionId, Incarnation), BTreeSet<NodeId>>,
 }
 
-impl Copies {
+impl Replicas {
     /// If the node has dropped a replica since the last check, enough other nodes must have complete replicas.
     pub(super) fn look(&mut self, seen: Seen<'_>, commits: &Commits) -> Finding {
         let Seen { cluster, node, incarnation, partition, tables, .. } = seen;
         let Some(table) = tables.last() else { return Ok(()) };
         let key = (node, partition.id, incarnation);
-        if partition.copy.is_some() {
+        if partition.replica.is_some() {
             self.held.insert(key);
             self.relied_on.remove(&key);
             return Ok(());
@@ -53,7 +53,7 @@ impl Copies {
         let others = || cluster.nodes.iter().filter(|(other, _)| **other != node);
         let last = |engine: &Engine| {
             let other = engine.partitions().get(partition.id.index());
-            other.and_then(|other| other.copy.as_ref()).map(|copy| copy.last)
+            other.and_then(|other| other.replica.as_ref()).map(|replica| replica.last)
         };
         let complete: BTreeSet<NodeId> = others()
             .filter(|(other, sim)| {

@@ -22,9 +22,9 @@ use std::time::Duration;
 const STOP_DEADLINE: Duration = Duration::from_secs(20);
 
 /// Starts a node with this data directory, and waits until it serves.
-pub fn serve(folder: &Path, flags: &[&str]) -> Process {
-    let folder = folder.to_str().expect("UTF-8");
-    let node = start(&[&["--data", folder], flags].concat());
+pub fn serve(directory: &Path, flags: &[&str]) -> Process {
+    let directory = directory.to_str().expect("UTF-8");
+    let node = start(&[&["--data", directory], flags].concat());
     node.serve();
     node
 }
@@ -32,8 +32,8 @@ pub fn serve(folder: &Path, flags: &[&str]) -> Process {
 #[test]
 fn a_node_returns_with_all_kinds_of_data() {
     let _turn = turn();
-    let folder = tempfile::tempdir().expect("a directory");
-    let mut node = serve(folder.path(), &[]);
+    let directory = tempfile::tempdir().expect("a directory");
+    let mut node = serve(directory.path(), &[]);
     let mut client = Resp::connect(node.resp).expect("it accepts");
     let commands = [
         "SET dove grey",
@@ -78,7 +78,7 @@ fn a_node_returns_with_all_kinds_of_data() {
             true => drop(node.kill()),
             false => node.stop(STOP_DEADLINE),
         }
-        node = serve(folder.path(), &[]);
+        node = serve(directory.path(), &[]);
         assert_eq!(replies(&node), before);
     }
     let mut client = Resp::connect(node.resp).expect("it accepts");
@@ -150,7 +150,7 @@ fn a_full_disk_refuses_what_needs_room_until_there_is_some() {
 
 /// A directory from the first commit that had the format, and from each that added to it, all with the same data.
 #[test]
-fn folders_of_earlier_builds_are_opened() {
+fn directories_of_earlier_builds_are_opened() {
     let _turn = turn();
     let root = tempfile::tempdir().expect("a directory");
     let expected = [
@@ -167,13 +167,14 @@ fn folders_of_earlier_builds_are_opened() {
         ("SELECT 1", "OK"),
         ("GET other", "database"),
     ];
-    let folders = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/folders");
-    let folders = fs::read_dir(folders).expect("folders").map(|entry| entry.expect("a directory").path());
-    let folders: Vec<PathBuf> = folders.collect();
-    assert!(folders.len() >= 8, "{folders:?}");
-    for folder in folders {
-        let data = root.path().join(folder.file_name().expect("a commit"));
-        copy(&folder, &data);
+    let directories = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/folders");
+    let directories =
+        fs::read_dir(directories).expect("folders").map(|entry| entry.expect("a directory").path());
+    let directories: Vec<PathBuf> = directories.collect();
+    assert!(directories.len() >= 8, "{directories:?}");
+    for directory in directories {
+        let data = root.path().join(directory.file_name().expect("a commit"));
+        copy(&directory, &data);
         let node = serve(&data, &[]);
         let mut client = Resp::connect(node.resp).expect("it accepts");
         for (question, answer) in expected {
@@ -251,7 +252,7 @@ fn overwritten_data_does_not_fill_the_disk() {
 }
 
 #[test]
-fn a_node_whose_folder_is_deleted_goes_on_and_says_so() {
+fn a_node_whose_directory_is_deleted_goes_on_and_says_so() {
     let _turn = turn();
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");
@@ -269,21 +270,21 @@ fn a_node_whose_folder_is_deleted_goes_on_and_says_so() {
 }
 
 /// What a node says that can't start.
-pub fn refusal(folder: &Path, flags: &[&str]) -> String {
+pub fn refusal(directory: &Path, flags: &[&str]) -> String {
     let mut command = ringdove();
     command.args(["node", "--resp", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
-    let output = command.arg("--data").arg(folder).args(flags).output().expect("the program starts");
+    let output = command.arg("--data").arg(directory).args(flags).output().expect("the program starts");
     assert!(!output.status.success());
     String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned()
 }
 
 /// The file of the first segment.
-fn segment(folder: &Path) -> PathBuf {
-    folder.join("journal/000000000001.log")
+fn segment(directory: &Path) -> PathBuf {
+    directory.join("journal/000000000001.log")
 }
 
 #[test]
-fn a_folder_that_cannot_be_used_is_named_with_the_remedy() {
+fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
     let _turn = turn();
     let root = tempfile::tempdir().expect("a directory");
     let data = root.path().join("data");

@@ -1,0 +1,34 @@
+//! Every operation is answered exactly once, as long as its node lives.
+
+use ringdove_core::ids::NodeId;
+use ringdove_core::outcome::RequestId;
+use std::collections::BTreeSet;
+
+/// Operations that nodes have not answered yet, including those that clients have abandoned.
+#[derive(Debug, Default)]
+pub(super) struct PendingRequests {
+    open: BTreeSet<(NodeId, RequestId)>,
+}
+
+impl PendingRequests {
+    /// Records that `node` owes a reply to `request_id`.
+    pub(super) fn open(&mut self, node: NodeId, request_id: RequestId) {
+        self.open.insert((node, request_id));
+    }
+
+    /// Records a reply. Fails if `node` did not owe it.
+    pub(super) fn answered(&mut self, node: NodeId, request_id: RequestId) -> Result<(), String> {
+        match self.open.remove(&(node, request_id)) {
+            true => Ok(()),
+            false => Err(format!("{node} answers {request_id:?}, for which it owes no answer")),
+        }
+    }
+
+    /// Checks that no node for which `lives` is true still owes a reply.
+    pub(super) fn check(&self, lives: impl Fn(NodeId) -> bool) -> Result<(), String> {
+        match self.open.iter().find(|(node, _)| lives(*node)) {
+            Some((node, request_id)) => Err(format!("{node} never answered {request_id:?}")),
+            None => Ok(()),
+        }
+    }
+}
