@@ -31,14 +31,14 @@ use crate::lane::{Lane, LaneState, Lanes, Parked};
 use crate::membership::{GossipId, MembershipConfig};
 use crate::node::Node;
 use crate::partition::Partition;
-use crate::partition::primary::ReplyTo;
+use crate::partition::primary::{Executed, ReplyTo};
 use bytes::Bytes;
 pub use discarded_data::DiscardedData;
 pub use restart::Arrival;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, Submitted};
 use ringdove_core::frame::Class;
 use ringdove_core::ids::{Incarnation, Level, NodeId, PartitionId, VoterId};
-use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
+use ringdove_core::outcome::{RequestId, Unavailable};
 use ringdove_core::pubsub::Delivery;
 use ringdove_core::quorum::Leadership;
 use ringdove_core::table::{Member, Table, TableEntry};
@@ -306,15 +306,16 @@ impl Engine {
             deadline_us += wait_us;
         }
         let attempt = if self.node.router.has_parked(op.partition) {
-            Attempt::NotNow(Unavailable::TryAgain)
+            Executed::NotNow(Unavailable::TryAgain)
         } else {
             self.attempt(op, ReplyTo::Local(request_id), deadline_us, out)
         };
         match attempt {
-            Attempt::Answered => Submitted::Done,
-            Attempt::Failed(outcome) => Submitted::Failed(outcome),
-            Attempt::Waiting(bytes) => Submitted::Pending(bytes),
-            Attempt::NotNow(reason) => self.park(request_id, op, deadline_us, reason, out),
+            Executed::Done => Submitted::Done,
+            Executed::Failed(outcome) => Submitted::Failed(outcome),
+            Executed::Waiting(bytes) => Submitted::Pending(bytes),
+            Executed::NotNow(reason) => self.park(request_id, op, deadline_us, reason, out),
+            Executed::Full => unreachable!("`attempt` frees memory and runs the operation again"),
         }
     }
 
@@ -441,15 +442,6 @@ impl Engine {
         }
         self.node.poll()
     }
-}
-
-/// The result of an attempt to run an operation.
-pub(crate) enum Attempt {
-    Answered,
-    /// The engine answered with an error of its own, instead of a reply from the partition.
-    Failed(OpOutcome),
-    Waiting(usize),
-    NotNow(Unavailable),
 }
 
 pub(crate) fn append_error(out: &mut Vec<u8>, error: &str) {

@@ -1,7 +1,7 @@
 //! Routes operations. Each operation runs on this node, is forwarded to its primary, or is parked (queued) until it can
 //! run.
 
-use super::{Attempt, Engine, append_error};
+use super::{Engine, append_error};
 use crate::lane::Parked;
 use crate::message::ForwardOutcome;
 use crate::node::{MISDIRECTED, NO_LINK};
@@ -16,6 +16,7 @@ const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 impl Engine {
     /// Runs an operation here if this node is its primary; otherwise forwards it if it is a local client's.
+    /// Never returns [`Executed::Full`].
     #[inline]
     pub(super) fn attempt(
         &mut self,
@@ -23,29 +24,26 @@ impl Engine {
         reply_to: ReplyTo,
         deadline_us: u64,
         out: &mut Vec<u8>,
-    ) -> Attempt {
+    ) -> Executed {
         match self.enter(op.partition) {
             Some((partition, lane)) if partition.is_primary() => {
                 match partition.execute(lane, op, reply_to, deadline_us, out) {
-                    Executed::Done => Attempt::Answered,
-                    Executed::Failed(outcome) => Attempt::Failed(outcome),
-                    Executed::Waiting(bytes) => Attempt::Waiting(bytes),
-                    Executed::NotNow(reason) => Attempt::NotNow(reason),
                     Executed::Full => self.attempt_with_room(op, reply_to, deadline_us, out),
+                    executed => executed,
                 }
             }
             Some(_) => self.node.forward(op, reply_to, deadline_us, out),
             None => {
                 if self.is_loading() {
                     append_error(out, "LOADING ringdove is loading the dataset in memory");
-                    return Attempt::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
+                    return Executed::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
                 }
                 if self.node.view.table.incarnation.0 == 0 {
                     append_error(out, "CLUSTERDOWN This node has not joined a cluster yet");
-                    return Attempt::Failed(OpOutcome::NotRun(Unavailable::NoPrimary));
+                    return Executed::Failed(OpOutcome::NotRun(Unavailable::NoPrimary));
                 }
                 append_error(out, "ERR no such partition");
-                Attempt::Answered
+                Executed::Done
             }
         }
     }
@@ -59,7 +57,7 @@ impl Engine {
         reply_to: ReplyTo,
         deadline_us: u64,
         out: &mut Vec<u8>,
-    ) -> Attempt {
+    ) -> Executed {
         let lane = self.lanes().lane_of(op.partition);
         lane.make_room_for_write(op.bytes());
         lane.state.has_made_room = true;
@@ -146,14 +144,14 @@ impl Engine {
         let mut out = std::mem::take(&mut self.scratch);
         let attempt = self.attempt(&opened.as_op(), reply_to, deadline_us, &mut out);
         match (&attempt, reply_to) {
-            (&Attempt::Failed(outcome), ReplyTo::Local(request_id)) => {
+            (&Executed::Failed(outcome), ReplyTo::Local(request_id)) => {
                 self.node.complete(request_id, ReplyBytes::of(outcome, out.clone()));
             }
-            (Attempt::Answered | Attempt::Failed(_), _) => {
+            (Executed::Done | Executed::Failed(_), _) => {
                 self.node.answer(reply_to, ForwardOutcome::Done, &out);
             }
             // Collect now, because replies that are held back count against the link's room for further replies.
-            (Attempt::Waiting(_), ReplyTo::Node(..)) => self.collect(),
+            (Executed::Waiting(_), ReplyTo::Node(..)) => self.collect(),
             _ => {}
         }
         if out.capacity() <= SCRATCH_BYTES_MAX {
@@ -161,8 +159,8 @@ impl Engine {
             self.scratch = out;
         }
         match attempt {
-            Attempt::Answered | Attempt::Failed(_) | Attempt::Waiting(_) => None,
-            Attempt::NotNow(reason) => Some(reason),
+            Executed::NotNow(reason) => Some(reason),
+            _ => None,
         }
     }
 

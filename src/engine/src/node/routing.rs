@@ -2,10 +2,10 @@
 //! other member relays the operation.
 
 use super::Node;
-use crate::interface::{Attempt, append_error};
+use crate::interface::append_error;
 use crate::lane::Parked;
 use crate::message::{ForwardOutcome, Message};
-use crate::partition::primary::{IN_DOUBT, ReplyBytes, ReplyTo};
+use crate::partition::primary::{Executed, IN_DOUBT, ReplyBytes, ReplyTo};
 use crate::router::Forwarded;
 use ringdove_commands::op::{EncodedOp, Failure, Op, OwnedOp};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
@@ -36,30 +36,30 @@ impl Node {
         reply_to: ReplyTo,
         deadline_us: u64,
         out: &mut Vec<u8>,
-    ) -> Attempt {
+    ) -> Executed {
         let assignment = self.view.table.assignment(op.partition).filter(|owned| owned.epoch > Epoch(0));
         let Some(&Assignment { primary, .. }) = assignment else {
-            return Attempt::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(Unavailable::NoPrimary);
         };
         // If the table names this node as primary, a lane with a newer table has already given the partition up.
         let is_here = primary == self.view.me;
         if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.view.table.is_live(primary) {
-            return Attempt::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(Unavailable::NoPrimary);
         }
         let Some(to) = self.way_to(primary, op.partition) else {
-            return Attempt::NotNow(Unavailable::NoPrimary);
+            return Executed::NotNow(Unavailable::NoPrimary);
         };
         if !self.peers.has_room(to) {
-            return Attempt::NotNow(Unavailable::TryAgain);
+            return Executed::NotNow(Unavailable::TryAgain);
         }
         let mut op = OwnedOp::new(op, &self.view.table.places);
         if op.encoded().0.len() > OPERATION_BYTES_MAX {
             append_error(out, COMMAND_TOO_LONG);
-            return Attempt::Answered;
+            return Executed::Done;
         }
         op.set_relay(to != primary);
         self.send_forward(Forwarded { reply_to, op, primary, to, deadline_us, is_cancelled: false });
-        Attempt::Waiting(0)
+        Executed::Waiting(0)
     }
 
     fn send_forward(&mut self, forwarded: Forwarded) {
