@@ -2,7 +2,7 @@
 
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::execution::Execution;
-use super::scan::ScanArgs;
+use super::keys::scan::ScanArgs;
 use super::spec::CollectionRead;
 use arrayvec::ArrayVec;
 use ringdove_core::glob::glob_matches;

@@ -8,66 +8,26 @@
 //! Each family of commands has a file with its rows of the command table and its functions.
 //! Semantics, replies and error texts follow the command reference of Redis 7.
 
-mod backup;
-mod bit_fields;
-mod bits;
 mod blocking;
-mod cas;
 mod collections;
-mod copies;
-mod counters;
-mod describe;
-mod dump;
-#[cfg(test)]
-mod dump_tests;
+mod cross_slot;
 mod error;
 mod events;
 mod execution;
-mod expiry;
-#[cfg(test)]
-mod field_tests;
-mod fields;
 mod gather;
 mod geo;
-mod geo_search;
-#[cfg(test)]
-mod geo_tests;
-mod geohash;
-#[cfg(test)]
-mod hash_tests;
-mod hashes;
-mod hyperloglog;
+mod hash;
 mod keys;
-mod lcs;
-#[cfg(test)]
-mod list_tests;
-mod lists;
-mod locks;
-mod long_double;
-mod monitoring;
+mod list;
+mod lock;
 mod number;
-mod olric;
 mod plan;
-mod pubsub;
-mod ranges;
-mod scan;
-mod sessions;
-mod set_algebra;
-mod set_options;
-#[cfg(test)]
-mod set_tests;
-mod sets;
+mod server;
+mod set;
 mod size;
-mod sort;
-#[cfg(test)]
-mod sort_tests;
-mod sorted_combinations;
-mod sorted_ranges;
-#[cfg(test)]
-mod sorted_set_tests;
-mod sorted_sets;
+mod sorted_set;
 mod spec;
-mod strings;
+mod string;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -76,16 +36,16 @@ mod transaction;
 mod undo_tests;
 
 pub use blocking::{Sources, awaited_keys, pops_from, timeout_of, wait_ms};
-pub use describe::{
-    write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
-};
 pub use error::CommandError;
 pub use execution::{Execution, Request, execute};
 pub use gather::{AtOnce, Gather, Step, Sub};
 pub(crate) use number::database;
-pub use olric::DMapOp;
 pub use plan::{Plan, has_many_slots, plan};
-pub(crate) use sessions::answer_anywhere;
+pub(crate) use server::basic::answer_anywhere;
+pub use server::introspection::{
+    write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
+};
+pub use server::olric::DMapOp;
 pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
 pub use table::{all, lookup, resolve};

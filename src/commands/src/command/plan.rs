@@ -2,7 +2,7 @@
 
 use super::error::CommandError;
 use super::gather::Gather;
-use super::scan::slot_argument;
+use super::keys::scan::slot_argument;
 use super::spec::{CommandSpec, Route, SessionOp};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{PartitionId, Slot};

@@ -2,7 +2,7 @@
 
 use super::error::CommandError;
 use super::execution::Execution;
-use super::olric::DMapOp;
+use super::server::olric::DMapOp;
 use super::size::{self, Size};
 use ringdove_core::key_spec::{Access, Changes, KeySpec};
 use ringdove_core::limits::VALUE_BYTES_MAX;

@@ -1,0 +1,549 @@
+//! Scatter-gather for commands that span several partitions. The receiving node splits such a command into
+//! sub-commands, called *parts*, each for one partition. That node then combines the replies of the parts into one
+//! reply.
+
+mod waves;
+
+use super::cross_slot::Copies;
+use super::error::{CommandError, REPLY_BYTES_MAX};
+use super::keys::scan::ScanArgs;
+use super::spec::{CommandSpec, Gathering};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{PartitionId, Slot};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use smallvec::SmallVec;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use waves::{CURSOR_BITS, Scan, WAVE_MAX, Wave};
+
+/// The maximum number of parts in progress.
+const WINDOW: usize = 1_024;
+
+/// One part of a command, to be run at the primary of its partition.
+#[derive(Debug)]
+pub struct Sub<'g> {
+    /// The index of the part, to be passed to [`Gather::on_reply`] with the reply.
+    pub index: u32,
+    /// The command to run.
+    pub spec: &'static CommandSpec,
+    /// The partition at which the command runs.
+    pub partition: PartitionId,
+    /// Name and arguments.
+    pub args: SmallVec<[&'g [u8]; 8]>,
+}
+
+/// What to do after a part's reply.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Other parts are in progress.
+    Wait,
+    /// [`Gather::next_sub`] has more parts.
+    Submit,
+    /// [`Gather::write_reply`] has the reply.
+    Done,
+}
+
+/// The state of a command that is split into parts, from its first part to its combined reply.
+///
+/// Call [`Gather::next_sub`] until it returns none, pass each reply to [`Gather::on_reply`] exactly once, and follow
+/// the returned [`Step`]. If a part replies with an error, the first such error becomes the reply, once all parts in
+/// progress have ended.
+#[derive(Debug)]
+pub struct Gather {
+    spec: &'static CommandSpec,
+    proto: Proto,
+    partition_count: u16,
+    /// The partitions to query, for a command without keys.
+    partitions: Range<u16>,
+    /// The command's name and arguments, concatenated. `args` holds their ranges.
+    text: Vec<u8>,
+    args: Vec<Range<usize>>,
+    /// The number of parts submitted and, in `replied`, the number of those that have replied.
+    submitted: u32,
+    replied: u32,
+    error: Option<Vec<u8>>,
+    parts: Parts,
+}
+
+#[derive(Debug)]
+enum Parts {
+    /// A fixed number of independent parts.
+    Fixed { total: u32, per_key: bool, gathered: Gathered },
+    /// Partitions asked in waves until one replies with a value.
+    FirstValue { wave: Wave, value: Option<Vec<u8>> },
+    /// Partitions asked in waves until enough entries have been visited.
+    Scan { wave: Wave, scan: Box<Scan> },
+    /// Parts that copy the values of all keys to this node, where the command then runs.
+    Copies(Box<Copies>),
+}
+
+#[derive(Debug)]
+enum Gathered {
+    Sum(i64),
+    AllOk,
+    /// Concatenated arrays. `entries` and `body` are the number and the encoding of the entries so far. `turn` is the
+    /// next part to append, and `early` holds replies that arrived out of order.
+    Concat {
+        entries: usize,
+        body: Vec<u8>,
+        turn: u32,
+        early: BTreeMap<u32, Vec<u8>>,
+    },
+}
+
+impl Gather {
+    fn new(
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+        proto: Proto,
+        partition_count: u16,
+        parts: Parts,
+    ) -> Gather {
+        let mut text = Vec::with_capacity(args.iter().map(|arg| arg.len()).sum());
+        let args = args.iter().map(|arg| {
+            let start = text.len();
+            text.extend_from_slice(arg);
+            start..text.len()
+        });
+        let args = args.collect();
+        let partitions = 0..partition_count;
+        Gather {
+            spec,
+            proto,
+            partition_count,
+            partitions,
+            text,
+            args,
+            submitted: 0,
+            replied: 0,
+            error: None,
+            parts,
+        }
+    }
+
+    /// One part per key.
+    pub(super) fn per_key(
+        spec: &'static CommandSpec,
+        gathering: Gathering,
+        args: &[&[u8]],
+        proto: Proto,
+        partition_count: u16,
+    ) -> Gather {
+        let total = spec.keys.of(args).count() as u32;
+        let parts = Parts::Fixed { total, per_key: true, gathered: Gathered::of(gathering) };
+        Gather::new(spec, args, proto, partition_count, parts)
+    }
+
+    /// One part per key that copies its value, and a second part for each value that is too long for the first attempt.
+    pub(super) fn of_copies(
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+        proto: Proto,
+        Spread { map, partitions }: Spread,
+    ) -> Gather {
+        Gather::new(spec, args, proto, partitions, Parts::Copies(Box::new(Copies::new(spec, args, map))))
+    }
+
+    /// Takes over from `at_once` when a part doesn't reply immediately. That part counts as submitted, and all earlier
+    /// parts count as answered. `body` holds the entries that the earlier parts have appended to the reply.
+    pub fn after(
+        at_once: AtOnce,
+        spec: &'static CommandSpec,
+        args: &[&[u8]],
+        proto: Proto,
+        partition_count: u16,
+        body: &[u8],
+    ) -> Gather {
+        let AtOnce { gathering, parts, sum, .. } = at_once;
+        let mut gather = Gather::per_key(spec, gathering, args, proto, partition_count);
+        (gather.replied, gather.submitted) = (parts, parts + 1);
+        if let Parts::Fixed { gathered, .. } = &mut gather.parts {
+            match gathered {
+                Gathered::Sum(so_far) => *so_far = sum,
+                Gathered::AllOk => {}
+                Gathered::Concat { entries, body: so_far, turn, .. } => {
+                    (*entries, *turn) = (parts as usize, parts);
+                    so_far.extend_from_slice(body);
+                }
+            }
+        }
+        gather
+    }
+
+    /// One part per partition, or waves of partitions until the reply is complete. If the map is stored in a single
+    /// partition, only that partition is queried.
+    pub(super) fn per_partition(
+        spec: &'static CommandSpec,
+        gathering: Gathering,
+        args: &[&[u8]],
+        proto: Proto,
+        spread: Spread,
+        entropy: u64,
+    ) -> Result<Gather, CommandError> {
+        let only = spread.together().filter(|_| !spec.is_about_all_databases());
+        let only = only.map(|slot| slot.partition(spread.partitions).0);
+        let partitions = only.map_or(0..spread.partitions, |only| only..only + 1);
+        let parts = match gathering {
+            Gathering::FirstValue => {
+                let start = partitions.start + (entropy % partitions.len() as u64) as u16;
+                Parts::FirstValue { wave: Wave::new(start, partitions.len()), value: None }
+            }
+            Gathering::Scan => {
+                let ScanArgs { cursor, count, .. } = ScanArgs::parse(args)?;
+                // A cursor that the client made up may name a partition that doesn't exist. The scan is then at its
+                // end.
+                let partition =
+                    u16::try_from(cursor >> CURSOR_BITS).unwrap_or(u16::MAX).max(partitions.start);
+                let left = usize::from(partitions.end.saturating_sub(partition));
+                let inner = (cursor & ((1 << CURSOR_BITS) - 1)).to_string();
+                let scan = Scan {
+                    inner,
+                    wanted: count,
+                    wanted_text: count.to_string(),
+                    next: 0,
+                    entries: 0,
+                    body: Vec::new(),
+                };
+                let mut wave = Wave::new(partition, left);
+                wave.replies.truncate(left);
+                Parts::Scan { wave, scan: Box::new(scan) }
+            }
+            _ => Parts::Fixed {
+                total: partitions.len() as u32,
+                per_key: false,
+                gathered: Gathered::of(gathering),
+            },
+        };
+        let mut gather = Gather::new(spec, args, proto, spread.partitions, parts);
+        gather.partitions = partitions;
+        Ok(gather)
+    }
+
+    /// The next part to run, if one can run now.
+    pub fn next_sub(&mut self) -> Option<Sub<'_>> {
+        let index = self.submitted;
+        let under_way = (self.submitted - self.replied) as usize;
+        let window = match &self.parts {
+            Parts::Copies(copies) => copies.window(index),
+            _ => WINDOW,
+        };
+        if under_way >= window || self.error.is_some() || index >= self.submit_end() {
+            return None;
+        }
+        self.submitted += 1;
+        let arg = |at: usize| &self.text[self.args[at].clone()];
+        let (mut args, mut spec) = (SmallVec::new(), self.spec);
+        let partition = match &self.parts {
+            Parts::Fixed { per_key: true, .. } => {
+                let step = usize::from(self.spec.keys.step);
+                let at = usize::from(self.spec.keys.first) + index as usize * step;
+                args.push(arg(0));
+                args.extend((at..at + step).map(arg));
+                Slot::of(arg(at)).partition(self.partition_count)
+            }
+            Parts::Fixed { per_key: false, .. } => {
+                args.extend((0..self.args.len()).map(arg));
+                PartitionId(self.partitions.start + index as u16)
+            }
+            Parts::FirstValue { wave, .. } => {
+                args.extend((0..self.args.len()).map(arg));
+                let offset = (index - wave.first) as usize;
+                PartitionId(
+                    ((usize::from(wave.partition) + offset) % usize::from(self.partition_count)) as u16,
+                )
+            }
+            Parts::Scan { wave, scan } => {
+                let offset = (index - wave.first) as u16;
+                args.push(arg(0));
+                args.push(if offset == 0 { scan.inner.as_bytes() } else { b"0" });
+                args.extend((2..self.args.len()).map(arg));
+                // If COUNT is given several times, the last one applies.
+                args.push(&b"COUNT"[..]);
+                args.push(scan.wanted_text.as_bytes());
+                PartitionId(wave.partition + offset)
+            }
+            Parts::Copies(copies) => {
+                spec = &super::cross_slot::SPECS[0];
+                let (key_at, bytes_max) = copies.key_and_limit(index);
+                args.extend([spec.name.as_bytes(), arg(key_at), bytes_max]);
+                Slot::of(arg(key_at)).partition(self.partition_count)
+            }
+        };
+        Some(Sub { index, spec, partition, args })
+    }
+
+    /// The index after the last part that may be submitted now.
+    fn submit_end(&self) -> u32 {
+        match &self.parts {
+            Parts::Fixed { total, .. } => *total,
+            Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => wave.first + wave.len() as u32,
+            Parts::Copies(copies) => copies.parts(),
+        }
+    }
+
+    /// Whether [`Gather::write_reply`] can write the whole reply.
+    pub fn is_done(&self) -> bool {
+        self.replied == self.submitted && (self.error.is_some() || self.submitted >= self.submit_end())
+    }
+
+    /// True if a part has failed. The reply to the command is then the first error.
+    pub fn has_error(&self) -> bool {
+        self.error.is_some()
+    }
+
+    /// True if further parts may be submitted after those in progress have replied.
+    pub fn has_more(&self) -> bool {
+        self.error.is_none() && self.submitted < self.submit_end()
+            || !matches!(self.parts, Parts::Fixed { .. })
+    }
+
+    /// Takes the encoded reply of part `index`.
+    pub fn on_reply(&mut self, index: u32, reply: &[u8]) -> Step {
+        self.replied += 1;
+        if reply.first().is_none_or(|&kind| kind == b'-') {
+            let reply =
+                if reply.is_empty() { &b"-ERR no reply from a part of the command\r\n"[..] } else { reply };
+            self.error.get_or_insert_with(|| reply.to_vec());
+        }
+        if self.error.is_none() {
+            let taken = match &mut self.parts {
+                Parts::Fixed { gathered, .. } => gathered.take(index, reply),
+                Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => {
+                    let place =
+                        index.checked_sub(wave.first).and_then(|at| wave.replies.get_mut(at as usize));
+                    place.map(|place| *place = Some(reply.to_vec())).ok_or(CommandError::UnexpectedReply)
+                }
+                Parts::Copies(copies) => copies.take(index, reply),
+            };
+            self.error = taken.err().map(|refusal| format!("-{refusal}\r\n").into_bytes());
+        }
+        if self.replied < self.submitted {
+            return Step::Wait;
+        }
+        if self.error.is_none() && self.submitted >= self.submit_end() {
+            self.end_wave();
+        }
+        if self.is_done() { Step::Done } else { Step::Submit }
+    }
+
+    /// After all submitted parts have replied: evaluates a wave, and prepares the next one if needed.
+    fn end_wave(&mut self) {
+        match &mut self.parts {
+            Parts::Fixed { .. } | Parts::Copies(_) => {}
+            Parts::FirstValue { wave, value } => {
+                let is_value = |reply: &Vec<u8>| reply.first() == Some(&b'$') && !reply.starts_with(b"$-");
+                *value = wave.replies.iter().flatten().find(|reply| is_value(reply)).cloned();
+                let asked = wave.len();
+                if value.is_some() {
+                    wave.replies.clear();
+                    wave.first = self.submitted;
+                } else {
+                    wave.advance(asked, (asked * 2).min(WAVE_MAX), self.partition_count);
+                }
+            }
+            Parts::Scan { wave, scan } => {
+                if scan.end_wave(wave, self.submitted, self.partitions.end).is_none() {
+                    self.error = Some(format!("-{}\r\n", CommandError::UnexpectedReply).into_bytes());
+                }
+            }
+        }
+    }
+
+    /// Appends the whole reply to `out`.
+    pub fn write_reply(&mut self, out: &mut Vec<u8>) {
+        if let Some(error) = &self.error {
+            out.extend_from_slice(error);
+            return;
+        }
+        let mut writer = ReplyWriter::new(out, self.proto);
+        match &mut self.parts {
+            Parts::Fixed { gathered, .. } => match gathered {
+                Gathered::Sum(sum) => writer.integer(*sum),
+                Gathered::AllOk => writer.ok(),
+                Gathered::Concat { entries, body, .. } => {
+                    writer.array(*entries);
+                    writer.out.extend_from_slice(body);
+                }
+            },
+            Parts::FirstValue { value: Some(value), .. } => writer.out.extend_from_slice(value),
+            Parts::FirstValue { value: None, .. } => writer.null(),
+            Parts::Scan { scan, .. } => {
+                writer.array(2);
+                writer.bulk(scan.next.to_string().as_bytes());
+                writer.array(scan.entries);
+                writer.out.extend_from_slice(&scan.body);
+            }
+            Parts::Copies(copies) => {
+                let args: Vec<&[u8]> = self.args.iter().map(|arg| &self.text[arg.clone()]).collect();
+                copies.run(self.spec, &args, self.proto, out);
+            }
+        }
+    }
+}
+
+/// The fast path for a multi-key command whose parts all reply immediately, which is the usual case. It combines the
+/// replies directly in the output buffer. [`Gather::after`] takes over if a part doesn't reply immediately.
+#[derive(Debug)]
+pub struct AtOnce {
+    gathering: Gathering,
+    /// The number of parts that have replied.
+    parts: u32,
+    sum: i64,
+    /// The offset in the output at which the entries of the parts begin.
+    body_at: usize,
+}
+
+impl AtOnce {
+    /// Begins the reply of `total` parts.
+    pub fn begin(gathering: Gathering, total: usize, proto: Proto, out: &mut Vec<u8>) -> AtOnce {
+        if gathering == Gathering::Concat {
+            ReplyWriter::new(out, proto).array(total);
+        }
+        AtOnce { gathering, parts: 0, sum: 0, body_at: out.len() }
+    }
+
+    /// Combines the reply of the next part, which is in `out` from `at` on, with those before it. Returns false and
+    /// changes nothing if it is not an expected reply.
+    #[inline]
+    pub fn take(&mut self, at: usize, out: &mut Vec<u8>) -> bool {
+        const ONE_ENTRY: &[u8] = b"*1\r\n";
+        let reply = &out[at..];
+        let taken = match self.gathering {
+            Gathering::Sum => match number_of(reply, b':') {
+                Some((number, b"")) => {
+                    self.sum = self.sum.saturating_add(number);
+                    out.truncate(at);
+                    true
+                }
+                _ => false,
+            },
+            Gathering::AllOk if reply == b"+OK\r\n" => {
+                out.truncate(at);
+                true
+            }
+            Gathering::Concat
+                if reply.starts_with(ONE_ENTRY) && out.len() - self.body_at <= REPLY_BYTES_MAX =>
+            {
+                out.drain(at..at + ONE_ENTRY.len());
+                true
+            }
+            _ => false,
+        };
+        self.parts += u32::from(taken);
+        taken
+    }
+
+    /// The offset in the output at which the entries of the parts begin.
+    pub fn body_at(&self) -> usize {
+        self.body_at
+    }
+
+    /// Ends the reply.
+    pub fn end(self, proto: Proto, out: &mut Vec<u8>) {
+        match self.gathering {
+            Gathering::Sum => ReplyWriter::new(out, proto).integer(self.sum),
+            Gathering::AllOk => ReplyWriter::new(out, proto).ok(),
+            _ => {}
+        }
+    }
+}
+
+impl Gathered {
+    fn of(gathering: Gathering) -> Gathered {
+        match gathering {
+            Gathering::Sum => Gathered::Sum(0),
+            Gathering::AllOk => Gathered::AllOk,
+            _ => Gathered::Concat { entries: 0, body: Vec::new(), turn: 0, early: BTreeMap::new() },
+        }
+    }
+
+    /// Takes a part's reply.
+    fn take(&mut self, index: u32, reply: &[u8]) -> Result<(), CommandError> {
+        match self {
+            Gathered::Sum(sum) => match number_of(reply, b':') {
+                Some((number, b"")) => *sum = sum.saturating_add(number),
+                _ => return Err(CommandError::UnexpectedReply),
+            },
+            Gathered::AllOk if reply == b"+OK\r\n" => {}
+            Gathered::AllOk => return Err(CommandError::UnexpectedReply),
+            Gathered::Concat { entries, body, turn, early } => {
+                if index != *turn {
+                    early.insert(index, reply.to_vec());
+                    return Ok(());
+                }
+                append(entries, body, reply)?;
+                *turn += 1;
+                while let Some(reply) = early.remove(turn) {
+                    append(entries, body, &reply)?;
+                    *turn += 1;
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Appends an array reply's entries.
+fn append(entries: &mut usize, body: &mut Vec<u8>, reply: &[u8]) -> Result<(), CommandError> {
+    let (count, rest) = number_of(reply, b'*').ok_or(CommandError::UnexpectedReply)?;
+    if body.len() + rest.len() > REPLY_BYTES_MAX {
+        return Err(CommandError::ReplyTooLong);
+    }
+    *entries += usize::try_from(count).map_err(|_| CommandError::UnexpectedReply)?;
+    body.extend_from_slice(rest);
+    Ok(())
+}
+
+/// Parses a RESP line that consists of the type byte `kind` and a number. Returns the number and the bytes after the
+/// line.
+pub(super) fn number_of(reply: &[u8], kind: u8) -> Option<(i64, &[u8])> {
+    let rest = reply.strip_prefix(&[kind])?;
+    let end = rest.iter().position(|&byte| byte == b'\r')?;
+    let number = std::str::from_utf8(&rest[..end]).ok()?.parse().ok()?;
+    Some((number, rest.get(end + 2..)?))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::session::testing::{TestNode, script_on, sent};
+
+    #[test]
+    fn commands_without_keys_ask_only_the_partition_of_a_database_that_is_kept_together() {
+        let mut node = TestNode::new(16);
+        let mut connection = node.connect();
+        script_on(
+            &mut node,
+            &mut connection,
+            "
+            SET k 0 => +OK
+            SELECT 3 => +OK
+            SET k 1 => +OK
+            RANDOMKEY => $1 k
+            DBSIZE => :1
+            ",
+        );
+        for (command, asked) in [("DBSIZE", 1), ("KEYS *", 1), ("SCAN 0 COUNT 100", 1), ("FLUSHDB", 1)] {
+            node.deferring = true;
+            connection.receive(format!("{command}\r\n").as_bytes(), &mut node);
+            assert_eq!(node.waiting.len(), asked, "{command}");
+            node.deferring = false;
+            (0..asked).for_each(|_| node.release(0, &mut connection));
+            assert!(!sent(&mut connection).starts_with('-'));
+        }
+        script_on(
+            &mut node,
+            &mut connection,
+            "
+            DBSIZE => :0
+            SELECT 0 => +OK
+            DBSIZE => :1
+            SELECT 3 => +OK
+            SET k 1 => +OK
+            FLUSHALL => +OK
+            DBSIZE => :0
+            SELECT 0 => +OK
+            DBSIZE => :0
+            ",
+        );
+    }
+}

@@ -1,0 +1,206 @@
+//! Hashes.
+
+use crate::command::collections::{
+    Changes, check_reply_len, collection_at, contains, len, random_with_values, read, remove,
+    scan as scan_elements,
+};
+use crate::command::error::CommandError;
+use crate::command::execution::Execution;
+use crate::command::size::arguments;
+use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
+use crate::command::string::counters::float;
+use crate::command::string::long_double::Extended;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::EntryKind::Hash;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+
+const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+const READ_FAST: Flags = READ.and(Flags::FAST);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
+const H: Group = Group::HASH;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field"),
+    CommandSpec::key(H, "hmset", -4, WRITE, hset, "2.0.0", "Set multiple hash fields to multiple values"),
+    CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist"),
+    CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")
+        .with_read(&CollectionRead { kind: Hash, reply: hget }),
+    CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Get the values of all the given hash fields"),
+    CommandSpec::key(H, "hgetall", 2, READ, hgetall, "2.0.0", "Get all the fields and values in a hash"),
+    CommandSpec::key(H, "hkeys", 2, READ, hkeys, "2.0.0", "Get all the fields in a hash"),
+    CommandSpec::key(H, "hvals", 2, READ, hvals, "2.0.0", "Get all the values in a hash"),
+    CommandSpec::key(H, "hlen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, Hash), "2.0.0", "Get the number of fields in a hash"),
+    CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), read, "2.0.0", "Determine if a hash field exists")
+        .with_read(&CollectionRead { kind: Hash, reply: contains }),
+    CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Get the length of the value of a hash field"),
+    CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Delete one or more hash fields"),
+    CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Increment the integer value of a hash field by the given number").with_size(integer),
+    CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::SHOWS), hincrbyfloat, "2.6.0", "Increment the float value of a hash field by the given amount").with_size(float),
+    CommandSpec::key(H, "hscan", -3, READ, hscan, "2.8.0", "Incrementally iterate hash fields and associated values"),
+    CommandSpec::key(H, "hrandfield", -2, READ, |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash"),
+];
+
+/// The size bound of HINCRBY, whose result has at most 20 characters.
+fn integer(args: &[&[u8]], _: usize) -> usize {
+    arguments(args, 0) + 20
+}
+
+/// HSET, and HMSET, which only replies differently.
+fn hset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, mut pairs) = (e.key(1), e.args[2..].chunks_exact(2));
+    if !pairs.remainder().is_empty() {
+        return Err(CommandError::Arity(e.spec.name));
+    }
+    let mut changes = Changes::default();
+    let checked = pairs.try_for_each(|pair| changes.put(e, Element::new(pair[0], pair[1])));
+    let added = match checked.and_then(|()| changes.make(e, key, Hash)) {
+        Ok(changed) => changed.added,
+        // WRONGTYPE takes precedence over other errors, and the lookup counts as an access to the key. Successful
+        // writes don't need this extra lookup.
+        Err(refusal) => return collection_at(e.keys, key, Hash).and(Err(refusal)),
+    };
+    match e.spec.name {
+        "hmset" => e.reply.ok(),
+        _ => e.reply.count(added as u64),
+    }
+    Ok(())
+}
+
+fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, field) = (e.key(1), e.args[2]);
+    let exists = collection_at(e.keys, key, Hash)?.is_some_and(|hash| hash.get(field).is_some());
+    if !exists {
+        let mut changes = Changes::default();
+        changes.put(e, Element::new(field, e.args[3]))?;
+        changes.make(e, key, Hash)?;
+    }
+    e.reply.integer(i64::from(!exists));
+    Ok(())
+}
+
+fn hget(hash: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
+    match hash.get(args[2]) {
+        Some(field) => reply.bulk(field.value),
+        None => reply.null(),
+    }
+    Ok(())
+}
+
+fn hmget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, start) = (e.key(1), e.reply.out.len());
+    let hash = collection_at(e.keys, key, Hash)?;
+    e.reply.array(e.args.len() - 2);
+    for field in &e.args[2..] {
+        match hash.and_then(|hash| hash.get(field)) {
+            Some(field) => e.reply.bulk(field.value),
+            None => e.reply.null(),
+        }
+        check_reply_len(&mut e.reply, start)?;
+    }
+    Ok(())
+}
+
+/// Replies with all fields. Calls `begin` with the number of fields, and then `write` for each field.
+fn all(
+    e: &mut Execution<'_, '_>,
+    begin: impl Fn(&mut ReplyWriter<'_>, usize),
+    write: impl Fn(&mut ReplyWriter<'_>, Element<'_>),
+) -> Result<(), CommandError> {
+    let (key, start) = (e.key(1), e.reply.out.len());
+    let hash = collection_at(e.keys, key, Hash)?;
+    begin(&mut e.reply, hash.as_ref().map_or(0, Collection::len));
+    for field in hash.iter().flat_map(Collection::iter) {
+        write(&mut e.reply, field);
+        check_reply_len(&mut e.reply, start)?;
+    }
+    Ok(())
+}
+
+fn hgetall(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    all(
+        e,
+        |reply, len| reply.map(len),
+        |reply, field| {
+            reply.bulk(field.name);
+            reply.bulk(field.value);
+        },
+    )
+}
+
+fn hkeys(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    all(e, |reply, len| reply.array(len), |reply, field| reply.bulk(field.name))
+}
+
+fn hvals(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    all(e, |reply, len| reply.array(len), |reply, field| reply.bulk(field.value))
+}
+
+fn hstrlen(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(1);
+    let field = collection_at(e.keys, key, Hash)?.and_then(|hash| hash.get(e.args[2]));
+    e.reply.count(field.map_or(0, |field| field.value.len() as u64));
+    Ok(())
+}
+
+/// Replaces the value of a field by one that is computed from it. The field keeps its expiry.
+fn update(
+    e: &mut Execution<'_, '_>,
+    compute: impl FnOnce(Option<&[u8]>) -> Result<String, CommandError>,
+) -> Result<String, CommandError> {
+    let (key, name) = (e.key(1), e.args[2]);
+    let field = collection_at(e.keys, key, Hash)?.and_then(|hash| hash.get(name));
+    let value = compute(field.map(|field| field.value))?;
+    let expire_at_ms = field.map_or(0, |field| field.expire_at_ms);
+    let mut changes = Changes::default();
+    changes.put(e, Element { name, value: value.as_bytes(), expire_at_ms })?;
+    changes.make(e, key, Hash)?;
+    Ok(value)
+}
+
+fn hincrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
+    let mut sum = 0;
+    update(e, |old| {
+        let old = old.map_or(Some(0), parse_integer);
+        let old = old.ok_or_else(|| CommandError::err("hash value is not an integer"))?;
+        sum = old.checked_add(amount).ok_or(CommandError::Overflow)?;
+        Ok(sum.to_string())
+    })?;
+    e.reply.integer(sum);
+    Ok(())
+}
+
+fn hincrbyfloat(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = Extended::parse(e.args[3]).ok_or(CommandError::NotFloat)?;
+    if amount.is_infinite() {
+        return Err(CommandError::err("value is NaN or Infinity"));
+    }
+    let sum = update(e, |old| {
+        let old = old.map_or(Some(Extended::ZERO), Extended::parse);
+        let old = old.ok_or_else(|| CommandError::err("hash value is not a float"))?;
+        old.add(amount).and_then(Extended::to_decimal).ok_or(CommandError::NotFinite)
+    })?;
+    e.reply.bulk(sum.as_bytes());
+    Ok(())
+}
+
+fn hscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (mut options, mut rest, mut has_values) = (Vec::new(), &e.args[3..], true);
+    while let [name, tail @ ..] = rest {
+        let is_flag = name.eq_ignore_ascii_case(b"NOVALUES");
+        has_values &= !is_flag;
+        let taken = if is_flag { 0 } else { rest.len().min(2) };
+        options.extend_from_slice(&rest[..taken]);
+        rest = if is_flag { tail } else { &rest[taken..] };
+    }
+    scan_elements(e, Hash, &options, |reply, field| {
+        reply.bulk(field.name);
+        if has_values {
+            reply.bulk(field.value);
+        }
+        1 + usize::from(has_values)
+    })
+}

@@ -1,0 +1,8 @@
+//! Commands on hashes. `basic.rs` reads and writes fields, and `expiry.rs` handles the expiry of individual fields.
+
+pub(super) mod basic;
+pub(super) mod expiry;
+#[cfg(test)]
+mod expiry_tests;
+#[cfg(test)]
+mod tests;

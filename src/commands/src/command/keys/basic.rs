@@ -1,0 +1,235 @@
+//! Keys of any kind: DEL, EXISTS, TYPE, RENAME, COPY, OBJECT, MEMORY USAGE.
+
+use crate::command::error::CommandError;
+use crate::command::execution::{Execution, check_unguarded};
+use crate::command::number::database;
+use crate::command::size::stored_and_arguments;
+use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route, SessionOp};
+use ringdove_core::database::Spread;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes, KeySpec};
+use ringdove_core::number::parse_integer;
+use ringdove_store::{EntryView, ValueBuf};
+
+const READ: Flags = Flags::READONLY.and(Flags::FAST);
+const G: Group = Group::GENERIC;
+const COUNTED: Route = Route::PerKey(Gathering::Sum);
+/// The bytes of an entry without its key and value: header, index slot and rounding.
+const ENTRY_OVERHEAD_BYTES: usize = 36;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::BRIEF), del, "1.0.0", "Delete a key").with_keys(KeySpec::ALL).with_route(COUNTED),
+    CommandSpec::key(G, "unlink", -2, Flags::WRITE.and(Flags::FAST), del, "4.0.0", "Delete a key, as DEL does")
+        .with_keys(KeySpec::ALL)
+        .with_route(COUNTED),
+    CommandSpec::key(G, "exists", -2, READ, exists, "1.0.0", "Determine if a key exists")
+        .with_keys(KeySpec::ALL)
+        .with_route(COUNTED),
+    CommandSpec::key(G, "touch", -2, READ, touch, "3.2.1", "Alters the last access time of a key(s)")
+        .with_keys(KeySpec::ALL)
+        .with_route(COUNTED),
+    CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Determine the type stored at key"),
+    CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Rename a key").with_keys(KeySpec::TWO).with_size(stored_and_arguments),
+    CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "Rename a key, only if the new key does not exist")
+        .with_keys(KeySpec::TWO)
+        .with_size(stored_and_arguments),
+    CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM), copy, "6.2.0", "Copy a key")
+        .with_keys(KeySpec::TWO)
+        .with_changes(Changes::Last)
+        .with_size(stored_and_arguments),
+    CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Move a key to another database").with_size(stored_and_arguments),
+    CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "A container for object introspection commands")
+        .with_subcommands(&[
+            CommandSpec::key(G, "object|encoding", 3, Flags::READONLY, encoding, "2.2.3", "Inspect the internal encoding of a Redis object")
+                .with_keys(KeySpec::SECOND),
+            CommandSpec::key(G, "object|freq", 3, Flags::READONLY, freq, "4.0.0", "Get the logarithmic access frequency counter of a Redis object")
+                .with_keys(KeySpec::SECOND),
+            CommandSpec::key(G, "object|idletime", 3, Flags::READONLY, idletime, "2.2.3", "Get the time since a Redis object was last accessed")
+                .with_keys(KeySpec::SECOND),
+            CommandSpec::key(G, "object|refcount", 3, Flags::READONLY, refcount, "2.2.3", "Get the number of references to the value of the key")
+                .with_keys(KeySpec::SECOND),
+            CommandSpec::session(G, "object|help", 2, Flags::NONE, SessionOp::Help, "6.2.0", "Show helpful text about the different subcommands"),
+        ]),
+    CommandSpec::session(Group::SERVER, "memory", -2, Flags::NONE, SessionOp::Help, "4.0.0", "A container for memory diagnostics commands")
+        .with_subcommands(&[
+            CommandSpec::key(Group::SERVER, "memory|usage", -3, Flags::READONLY, memory_usage, "4.0.0", "Estimate the memory usage of a key")
+                .with_keys(KeySpec::SECOND),
+            CommandSpec::session(Group::SERVER, "memory|help", 2, Flags::NONE, SessionOp::Help, "4.0.0", "Show helpful text about the different subcommands"),
+            CommandSpec::session(Group::SERVER, "memory|doctor", 2, Flags::STALE, SessionOp::MemoryDoctor, "4.0.0", "Outputs memory problems report"),
+            CommandSpec::session(Group::SERVER, "memory|malloc-stats", 2, Flags::STALE, SessionOp::MemoryMallocStats, "4.0.0", "Show allocator internal stats"),
+            CommandSpec::session(Group::SERVER, "memory|purge", 2, Flags::STALE, SessionOp::MemoryPurge, "4.0.0", "Ask the allocator to release memory"),
+            CommandSpec::session(Group::SERVER, "memory|stats", 2, Flags::STALE, SessionOp::MemoryStats, "4.0.0", "Show memory usage details"),
+        ]),
+];
+
+fn del(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let mut deleted = 0;
+    for index in 1..e.args.len() {
+        let key = e.key(index);
+        deleted += i64::from(e.keys.delete(key));
+    }
+    e.reply.integer(deleted);
+    Ok(())
+}
+
+fn exists(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let found = (1..e.args.len()).filter(|&index| e.keys.peek(e.key(index)).is_some()).count();
+    e.reply.integer(found as i64);
+    Ok(())
+}
+
+fn touch(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let found = (1..e.args.len()).filter(|&index| e.keys.get(e.key(index)).is_some()).count();
+    e.reply.integer(found as i64);
+    Ok(())
+}
+
+fn kind(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(1);
+    let kind = e.keys.peek(key).map_or("none", |view| view.value.type_name());
+    e.reply.simple(kind);
+    Ok(())
+}
+
+fn rename(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (from, to) = (e.key(1), e.key(2));
+    let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
+    check_unguarded(e.keys, to)?;
+    if from.key != to.key {
+        e.keys.put_copy(to, from, &value, expire_at_ms);
+        e.keys.delete(from);
+    }
+    e.reply.ok();
+    Ok(())
+}
+
+fn renamenx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (from, to) = (e.key(1), e.key(2));
+    let (value, expire_at_ms) = movable(e, from)?.ok_or(CommandError::NoSuchKey)?;
+    let free = e.keys.peek(to).is_none();
+    if free {
+        e.keys.put_copy(to, from, &value, expire_at_ms);
+        e.keys.delete(from);
+    }
+    e.reply.integer(i64::from(free));
+    Ok(())
+}
+
+fn copy(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (from, mut to) = (e.key(1), e.key(2));
+    let mut replace = false;
+    let mut options = e.args[3..].iter();
+    while let Some(option) = options.next() {
+        if option.eq_ignore_ascii_case(b"REPLACE") {
+            replace = true;
+        } else if option.eq_ignore_ascii_case(b"DB") {
+            to = key_in(e, options.next().ok_or(CommandError::Syntax)?, to.key)?;
+        } else {
+            return Err(CommandError::Syntax);
+        }
+    }
+    if (from.map, from.key) == (to.map, to.key) {
+        return Err(CommandError::SameObject);
+    }
+    let copied = match movable(e, from)? {
+        Some((value, expire_at_ms)) if replace || e.keys.peek(to).is_none() => {
+            check_unguarded(e.keys, to)?;
+            e.keys.put_copy(to, from, &value, expire_at_ms);
+            true
+        }
+        _ => false,
+    };
+    e.reply.integer(i64::from(copied));
+    Ok(())
+}
+
+fn move_key(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let from = e.key(1);
+    let to = key_in(e, e.args[2], from.key)?;
+    if from.map == to.map {
+        return Err(CommandError::SameObject);
+    }
+    let moved = match movable(e, from)? {
+        Some((value, expire_at_ms)) if e.keys.peek(to).is_none() => {
+            e.keys.put_copy(to, from, &value, expire_at_ms);
+            e.keys.delete(from);
+            true
+        }
+        _ => false,
+    };
+    e.reply.integer(i64::from(moved));
+    Ok(())
+}
+
+/// Refers to `key` in the database with this number. Refuses if the key may be in another partition there.
+fn key_in<'a>(e: &Execution<'a, '_>, number: &[u8], key: &'a [u8]) -> Result<KeyRef<'a>, CommandError> {
+    let (number, context) = (database(number)?, e.keys.context());
+    let map = context.places.map_of(number);
+    let slot_of = |map| Spread { map, partitions: context.partition_count }.together();
+    let are_together = slot_of(e.map).is_some()
+        && slot_of(map).is_some_and(|slot| slot.partition(context.partition_count) == context.partition);
+    if map == e.map || (are_together && e.map.database().is_some()) {
+        return Ok(KeyRef::new(map, key));
+    }
+    Err(CommandError::err(format_args!(
+        "{} to another database is possible only where all databases are kept together (--together 0)",
+        e.spec.name.to_ascii_uppercase()
+    )))
+}
+
+/// A copy of the value at a key, of any type, and its expiry. Refuses a guarded value such as a lock, which must stay
+/// at its key.
+fn movable(e: &mut Execution<'_, '_>, key: KeyRef<'_>) -> Result<Option<(ValueBuf, u64)>, CommandError> {
+    check_unguarded(e.keys, key)?;
+    Ok(e.keys.peek(key).map(|view| (view.value.to_buf(), view.expire_at_ms)))
+}
+
+/// Replies with the result of `describe` for the entry, or null.
+fn inspect(e: &mut Execution<'_, '_>, describe: impl Fn(&EntryView<'_>) -> i64) -> Result<(), CommandError> {
+    let key = e.key(2);
+    match e.keys.peek(key).as_ref().map(describe) {
+        Some(number) => e.reply.integer(number),
+        None => e.reply.null(),
+    }
+    Ok(())
+}
+
+fn encoding(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(2);
+    match e.keys.peek(key) {
+        Some(view) => e.reply.bulk(view.value.encoding().as_bytes()),
+        None => e.reply.null(),
+    }
+    Ok(())
+}
+
+fn freq(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    inspect(e, |view| i64::from(view.frequency))
+}
+
+fn idletime(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let now_s = (e.keys.now_ms() / 1_000) as i64;
+    inspect(e, |view| (now_s - i64::from(view.accessed_s)).max(0))
+}
+
+fn refcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    inspect(e, |_| 1)
+}
+
+fn memory_usage(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    match &e.args[3..] {
+        [] => {}
+        [samples, count] if samples.eq_ignore_ascii_case(b"SAMPLES") => {
+            let count = parse_integer(count).ok_or(CommandError::NotInteger)?;
+            if count < 0 {
+                return Err(CommandError::Syntax);
+            }
+        }
+        _ => return Err(CommandError::Syntax),
+    }
+    inspect(e, |view| {
+        let expiry_bytes = if view.expire_at_ms == 0 { 0 } else { 8 };
+        (ENTRY_OVERHEAD_BYTES + expiry_bytes + view.key.len() + view.value.len()) as i64
+    })
+}

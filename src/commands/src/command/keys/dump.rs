@@ -1,0 +1,123 @@
+//! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis.
+
+use crate::command::collections::{Changes, replace};
+use crate::command::error::{CommandError, REPLY_BYTES_MAX};
+use crate::command::execution::{Execution, check_unguarded};
+use crate::command::list::basic::list_of;
+use crate::command::spec::{CommandSpec, Flags, Group};
+use ringdove_core::number::parse_integer;
+use ringdove_store::elements::Element;
+use ringdove_store::{EntryKind, Value, rdb};
+
+const G: Group = Group::GENERIC;
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::UNFORESEEN);
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
+    CommandSpec::key(G, "restore", -4, WRITE, restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP."),
+];
+
+fn dump(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, now_ms) = (e.key(1), e.keys.now_ms());
+    let Some(view) = e.keys.peek(key) else {
+        e.reply.null();
+        return Ok(());
+    };
+    let mut bytes = Vec::new();
+    if view.value.len() > REPLY_BYTES_MAX {
+        return Err(CommandError::ReplyTooLong);
+    }
+    if !rdb::encode(&view.value, now_ms, &mut bytes) {
+        return Err(CommandError::WrongType);
+    }
+    e.reply.bulk(&bytes);
+    Ok(())
+}
+
+/// The options of RESTORE.
+#[derive(Default)]
+struct Options {
+    replaces: bool,
+    is_absolute: bool,
+    idle_s: Option<u32>,
+    frequency: Option<u8>,
+}
+
+impl Options {
+    fn parse(mut rest: &[&[u8]]) -> Result<Options, CommandError> {
+        let mut options = Options::default();
+        while let [word, tail @ ..] = rest {
+            rest = tail;
+            match (word.to_ascii_uppercase().as_slice(), tail) {
+                (b"REPLACE", _) => options.replaces = true,
+                (b"ABSTTL", _) => options.is_absolute = true,
+                (b"IDLETIME", [seconds, tail @ ..]) if options.frequency.is_none() => {
+                    let seconds = parse_integer(seconds).ok_or(CommandError::NotInteger)?;
+                    if seconds < 0 {
+                        return Err(CommandError::err("Invalid IDLETIME value, must be >= 0"));
+                    }
+                    options.idle_s = Some(u32::try_from(seconds).unwrap_or(u32::MAX));
+                    rest = tail;
+                }
+                (b"FREQ", [number, tail @ ..]) if options.idle_s.is_none() => {
+                    let number = u8::try_from(parse_integer(number).ok_or(CommandError::NotInteger)?);
+                    let number = number
+                        .map_err(|_| CommandError::err("Invalid FREQ value, must be >= 0 and <= 255"))?;
+                    options.frequency = Some(number);
+                    rest = tail;
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+}
+
+fn restore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (options, key) = (Options::parse(&e.args[4..])?, e.key(1));
+    if check_unguarded(e.keys, key)? && !options.replaces {
+        return Err(CommandError::Text("BUSYKEY Target key name already exists.".to_owned()));
+    }
+    let ttl_ms = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    let ttl_ms = u64::try_from(ttl_ms).map_err(|_| CommandError::err("Invalid TTL value, must be >= 0"))?;
+    let dumped = rdb::decode(e.args[3], REPLY_BYTES_MAX).map_err(CommandError::err)?;
+    let expire_at_ms = match ttl_ms {
+        0 => e.default_expiry(),
+        _ if options.is_absolute => ttl_ms,
+        _ => ttl_ms.saturating_add(e.keys.now_ms()),
+    };
+    if expire_at_ms != 0 && expire_at_ms <= e.keys.now_ms() {
+        e.keys.delete(key);
+        e.reply.ok();
+        return Ok(());
+    }
+    dumped.items.iter().try_for_each(|item| e.check_value_len(item.len()))?;
+    let (mut items, mut changes) = (dumped.items.iter(), Changes::default());
+    match dumped.kind {
+        EntryKind::List => changes = list_of(items),
+        EntryKind::Set => items.try_for_each(|name| changes.put(e, Element::new(name, b"")))?,
+        EntryKind::String => {
+            e.keys.put(key, Value::string(items.next().unwrap_or_default()), expire_at_ms);
+        }
+        _ => {
+            let mut field = 0;
+            while let (Some(name), Some(value)) = (items.next(), items.next()) {
+                let expire_at_ms = dumped.items.expire_at_ms(field);
+                changes.put(e, Element { name, value, expire_at_ms })?;
+                field += 1;
+            }
+        }
+    }
+    if dumped.kind.is_collection() {
+        replace(e, key, dumped.kind, changes)?;
+        if ttl_ms != 0 {
+            e.keys.set_expiry(key, expire_at_ms);
+        }
+    }
+    if options.idle_s.is_some() || options.frequency.is_some() {
+        e.keys.set_used(key, options.idle_s.unwrap_or(0), options.frequency);
+    }
+    e.reply.ok();
+    Ok(())
+}

@@ -1,0 +1,200 @@
+//! Iterating over the keys: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHALL, and keys by slot.
+//!
+//! These functions see one partition. [`Gather`](crate::command::Gather) combines their replies.
+
+use crate::command::error::CommandError;
+use crate::command::execution::Execution;
+use crate::command::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
+use ringdove_core::database::DATABASES;
+use ringdove_core::glob::glob_matches;
+use ringdove_core::ids::{MapId, SLOT_COUNT, Slot};
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::number::parse_integer;
+
+const G: Group = Group::GENERIC;
+const LIST: Flags = Flags::READONLY.and(Flags::UNFORESEEN);
+const FLUSH: Flags = Flags::WRITE.and(Flags::UNFORESEEN);
+/// The number of entries that SCAN visits if COUNT is not given.
+const COUNT_DEFAULT: usize = 10;
+/// The number of entries that KEYS and similar commands visit in one step.
+const STEP_ENTRIES: usize = 1_024;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    walk(G, "scan", -2, Flags::READONLY, scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space"),
+    walk(G, "keys", 2, LIST, keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
+    walk(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
+    walk(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
+    walk(Group::SERVER, "flushall", -1, FLUSH, flush_all, Gathering::AllOk, "1.0.0", "Remove all keys"),
+    CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Swaps two Redis databases"),
+    walk(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys"),
+];
+
+#[allow(clippy::too_many_arguments, reason = "a row of the table")]
+pub(super) const fn walk(
+    group: Group,
+    name: &'static str,
+    arity: i16,
+    flags: Flags,
+    exec: Exec,
+    gathering: Gathering,
+    since: &'static str,
+    summary: &'static str,
+) -> CommandSpec {
+    CommandSpec::key(group, name, arity, flags, exec, since, summary)
+        .with_keys(KeySpec::NONE)
+        .with_route(Route::PerPartition(gathering))
+}
+
+/// The arguments of SCAN: `cursor [MATCH pattern] [COUNT count] [TYPE type]`.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::command) struct ScanArgs<'a> {
+    pub cursor: u64,
+    pub pattern: Option<&'a [u8]>,
+    pub count: usize,
+    pub kind: Option<&'a [u8]>,
+}
+
+impl<'a> ScanArgs<'a> {
+    pub fn parse(args: &[&'a [u8]]) -> Result<ScanArgs<'a>, CommandError> {
+        let cursor = args.get(1).and_then(|text| std::str::from_utf8(text).ok());
+        let cursor = cursor.and_then(|text| text.parse().ok()).ok_or(CommandError::Cursor)?;
+        let mut parsed = ScanArgs { cursor, pattern: None, count: COUNT_DEFAULT, kind: None };
+        for option in args[2..].chunks(2) {
+            let [name, value] = option else { return Err(CommandError::Syntax) };
+            if name.eq_ignore_ascii_case(b"MATCH") {
+                parsed.pattern = Some(value).filter(|pattern| **pattern != b"*").copied();
+            } else if name.eq_ignore_ascii_case(b"COUNT") {
+                let count = parse_integer(value).ok_or(CommandError::NotInteger)?;
+                parsed.count =
+                    usize::try_from(count).ok().filter(|&count| count > 0).ok_or(CommandError::Syntax)?;
+            } else if name.eq_ignore_ascii_case(b"TYPE") {
+                parsed.kind = Some(value);
+            } else {
+                return Err(CommandError::Syntax);
+            }
+        }
+        Ok(parsed)
+    }
+}
+
+/// Runs SCAN on one partition, and replies with `[next cursor, entries visited, keys]`. The cursor is local to the
+/// partition: it lacks the high bits that identify the partition in a client's cursor.
+fn scan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let ScanArgs { cursor, pattern, count, kind } = ScanArgs::parse(e.args)?;
+    let (map, mut found, mut seen, mut matching) = (e.map, Vec::new(), 0, 0);
+    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut found, e.reply.proto);
+    let next = e.keys.scan(cursor, count, |view| {
+        seen += 1;
+        let right_kind = view.map == map
+            && kind.is_none_or(|kind| kind.eq_ignore_ascii_case(view.value.type_name().as_bytes()));
+        if right_kind && pattern.is_none_or(|pattern| glob_matches(pattern, view.key)) {
+            matching += 1;
+            writer.bulk(view.key);
+        }
+    });
+    reply_page(e, next, seen, matching, &found);
+    Ok(())
+}
+
+/// Replies with the next cursor, the number of entries visited, and `count` encoded results.
+pub(super) fn reply_page(e: &mut Execution<'_, '_>, next: u64, seen: usize, count: usize, results: &[u8]) {
+    e.reply.array(3);
+    e.reply.bulk(next.to_string().as_bytes());
+    e.reply.integer(seen as i64);
+    e.reply.array(count);
+    e.reply.out.extend_from_slice(results);
+}
+
+/// Replies with an array of the keys for which `select` is true, at most `count_max`.
+fn collect(e: &mut Execution<'_, '_>, count_max: usize, select: impl Fn(&[u8]) -> bool) {
+    let (map, mut found, mut count, mut cursor) = (e.map, Vec::new(), 0, 0);
+    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut found, e.reply.proto);
+    loop {
+        cursor = e.keys.scan(cursor, STEP_ENTRIES, |view| {
+            if view.map == map && count < count_max && select(view.key) {
+                count += 1;
+                writer.bulk(view.key);
+            }
+        });
+        if cursor == 0 || count == count_max {
+            break;
+        }
+    }
+    e.reply.array(count);
+    e.reply.out.extend_from_slice(&found);
+}
+
+fn keys(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let pattern = e.args[1];
+    collect(e, usize::MAX, |key| glob_matches(pattern, key));
+    Ok(())
+}
+
+fn randomkey(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let entropy = e.keys.context().entropy;
+    match e.keys.random_in(e.map, entropy) {
+        Some(view) => e.reply.bulk(view.key),
+        None => e.reply.null(),
+    }
+    Ok(())
+}
+
+fn dbsize(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    e.reply.integer(e.keys.len(e.map) as i64);
+    Ok(())
+}
+
+fn flush_database(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    flush(e, [e.map])
+}
+
+fn flush_all(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    match e.map.database() {
+        Some(_) => flush(e, (0..DATABASES).map(MapId::of_database)),
+        None => flush(e, [e.map]),
+    }
+}
+
+fn flush(e: &mut Execution<'_, '_>, maps: impl IntoIterator<Item = MapId>) -> Result<(), CommandError> {
+    match &e.args[1..] {
+        [] => {}
+        [mode] if mode.eq_ignore_ascii_case(b"ASYNC") || mode.eq_ignore_ascii_case(b"SYNC") => {}
+        _ => return Err(CommandError::Syntax),
+    }
+    maps.into_iter().for_each(|map| e.keys.clear(map));
+    e.reply.ok();
+    Ok(())
+}
+
+/// The slot in argument 2.
+pub(in crate::command) fn slot_argument(args: &[&[u8]]) -> Result<Slot, CommandError> {
+    let number = args.get(2).and_then(|text| parse_integer(text)).ok_or(CommandError::NotInteger)?;
+    let slot = u16::try_from(number).ok().filter(|&slot| slot < SLOT_COUNT);
+    slot.map(Slot).ok_or_else(|| CommandError::err("Invalid slot"))
+}
+
+/// CLUSTER COUNTKEYSINSLOT.
+pub(in crate::command) fn count_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let slot = slot_argument(e.args)?;
+    let (map, mut count, mut cursor) = (e.map, 0, 0);
+    loop {
+        cursor = e.keys.scan(cursor, STEP_ENTRIES, |view| {
+            count += i64::from(view.map == map && Slot::of(view.key) == slot);
+        });
+        if cursor == 0 {
+            break;
+        }
+    }
+    e.reply.integer(count);
+    Ok(())
+}
+
+/// CLUSTER GETKEYSINSLOT.
+pub(in crate::command) fn get_keys_in_slot(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let slot = slot_argument(e.args)?;
+    let count = parse_integer(e.args[3]).ok_or(CommandError::NotInteger)?;
+    let count = usize::try_from(count).map_err(|_| CommandError::err("Invalid slot or number of keys"))?;
+    collect(e, count, |key| Slot::of(key) == slot);
+    Ok(())
+}

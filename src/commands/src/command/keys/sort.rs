@@ -1,0 +1,249 @@
+//! SORT and SORT_RO: the elements of a list, set or sorted set, ordered by their own or by other keys' values.
+
+use crate::command::collections::{check_reply_len, store};
+use crate::command::error::CommandError;
+use crate::command::execution::{Execution, check_unguarded};
+use crate::command::list::basic::list_of;
+use crate::command::size::arguments;
+use crate::command::sorted_set::basic::parse_score;
+use crate::command::spec::{CommandSpec, Flags, Group};
+use ringdove_core::database::Spread;
+use ringdove_core::ids::{MapId, Slot};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes, KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::{Hash, List, Set, SortedSet};
+use ringdove_store::Keyspace;
+use ringdove_store::value::sorted_set::Score;
+use std::ops::Range;
+
+const G: Group = Group::GENERIC;
+const SORT: Flags = Flags::SHOWS.and(Flags::ANY_KEY).and(Flags::UNFORESEEN);
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Sort the elements in a list, set or sorted set")
+        .with_keys(KeySpec::FIRST.and(Movable::Stored(2))).with_changes(Changes::Others).with_size(sorted),
+    CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT."),
+];
+
+/// The size bound of SORT. Stored as list items, the elements take up to five times their current size, once for each
+/// GET option. The bound doesn't include values that are read from other keys.
+fn sorted(args: &[&[u8]], stored: usize) -> usize {
+    let gets = args.iter().filter(|arg| arg.eq_ignore_ascii_case(b"GET")).count();
+    arguments(args, 0) + stored.saturating_mul(5 * gets.max(1))
+}
+
+/// A BY or GET pattern, which maps each element to a value.
+enum Pattern<'a> {
+    /// `#`: the element itself.
+    Element,
+    /// A pattern without the placeholder `*`. It yields no value.
+    Nothing,
+    /// The string at the key `before` + element + `after` or, with `field`, that field of the hash at that key.
+    Key { before: &'a [u8], after: &'a [u8], field: Option<&'a [u8]> },
+}
+
+impl<'a> Pattern<'a> {
+    fn parse(text: &'a [u8]) -> Pattern<'a> {
+        if text == b"#" {
+            return Pattern::Element;
+        }
+        let Some(star) = text.iter().position(|&byte| byte == b'*') else { return Pattern::Nothing };
+        let (before, after) = (&text[..star], &text[star + 1..]);
+        let arrow = after.windows(2).position(|two| two == b"->").filter(|at| at + 2 < after.len());
+        match arrow {
+            Some(at) => Pattern::Key { before, after: &after[..at], field: Some(&after[at + 2..]) },
+            None => Pattern::Key { before, after, field: None },
+        }
+    }
+
+    /// True if every key that this pattern can produce is stored in the same slot as `key`.
+    fn stays_with(&self, key: &[u8], spread: Spread) -> bool {
+        let Pattern::Key { before, .. } = self else { return true };
+        // The hash tag must be complete before the `*`. Otherwise, the element could supply the tag.
+        let tag = before.splitn(2, |&byte| byte == b'{').nth(1);
+        let has_tag =
+            tag.and_then(|tag| tag.iter().position(|&byte| byte == b'}')).is_some_and(|len| len > 0);
+        spread.together().is_some() || (has_tag && Slot::of(before) == spread.slot(key))
+    }
+
+    fn value<'k>(&self, element: &'k [u8], keys: &'k Keyspace<'_>, map: MapId) -> Option<&'k [u8]> {
+        let Pattern::Key { before, after, field } = self else {
+            return matches!(self, Pattern::Element).then_some(element);
+        };
+        let key = [before, element, after].concat();
+        let value = keys.look(KeyRef::new(map, &key))?.value;
+        match field {
+            Some(field) => Some(value.collection(Hash)?.get(field)?.value),
+            None => Some(value.as_string()?.bytes),
+        }
+    }
+}
+
+/// The options of SORT.
+struct Options<'a> {
+    /// The BY pattern. Without one, the elements are sorted by their own values.
+    by: Option<Pattern<'a>>,
+    /// False if the elements keep the order of the collection, because a BY pattern has no `*`.
+    is_ordered: bool,
+    is_alphabetic: bool,
+    is_descending: bool,
+    offset: i64,
+    /// The count of LIMIT. A negative count means all elements.
+    count: i64,
+    get: Vec<Pattern<'a>>,
+    /// The key for the result.
+    to: Option<&'a [u8]>,
+}
+
+impl<'a> Options<'a> {
+    fn parse(args: &'a [&'a [u8]], stores: bool, spread: Spread) -> Result<Options<'a>, CommandError> {
+        let mut options = Options {
+            by: None,
+            is_ordered: true,
+            is_alphabetic: false,
+            is_descending: false,
+            offset: 0,
+            count: -1,
+            get: Vec::new(),
+            to: None,
+        };
+        let pattern = |text: &'a [u8], option: &str| {
+            let pattern = Pattern::parse(text);
+            pattern.stays_with(args[1], spread).then_some(pattern).ok_or_else(|| {
+                CommandError::err(format_args!(
+                    "{option} option of SORT denied when keys formed by the pattern may be in different slots: begin it with the {{tag}} of the key, or use a database from 1 to 15"
+                ))
+            })
+        };
+        let mut rest = &args[2..];
+        while let [word, tail @ ..] = rest {
+            rest = tail;
+            match (word.to_ascii_uppercase().as_slice(), tail) {
+                (b"ASC", _) => options.is_descending = false,
+                (b"DESC", _) => options.is_descending = true,
+                (b"ALPHA", _) => options.is_alphabetic = true,
+                (b"LIMIT", [offset, count, tail @ ..]) => {
+                    options.offset = parse_integer(offset).ok_or(CommandError::NotInteger)?;
+                    options.count = parse_integer(count).ok_or(CommandError::NotInteger)?;
+                    rest = tail;
+                }
+                (b"STORE", [to, tail @ ..]) if stores => (options.to, rest) = (Some(*to), tail),
+                (b"BY", [by, tail @ ..]) => {
+                    options.is_ordered &= by.contains(&b'*');
+                    (options.by, rest) = (Some(pattern(by, "BY")?), tail);
+                }
+                (b"GET", [get, tail @ ..]) => {
+                    options.get.push(pattern(get, "GET")?);
+                    rest = tail;
+                }
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        Ok(options)
+    }
+
+    /// Sorts the elements.
+    fn order<'k>(
+        &self,
+        elements: Vec<&'k [u8]>,
+        keys: &'k Keyspace<'_>,
+        map: MapId,
+    ) -> Result<Vec<&'k [u8]>, CommandError> {
+        // The sort key is the numeric weight, with the element as a tiebreaker. With ALPHA, it is only the weight's
+        // text.
+        let rank = |element: &'k [u8]| {
+            let weight = match &self.by {
+                Some(by) => by.value(element, keys, map),
+                None => Some(element),
+            };
+            if self.is_alphabetic {
+                let weight = if self.to.is_some() { weight } else { weight.map(c_text) };
+                return Some((Score::of(0.0), weight));
+            }
+            let number = weight.map_or(Some(0.0), parse_weight)?;
+            Some((Score::of(number), Some(element)))
+        };
+        let ranked: Option<Vec<_>> =
+            elements.into_iter().map(|element| Some((rank(element)?, element))).collect();
+        let mut ranked =
+            ranked.ok_or_else(|| CommandError::err("One or more scores can't be converted into double"))?;
+        ranked.sort_by(|(a, _), (b, _)| if self.is_descending { b.cmp(a) } else { a.cmp(b) });
+        Ok(ranked.into_iter().map(|(_, element)| element).collect())
+    }
+
+    /// The positions that LIMIT selects among `len`.
+    fn limit(&self, len: usize) -> Range<usize> {
+        let from = usize::try_from(self.offset.max(0)).unwrap_or(usize::MAX).min(len);
+        from..from + usize::try_from(self.count).unwrap_or(usize::MAX).min(len - from)
+    }
+}
+
+/// The bytes before the first zero byte, where a C string ends. Redis compares only these bytes, unless it stores the
+/// result.
+fn c_text(text: &[u8]) -> &[u8] {
+    text.split(|&byte| byte == 0).next().unwrap_or_default()
+}
+
+/// Parses a number as C does: leading whitespace is allowed, and an empty string is 0.
+fn parse_weight(text: &[u8]) -> Option<f64> {
+    let text = c_text(text);
+    if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()) }
+}
+
+fn sort(e: &mut Execution<'_, '_>, stores: bool) -> Result<(), CommandError> {
+    let spread = Spread { map: e.map, partitions: e.keys.context().partition_count };
+    let mut options = Options::parse(e.args, stores, spread)?;
+    let (key, start) = (e.key(1), e.reply.out.len());
+    // Delete the entry if it has expired, because the code below borrows the keyspace immutably.
+    e.keys.get(key);
+    let keys = &*e.keys;
+    let value = keys.look(key).map(|entry| entry.value);
+    let kind = value.map_or(List, |value| value.kind());
+    let collection = value.and_then(|value| value.collection(kind));
+    if !matches!(kind, List | Set | SortedSet) {
+        return Err(CommandError::WrongType);
+    }
+    let read = |range: Range<usize>| -> Vec<&[u8]> {
+        let Some(all) = &collection else { return Vec::new() };
+        match kind {
+            List => all.iter_from(range.start).take(range.len()).map(|item| item.value).collect(),
+            Set => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
+            _ => all.iter_from(range.start).take(range.len()).map(|member| member.name).collect(),
+        }
+    };
+    if !options.is_ordered && kind == Set && options.to.is_some() {
+        // A set has no order of its own, so sort it alphabetically before storing it as a list.
+        (options.is_ordered, options.is_alphabetic, options.by) = (true, true, None);
+    }
+    let len = collection.map_or(0, |all| all.len());
+    let selected = options.limit(len);
+    let elements = if options.is_ordered {
+        options.order(read(0..len), keys, e.map)?.drain(selected).collect()
+    } else if options.is_descending && kind != Set {
+        read(len - selected.end..len - selected.start).into_iter().rev().collect()
+    } else {
+        read(selected)
+    };
+    if options.get.is_empty() {
+        options.get.push(Pattern::Element);
+    }
+    let values = elements.iter().flat_map(|element| options.get.iter().map(move |get| (get, *element)));
+    let values = values.map(|(get, element)| get.value(element, keys, e.map));
+    if let Some(to) = options.to {
+        let list = list_of(values.map(Option::unwrap_or_default));
+        let to = KeyRef::new(e.map, to);
+        check_unguarded(e.keys, to)?;
+        return store(e, to, List, list);
+    }
+    e.reply.array(elements.len() * options.get.len());
+    for value in values {
+        match value {
+            Some(value) => e.reply.bulk(value),
+            None => e.reply.null(),
+        }
+        check_reply_len(&mut e.reply, start)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,5 @@
+//! Commands on lists. `basic.rs` has the commands, and explains how a list is stored.
+
+pub(super) mod basic;
+#[cfg(test)]
+mod tests;

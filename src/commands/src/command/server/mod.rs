@@ -1,0 +1,10 @@
+//! The rows of the commands that a connection handles itself: commands about the connection, the server or the cluster,
+//! publish/subscribe, and Olric's commands. Most of them are implemented in [`crate::session`].
+//!
+//! `introspection.rs` describes the command table to clients.
+
+pub(super) mod basic;
+pub(super) mod introspection;
+pub(super) mod monitoring;
+pub(super) mod olric;
+pub(super) mod pubsub;

@@ -1,0 +1,70 @@
+//! The rows of the command table for Olric clients. Connections translate Olric's map commands into commands that every
+//! build supports (`session/olric.rs`), so a partition never receives an Olric command.
+
+use crate::command::spec::{CommandSpec, Flags, Group, SessionOp as Op};
+use ringdove_core::key_spec::{Changes, KeySpec};
+
+const READ: Flags = Flags::READONLY.and(Flags::FAST);
+const WRITE: Flags = Flags::WRITE.and(Flags::FAST);
+const GROW: Flags = WRITE.and(Flags::DENYOOM);
+const O: Group = Group::new("olric", "@keyspace");
+const K: Group = Group::CLUSTER;
+const S: Group = Group::SERVER;
+
+/// An operation on a map, named after its command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "each is the command of its name")]
+pub enum DMapOp {
+    Cas,
+    Decr,
+    Del,
+    Destroy,
+    Expire,
+    Get,
+    GetPut,
+    Incr,
+    IncrByFloat,
+    Lock,
+    LockLease,
+    PExpire,
+    PLockLease,
+    Put,
+    Scan,
+    Unlock,
+}
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    on_key("dm.cas", -5, GROW, DMapOp::Cas, "Put a value under a key of a map if the present one is as expected (empty: absent)"),
+    on_key("dm.decr", 4, GROW, DMapOp::Decr, "Decrement the number under a key of a map"),
+    on_key("dm.del", -3, WRITE, DMapOp::Del, "Delete keys of a map; returns how many there were").with_keys(KeySpec::of_range(2, -1, 1)),
+    on_key("dm.destroy", -2, Flags::WRITE, DMapOp::Destroy, "Delete all keys of a map").with_keys(KeySpec::NONE),
+    on_key("dm.expire", 4, WRITE, DMapOp::Expire, "Let a key of a map expire after so many seconds, fractions included"),
+    on_key("dm.get", -3, READ, DMapOp::Get, "Get the value under a key of a map; with RW as Olric's binary entry"),
+    on_key("dm.getput", -4, GROW, DMapOp::GetPut, "Put a value under a key of a map and return the one before"),
+    on_key("dm.incr", 4, GROW, DMapOp::Incr, "Increment the number under a key of a map"),
+    on_key("dm.incrbyfloat", 4, GROW, DMapOp::IncrByFloat, "Increment the floating-point number under a key of a map"),
+    on_key("dm.lock", -4, GROW, DMapOp::Lock, "Take the lock of this name in a map; returns its token"),
+    on_key("dm.locklease", 5, WRITE, DMapOp::LockLease, "Hold a lock for so many seconds from now, 0 for until it is released"),
+    on_key("dm.pexpire", 4, WRITE, DMapOp::PExpire, "Let a key of a map expire after so many milliseconds"),
+    on_key("dm.plocklease", 5, WRITE, DMapOp::PLockLease, "Hold a lock for so many milliseconds from now, 0 for until it is released"),
+    on_key("dm.put", -4, GROW, DMapOp::Put, "Put a value under a key of a map"),
+    on_key("dm.scan", -4, Flags::READONLY, DMapOp::Scan, "Iterate over the keys of a map in one partition").with_keys(KeySpec::NONE),
+    on_key("dm.unlock", 4, WRITE, DMapOp::Unlock, "Release a lock by its token"),
+    CommandSpec::session(K, "cluster.members", 1, Flags::STALE, Op::OlricMembers, "0.1.1", "Get the members as Olric's clients understand them"),
+    CommandSpec::session(K, "cluster.routingtable", 1, Flags::STALE, Op::OlricRoutingTable, "0.1.1", "Get the owners of all partitions as Olric's clients understand them"),
+    CommandSpec::session(S, "stats", -1, Flags::STALE, Op::OlricStats, "0.1.1", "Get figures of this node as JSON, under the names that Olric gives them"),
+];
+
+const fn on_key(
+    name: &'static str,
+    arity: i16,
+    flags: Flags,
+    op: DMapOp,
+    summary: &'static str,
+) -> CommandSpec {
+    let changes = if flags.has(Flags::WRITE) { Changes::All } else { Changes::None };
+    CommandSpec::session(O, name, arity, flags, Op::DMap(op), "0.1.1", summary)
+        .with_keys(KeySpec::SECOND)
+        .with_changes(changes)
+}

@@ -1,0 +1,73 @@
+//! Iterates over the members of unions, intersections and differences of sets. No operation costs more than reading all
+//! of its sets once, and an intersection iterates over only the smallest set.
+
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use std::collections::HashSet;
+
+/// With up to this many sets, each member is looked up in the other sets. With more sets, unions and differences
+/// collect members in a temporary hash set instead.
+const FEW_SETS: usize = 4;
+
+/// How sets are combined.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::command) enum Combination {
+    /// Members of all sets.
+    Inter,
+    /// Members of any set.
+    Union,
+    /// Members of the first set only.
+    Diff,
+}
+
+/// A set or a sorted set; `None` if the key is absent.
+pub(in crate::command) type Source<'k> = Option<Collection<'k>>;
+
+/// The number of members.
+pub(in crate::command) fn len_of(set: &Source<'_>) -> usize {
+    set.as_ref().map_or(0, Collection::len)
+}
+
+/// Iterates over the members of a set. An absent set is empty.
+pub(in crate::command) fn members<'k>(set: &Source<'k>) -> impl Iterator<Item = Element<'k>> + use<'k> {
+    (*set).into_iter().flat_map(|set| set.iter())
+}
+
+fn has(set: &Source<'_>, member: &Element<'_>) -> bool {
+    set.is_some_and(|set| set.get(member.name).is_some())
+}
+
+impl Combination {
+    /// Iterates over the distinct members of the combined sets. For a difference, the elements come from the first set.
+    pub(in crate::command) fn of<'s, 'k>(
+        self,
+        sets: &'s [Source<'k>],
+    ) -> Box<dyn Iterator<Item = Element<'k>> + 's> {
+        let Some((first, others)) = sets.split_first() else { return Box::new(std::iter::empty()) };
+        let are_few = sets.len() <= FEW_SETS;
+        match self {
+            Combination::Inter => {
+                let smallest = (0..sets.len()).min_by_key(|&at| len_of(&sets[at])).unwrap_or(0);
+                let others = move || sets[..smallest].iter().chain(&sets[smallest + 1..]);
+                Box::new(members(&sets[smallest]).filter(move |member| others().all(|set| has(set, member))))
+            }
+            Combination::Union if are_few => Box::new((0..sets.len()).flat_map(move |at| {
+                members(&sets[at]).filter(move |member| !sets[..at].iter().any(|set| has(set, member)))
+            })),
+            Combination::Union => {
+                let mut seen = HashSet::new();
+                Box::new(sets.iter().flat_map(members).filter(move |member| seen.insert(member.name)))
+            }
+            Combination::Diff => {
+                let len = len_of(first);
+                let (small, large): (Vec<_>, Vec<_>) =
+                    others.iter().partition(|set| !are_few && len_of(set) <= len);
+                let gathered: HashSet<&[u8]> =
+                    small.into_iter().flat_map(members).map(|member| member.name).collect();
+                Box::new(members(first).filter(move |member| {
+                    !gathered.contains(member.name) && !large.iter().any(|set| has(set, member))
+                }))
+            }
+        }
+    }
+}

@@ -1,0 +1,274 @@
+//! Sets.
+
+use super::algebra::{Combination, Source};
+use crate::command::collections::{
+    Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
+    store as store_changes, store_shared,
+};
+use crate::command::error::CommandError;
+use crate::command::execution::{Execution, check_unguarded};
+use crate::command::size::{all_stored, arguments};
+use crate::command::spec::{CollectionRead, CommandSpec, Exec, Flags, Group, Route};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::Set;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use smallvec::SmallVec;
+
+const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
+const TAKE: Flags = Flags::WRITE.and(Flags::FAST);
+const S: Group = Group::SET;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set"),
+    CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Remove one or more members from a set"),
+    CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Determine if a given value is a member of a set")
+        .with_read(&CollectionRead { kind: Set, reply: contains }),
+    CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "Returns the membership associated with the given elements for a set"),
+    CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set"),
+    CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set"),
+    CommandSpec::key(S, "spop", -2, TAKE.and(Flags::SHOWS), spop, "1.0.0", "Remove and return one or multiple random members from a set"),
+    CommandSpec::key(S, "srandmember", -2, READ, srandmember, "1.0.0", "Get one or multiple random members from a set"),
+    CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another").with_keys(KeySpec::TWO).with_size(arguments),
+    CommandSpec::key(S, "sscan", -3, READ, sscan, "2.8.0", "Incrementally iterate Set elements"),
+    combine("sinter", READ, inter, "Intersect multiple sets"),
+    combine("sunion", READ, union, "Add multiple sets"),
+    combine("sdiff", READ, diff, "Subtract multiple sets"),
+    CommandSpec::key(S, "sintercard", -3, Flags::READONLY, sintercard, "7.0.0", "Intersect multiple sets and return the cardinality of the result")
+        .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
+        .with_route(Route::Copies),
+    store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key"),
+    store("sunionstore", unionstore, "Add multiple sets and store the resulting set in a key"),
+    store("sdiffstore", diffstore, "Subtract multiple sets and store the resulting set in a key"),
+];
+
+const fn combine(name: &'static str, flags: Flags, exec: Exec, summary: &'static str) -> CommandSpec {
+    CommandSpec::key(S, name, -2, flags, exec, "1.0.0", summary)
+        .with_keys(KeySpec::ALL)
+        .with_route(Route::Copies)
+}
+
+const fn store(name: &'static str, exec: Exec, summary: &'static str) -> CommandSpec {
+    CommandSpec::key(S, name, -3, WRITE, exec, "1.0.0", summary)
+        .with_keys(KeySpec::ALL)
+        .with_changes(Changed::First)
+        .with_size(all_stored)
+}
+
+fn sadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(1);
+    let set = collection_at(e.keys, key, Set)?;
+    // Skip existing members, because writing them again would replicate them needlessly.
+    let mut new = SmallVec::<[&[u8]; 4]>::new();
+    for &member in &e.args[2..] {
+        if set.as_ref().is_none_or(|set| set.get(member).is_none()) {
+            new.push(member);
+        }
+    }
+    let mut changes = Changes::default();
+    for member in &new {
+        changes.put(e, Element::new(member, b""))?;
+    }
+    let added = changes.make(e, key, Set)?.added;
+    e.reply.count(added as u64);
+    Ok(())
+}
+
+fn smismember(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(1);
+    let set = collection_at(e.keys, key, Set)?;
+    e.reply.array(e.args.len() - 2);
+    for member in &e.args[2..] {
+        e.reply.integer(i64::from(set.is_some_and(|set| set.get(member).is_some())));
+    }
+    Ok(())
+}
+
+fn smembers(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, start) = (e.key(1), e.reply.out.len());
+    let set = collection_at(e.keys, key, Set)?;
+    e.reply.set(set.as_ref().map_or(0, Collection::len));
+    for member in set.iter().flat_map(Collection::iter) {
+        e.reply.bulk(member.name);
+        check_reply_len(&mut e.reply, start)?;
+    }
+    Ok(())
+}
+
+fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let count = match &e.args[2..] {
+        [] => None,
+        [count] => Some(pop_count(count)?),
+        _ => return Err(CommandError::Syntax),
+    };
+    let (key, mut entropy) = (e.key(1), e.keys.context().entropy);
+    let Some(set) = collection_at(e.keys, key, Set)? else {
+        if count.is_some() {
+            e.reply.set(0)
+        } else {
+            e.reply.null()
+        }
+        return Ok(());
+    };
+    let (mut changes, len) = (Changes::default(), set.len());
+    let taken = positions(&mut entropy, count.unwrap_or(1).min(len), len);
+    if count.is_some() {
+        e.reply.set(taken.len());
+    }
+    let mut members: SmallVec<[(usize, &[u8]); 1]> =
+        taken.into_iter().filter_map(|position| Some((position, set.at(position)?.name))).collect();
+    members.iter().for_each(|(_, name)| e.reply.bulk(name));
+    // Sort by position, so that adjacent members are removed together.
+    members.sort_unstable();
+    members.into_iter().for_each(|(_, name)| changes.remove(name));
+    changes.make(e, key, Set)?;
+    Ok(())
+}
+
+fn srandmember(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let count = match &e.args[2..] {
+        [] => None,
+        [count] => Some(parse_integer(count).ok_or(CommandError::NotInteger)?),
+        _ => return Err(CommandError::Syntax),
+    };
+    random(e, Set, count, false)
+}
+
+fn smove(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (from, to, member) = (e.key(1), e.key(2), e.args[3]);
+    let is_member = match collection_at(e.keys, from, Set)? {
+        Some(set) => set.get(member).is_some(),
+        None => {
+            e.reply.integer(0);
+            return Ok(());
+        }
+    };
+    collection_at(e.keys, to, Set)?;
+    if is_member && from.key != to.key {
+        let mut changes = Changes::default();
+        changes.remove(member);
+        changes.make(e, from, Set)?;
+        let mut changes = Changes::default();
+        changes.put(e, Element::new(member, b""))?;
+        changes.make(e, to, Set)?;
+    }
+    e.reply.integer(i64::from(is_member));
+    Ok(())
+}
+
+fn sscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    scan(e, Set, &e.args[3..], |reply, member| {
+        reply.bulk(member.name);
+        1
+    })
+}
+
+/// Visits the members of the combined sets, each once, until `visit` returns false.
+fn each_combined(
+    e: &mut Execution<'_, '_>,
+    keys: &[KeyRef<'_>],
+    combination: Combination,
+    mut visit: impl FnMut(&[u8]) -> bool,
+) -> Result<(), CommandError> {
+    // First check the types and delete expired sets, so that all sets can then be borrowed at the same time.
+    for &key in keys {
+        collection_at(e.keys, key, Set)?;
+    }
+    let set_of = |key: &KeyRef<'_>| e.keys.look(*key).and_then(|entry| entry.value.collection(Set));
+    let sets: Vec<Source<'_>> = keys.iter().map(set_of).collect();
+    combination.of(&sets).all(|member| visit(member.name));
+    Ok(())
+}
+
+fn keys_from<'a>(e: &Execution<'a, '_>, first: usize, end: usize) -> Vec<KeyRef<'a>> {
+    (first..end).map(|index| e.key(index)).collect()
+}
+
+fn reply_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
+    let keys = keys_from(e, 1, e.args.len());
+    let (mut members, mut count) = (Vec::new(), 0);
+    let mut writer = ringdove_core::resp::ReplyWriter::new(&mut members, e.reply.proto);
+    let mut outcome = Ok(());
+    each_combined(e, &keys, combination, |member| {
+        count += 1;
+        writer.bulk(member);
+        outcome = check_reply_len(&mut writer, 0);
+        outcome.is_ok()
+    })?;
+    outcome?;
+    e.reply.set(count);
+    e.reply.out.extend_from_slice(&members);
+    Ok(())
+}
+
+fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
+    let (to, keys) = (e.key(1), keys_from(e, 2, e.args.len()));
+    check_unguarded(e.keys, to)?;
+    if let [from] = keys[..]
+        && store_shared(e, (to, from), Set, 0..usize::MAX)?
+    {
+        // Record the access to the source key.
+        e.keys.get(from);
+        return Ok(());
+    }
+    let mut changes = Changes::default();
+    each_combined(e, &keys, combination, |member| {
+        changes.put_known(Element::new(member, b""));
+        true
+    })?;
+    store_changes(e, to, Set, changes)
+}
+
+fn inter(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    reply_combined(e, Combination::Inter)
+}
+
+fn union(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    reply_combined(e, Combination::Union)
+}
+
+fn diff(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    reply_combined(e, Combination::Diff)
+}
+
+fn interstore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    store_combined(e, Combination::Inter)
+}
+
+fn unionstore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    store_combined(e, Combination::Union)
+}
+
+fn diffstore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    store_combined(e, Combination::Diff)
+}
+
+fn sintercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key_count = parse_integer(e.args[1]).filter(|&count| count > 0);
+    let key_count = key_count.ok_or_else(|| CommandError::err("numkeys should be greater than 0"))? as usize;
+    if key_count > e.args.len() - 2 {
+        return Err(CommandError::err("Number of keys can't be greater than number of args"));
+    }
+    let mut limit = 0;
+    for option in e.args[2 + key_count..].chunks(2) {
+        match option {
+            [word, number] if word.eq_ignore_ascii_case(b"LIMIT") => {
+                let number = parse_integer(number).and_then(|number| usize::try_from(number).ok());
+                limit = number.ok_or_else(|| CommandError::err("LIMIT can't be negative"))?;
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    let (keys, mut count) = (keys_from(e, 2, 2 + key_count), 0);
+    each_combined(e, &keys, Combination::Inter, |_| {
+        count += 1;
+        count != limit
+    })?;
+    e.reply.count(count as u64);
+    Ok(())
+}

@@ -1,0 +1,350 @@
+//! Sorted sets: adding, reading, removing. Ranges are in `ranges.rs`, combinations in `combinations.rs`.
+
+use crate::command::blocking::timeout_ms;
+use crate::command::collections::{
+    Changes, collection_at, len, pop_count, random_with_values, read, remove, remove_range, scan,
+};
+use crate::command::error::CommandError;
+use crate::command::execution::Execution;
+use crate::command::list::basic::pop_arguments;
+use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{KeySpec, Movable};
+use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_store::EntryKind::SortedSet;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::sorted_set::Score;
+use std::collections::BTreeMap;
+
+pub(super) const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
+const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS);
+const WAIT: Flags = POP.and(Flags::BLOCKING);
+pub(super) const Z: Group = Group::SORTED_SET;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(Z, "zadd", -4, WRITE, zadd, "1.2.0", "Add one or more members to a sorted set, or update its score if it already exists"),
+    CommandSpec::key(Z, "zincrby", 4, WRITE, zincrby, "1.2.0", "Increment the score of a member in a sorted set"),
+    CommandSpec::key(Z, "zrem", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, SortedSet), "1.2.0", "Remove one or more members from a sorted set"),
+    CommandSpec::key(Z, "zcard", 2, READ_FAST, |e| len(e, SortedSet), "1.2.0", "Get the number of members in a sorted set"),
+    CommandSpec::key(Z, "zscore", 3, READ_FAST, read, "1.2.0", "Get the score associated with the given member in a sorted set")
+        .with_read(&CollectionRead { kind: SortedSet, reply: zscore }),
+    CommandSpec::key(Z, "zmscore", -3, READ_FAST, zmscore, "6.2.0", "Get the score associated with the given members in a sorted set"),
+    CommandSpec::key(Z, "zrank", -3, READ_FAST, |e| rank(e, false), "2.0.0", "Determine the index of a member in a sorted set"),
+    CommandSpec::key(Z, "zrevrank", -3, READ_FAST, |e| rank(e, true), "2.0.0", "Determine the index of a member in a sorted set, with scores ordered from high to low"),
+    CommandSpec::key(Z, "zpopmin", -2, POP, |e| pop(e, false), "5.0.0", "Remove and return members with the lowest scores in a sorted set"),
+    CommandSpec::key(Z, "zpopmax", -2, POP, |e| pop(e, true), "5.0.0", "Remove and return members with the highest scores in a sorted set"),
+    CommandSpec::key(Z, "bzpopmin", -3, WAIT, |e| bpop(e, false), "5.0.0", "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available").with_keys(KeySpec::of_range(1, -2, 1)),
+    CommandSpec::key(Z, "bzpopmax", -3, WAIT, |e| bpop(e, true), "5.0.0", "Remove and return the member with the highest score from one or more sorted sets, or block until one is available").with_keys(KeySpec::of_range(1, -2, 1)),
+    CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::SHOWS), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
+        .with_keys(KeySpec::NONE.and(Movable::Counted(1))),
+    CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::SHOWS).and(Flags::BLOCKING), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
+        .with_keys(KeySpec::NONE.and(Movable::Counted(2))),
+    CommandSpec::key(Z, "zscan", -3, READ, zscan, "2.8.0", "Incrementally iterate sorted sets elements and associated scores"),
+    CommandSpec::key(Z, "zrandmember", -2, READ, |e| random_with_values(e, SortedSet, "WITHSCORES"), "6.2.0", "Get one or multiple random elements from a sorted set"),
+];
+
+/// Parses a score from a client. Hexadecimal numbers are not supported.
+pub(in crate::command) fn parse_score(text: &[u8]) -> Option<f64> {
+    let number: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    // Refuse a number that overflowed to infinity or underflowed to 0, which its nonzero digits reveal.
+    let digits = text.split(|byte| byte.eq_ignore_ascii_case(&b'e')).next().unwrap_or_default();
+    let is_lost =
+        (number.is_infinite() || number == 0.0) && digits.iter().any(|byte| (b'1'..=b'9').contains(byte));
+    (!number.is_nan() && !is_lost).then_some(number)
+}
+
+/// Writes a member, and its score if `with_score` is true. RESP3 wraps the two in an array.
+#[inline(always)]
+pub(super) fn write_member(reply: &mut ReplyWriter<'_>, member: &Element<'_>, with_score: bool) {
+    if with_score && reply.proto == Proto::Resp3 {
+        reply.array(2);
+    }
+    reply.bulk(member.name);
+    if with_score {
+        reply.double(Score::of_member(member).number());
+    }
+}
+
+/// The length of the array for this number of members.
+pub(super) fn array_len(reply: &ReplyWriter<'_>, members: usize, with_scores: bool) -> usize {
+    if with_scores && reply.proto == Proto::Resp2 { members * 2 } else { members }
+}
+
+/// The options of ZADD. GEOADD has some of them.
+#[derive(Default)]
+pub(in crate::command) struct AddOptions {
+    pub nx: bool,
+    pub xx: bool,
+    gt: bool,
+    lt: bool,
+    pub ch: bool,
+    incr: bool,
+}
+
+impl AddOptions {
+    /// Parses the leading options, and returns them with the number of arguments consumed.
+    fn parse(args: &[&[u8]]) -> (AddOptions, usize) {
+        let mut options = AddOptions::default();
+        for (count, word) in args.iter().enumerate() {
+            match word.to_ascii_uppercase().as_slice() {
+                b"NX" => options.nx = true,
+                b"XX" => options.xx = true,
+                b"GT" => options.gt = true,
+                b"LT" => options.lt = true,
+                b"CH" => options.ch = true,
+                b"INCR" => options.incr = true,
+                _ => return (options, count),
+            }
+        }
+        (options, args.len())
+    }
+
+    /// The new score of a member, or `None` if an option prevents the write.
+    fn score(&self, old: Option<f64>, given: f64) -> Result<Option<f64>, CommandError> {
+        let new = match old {
+            Some(_) if self.nx => return Ok(None),
+            Some(old) if self.incr => old + given,
+            _ => given,
+        };
+        if new.is_nan() {
+            return Err(CommandError::err("resulting score is not a number (NaN)"));
+        }
+        let is_written = match old {
+            None => !self.xx,
+            Some(old) if self.gt => new > old,
+            Some(old) if self.lt => new < old,
+            Some(_) => true,
+        };
+        Ok(is_written.then_some(new))
+    }
+}
+
+fn zadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (options, count) = AddOptions::parse(&e.args[2..]);
+    add(e, &options, &e.args[2 + count..])
+}
+
+fn zincrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    add(e, &AddOptions { incr: true, ..AddOptions::default() }, &e.args[2..])
+}
+
+fn add(e: &mut Execution<'_, '_>, options: &AddOptions, rest: &[&[u8]]) -> Result<(), CommandError> {
+    let AddOptions { nx, xx, gt, lt, incr, .. } = *options;
+    if rest.is_empty() || !rest.len().is_multiple_of(2) {
+        return Err(CommandError::Syntax);
+    }
+    if nx && xx {
+        return Err(CommandError::err("XX and NX options at the same time are not compatible"));
+    }
+    if [gt, lt, nx].into_iter().filter(|option| *option).count() > 1 {
+        return Err(CommandError::err("GT, LT, and/or NX options at the same time are not compatible"));
+    }
+    if incr && rest.len() > 2 {
+        return Err(CommandError::err("INCR option supports a single increment-element pair"));
+    }
+    let pairs = rest.as_chunks::<2>().0.iter();
+    let members: Option<_> = pairs.map(|[score, name]| Some((*name, parse_score(score)?))).collect();
+    add_members(e, options, members.ok_or(CommandError::NotFloat)?)
+}
+
+/// Adds members with these scores, and replies as ZADD does.
+pub(in crate::command) fn add_members(
+    e: &mut Execution<'_, '_>,
+    options: &AddOptions,
+    members: Vec<(&[u8], f64)>,
+) -> Result<(), CommandError> {
+    let AddOptions { ch, incr, .. } = *options;
+    let (key, mut written) = (e.key(1), BTreeMap::<&[u8], f64>::new());
+    let (mut added, mut updated, mut last) = (0, 0, None);
+    let set = collection_at(e.keys, key, SortedSet)?;
+    for (name, given) in members {
+        let stored = || set.and_then(|set| set.get(name)).map(|member| Score::of_member(&member).number());
+        let old = written.get(name).copied().or_else(stored);
+        last = options.score(old, given)?;
+        if let Some(new) = last
+            && old != Some(new)
+        {
+            added += usize::from(old.is_none());
+            updated += usize::from(old.is_some());
+            written.insert(name, new);
+        }
+    }
+    let mut changes = Changes::default();
+    for (name, score) in written {
+        changes.put(e, Element::new(name, Score::of(score).as_bytes()))?;
+    }
+    changes.make(e, key, SortedSet)?;
+    match last {
+        Some(score) if incr => e.reply.double(score),
+        None if incr => e.reply.null(),
+        _ => e.reply.count((added + if ch { updated } else { 0 }) as u64),
+    }
+    Ok(())
+}
+
+fn write_score(reply: &mut ReplyWriter<'_>, set: Option<Collection<'_>>, name: &[u8]) {
+    match set.and_then(|set| set.get(name)) {
+        Some(member) => reply.double(Score::of_member(&member).number()),
+        None => reply.null(),
+    }
+}
+
+fn zscore(set: &Collection<'_>, args: &[&[u8]], reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
+    write_score(reply, Some(*set), args[2]);
+    Ok(())
+}
+
+fn zmscore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(1);
+    let set = collection_at(e.keys, key, SortedSet)?;
+    e.reply.array(e.args.len() - 2);
+    e.args[2..].iter().for_each(|name| write_score(&mut e.reply, set, name));
+    Ok(())
+}
+
+fn rank(e: &mut Execution<'_, '_>, is_reverse: bool) -> Result<(), CommandError> {
+    let with_score = match &e.args[3..] {
+        [] => false,
+        [word] if word.eq_ignore_ascii_case(b"WITHSCORE") => true,
+        _ => return Err(CommandError::Syntax),
+    };
+    let key = e.key(1);
+    let set = collection_at(e.keys, key, SortedSet)?;
+    let Some((set, member)) = set.and_then(|set| Some((set, set.get(e.args[2])?))) else {
+        if with_score {
+            e.reply.null_array()
+        } else {
+            e.reply.null()
+        }
+        return Ok(());
+    };
+    let score = Score::of_member(&member);
+    let rank = set.rank_of(score, member.name);
+    let rank = if is_reverse { set.len() - 1 - rank } else { rank };
+    if with_score {
+        e.reply.array(2);
+    }
+    e.reply.count(rank as u64);
+    if with_score {
+        e.reply.double(score.number());
+    }
+    Ok(())
+}
+
+/// Pops up to `count` members with the lowest scores, or the highest if `from_end`, and passes them to `write`. Returns
+/// false if the key doesn't exist or is not among `e.sources`.
+fn take(
+    e: &mut Execution<'_, '_>,
+    key: KeyRef<'_>,
+    from_end: bool,
+    count: usize,
+    write: impl FnOnce(&mut ReplyWriter<'_>, &[Element<'_>]),
+) -> Result<bool, CommandError> {
+    if !e.sources.has(&key) {
+        return Ok(false);
+    }
+    let Some(set) = collection_at(e.keys, key, SortedSet)? else { return Ok(false) };
+    let count = count.min(set.len());
+    let first = if from_end { set.len() - count } else { 0 };
+    let mut taken: Vec<Element<'_>> = set.iter_from(first).take(count).collect();
+    if from_end {
+        taken.reverse();
+    }
+    write(&mut e.reply, &taken);
+    remove_range(e, key, SortedSet, first..first + count)?;
+    Ok(true)
+}
+
+fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
+    let count = match &e.args[2..] {
+        [] => None,
+        [count] => Some(pop_count(count)?),
+        _ => return Err(CommandError::Syntax),
+    };
+    let key = e.key(1);
+    let is_there = take(e, key, from_end, count.unwrap_or(1), |reply, members| {
+        // RESP3 groups members and scores in pairs only if a count was given.
+        let in_pairs = count.is_some() && reply.proto == Proto::Resp3;
+        reply.array(if in_pairs { members.len() } else { members.len() * 2 });
+        for member in members {
+            if in_pairs {
+                reply.array(2);
+            }
+            reply.bulk(member.name);
+            reply.double(Score::of_member(member).number());
+        }
+    })?;
+    if !is_there {
+        e.reply.array(0);
+    }
+    Ok(())
+}
+
+fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
+    let last = e.args.len() - 1;
+    timeout_ms(e.args[last])?;
+    for index in 1..last {
+        let key = e.key(index);
+        let is_there = take(e, key, from_end, 1, |reply, members| {
+            reply.array(3);
+            reply.bulk(key.key);
+            for member in members {
+                reply.bulk(member.name);
+                reply.double(Score::of_member(member).number());
+            }
+        })?;
+        if is_there {
+            return Ok(());
+        }
+    }
+    e.keys.wait(0);
+    e.reply.null_array();
+    Ok(())
+}
+
+/// ZMPOP, whose argument `at` is the number of keys. With a `timeout` it waits for a member.
+fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result<(), CommandError> {
+    timeout.map(timeout_ms).transpose()?;
+    let from_end = |word: &[u8]| match word {
+        _ if word.eq_ignore_ascii_case(b"MIN") => Ok(false),
+        _ if word.eq_ignore_ascii_case(b"MAX") => Ok(true),
+        _ => Err(CommandError::Syntax),
+    };
+    let (key_count, from_end, count) = pop_arguments(e.args, at, from_end)?;
+    for index in at + 1..=at + key_count {
+        let key = e.key(index);
+        let is_there = take(e, key, from_end, count, |reply, members| {
+            reply.array(2);
+            reply.bulk(key.key);
+            reply.array(members.len());
+            for member in members {
+                reply.array(2);
+                reply.bulk(member.name);
+                reply.double(Score::of_member(member).number());
+            }
+        })?;
+        if is_there {
+            return Ok(());
+        }
+    }
+    if timeout.is_some() {
+        e.keys.wait(0);
+    }
+    e.reply.null_array();
+    Ok(())
+}
+
+fn zscan(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    scan(e, SortedSet, &e.args[3..], |reply, member| {
+        reply.bulk(member.name);
+        // The score is a bulk string in both RESP2 and RESP3.
+        let mut score = Vec::new();
+        ReplyWriter::new(&mut score, Proto::Resp2).double(Score::of_member(&member).number());
+        reply.out.extend_from_slice(&score);
+        2
+    })
+}

@@ -1,0 +1,236 @@
+//! Unions, intersections and differences of sorted sets. Plain sets are accepted as inputs too, with a score of 1 for
+//! each member.
+
+use super::basic::{READ, Z, array_len, parse_score, write_member};
+use crate::command::collections::{Changes, check_reply_len, store, store_shared};
+use crate::command::error::CommandError;
+use crate::command::execution::{Execution, check_unguarded};
+use crate::command::set::algebra::{Combination, Source, len_of, members};
+use crate::command::size::all_stored;
+use crate::command::spec::{CommandSpec, Exec, Flags, Route};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
+use ringdove_core::number::parse_integer;
+use ringdove_store::EntryKind::{Set, SortedSet};
+use ringdove_store::elements::Element;
+use ringdove_store::value::sorted_set::Score;
+use ringdove_store::{Keyspace, Value};
+use std::collections::HashMap;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    read("zunion", |e| reply(e, Combination::Union), "6.2.0", "Add multiple sorted sets"),
+    read("zinter", |e| reply(e, Combination::Inter), "6.2.0", "Intersect multiple sorted sets"),
+    read("zdiff", |e| reply(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets"),
+    read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result"),
+    write("zunionstore", |e| keep(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key"),
+    write("zinterstore", |e| keep(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key"),
+    write("zdiffstore", |e| keep(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key"),
+];
+
+const fn read(name: &'static str, exec: Exec, since: &'static str, summary: &'static str) -> CommandSpec {
+    CommandSpec::key(Z, name, -3, READ, exec, since, summary)
+        .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
+        .with_route(Route::Copies)
+}
+
+const fn write(name: &'static str, exec: Exec, since: &'static str, summary: &'static str) -> CommandSpec {
+    CommandSpec::key(Z, name, -4, Flags::WRITE.and(Flags::DENYOOM), exec, since, summary)
+        .with_keys(KeySpec::FIRST.and(Movable::Counted(2)))
+        .with_changes(Changed::First)
+        .with_size(all_stored)
+}
+
+#[derive(Clone, Copy, Default)]
+enum Aggregate {
+    #[default]
+    Sum,
+    Min,
+    Max,
+}
+
+impl Aggregate {
+    fn of(self, one: f64, other: f64) -> f64 {
+        match self {
+            // Opposite infinities add up to 0.
+            Aggregate::Sum => or_zero(one + other),
+            Aggregate::Min => one.min(other),
+            Aggregate::Max => one.max(other),
+        }
+    }
+}
+
+/// Parses the number of keys at index `at`. Returns the keys that follow it, and the arguments after the keys.
+fn keys_at<'a>(
+    e: &mut Execution<'a, '_>,
+    at: usize,
+) -> Result<(Vec<KeyRef<'a>>, &'a [&'a [u8]]), CommandError> {
+    let count = parse_integer(e.args[at]).ok_or(CommandError::NotInteger)?;
+    let count = usize::try_from(count).ok().filter(|&count| count > 0).ok_or_else(|| {
+        CommandError::err(format!("at least 1 input key is needed for '{}' command", e.spec.name))
+    })?;
+    let rest = e.args[at + 1..].get(count..).ok_or(CommandError::Syntax)?;
+    let keys: Vec<KeyRef<'a>> = (at + 1..=at + count).map(|index| e.key(index)).collect();
+    // Like Redis, check the types before the options.
+    let is_set = |value: &Value<'_>| [SortedSet, Set].contains(&value.kind());
+    match keys.iter().all(|&key| e.keys.peek(key).is_none_or(|view| is_set(&view.value))) {
+        true => Ok((keys, rest)),
+        false => Err(CommandError::WrongType),
+    }
+}
+
+/// Members ordered by score, and by name if their scores are equal.
+type Ranked<'k> = Vec<(Score, &'k [u8])>;
+
+/// An input set with its weight.
+struct Weighted<'k> {
+    set: Source<'k>,
+    is_sorted: bool,
+    weight: f64,
+}
+
+impl<'k> Weighted<'k> {
+    fn at(keys: &'k Keyspace<'_>, key: KeyRef<'_>, weight: f64) -> Weighted<'k> {
+        let value = keys.look(key).map(|entry| entry.value);
+        let set = value.and_then(|value| value.collection(value.kind()));
+        Weighted { set, is_sorted: value.is_some_and(|value| value.kind() == SortedSet), weight }
+    }
+
+    /// The weighted score of one of its members; NaN for 0 times infinity.
+    fn score(&self, member: &Element<'_>) -> f64 {
+        self.weight * if self.is_sorted { Score::of_member(member).number() } else { 1.0 }
+    }
+}
+
+fn or_zero(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+/// The keys and options of a command.
+struct Options<'a> {
+    keys: Vec<KeyRef<'a>>,
+    weights: Vec<f64>,
+    aggregate: Aggregate,
+    with_scores: bool,
+}
+
+/// Parses the keys and the options, starting with the number of keys at index `at`. Records an access to each key.
+fn options<'a>(
+    e: &mut Execution<'a, '_>,
+    at: usize,
+    combination: Combination,
+) -> Result<Options<'a>, CommandError> {
+    let (keys, mut rest) = keys_at(e, at)?;
+    let (mut weights, mut aggregate, mut with_scores) = (vec![1.0; keys.len()], Aggregate::Sum, false);
+    while let [word, tail @ ..] = rest {
+        rest = tail;
+        match word.to_ascii_uppercase().as_slice() {
+            b"WEIGHTS" if combination != Combination::Diff && rest.len() >= keys.len() => {
+                let (given, tail) = rest.split_at(keys.len());
+                let parsed: Option<Vec<f64>> = given.iter().map(|weight| parse_score(weight)).collect();
+                weights = parsed.ok_or_else(|| CommandError::err("weight value is not a float"))?;
+                rest = tail;
+            }
+            b"AGGREGATE" if combination != Combination::Diff => {
+                let [how, tail @ ..] = rest else { return Err(CommandError::Syntax) };
+                aggregate = match how.to_ascii_uppercase().as_slice() {
+                    b"SUM" => Aggregate::Sum,
+                    b"MIN" => Aggregate::Min,
+                    b"MAX" => Aggregate::Max,
+                    _ => return Err(CommandError::Syntax),
+                };
+                rest = tail;
+            }
+            b"WITHSCORES" if at == 1 => with_scores = true,
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    keys.iter().for_each(|&key| _ = e.keys.get(key));
+    Ok(Options { keys, weights, aggregate, with_scores })
+}
+
+/// The combined members.
+fn combine<'k>(keys: &'k Keyspace<'_>, options: &Options<'_>, combination: Combination) -> Ranked<'k> {
+    let weighted = options.keys.iter().zip(&options.weights);
+    let mut parts: Vec<Weighted<'k>> =
+        weighted.map(|(&key, &weight)| Weighted::at(keys, key, weight)).collect();
+    if combination != Combination::Diff {
+        // Redis adds the scores starting with the smallest set. Use the same order, because it affects the rounding.
+        parts.sort_by_cached_key(|part| len_of(&part.set));
+    }
+    let sets: Vec<Source<'k>> = parts.iter().map(|part| part.set).collect();
+    let mut ranked: Ranked<'k> = match combination {
+        Combination::Diff => {
+            combination.of(&sets).map(|member| (Score::of(parts[0].score(&member)), member.name)).collect()
+        }
+        Combination::Inter => {
+            let common = |member: Element<'k>| {
+                let score = parts[1..].iter().try_fold(or_zero(parts[0].score(&member)), |score, part| {
+                    Some(options.aggregate.of(score, part.score(&part.set?.get(member.name)?)))
+                });
+                Some((Score::of(score?), member.name))
+            };
+            members(&sets[0]).filter_map(common).collect()
+        }
+        Combination::Union => {
+            let mut scores: HashMap<&[u8], f64> = HashMap::new();
+            for part in &parts {
+                for member in members(&part.set) {
+                    let more = or_zero(part.score(&member));
+                    let add = |score: &mut f64| *score = options.aggregate.of(*score, more);
+                    scores.entry(member.name).and_modify(add).or_insert(more);
+                }
+            }
+            scores.into_iter().map(|(name, score)| (Score::of(score), name)).collect()
+        }
+    };
+    ranked.sort_unstable();
+    ranked
+}
+
+fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
+    let options = options(e, 1, combination)?;
+    let (members, start) = (combine(e.keys, &options, combination), e.reply.out.len());
+    let len = array_len(&e.reply, members.len(), options.with_scores);
+    e.reply.array(len);
+    for (score, name) in members {
+        write_member(&mut e.reply, &Element::new(name, score.as_bytes()), options.with_scores);
+        check_reply_len(&mut e.reply, start)?;
+    }
+    Ok(())
+}
+
+fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
+    let to = e.key(1);
+    let options = options(e, 2, combination)?;
+    check_unguarded(e.keys, to)?;
+    if let (&[from], [1.0]) = (&options.keys[..], &options.weights[..])
+        && store_shared(e, (to, from), SortedSet, 0..usize::MAX)?
+    {
+        return Ok(());
+    }
+    let mut changes = Changes::default();
+    for (score, name) in combine(e.keys, &options, combination) {
+        changes.put_known(Element::new(name, score.as_bytes()));
+    }
+    store(e, to, SortedSet, changes)
+}
+
+fn intercard(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (keys, rest) = keys_at(e, 1)?;
+    let mut limit = 0;
+    for option in rest.chunks(2) {
+        match option {
+            [word, number] if word.eq_ignore_ascii_case(b"LIMIT") => {
+                let number = parse_integer(number).and_then(|number| usize::try_from(number).ok());
+                limit = number.ok_or_else(|| CommandError::err("LIMIT can't be negative"))?;
+            }
+            _ => return Err(CommandError::Syntax),
+        }
+    }
+    keys.iter().for_each(|&key| _ = e.keys.get(key));
+    let sets: Vec<Source<'_>> = keys.iter().map(|&key| Weighted::at(e.keys, key, 1.0).set).collect();
+    let count = Combination::Inter.of(&sets).take(if limit == 0 { usize::MAX } else { limit }).count();
+    e.reply.count(count as u64);
+    Ok(())
+}

@@ -1,0 +1,277 @@
+//! Ranges of sorted sets, by rank, by score and by name.
+
+use super::basic::{READ, Z, array_len, write_member};
+use crate::command::collections::{
+    Changes, check_reply_len, collection_at, remove_range, store, store_shared,
+};
+use crate::command::error::{CommandError, REPLY_BYTES_MAX};
+use crate::command::execution::{Execution, check_unguarded};
+use crate::command::list::basic::range_of;
+use crate::command::size::stored_and_arguments;
+use crate::command::spec::{CollectionRead, CommandSpec, Flags};
+use ringdove_core::key_spec::{Changes as Changed, KeySpec};
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use ringdove_store::EntryKind::SortedSet;
+use ringdove_store::elements::Element;
+use ringdove_store::value::collection::Collection;
+use ringdove_store::value::sorted_set::Score;
+use std::ops::Range;
+
+const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
+        .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| Wanted::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
+    CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
+        .with_keys(KeySpec::TWO).with_changes(Changed::First).with_size(stored_and_arguments),
+    CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low"),
+    CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, false), false), "1.0.5", "Return a range of members in a sorted set, by score"),
+    CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, true), false), "2.2.0", "Return a range of members in a sorted set, by score, with scores ordered from high to low"),
+    CommandSpec::key(Z, "zrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, false), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range"),
+    CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, true), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings."),
+    CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members in a sorted set with scores within the given values"),
+    CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the number of members in a sorted set between a given lexicographical range"),
+    CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes"),
+    CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Remove all members in a sorted set within the given scores"),
+    CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Remove all members in a sorted set between the given lexicographical range"),
+];
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum By {
+    #[default]
+    Rank,
+    Score,
+    Name,
+}
+
+#[derive(Clone, Copy, Default)]
+struct Options {
+    by: By,
+    is_reverse: bool,
+    with_scores: bool,
+    /// Offset and count; a negative count means all.
+    limit: Option<(i64, i64)>,
+}
+
+impl Options {
+    fn of(by: By, is_reverse: bool) -> Options {
+        Options { by, is_reverse, ..Options::default() }
+    }
+
+    /// Parses `args` and adds their options. `is_general` is true for ZRANGE and ZRANGESTORE, the only commands that
+    /// accept BYSCORE, BYLEX and REV.
+    fn parse(mut self, args: &[&[u8]], is_general: bool) -> Result<Options, CommandError> {
+        let mut rest = args;
+        while let [word, tail @ ..] = rest {
+            rest = tail;
+            match word.to_ascii_uppercase().as_slice() {
+                b"WITHSCORES" => self.with_scores = true,
+                b"LIMIT" => {
+                    let [offset, count, tail @ ..] = rest else { return Err(CommandError::Syntax) };
+                    let [offset, count] =
+                        [offset, count].map(|number| parse_integer(number).ok_or(CommandError::NotInteger));
+                    self.limit = Some((offset?, count?));
+                    rest = tail;
+                }
+                b"BYSCORE" if is_general => self.by = By::Score,
+                b"BYLEX" if is_general => self.by = By::Name,
+                b"REV" if is_general => self.is_reverse = true,
+                _ => return Err(CommandError::Syntax),
+            }
+        }
+        // Redis treats a count of -1 as if there were no LIMIT, whatever the offset.
+        if self.by == By::Rank && self.limit.take().is_some_and(|(_, count)| count != -1) {
+            return Err(CommandError::err(
+                "syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+            ));
+        }
+        if self.with_scores && self.by == By::Name {
+            return Err(CommandError::err(
+                "syntax error, WITHSCORES not supported in combination with BYLEX",
+            ));
+        }
+        Ok(self)
+    }
+}
+
+/// An end of a range.
+#[derive(Clone, Copy)]
+enum Bound<'a> {
+    Rank(i64),
+    /// A score, and whether the bound is exclusive.
+    Score(Score, bool),
+    /// A member name, and whether the bound is exclusive.
+    Name(&'a [u8], bool),
+    First,
+    Last,
+}
+
+impl<'a> Bound<'a> {
+    #[inline(always)]
+    fn parse(text: &'a [u8], by: By) -> Result<Bound<'a>, CommandError> {
+        match by {
+            By::Rank => parse_integer(text).map(Bound::Rank).ok_or(CommandError::NotInteger),
+            By::Score => {
+                let (number, is_excluded) =
+                    text.strip_prefix(b"(").map_or((text, false), |text| (text, true));
+                let number =
+                    parse_bound(number).ok_or_else(|| CommandError::err("min or max is not a float"))?;
+                Ok(Bound::Score(Score::of(number), is_excluded))
+            }
+            By::Name => match text {
+                b"-" => Ok(Bound::First),
+                b"+" => Ok(Bound::Last),
+                [b'[', name @ ..] => Ok(Bound::Name(name, false)),
+                [b'(', name @ ..] => Ok(Bound::Name(name, true)),
+                _ => Err(CommandError::err("min or max not valid string range item")),
+            },
+        }
+    }
+
+    /// Converts this bound to a rank: the first rank in the range or, if `is_upper`, the first rank after the range.
+    fn rank(self, set: &Collection<'_>, is_upper: bool) -> usize {
+        match self {
+            Bound::Rank(_) | Bound::First => 0,
+            Bound::Last => set.len(),
+            Bound::Score(score, is_excluded) if is_upper == is_excluded => set.rank_of(score, b""),
+            Bound::Score(score, _) => set.rank_of(score.next(), b""),
+            Bound::Name(name, is_excluded) => {
+                // Assume that all members have the same score. Otherwise, the result of a range by name is undefined.
+                let score = set.at(0).map_or(Score::of(0.0), |member| Score::of_member(&member));
+                let next = [name, &[0]].concat();
+                set.rank_of(score, if is_upper == is_excluded { name } else { &next })
+            }
+        }
+    }
+}
+
+/// Parses the score in a range bound. Redis is less strict here than for stored scores: an empty string is 0, leading
+/// whitespace is allowed, and the number may overflow or underflow a double.
+fn parse_bound(text: &[u8]) -> Option<f64> {
+    if text.is_empty() {
+        return Some(0.0);
+    }
+    std::str::from_utf8(text.trim_ascii_start()).ok()?.parse().ok().filter(|number: &f64| !number.is_nan())
+}
+
+/// The ranks between two bounds.
+#[inline(always)]
+fn span(set: &Collection<'_>, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
+    if let (Bound::Rank(start), Bound::Rank(stop)) = (min, max) {
+        return range_of(start, stop, set.len());
+    }
+    let (start, end) = (min.rank(set, false), max.rank(set, true));
+    start..end.max(start)
+}
+
+/// The ranks that a command selects, after applying REV and LIMIT to the bounds.
+#[inline(always)]
+fn selected(set: &Collection<'_>, options: &Options, min: Bound<'_>, max: Bound<'_>) -> Range<usize> {
+    let mut range = span(set, min, max);
+    if options.by == By::Rank && options.is_reverse {
+        range = set.len() - range.end..set.len() - range.start;
+    }
+    let Some((offset, count)) = options.limit else { return range };
+    let Ok(offset) = usize::try_from(offset) else { return 0..0 };
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let left = range.len().saturating_sub(offset);
+    let taken = left.min(count);
+    if options.is_reverse {
+        let end = range.start + left;
+        end - taken..end
+    } else {
+        let start = range.end - left;
+        start..start + taken
+    }
+}
+
+#[inline(always)]
+fn bounds<'a>(args: &[&'a [u8]], options: &Options) -> Result<(Bound<'a>, Bound<'a>), CommandError> {
+    let (first, second) = (Bound::parse(args[0], options.by)?, Bound::parse(args[1], options.by)?);
+    // By score and name, a reverse range begins with the maximum.
+    let is_swapped = options.is_reverse && options.by != By::Rank;
+    Ok(if is_swapped { (second, first) } else { (first, second) })
+}
+
+/// The members that a command asks for.
+struct Wanted<'a> {
+    options: Options,
+    min: Bound<'a>,
+    max: Bound<'a>,
+}
+
+impl<'a> Wanted<'a> {
+    /// Reads the arguments after the key.
+    #[inline(always)]
+    fn parse(args: &[&'a [u8]], mut options: Options, is_general: bool) -> Result<Wanted<'a>, CommandError> {
+        if args.len() > 2 {
+            options = options.parse(&args[2..], is_general)?;
+        }
+        let (min, max) = bounds(args, &options)?;
+        Ok(Wanted { options, min, max })
+    }
+
+    #[inline(always)]
+    fn write(&self, set: &Collection<'_>, reply: &mut ReplyWriter<'_>) -> Result<(), CommandError> {
+        let Options { is_reverse, with_scores, .. } = self.options;
+        let (range, start) = (selected(set, &self.options, self.min, self.max), reply.out.len());
+        let mut found = set.iter_from(range.start).take(range.len());
+        reply.array(array_len(reply, range.len(), with_scores));
+        if !is_reverse && !with_scores {
+            reply.bulks(found.map(|member| member.name), start + REPLY_BYTES_MAX);
+            return check_reply_len(reply, start);
+        }
+        let write = |member: Element<'_>| {
+            write_member(reply, &member, with_scores);
+            check_reply_len(reply, start)
+        };
+        match is_reverse {
+            true => found.collect::<Vec<_>>().into_iter().rev().try_for_each(write),
+            false => found.try_for_each(write),
+        }
+    }
+}
+
+fn zrange(e: &mut Execution<'_, '_>, options: Options, is_general: bool) -> Result<(), CommandError> {
+    let (wanted, key) = (Wanted::parse(&e.args[2..], options, is_general)?, e.key(1));
+    wanted.write(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), &mut e.reply)
+}
+
+fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let options = Options::default().parse(&e.args[5..], true)?;
+    if options.with_scores {
+        return Err(CommandError::Syntax);
+    }
+    let (min, max) = bounds(&e.args[3..], &options)?;
+    let (to, from) = (e.key(1), e.key(2));
+    check_unguarded(e.keys, to)?;
+    let set = collection_at(e.keys, from, SortedSet)?.unwrap_or(Collection::EMPTY);
+    let range = selected(&set, &options, min, max);
+    if store_shared(e, (to, from), SortedSet, range.clone())? {
+        return Ok(());
+    }
+    let set = e.keys.look(from).and_then(|entry| entry.value.collection(SortedSet));
+    let (set, mut changes) = (set.unwrap_or(Collection::EMPTY), Changes::default());
+    set.iter_from(range.start).take(range.len()).for_each(|member| changes.put_known(member));
+    store(e, to, SortedSet, changes)
+}
+
+fn count(e: &mut Execution<'_, '_>, by: By) -> Result<(), CommandError> {
+    let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
+    let key = e.key(1);
+    let set = collection_at(e.keys, key, SortedSet)?;
+    let count = set.map_or(0, |set| span(&set, min, max).len());
+    e.reply.count(count as u64);
+    Ok(())
+}
+
+fn remove(e: &mut Execution<'_, '_>, by: By) -> Result<(), CommandError> {
+    let (min, max) = bounds(&e.args[2..], &Options::of(by, false))?;
+    let key = e.key(1);
+    let range = span(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), min, max);
+    remove_range(e, key, SortedSet, range.clone())?;
+    e.reply.count(range.len() as u64);
+    Ok(())
+}

@@ -1,0 +1,238 @@
+//! Strings as arrays of bits: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP. (BITFIELD is in `bit_fields.rs`.)
+
+use crate::command::error::CommandError;
+use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at};
+use crate::command::size::{arguments, stored_and_arguments};
+use crate::command::spec::{CommandSpec, Flags, Group};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::{Changes as Changed, KeySpec};
+use ringdove_core::limits::VALUE_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+use ringdove_store::{Keyspace, Value};
+
+const READ: Flags = Flags::READONLY;
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
+pub(super) const B: Group = Group::new("bitmap", "@bitmap");
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
+    CommandSpec::key(B, "setbit", 4, WRITE, setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key").with_size(up_to_offset),
+    CommandSpec::key(B, "bitcount", -2, READ, bitcount, "2.6.0", "Count set bits in a string"),
+    CommandSpec::key(B, "bitpos", -3, READ, bitpos, "2.8.7", "Find first bit set or clear in a string"),
+    CommandSpec::key(B, "bitop", -4, WRITE, bitop, "2.6.0", "Perform bitwise operations between strings")
+        .with_keys(KeySpec::of_range(2, -1, 1)).with_changes(Changed::First).with_size(stored_and_arguments),
+];
+
+/// The size bound of SETBIT, which pads the string with zeros up to its offset.
+fn up_to_offset(args: &[&[u8]], stored: usize) -> usize {
+    let end = args.get(2).and_then(|text| offset(parse_integer(text), VALUE_BYTES_MAX as usize).ok());
+    arguments(args, 0) + stored.max(end.map_or(0, |offset| offset / 8 + 1))
+}
+
+/// Checks that a bit offset lies within a string of `bytes_max` bytes.
+pub(super) fn offset(number: Option<i64>, bytes_max: usize) -> Result<usize, CommandError> {
+    number
+        .and_then(|offset| usize::try_from(offset).ok())
+        .filter(|offset| offset / 8 < bytes_max)
+        .ok_or_else(|| CommandError::err("bit offset is not an integer or out of range"))
+}
+
+/// The string at a key, or an empty slice if the key doesn't exist.
+pub(super) fn bytes_at<'k>(keys: &'k mut Keyspace<'_>, key: KeyRef<'_>) -> Result<&'k [u8], CommandError> {
+    Ok(string_at(keys, key)?.map_or(&[], |view| view.value))
+}
+
+fn bit(bytes: &[u8], offset: usize) -> bool {
+    bytes.get(offset / 8).is_some_and(|byte| byte & (0x80 >> (offset % 8)) != 0)
+}
+
+fn getbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
+    let offset = offset(parse_integer(e.args[2]), bytes_max)?;
+    let bit = bit(bytes_at(e.keys, key)?, offset);
+    e.reply.integer(i64::from(bit));
+    Ok(())
+}
+
+fn setbit(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, bytes_max) = (e.key(1), e.keys.context().limits.value_bytes_max as usize);
+    let offset = offset(parse_integer(e.args[2]), bytes_max)?;
+    let is_set = match parse_integer(e.args[3]) {
+        Some(0) => false,
+        Some(1) => true,
+        _ => return Err(CommandError::err("bit is not an integer or out of range")),
+    };
+    let default_expiry = e.default_expiry();
+    let view = string_at(e.keys, key)?;
+    let old = view.map_or(&[][..], |view| view.value);
+    let was_set = bit(old, offset);
+    if was_set != is_set || offset / 8 >= old.len() {
+        let mut value = old.to_vec();
+        value.resize(old.len().max(offset / 8 + 1), 0);
+        let mask = 0x80 >> (offset % 8);
+        value[offset / 8] = value[offset / 8] & !mask | if is_set { mask } else { 0 };
+        let expire_at_ms = view.map_or(default_expiry, |view| view.expire_at_ms);
+        e.put_string(key, Value::string(&value), expire_at_ms);
+    }
+    e.reply.integer(i64::from(was_set));
+    Ok(())
+}
+
+/// Which argument of a range is validated first: the end (BITCOUNT) or the unit (BITPOS).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum First {
+    End,
+    Unit,
+}
+
+/// The bits from `start` up to, but not including, `end`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Range {
+    start: usize,
+    end: usize,
+}
+
+impl Range {
+    /// The range that the arguments `start [end [BYTE | BIT]]` mean in a string of this length; negative numbers
+    /// count from the end. `None` if it is empty.
+    fn parse(args: &[&[u8]], length: usize, checked: First) -> Result<Option<Range>, CommandError> {
+        let integer = |at: usize| parse_integer(args[at]).ok_or(CommandError::NotInteger);
+        let start = if args.is_empty() { 0 } else { integer(0)? };
+        let end = || if args.len() < 2 { Ok(-1) } else { integer(1) };
+        let unit = match args.get(2) {
+            None => Ok(8),
+            Some(unit) if unit.eq_ignore_ascii_case(b"BYTE") => Ok(8),
+            Some(unit) if unit.eq_ignore_ascii_case(b"BIT") => Ok(1),
+            Some(_) => Err(CommandError::Syntax),
+        };
+        // If several arguments are invalid, report the same error as Redis.
+        let (end, unit) = match checked {
+            First::End => {
+                let end = end()?;
+                if start < 0 && end < 0 && start > end {
+                    return Ok(None);
+                }
+                (end, unit?)
+            }
+            First::Unit => {
+                let unit = unit?;
+                (end()?, unit)
+            }
+        };
+        let total = (length * 8 / unit) as i64;
+        let from_front = |index: i64| if index < 0 { total.saturating_add(index).max(0) } else { index };
+        let (start, end) = (from_front(start), from_front(end).min(total - 1));
+        let of =
+            |start: i64, end: i64| Range { start: start as usize * unit, end: (end as usize + 1) * unit };
+        Ok((start <= end).then(|| of(start, end)))
+    }
+
+    /// Visits the bytes of the range, with the bits outside of it set to those of `filling`.
+    fn bytes(self, bytes: &[u8], filling: u8) -> impl Iterator<Item = u8> + '_ {
+        let Range { start, end } = self;
+        let (first, last) = (start / 8, (end - 1) / 8);
+        (first..=last).map(move |at| {
+            let mut mask = 0xff;
+            if at == first {
+                mask &= 0xff >> (start % 8);
+            }
+            if at == last {
+                mask &= 0xffu8 << (7 - (end - 1) % 8);
+            }
+            bytes[at] & mask | filling & !mask
+        })
+    }
+}
+
+fn bitcount(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, args) = (e.key(1), e.args);
+    // As in Redis, the range is validated only if the key exists.
+    let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
+        e.reply.integer(0);
+        return Ok(());
+    };
+    if args.len() == 3 || args.len() > 5 {
+        return Err(CommandError::Syntax);
+    }
+    let count = match Range::parse(&args[2..], bytes.len(), First::End)? {
+        Some(range) if range.start % 8 == 0 && range.end % 8 == 0 => {
+            ones(&bytes[range.start / 8..range.end / 8])
+        }
+        Some(range) => range.bytes(bytes, 0).map(|byte| u64::from(byte.count_ones())).sum(),
+        None => 0,
+    };
+    e.reply.count(count);
+    Ok(())
+}
+
+fn ones(bytes: &[u8]) -> u64 {
+    let (words, rest) = bytes.as_chunks::<8>();
+    let words = words.iter().map(|word| u64::from(u64::from_ne_bytes(*word).count_ones()));
+    words.sum::<u64>() + rest.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+}
+
+fn bitpos(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, args) = (e.key(1), e.args);
+    let wanted = match parse_integer(args[2]).ok_or(CommandError::NotInteger)? {
+        0 => false,
+        1 => true,
+        _ => return Err(CommandError::err("The bit argument must be 1 or 0.")),
+    };
+    let Some(StringEntry { value: bytes, .. }) = string_at(e.keys, key)? else {
+        e.reply.integer(if wanted { -1 } else { 0 });
+        return Ok(());
+    };
+    if args.len() > 6 {
+        return Err(CommandError::Syntax);
+    }
+    let Some(range) = Range::parse(&args[3..], bytes.len(), First::Unit)? else {
+        e.reply.integer(-1);
+        return Ok(());
+    };
+    // A byte without the wanted bit.
+    let without = if wanted { 0 } else { 0xff };
+    let found = range.bytes(bytes, without).enumerate().find(|(_, byte)| *byte != without);
+    let position = found.map(|(at, byte)| {
+        let within = if wanted { byte.leading_zeros() } else { byte.leading_ones() };
+        (range.start / 8 + at) * 8 + within as usize
+    });
+    // Without an end argument, the string counts as padded with zeros on the right.
+    let after = (!wanted && args.len() < 5).then_some(range.end);
+    e.reply.integer(position.or(after).map_or(-1, |position| position as i64));
+    Ok(())
+}
+
+fn bitop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let operation: fn(u8, u8) -> u8 = match e.args[1].to_ascii_uppercase().as_slice() {
+        b"AND" => |a, b| a & b,
+        b"OR" => |a, b| a | b,
+        b"XOR" => |a, b| a ^ b,
+        b"NOT" if e.args.len() == 4 => |a, _| a,
+        b"NOT" => return Err(CommandError::err("BITOP NOT must be called with a single source key.")),
+        _ => return Err(CommandError::Syntax),
+    };
+    let (target, count) = (e.key(2), e.args.len());
+    let (mut result, first) = (Vec::new(), e.key(3));
+    result.extend_from_slice(bytes_at(e.keys, first)?);
+    if e.args[1].eq_ignore_ascii_case(b"NOT") {
+        result.iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    for at in 4..count {
+        let key = e.key(at);
+        let bytes = bytes_at(e.keys, key)?;
+        result.resize(result.len().max(bytes.len()), 0);
+        for (at, byte) in result.iter_mut().enumerate() {
+            *byte = operation(*byte, bytes.get(at).copied().unwrap_or(0));
+        }
+    }
+    check_unguarded(e.keys, target)?;
+    if result.is_empty() {
+        e.keys.delete(target);
+    } else {
+        let expire_at_ms = e.default_expiry();
+        e.put_string(target, Value::string(&result), expire_at_ms);
+    }
+    e.reply.count(result.len() as u64);
+    Ok(())
+}

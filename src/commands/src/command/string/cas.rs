@@ -1,0 +1,138 @@
+//! Ringdove's own commands for versioned values and compare-and-swap: `RD.GETV`, `RD.VERSION`, `RD.SETV`, `RD.CAS` and
+//! `RD.GETSETNX`.
+//!
+//! Every value has a version, which is a reading of the partition's clock and grows with every write of the key. A
+//! version is never 0, because 0 means that the key is absent.
+
+use super::basic;
+use super::options::{Grammar, SetOptions};
+use crate::command::error::CommandError;
+use crate::command::execution::{Execution, check_unguarded, string_at};
+use crate::command::spec::{CommandSpec, Flags, Group};
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::number::parse_integer;
+use ringdove_store::Value;
+
+const READ: Flags = Flags::READONLY.and(Flags::FAST);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
+const R: Group = Group::RINGDOVE;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::SHOWS), getv, "0.1.0", "Get the value of a key and its version"),
+    CommandSpec::key(R, "rd.version", -2, READ, version, "0.1.0", "Get the versions of keys of one slot, whatever they hold; 0 where there is none").with_keys(KeySpec::ALL),
+    CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Get the value of a key, trusting no clock: all copies confirm the primary first"),
+    CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "Set the value of a key and return its version; options as SET, without GET"),
+    CommandSpec::key(R, "rd.cas", -4, WRITE, cas, "0.1.0", "Set the value of a key if its version is as expected (0: absent) and return the new version"),
+    CommandSpec::key(R, "rd.getsetnx", -3, WRITE.and(Flags::SHOWS), getsetnx, "0.1.0", "Get the value of a key, setting it first if it does not exist"),
+];
+
+fn getv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(1);
+    match string_at(e.keys, key)? {
+        Some(view) => {
+            e.reply.array(2);
+            e.reply.bulk(view.value);
+            e.reply.count(view.version.0);
+        }
+        None => e.reply.null(),
+    }
+    Ok(())
+}
+
+/// The command that WATCH sends.
+fn version(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    e.reply.array(e.args.len() - 1);
+    for index in 1..e.args.len() {
+        let version = e.keys.peek(e.key(index)).map_or(0, |view| view.version.0);
+        e.reply.count(version);
+    }
+    Ok(())
+}
+
+fn setv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, value) = (e.key(1), e.args[2]);
+    let options = options(e, 3, value)?;
+    let exists = check_unguarded(e.keys, key)?;
+    if (options.nx && exists) || (options.xx && !exists) {
+        e.reply.null();
+        return Ok(());
+    }
+    put(e, key, value, &options)
+}
+
+fn cas(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, value) = (e.key(1), e.args[3]);
+    let expected = parse_integer(e.args[2]).and_then(|version| u64::try_from(version).ok());
+    let expected = expected.ok_or(CommandError::NotInteger)?;
+    let options = options(e, 4, value)?;
+    if options.nx || options.xx {
+        return Err(CommandError::Syntax);
+    }
+    let current = string_at(e.keys, key)?.map_or(0, |view| view.version.0);
+    if current != expected {
+        e.reply.null();
+        return Ok(());
+    }
+    put(e, key, value, &options)
+}
+
+fn getsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (key, value) = (e.key(1), e.args[2]);
+    let options = options(e, 3, value)?;
+    if options.nx || options.xx || options.keep_ttl {
+        return Err(CommandError::Syntax);
+    }
+    if let Some(view) = string_at(e.keys, key)? {
+        e.reply.array(3);
+        e.reply.bulk(view.value);
+        e.reply.count(view.version.0);
+        e.reply.integer(0);
+        return Ok(());
+    }
+    let expire_at_ms = expire_at(e, key, &options)?;
+    let version = e.keys.put(key, Value::string(value), expire_at_ms);
+    e.reply.array(3);
+    e.reply.bulk(value);
+    e.reply.count(version.0);
+    e.reply.integer(1);
+    Ok(())
+}
+
+/// The options from argument `from` on. Also checks the length of the value.
+fn options<'a>(e: &Execution<'a, '_>, from: usize, value: &[u8]) -> Result<SetOptions<'a>, CommandError> {
+    e.check_value_len(value.len())?;
+    let options = SetOptions::parse(&e.args[from..], Grammar::Set)?;
+    if options.get { Err(CommandError::Syntax) } else { Ok(options) }
+}
+
+/// The expiry that the options ask for. Refuses an expiry in the past, because the write would leave no entry whose
+/// version could be returned.
+fn expire_at(
+    e: &mut Execution<'_, '_>,
+    key: KeyRef<'_>,
+    options: &SetOptions<'_>,
+) -> Result<u64, CommandError> {
+    let now_ms = e.keys.now_ms();
+    if let Some(at_ms) = options.expire_at(now_ms, e.spec.name)? {
+        return if at_ms > now_ms { Ok(at_ms) } else { Err(CommandError::InvalidExpire(e.spec.name)) };
+    }
+    let default_ms = e.default_expiry();
+    Ok(match e.keys.peek(key) {
+        Some(view) if options.keep_ttl => view.expire_at_ms,
+        _ => default_ms,
+    })
+}
+
+fn put(
+    e: &mut Execution<'_, '_>,
+    key: KeyRef<'_>,
+    value: &[u8],
+    options: &SetOptions<'_>,
+) -> Result<(), CommandError> {
+    let expire_at_ms = expire_at(e, key, options)?;
+    let version = e.keys.put(key, Value::string(value), expire_at_ms);
+    e.reply.count(version.0);
+    Ok(())
+}

@@ -1,0 +1,75 @@
+//! Counters: strings that hold a number.
+
+use super::long_double::Extended;
+use crate::command::error::CommandError;
+use crate::command::execution::{Execution, string_at};
+use crate::command::size::arguments;
+use crate::command::spec::{CommandSpec, Flags, Group};
+use ringdove_core::number::parse_integer;
+use ringdove_store::Value;
+
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
+const S: Group = Group::STRING;
+
+#[rustfmt::skip] // One row per line.
+pub(in crate::command) const SPECS: &[CommandSpec] = &[
+    CommandSpec::key(S, "incr", 2, WRITE, incr, "1.0.0", "Increment the integer value of a key by one"),
+    CommandSpec::key(S, "decr", 2, WRITE, decr, "1.0.0", "Decrement the integer value of a key by one"),
+    CommandSpec::key(S, "incrby", 3, WRITE, incrby, "1.0.0", "Increment the integer value of a key by the given amount"),
+    CommandSpec::key(S, "decrby", 3, WRITE, decrby, "1.0.0", "Decrement the integer value of a key by the given number"),
+    CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::SHOWS), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount").with_size(float),
+];
+
+/// An upper bound on the length of INCRBYFLOAT's result, which can be much longer than its arguments (as for `1e4000`).
+const FLOAT_BYTES_MAX: usize = 5 << 10;
+
+pub(in crate::command) fn float(args: &[&[u8]], _: usize) -> usize {
+    arguments(args, 0) + FLOAT_BYTES_MAX
+}
+
+fn incr(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    add(e, 1)
+}
+
+fn decr(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    add(e, -1)
+}
+
+fn incrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    add(e, amount)
+}
+
+fn decrby(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let amount = parse_integer(e.args[2]).ok_or(CommandError::NotInteger)?;
+    add(e, amount.checked_neg().ok_or(CommandError::DecrementOverflow)?)
+}
+
+fn add(e: &mut Execution<'_, '_>, amount: i64) -> Result<(), CommandError> {
+    let key = e.key(1);
+    let default_expiry = e.default_expiry();
+    let (old, expire_at_ms) = match string_at(e.keys, key)? {
+        Some(view) => (parse_integer(view.value).ok_or(CommandError::NotInteger)?, view.expire_at_ms),
+        None => (0, default_expiry),
+    };
+    let sum = old.checked_add(amount).ok_or(CommandError::Overflow)?;
+    e.put_string(key, Value::string(itoa::Buffer::new().format(sum)), expire_at_ms);
+    e.reply.integer(sum);
+    Ok(())
+}
+
+fn incrbyfloat(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let key = e.key(1);
+    let default_expiry = e.default_expiry();
+    let view = string_at(e.keys, key)?;
+    let old = match view {
+        Some(view) => Extended::parse(view.value).ok_or(CommandError::NotFloat)?,
+        None => Extended::ZERO,
+    };
+    let amount = Extended::parse(e.args[2]).ok_or(CommandError::NotFloat)?;
+    let expire_at_ms = view.map_or(default_expiry, |view| view.expire_at_ms);
+    let sum = old.add(amount).and_then(Extended::to_decimal).ok_or(CommandError::NotFinite)?;
+    e.put_string(key, Value::string(&sum), expire_at_ms);
+    e.reply.bulk(sum.as_bytes());
+    Ok(())
+}

@@ -1,0 +1,235 @@
+//! Runs transactions at their partition. `RD.EXEC` executes several commands as one operation.
+//!
+//! The syntax is `RD.EXEC mode slot count (key version)… (count argument…)…`. The slot is followed by the number of
+//! watched keys, each watched key with its expected version, and then the commands, each preceded by its number of
+//! arguments.
+//!
+//! Connections build `RD.EXEC` from the commands between MULTI and EXEC, but any client may also send it directly. The
+//! whole transaction is therefore validated before any command runs.
+
+mod list;
+pub(super) mod size;
+
+pub use list::CommandList;
+
+use super::blocking::Sources;
+use super::error::CommandError;
+use super::execution::{Execution, Request, execute};
+use super::keys::scan::slot_argument;
+use super::number::database;
+use super::plan::common_slot;
+use super::server::basic::{answer_anywhere, is_answered_anywhere};
+use super::spec::{CommandSpec, Exec, Flags, Group, Route, SessionOp};
+use super::table::resolve;
+use list::next_command;
+use ringdove_core::database::{DatabaseMaps, Spread};
+use ringdove_core::ids::Slot;
+use ringdove_core::key::KeyRef;
+use ringdove_core::key_spec::KeySpec;
+use ringdove_core::limits::OPERATION_BYTES_MAX;
+use ringdove_core::number::parse_integer;
+use ringdove_core::resp::ReplyWriter;
+use size::Size;
+
+const R: Group = Group::RINGDOVE;
+/// The index of the argument with the number of watched keys.
+const WATCHED_AT: usize = 3;
+
+#[rustfmt::skip] // One row per line.
+pub(super) const SPECS: &[CommandSpec] = &[
+    CommandSpec::session(R, "rd.exec", -2, Flags::NONE, SessionOp::Help, "0.1.0", "A container for transactions in one command: what EXEC sends to the partition of their keys")
+        .with_subcommands(&[
+            mode("rd.exec|read", Flags::READONLY, "Run commands that only read: slot, count of watched keys, each with its version, then each command behind the number of its arguments"),
+            mode("rd.exec|write", Flags::WRITE, "As READ, for commands that change keys and need no more memory"),
+            mode("rd.exec|grow", Flags::WRITE.and(Flags::DENYOOM), "As READ, for any commands"),
+            CommandSpec::session(R, "rd.exec|help", 2, Flags::NONE, SessionOp::Help, "0.1.0", "Show helpful text about the different subcommands"),
+        ]),
+];
+
+const fn mode(name: &'static str, flags: Flags, summary: &'static str) -> CommandSpec {
+    let (flags, exec): (_, Exec) = (flags.and(Flags::TRANSACTION), run);
+    CommandSpec::key(R, name, -4, flags, exec, "0.1.0", summary)
+        .with_keys(KeySpec::NONE)
+        .with_route(Route::Slot)
+}
+
+/// Where a command in a transaction has to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Locality {
+    /// The command touches no keys, and has the same reply on every node.
+    Anywhere,
+    /// All of the command's keys are in this slot.
+    Slot(Slot),
+    /// The command may span several partitions.
+    Apart,
+}
+
+/// Where a command of a transaction runs.
+///
+/// # Errors
+/// If the command is not allowed in a transaction, or if its keys must share a slot and don't.
+pub fn place_of(
+    spec: &CommandSpec,
+    args: &[&[u8]],
+    spread: Spread,
+    places: &DatabaseMaps,
+) -> Result<Locality, CommandError> {
+    let is_fenced = spec.flags.has(Flags::FENCED);
+    match spec.route {
+        Route::Session(SessionOp::Select)
+            if database(args[1]).is_ok_and(|number| places.map_of(number) != spread.map) =>
+        {
+            Err(CommandError::err("SELECT of another database is not allowed inside a transaction"))
+        }
+        Route::Session(op) if is_answered_anywhere(op) => Ok(Locality::Anywhere),
+        // The last key has no value, so the command fails wherever it runs.
+        Route::Key | Route::PerKey(_) if spec.keys.step == 2 && args.len().is_multiple_of(2) => {
+            Ok(Locality::Anywhere)
+        }
+        // The argument with the number of keys is invalid, so the command fails wherever it runs.
+        Route::Key | Route::Copies if spec.keys.of(args).next().is_none() => Ok(Locality::Anywhere),
+        Route::Key if !is_fenced => {
+            common_slot(spec, args, spread).map(Locality::Slot).ok_or(CommandError::CrossSlot)
+        }
+        Route::PerKey(_) | Route::Copies => {
+            Ok(common_slot(spec, args, spread).map_or(Locality::Apart, Locality::Slot))
+        }
+        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Locality::Apart, Locality::Slot)),
+        Route::Session(_) | Route::Slot | Route::Key => {
+            Err(CommandError::err("Command not allowed inside a transaction"))
+        }
+    }
+}
+
+/// The single slot in which a command on the whole keyspace can run, if there is one. SCAN is excluded, because a
+/// partition's reply to SCAN has a different format from the reply to the client.
+fn only_slot(spec: &CommandSpec, spread: Spread) -> Option<Slot> {
+    match spec.name {
+        "dbsize" | "keys" | "randomkey" | "flushdb" => spread.together(),
+        "flushall" if spread.partitions == 1 => spread.together(),
+        _ => None,
+    }
+}
+
+/// A command of a transaction.
+struct Part<'a> {
+    spec: &'static CommandSpec,
+    args: Words<'a>,
+}
+
+/// A slice of a transaction's arguments.
+type Words<'a> = &'a [&'a [u8]];
+
+/// Splits a transaction into the pairs of watched keys and versions, and the commands after them.
+fn split<'a>(args: Words<'a>) -> Result<(Words<'a>, Words<'a>), CommandError> {
+    let watched =
+        args.get(WATCHED_AT).and_then(|count| parse_integer(count)).ok_or(CommandError::NotInteger)?;
+    let watched = usize::try_from(watched).ok().and_then(|count| count.checked_mul(2));
+    watched.and_then(|count| args[WATCHED_AT + 1..].split_at_checked(count)).ok_or(CommandError::Syntax)
+}
+
+/// All keys that a transaction reads or writes. Stops at the first invalid argument.
+pub fn keys_of<'a>(args: Words<'a>) -> impl Iterator<Item = &'a [u8]> {
+    let (watched, mut rest) = split(args).unwrap_or_default();
+    let commands = std::iter::from_fn(move || next_command(&mut rest).ok().flatten());
+    let keys = commands.filter_map(|args| Some(resolve(args).ok()?.keys.of(args))).flatten();
+    watched.iter().step_by(2).copied().chain(keys)
+}
+
+/// Runs a transaction. Validates all of its commands before running the first.
+fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let (slot, context) = (slot_argument(e.args)?, e.keys.context());
+    let spread = Spread { map: e.map, partitions: context.partition_count };
+    // The slot of a database may have changed since the transaction was sent.
+    let slot = spread.together().unwrap_or(slot);
+    if slot.partition(spread.partitions) != context.partition {
+        return Err(CommandError::err(
+            "the transaction was sent to a partition that its slot doesn't belong to",
+        ));
+    }
+    let (watched, mut rest) = split(e.args)?;
+    if watched.iter().step_by(2).any(|key| spread.slot(key) != slot) {
+        return Err(CommandError::CrossSlot);
+    }
+    let mut parts = Vec::new();
+    while let Some(args) = next_command(&mut rest)? {
+        let spec = resolve(args)?;
+        match place_of(spec, args, spread, context.places)? {
+            Locality::Anywhere => {}
+            Locality::Slot(other) if other == slot => {}
+            Locality::Slot(_) | Locality::Apart => return Err(CommandError::CrossSlot),
+        }
+        let missing = [Flags::WRITE, Flags::DENYOOM].into_iter().any(|flag| {
+            // The primary has only checked the preconditions for the flags of the transaction's mode.
+            spec.flags.has(flag) && !e.spec.flags.has(flag)
+        });
+        if missing {
+            return Err(CommandError::err(format_args!(
+                "'{}' does more than '{}' may",
+                spec.name, e.spec.name
+            )));
+        }
+        parts.push(Part { spec, args });
+    }
+    let size = size::check(watched.iter().step_by(2).copied(), &parts, e.keys, e.map)?;
+
+    let (start, logged_bytes) = (e.reply.out.len(), e.keys.logged_bytes());
+    let counted = e.keys.lookups_and_hits();
+    for pair in watched.chunks_exact(2) {
+        let expected = parse_integer(pair[1]).ok_or(CommandError::NotInteger)?;
+        let version = e.keys.peek(KeyRef::new(e.map, pair[0])).map_or(0, |view| view.version.0);
+        if u64::try_from(expected) != Ok(version) {
+            e.keys.count_as(counted);
+            e.reply.null_array();
+            return Ok(());
+        }
+    }
+    e.keys.count_as(counted);
+    e.reply.array(parts.len());
+    let (mut unforeseen, mut is_full) = (Size::default(), false);
+    for part in parts {
+        let before = (e.reply.out.len(), e.keys.logged_bytes());
+        // Once a reply has been too long, skip the remaining measured reads, as their replies would probably be
+        // discarded too.
+        let is_skipped = is_full && part.is_measured() && !part.spec.is_write();
+        if !is_skipped {
+            run_part(e, part.spec, part.args);
+        }
+        if part.is_measured() {
+            let replied = e.reply.out.len() - before.0;
+            if !is_skipped && size.replied + unforeseen.replied + replied <= OPERATION_BYTES_MAX {
+                unforeseen.replied += replied;
+            } else {
+                is_full = true;
+                e.reply.out.truncate(before.0);
+                e.reply.error("ERR the reply is too long for a transaction; send fewer commands at a time");
+            }
+        }
+        if part.writes_unforeseen() {
+            unforeseen.written += e.keys.logged_bytes() - before.1;
+        }
+    }
+    debug_assert!(e.reply.out.len() - start - unforeseen.replied <= size.replied, "{size:?}");
+    debug_assert!(e.keys.logged_bytes() - logged_bytes - unforeseen.written <= size.written, "{size:?}");
+    Ok(())
+}
+
+fn run_part(e: &mut Execution<'_, '_>, spec: &'static CommandSpec, args: &[&[u8]]) {
+    let proto = e.reply.proto;
+    if let Route::Session(op) = spec.route {
+        let mut reply = ReplyWriter::new(e.reply.out, proto);
+        if let Err(refusal) = answer_anywhere(op, args, e.keys.context().now, &mut reply) {
+            reply.error(&refusal.to_string());
+        }
+        return;
+    }
+    let (counted, logged) = (e.keys.lookups_and_hits(), e.keys.logged());
+    let request =
+        Request { args, map: e.map, proto, key_hash: None, long: None, sources: Sources::AllAtOnce };
+    execute(spec, request, e.keys, e.reply.out);
+    if !spec.flags.has(Flags::READONLY) {
+        e.keys.count_as(counted);
+    }
+    // Fencing tokens of one key have to grow, even if one transaction locks it twice.
+    e.keys.advance_token(e.keys.logged() - logged);
+}
