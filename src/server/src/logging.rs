@@ -34,7 +34,7 @@ pub fn init(config: &NodeConfig) {
 /// warns about every request that a dead peer doesn't answer, and ringdove already logs that once.
 fn directives(filter: &str) -> String {
     let is_detailed = filter.contains(['=', ',']);
-    let filter = log_filter::translated(filter);
+    let filter = log_filter::with_current_targets(&log_filter::translated(filter));
     if is_detailed || matches!(filter.as_str(), "off" | "error") {
         return filter;
     }
@@ -52,5 +52,10 @@ mod tests {
         assert!(EnvFilter::try_new(info).is_ok());
         assert_eq!(directives("info,openraft=debug"), "info,openraft=debug");
         assert_eq!(directives("error"), "error");
+    }
+
+    #[test]
+    fn old_targets_are_translated() {
+        assert!(directives("warning,ringdove::engine=debug").contains("ringdove_engine=debug"));
     }
 }

@@ -17,7 +17,7 @@ use std::{fmt, thread};
 use tracing_subscriber::EnvFilter;
 
 /// The log filter of written traces.
-pub const TRACE_FILTER: &str = "ringdove=trace,ringdove::engine::membership=info";
+pub const TRACE_FILTER: &str = "ringdove=trace,ringdove_engine::membership=info";
 
 /// Runs of consecutive seeds.
 #[derive(Clone, Debug)]
