@@ -1,4 +1,4 @@
-//! Tells the program which commit it is built from.
+//! Sets `RINGDOVE_COMMIT` to the commit that the program is built from.
 
 use std::path::Path;
 use std::process::Command;
@@ -11,19 +11,19 @@ fn main() {
     println!("cargo::rustc-env=RINGDOVE_COMMIT={}", commit.as_deref().unwrap_or("unknown"));
 }
 
-/// The commit that `cargo package` noted.
+/// The commit that `cargo package` recorded in the crate archive.
 fn packed() -> Option<String> {
     let note = std::fs::read_to_string(".cargo_vcs_info.json").ok()?;
     let (_, rest) = note.split_once("\"sha1\"")?;
     rest.split('"').nth(1).filter(|commit| is_commit(commit)).map(short)
 }
 
-/// The commit of the working tree. Programs for development don't name it: they would be built again for each commit.
+/// The commit of the working tree. Development builds omit it, because every commit would otherwise trigger a rebuild.
 fn checked_out() -> Option<String> {
     if std::env::var("PROFILE").as_deref() != Ok("release") {
         return Some("unknown (a development build)".to_owned());
     }
-    // Another repository may be around an unpacked archive.
+    // An unpacked source archive may be inside an unrelated Git repository.
     if !Path::new("../../.git").exists() {
         return None;
     }
@@ -31,7 +31,7 @@ fn checked_out() -> Option<String> {
         let output = Command::new("git").args(words).output().ok()?;
         output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
-    // It grows with each commit, and in linked working trees lies elsewhere.
+    // The reflog changes with each commit. Ask Git for its path, which is different in a linked worktree.
     if let Some(log) = git(&["rev-parse", "--git-path", "logs/HEAD"]).filter(|log| Path::new(log).exists()) {
         println!("cargo::rerun-if-changed={log}");
     }

@@ -57,7 +57,7 @@ fn the_admin_page_draws_three_members_and_the_ring() {
         assert!(document.contains(&node.resp.to_string()), "{} is missing", node.resp);
     }
     for text in
-        ["3 members", ">healthy<", "3 of 3", ">256<", "partitions × 2 copies", "dove-1", "dove-2", "dove-3"]
+        ["3 members", ">healthy<", "3 of 3", ">256<", "partitions × 2 replicas", "dove-1", "dove-2", "dove-3"]
     {
         assert!(document.contains(text), "{text} is missing in: {document}");
     }

@@ -179,7 +179,7 @@ fn a_second_signal_ends_a_node_at_once() {
     let node = &mut cluster.nodes[1];
     node.signal(Signal::TERM);
     eventually("it hands over", Duration::from_secs(10), || {
-        node.lines.find(|line| line.contains("once more").then_some(())).ok_or(String::new())
+        node.lines.find(|line| line.contains("Ctrl-C again").then_some(())).ok_or(String::new())
     });
     node.signal(Signal::TERM);
     let status = node.wait(Duration::from_secs(10));
@@ -242,7 +242,7 @@ fn a_client_reads_the_secret_file_that_the_environment_names() {
 
 #[test]
 fn a_log_level_of_another_name_does_not_silence_the_log() {
-    for (level, expected) in [("WARNING", "never acts"), ("verbose", "DEBUG"), ("loud", "`loud` is no level")]
+    for (level, expected) in [("WARNING", "has no effect without --max-memory"), ("verbose", "DEBUG"), ("loud", "`loud` is neither a log level")]
     {
         let cluster = Cluster::with_flags(1, &["--log", level, "--eviction", "allkeys-lru"]);
         let lines = &cluster.nodes[0].lines;

@@ -249,7 +249,7 @@ fn a_node_with_a_damaged_directory_gets_everything_from_the_others() {
     file.write_all_at(b"!", 20_000).expect("it is written");
     let said = refusal(&directory, &["--seed", &group.nodes[0].quic.to_string()]);
     assert!(
-        said.contains("damaged at byte") && said.contains("start this one with an empty directory"),
+        said.contains("damaged at byte") && said.contains("start this node with an empty directory"),
         "{said}"
     );
 

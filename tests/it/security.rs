@@ -172,7 +172,7 @@ fn certificates_and_their_authority_are_replaced_while_nodes_run() {
     }
     for node in &cluster.nodes {
         node.signal(Signal::HUP);
-        wait_for_line(node, "certificate files read again");
+        wait_for_line(node, "certificate files reloaded");
     }
     cluster.nodes.push(newcomer);
     cluster.settle();
@@ -245,7 +245,7 @@ fn a_closed_terminal_ends_no_node() {
 fn a_hangup_ends_no_node() {
     let mut cluster = Cluster::start(1);
     cluster.nodes[0].signal(Signal::HUP);
-    wait_for_line(&cluster.nodes[0], "this node has none in files");
+    wait_for_line(&cluster.nodes[0], "this node has no certificate or password files");
     assert!(cluster.nodes[0].is_running());
     assert!(cluster.connect(0).words("PING").unwrap().error().is_none());
 }
@@ -263,7 +263,7 @@ fn a_password_is_replaced_while_a_node_runs() {
 
     fs::write(password.path(), "\u{feff}the second password\r\n").unwrap();
     node.signal(Signal::HUP);
-    wait_for_line(&node, "password file read again");
+    wait_for_line(&node, "password file reloaded");
     assert!(takes("the second password") && !takes("the first password"));
     assert!(connected.words("PING").unwrap().error().is_none(), "it has given the one of its time");
 

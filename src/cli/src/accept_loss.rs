@@ -20,11 +20,12 @@ const REFERRAL: &str = "(QUIC: ";
 
 #[derive(Args)]
 pub struct AcceptLossArgs {
-    /// The members that don't answer as well, and with them the majority: those that are left go on with all that any of
-    /// them holds. Make sure that the others have stopped: if they live, there are two clusters
+    /// Also remove the unreachable members, even if they are the majority. The remaining members continue with the data
+    /// that they hold. Make sure that the unreachable members have stopped: if they are still running, the cluster
+    /// splits in two
     #[arg(long)]
     of_members: bool,
-    /// Confirm that the lost members and data are gone for good
+    /// Confirm that the lost members and data will never return
     #[arg(long)]
     yes: bool,
 }
@@ -32,13 +33,15 @@ pub struct AcceptLossArgs {
 pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
     match args {
         AcceptLossArgs { yes: false, of_members: true } => Err(Failure(
-            "the members that don't answer would be given up for good, with what only they hold; if they live after \
-             all, there are two clusters. Make sure that they have stopped, then add --yes"
+            "this would permanently remove the unreachable members, and discard the data that only they \
+             hold. If they are still running, there will be two clusters. Make sure that they have \
+             stopped, then add --yes"
                 .to_owned(),
         )),
         AcceptLossArgs { yes: false, .. } => Err(Failure(
-            "what is lost of the partitions that `ringdove status` calls dead would be given up for good, though a \
-             former holder may still come back; add --yes to do so"
+            "this would permanently discard the missing data of the offline partitions (`ringdove \
+             status` lists them as dead), although a node with that data may still return. To proceed, \
+             add --yes"
                 .to_owned(),
         )),
         AcceptLossArgs { of_members: true, .. } => {
@@ -48,23 +51,24 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
             let partitions = accept(&mut connection, &[b"RD.ACCEPTLOSS"])?;
             writeln!(
                 io::stderr(),
-                "gave up {members} members, and what is missing from {partitions} partitions"
+                "gave up {members} members, and the missing data of {partitions} partitions"
             )?;
             Ok(ExitCode::SUCCESS)
         }
         AcceptLossArgs { .. } => {
-            let partitions = accept(&mut connection.clone(), &[b"RD.ACCEPTLOSS"]).map_err(|Failure(text)| {
-                Failure(match text.contains(&Error::ClusterDown.to_string()) {
-                    true => format!(
-                        "{text}. If the missing members never return: `ringdove accept-loss --of-members`"
-                    ),
-                    false => text,
-                })
-            })?;
+            let partitions =
+                accept(&mut connection.clone(), &[b"RD.ACCEPTLOSS"]).map_err(|Failure(text)| {
+                    Failure(match text.contains(&Error::ClusterDown.to_string()) {
+                        true => format!(
+                            "{text}. If the missing members never return: `ringdove accept-loss --of-members`"
+                        ),
+                        false => text,
+                    })
+                })?;
             writeln!(io::stdout(), "{partitions}")?;
             let said = match partitions {
-                0 => "no partition is dead: nothing was given up".to_owned(),
-                _ => format!("gave up what is missing from {partitions} partitions"),
+                0 => "no partition is offline: nothing was given up".to_owned(),
+                _ => format!("gave up the missing data of {partitions} partitions"),
             };
             writeln!(io::stderr(), "{said}")?;
             Ok(ExitCode::SUCCESS)
@@ -72,7 +76,8 @@ pub fn run(connection: &Connection, args: &AcceptLossArgs) -> Outcome {
     }
 }
 
-/// Repeats the command until a node has decided. If a refusal names another node, asks that one next.
+/// Retries the command until a node makes a decision. If an error reply names another node, the next attempt goes to
+/// that node.
 fn accept(connection: &mut Connection, command: &[&[u8]]) -> Result<i64, Failure> {
     let began = Instant::now();
     let mut said = false;
@@ -80,7 +85,7 @@ fn accept(connection: &mut Connection, command: &[&[u8]]) -> Result<i64, Failure
         let refusal = match reply_of(connection, command) {
             Ok(Reply::Integer(count)) => return Ok(count),
             Ok(Reply::Error(refusal)) => refusal.to_string(),
-            Ok(_) => return Err(Failure("RD.ACCEPTLOSS answered something else than a number".to_owned())),
+            Ok(_) => return Err(Failure("unexpected reply to RD.ACCEPTLOSS: expected a number".to_owned())),
             Err(failure) => failure.to_string(),
         };
         if let Some(decides) = referral(&refusal) {
@@ -98,7 +103,7 @@ fn accept(connection: &mut Connection, command: &[&[u8]]) -> Result<i64, Failure
     }
 }
 
-/// The address of the node that decides, if a refusal names one.
+/// Extracts the address of the deciding node from an error reply, if the reply names one.
 fn referral(refusal: &str) -> Option<HostPort> {
     let (_, rest) = refusal.split_once(REFERRAL)?;
     rest.split_once(')')?.0.parse().ok()

@@ -12,7 +12,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 const RETURN_PERIOD: Duration = Duration::from_millis(600);
 
 #[allow(unsafe_code, reason = "the crate `mimalloc` links this function, but has no wrapper for it")]
-// SAFETY: it is declared as in `mimalloc.h`. Any thread may call it at any time; it touches no memory that is in use.
+// SAFETY: The declaration matches `mimalloc.h`. Any thread may call the function at any time, and it touches no memory
+// that is in use.
 unsafe extern "C" {
     safe fn mi_collect(force: bool);
 }

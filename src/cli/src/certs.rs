@@ -8,20 +8,20 @@ use std::process::ExitCode;
 
 #[derive(Subcommand)]
 pub enum CertsCommand {
-    /// Make an authority: ca.pem and ca.key (keep the key off the nodes)
+    /// Create a certificate authority: ca.pem and ca.key. Do not copy ca.key to the nodes
     Init {
-        /// Where
+        /// Directory in which to create the certificate authority
         #[arg(long, value_name = "DIR", default_value = "certs")]
         dir: PathBuf,
     },
     /// Issue a directory with certificates for one node, or for a client with --client
     Issue {
-        /// Where the authority is
+        /// Directory of the certificate authority
         #[arg(long, value_name = "DIR", default_value = "certs")]
         dir: PathBuf,
-        /// The directory's name within DIR
+        /// Name of the subdirectory of DIR that receives the certificates
         name: String,
-        /// May send commands, but not join as a node
+        /// Issue a client certificate, which allows sending commands but not joining the cluster
         #[arg(long)]
         client: bool,
     },

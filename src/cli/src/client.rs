@@ -23,7 +23,7 @@ const SCAN_PAGE: &str = "1000";
 /// How to reach the cluster.
 #[derive(Args, Clone)]
 pub struct Connection {
-    /// Any member's QUIC address; repeat it for more [default: 127.0.0.1:7379]
+    /// QUIC address of any member; may be repeated [default: 127.0.0.1:7379]
     #[arg(long, value_name = "HOST:PORT", help_heading = "Connection")]
     quic: Vec<HostPort>,
     /// File with the cluster's secret (or RINGDOVE_SECRET_FILE, or the secret itself in RINGDOVE_SECRET)
@@ -32,7 +32,7 @@ pub struct Connection {
     /// Directory with ca.pem, client.pem and client.key, instead of a secret (or RINGDOVE_CERTS)
     #[arg(long, value_name = "DIR", value_parser = config::path(), help_heading = "Connection")]
     certs: Option<PathBuf>,
-    /// How long to try
+    /// How long to keep retrying before the command fails
     #[arg(long, value_name = "TIME", default_value = "10s", help_heading = "Connection")]
     timeout: Millis,
 }
@@ -60,7 +60,7 @@ impl Connection {
         Ok(credentials.trust(Role::Client)?)
     }
 
-    /// How long to try.
+    /// How long to keep retrying before a command fails.
     pub fn timeout(&self) -> Duration {
         self.timeout.into()
     }
@@ -79,7 +79,7 @@ impl Connection {
     }
 }
 
-/// What to do, and where.
+/// The arguments of a subcommand, together with the connection flags.
 #[derive(Args)]
 pub struct At<T: Args> {
     #[command(flatten)]
@@ -94,53 +94,54 @@ pub enum DataCommand {
     Get(At<GetArgs>),
     /// Set a key
     Set(At<SetArgs>),
-    /// Delete keys and print how many there were
+    /// Delete keys, and print how many of them existed
     Del(At<Keys>),
     /// Print how many of the keys exist
     Exists(At<Keys>),
-    /// Add to a number and print it
+    /// Increment a number, and print the result
     Incr(At<StepArgs>),
-    /// Subtract from a number and print it
+    /// Decrement a number, and print the result
     Decr(At<StepArgs>),
-    /// Print how long a key still lives
+    /// Print the remaining time to live of a key
     Ttl(At<OneKey>),
-    /// Let a key expire
+    /// Set the time to live of a key
     Expire(At<ExpireArgs>),
-    /// Let a key live for ever
+    /// Remove the time to live of a key
     Persist(At<OneKey>),
-    /// Print the keys of the whole cluster, one a line
+    /// Print the keys of the whole cluster, one per line
     #[command(visible_alias = "keys")]
     Scan(At<ScanArgs>),
     /// Print the number of keys in the whole cluster
     Count(At<Nothing>),
     /// Set a key if it has the expected value (compare and swap)
     Cas(At<CasArgs>),
-    /// Take a lock and print its fencing token: three numbers, compared from the first on. Later holders have
-    /// greater ones
+    /// Acquire a lock, and print its fencing token. A token is three numbers, compared from left to right, and each new
+    /// holder gets a greater token
     Lock(At<LockArgs>),
     /// Release a lock
     Unlock(At<UnlockArgs>),
-    /// Publish a message to a channel and print how many subscriptions it was handed to
+    /// Publish a message to a channel, and print the number of subscriptions that it was sent to
     Publish(At<PublishArgs>),
-    /// Print the messages of channels, one a line, until interrupted
+    /// Subscribe to channels, and print one message per line until interrupted
     Subscribe(At<SubscribeArgs>),
-    /// Run any command on keys as it is, such as: ringdove call SET key value XX GET. Those about a connection
-    /// or a server (PING, INFO, CONFIG) are for Redis clients
+    /// Run any Redis command that works on keys, such as: ringdove call SET key value XX GET. For connection and server
+    /// commands (PING, INFO, CONFIG), use a Redis client
     Call(At<CallArgs>),
-    /// Give up what is lost, so that the rest goes on: partitions without a complete copy, from the best former one, or
-    /// empty if there is none; and, where most members are gone for good, those members. Prints how many there are
+    /// Accept a loss of data so that the cluster can serve again. Each offline partition continues from its best
+    /// remaining replica, or empty if there is none. Prints the number of these partitions or, with --of-members, of
+    /// the removed members
     AcceptLoss(At<accept_loss::AcceptLossArgs>),
-    /// Let the node at --quic hand its partitions over, leave the cluster for good and stop. A node without a data
-    /// directory also hands its partitions over when it is only stopped. A stopped node with a data directory stays a
-    /// member, and returns with its data
+    /// Make the node at --quic hand over its partitions, leave the cluster permanently and stop. A node without a data
+    /// directory also does this on a normal stop. A node with a data directory stays a member after a normal stop, and
+    /// returns with its data
     ///
     /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
     /// directory.
     Leave(At<leave::LeaveArgs>),
     /// Copy all keys of a running cluster, or of a data directory, to a file, in the format of Redis's dump.rdb
     ///
-    /// Each key is copied as it is at one moment, and different keys at different ones: don't rename keys or swap
-    /// databases meanwhile. Locks are left out.
+    /// Each key is copied consistently, but different keys are copied at different times. Do not rename keys or swap
+    /// databases during a backup. Locks are not included.
     Backup(At<backup::SaveArgs>),
     /// Load a backup, or a dump.rdb of Redis, into a running cluster of any size
     Restore(At<backup::LoadArgs>),
@@ -159,7 +160,7 @@ pub struct OneKey {
 pub struct GetArgs {
     /// The key
     key: OsString,
-    /// Print exactly the value. Without this a text without a line end gets one
+    /// Print the exact value. Without this flag, a newline is appended to text that does not end with one
     #[arg(long)]
     raw: bool,
 }
@@ -175,18 +176,18 @@ pub struct Keys {
 pub struct SetArgs {
     /// The key
     key: OsString,
-    /// Its value; `-` reads standard input
+    /// The value, or `-` to read it from standard input
     value: OsString,
-    /// Let it expire: 500ms, 10s, 5m, 2h, 7d
+    /// Time to live, such as 500ms, 10s, 5m, 2h or 7d
     #[arg(long, value_name = "TIME")]
     ttl: Option<Millis>,
-    /// Keep the expiry that the key has
+    /// Keep the key's current time to live
     #[arg(long, conflicts_with = "ttl")]
     keep_ttl: bool,
-    /// Only if the key doesn't exist
+    /// Set the key only if it does not exist
     #[arg(long)]
     if_absent: bool,
-    /// Only if the key exists
+    /// Set the key only if it exists
     #[arg(long, conflicts_with = "if_absent")]
     if_present: bool,
 }
@@ -195,7 +196,7 @@ pub struct SetArgs {
 pub struct StepArgs {
     /// The key
     key: OsString,
-    /// By how much
+    /// The amount to add or subtract
     #[arg(default_value_t = 1, allow_negative_numbers = true)]
     by: i64,
 }
@@ -204,13 +205,13 @@ pub struct StepArgs {
 pub struct ExpireArgs {
     /// The key
     key: OsString,
-    /// After: 500ms, 10s, 5m, 2h, 7d
+    /// Time to live, such as 500ms, 10s, 5m, 2h or 7d
     ttl: Millis,
 }
 
 #[derive(Args)]
 pub struct ScanArgs {
-    /// Only keys that match, such as 'user:*'
+    /// Print only keys that match this pattern, such as 'user:*'
     pattern: Option<OsString>,
 }
 
@@ -218,7 +219,7 @@ pub struct ScanArgs {
 pub struct CasArgs {
     /// The key
     key: OsString,
-    /// The value it should have
+    /// The value that the key must currently have
     expected: OsString,
     /// The value to set
     value: OsString,
@@ -228,9 +229,9 @@ pub struct CasArgs {
 pub struct LockArgs {
     /// The lock's key
     key: OsString,
-    /// Who takes it: a name that no other holder uses, also needed to release it
+    /// A unique name for the owner. The same name is needed to release the lock
     owner: OsString,
-    /// It is free again after so long, unless taken anew by the same owner
+    /// The lock expires after this time, unless the same owner acquires it again
     #[arg(long, value_name = "TIME", default_value = "30s")]
     lease: Millis,
 }
@@ -239,7 +240,7 @@ pub struct LockArgs {
 pub struct UnlockArgs {
     /// The lock's key
     key: OsString,
-    /// Who holds it
+    /// The owner name with which the lock was acquired
     owner: OsString,
 }
 
@@ -256,7 +257,7 @@ pub struct SubscribeArgs {
     /// The channels
     #[arg(required = true)]
     channels: Vec<OsString>,
-    /// They are patterns, such as 'user:*'; each message is printed behind its channel
+    /// Treat the channels as patterns, such as 'user:*', and print the channel before each message
     #[arg(long)]
     patterns: bool,
 }
@@ -296,7 +297,7 @@ pub fn run(command: DataCommand) -> Outcome {
         C::Lock(at) => lock(&at),
         C::Unlock(at) => {
             let command: [&[u8]; 3] = [b"RD.UNLOCK", at.what.key.as_bytes(), at.what.owner.as_bytes()];
-            condition(&at.connection, &command, "it is not held by that owner")
+            condition(&at.connection, &command, "the lock is not held by that owner")
         }
         C::Publish(at) => {
             one(&at.connection, &[b"PUBLISH", at.what.channel.as_bytes(), at.what.message.as_bytes()])
@@ -387,10 +388,10 @@ fn scan(at: &At<ScanArgs>) -> Outcome {
                 command.extend([&b"MATCH"[..], pattern.as_bytes()]);
             }
             let Reply::Array(page) = client.command(&command).await? else {
-                return Err(Failure("SCAN answered with something else than a page".to_owned()));
+                return Err(Failure("unexpected reply to SCAN: expected a page of keys".to_owned()));
             };
             let [Reply::Bulk(next), keys] = page.as_slice() else {
-                return Err(Failure("SCAN answered with something else than a page".to_owned()));
+                return Err(Failure("unexpected reply to SCAN: expected a page of keys".to_owned()));
             };
             print_reply(keys)?;
             if next == b"0" {
@@ -414,9 +415,9 @@ fn cas(at: &At<CasArgs>) -> Outcome {
                     return differs();
                 }
                 [Reply::Bulk(_), Reply::Integer(version)] => version.to_string(),
-                _ => return Err(Failure("RD.GETV answered something else".to_owned())),
+                _ => return Err(Failure("unexpected reply to RD.GETV".to_owned())),
             },
-            _ => return Err(Failure("RD.GETV answered something else".to_owned())),
+            _ => return Err(Failure("unexpected reply to RD.GETV".to_owned())),
         };
         let command: [&[u8]; 4] = [b"RD.CAS", key.as_bytes(), version.as_bytes(), value.as_bytes()];
         match client.command(&command).await? {
@@ -431,8 +432,8 @@ fn lock(at: &At<LockArgs>) -> Outcome {
     let lease = lease.0.to_string();
     let command: [&[u8]; 4] = [b"RD.LOCK", key.as_bytes(), owner.as_bytes(), lease.as_bytes()];
     match reply_of(&at.connection, &command)? {
-        Reply::Null => Err(Failure("it is held by another owner".to_owned())),
-        // Incarnation, epoch and sequence on one line.
+        Reply::Null => Err(Failure("the lock is held by another owner".to_owned())),
+        // Print the token's incarnation, epoch and sequence number on one line.
         Reply::Array(token) => {
             let mut line = Vec::new();
             for part in &token {

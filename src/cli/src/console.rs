@@ -53,13 +53,13 @@ mod tests {
     #[test]
     fn the_report_of_a_panic_leaves_before_the_process_ends() {
         let ended = Command::new(std::env::current_exe().unwrap())
-            .args(["--ignored", "--exact", "cli::printing::tests::panics"])
+            .args(["--ignored", "--exact", "console::tests::panics"])
             .output()
             .unwrap();
         let text = String::from_utf8_lossy(&ended.stderr);
         assert!(!ended.status.success());
         assert!(
-            text.contains("panicked at src/cli/printing.rs") && text.contains("its last words"),
+            text.contains("panicked at src/cli/src/console.rs") && text.contains("its last words"),
             "{text}"
         );
     }

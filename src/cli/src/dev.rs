@@ -16,7 +16,7 @@ const START_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(clap::Args)]
 pub struct DevArgs {
-    /// How many nodes
+    /// Number of nodes
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=32))]
     nodes: u8,
     /// Flags for every node, such as: -- --replicas 3 --max-memory 100mb
@@ -53,7 +53,8 @@ async fn cluster(args: DevArgs) -> Outcome {
     if lost {
         return Err(Failure("all nodes are gone".to_owned()));
     }
-    output::stderr().line(format_args!("ringdove: stopping {} nodes; once more to kill them", nodes.len()));
+    output::stderr()
+        .line(format_args!("ringdove: stopping {} nodes; press Ctrl-C again to kill them", nodes.len()));
     tokio::select! {
         clean = stop(&mut nodes) => Ok(if clean { ExitCode::SUCCESS } else { ExitCode::FAILURE }),
         () = signals.next() => Ok(ExitCode::FAILURE),
@@ -91,7 +92,7 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
     };
     let mut nodes = vec![ready(spawn(1, None)?).await?];
     let seed = nodes[0].at.quic.to_string();
-    // All at once, since they join concurrently.
+    // Start the remaining nodes together, because they can join concurrently.
     let mut starting = Vec::new();
     for number in 2..=args.nodes {
         starting.push(spawn(number, Some(&seed))?);
@@ -106,7 +107,7 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
 async fn ready(mut child: Child) -> Result<DevNode, Failure> {
     // Take the pipes out of `child`, because `Child::wait` would close its standard input.
     let (Some(stdout), Some(lifeline)) = (child.stdout.take(), child.stdin.take()) else {
-        return Err(Failure("a node has no pipes to it".to_owned()));
+        return Err(Failure("cannot open the standard input and output of a node".to_owned()));
     };
     let mut lines = BufReader::new(stdout).lines();
     let wait = async {
@@ -154,7 +155,7 @@ async fn stop(nodes: &mut Vec<DevNode>) -> bool {
     for node in nodes.iter() {
         let pid = node.child.id().and_then(|id| Pid::from_raw(id as i32));
         if let Some(pid) = pid {
-            // It may have ended by itself just now.
+            // The process may have exited already.
             let _gone = kill_process(pid, Signal::TERM).is_err();
         }
     }

@@ -14,7 +14,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn get(address: &str, path: &str) -> io::Result<Vec<u8>> {
     let exchange = async {
         let mut stream = TcpStream::connect(address).await?;
-        // HTTP/1.0: the body ends with the connection, so chunks needn't be understood.
+        // With HTTP/1.0 the body ends when the connection closes, so this client needs no support for chunked encoding.
         let request = format!("GET {path} HTTP/1.0\r\nHost: {address}\r\nAccept: application/json\r\n\r\n");
         stream.write_all(request.as_bytes()).await?;
         let mut answer = Vec::new();

@@ -36,7 +36,7 @@ async fn leave(node: &mut OneNode, patience: Duration) -> Result<(), Failure> {
     loop {
         id += 1;
         node.send(id, b"RD.LEAVE").await;
-        let silent = |_| Err(Failure(format!("it has not answered for {patience:?}")));
+        let silent = |_| Err(Failure(format!("the node has not answered for {patience:?}")));
         match timeout(patience, node.reply()).await.unwrap_or_else(silent).map_err(unconfirmed)? {
             (LAST, reply) => return verdict(reply),
             (_, Reply::Integer(partitions)) => {
@@ -47,7 +47,7 @@ async fn leave(node: &mut OneNode, patience: Duration) -> Result<(), Failure> {
             // The node has just left, and its reply to `LEFT` follows.
             (_, Reply::Error(_)) if held.is_some() => {}
             (_, Reply::Error(refusal)) => return Err(Failure(refusal)),
-            _ => return Err(Failure("RD.LEAVE answered something else than a number".to_owned())),
+            _ => return Err(Failure("unexpected reply to RD.LEAVE: expected a number".to_owned())),
         }
         if let Ok(last) = timeout(ASK_AGAIN, node.reply()).await {
             return verdict(last.map_err(unconfirmed)?.1);
@@ -60,7 +60,7 @@ fn verdict(reply: Reply) -> Result<(), Failure> {
     match reply {
         Reply::Simple(_) => Ok(()),
         Reply::Error(reason) => Err(unconfirmed(Failure(reason.trim_start_matches("ERR ").to_owned()))),
-        _ => Err(unconfirmed(Failure("its last reply is of an unknown kind".to_owned()))),
+        _ => Err(unconfirmed(Failure("unexpected reply to RD.LEFT".to_owned()))),
     }
 }
 

@@ -31,7 +31,7 @@ use std::process::ExitCode;
 
 /// A distributed in-memory key/value store: a shared pool of memory across machines.
 ///
-/// Without a command it starts one node on loopback, as `ringdove node` does.
+/// Without a command, ringdove starts one node on loopback, as `ringdove node` does.
 #[derive(Parser)]
 #[command(name = "ringdove", version = VERSION, long_version = LONG_VERSION, after_help = EXAMPLES)]
 struct Cli {
@@ -50,24 +50,24 @@ const EXAMPLES: &str = "\
 Examples:
   ringdove                               one node; talk to it with redis-cli
   ringdove node --seed 127.0.0.1:7379 --resp 127.0.0.1:0 --quic 127.0.0.1:0 --admin 127.0.0.1:0
-                                         a second one beside it
+                                         a second node on the same machine
   ringdove dev --nodes 3                 a local cluster to play with
   ringdove set greeting hello && ringdove get greeting
   ringdove status --watch";
 
 #[derive(Subcommand)]
 enum Command {
-    // Described where its flags are.
+    // The help text is on `NodeArgs`.
     Node(Box<node::NodeArgs>),
     /// Run a local cluster of several processes, for development
     Dev(dev::DevArgs),
     /// Show members, partitions, replication and migrations
     ///
-    /// Exits with 1 if some keys are not served, as far as the node that is asked knows.
+    /// Exits with 1 if the node reports that some keys are unavailable.
     Status(status::StatusArgs),
     /// Measure throughput and latency over RESP or QUIC
     Bench(bench::BenchArgs),
-    /// Make certificates, for those who don't want a shared secret
+    /// Create certificates, as an alternative to a shared secret
     #[command(subcommand)]
     Certs(certs::CertsCommand),
     #[command(flatten)]

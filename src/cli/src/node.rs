@@ -17,11 +17,10 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Run a node: start a cluster, or join one by --seed
+/// Run a node, which starts a new cluster or joins one with --seed
 ///
-/// Every setting below may also be an environment variable (RINGDOVE_MAX_MEMORY=512mb) or a line
-/// of the file named by --config (max-memory = "512mb"). A flag wins over a variable, a variable
-/// over the file.
+/// Every setting below can also be an environment variable (RINGDOVE_MAX_MEMORY=512mb) or a line of the file named by
+/// --config (max-memory = "512mb"). Flags override variables, and variables override the file.
 #[derive(clap::Args, Default)]
 #[command(after_help = EXAMPLES)]
 pub struct NodeArgs {
@@ -30,7 +29,7 @@ pub struct NodeArgs {
     /// TOML file with settings
     #[arg(long, value_name = "FILE", value_parser = config::path(), help_heading = "Operation")]
     config: Option<PathBuf>,
-    /// Stop when standard input ends: the program that started this one is gone.
+    /// Stop when standard input closes, which means that the parent process has exited.
     #[arg(long, hide = true)]
     exit_with_stdin: bool,
 }
@@ -46,8 +45,8 @@ Units:
   SIZE is 512mb, 2GiB (powers of 1024), 2g (of 1000) or bytes; TIME is 250ms, 5s, 2m, 1h.
 
 Signals:
-  SIGTERM and Ctrl-C hand partitions over, then stop the node. With --data it keeps them.
-  SIGHUP reads certificate and password files again; a closed terminal therefore stops no node.
+  SIGTERM and Ctrl-C hand partitions over, then stop the node. With --data, the node keeps its replicas.
+  SIGHUP reloads certificate and password files, so closing the terminal does not stop the node.
 
 Examples:
   ringdove node
@@ -139,7 +138,7 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
         () = signals.next() => {}
         _ = has_left => {
             node.stop().await;
-            output::stderr().line("ringdove: left the cluster for good");
+            output::stderr().line("ringdove: left the cluster permanently");
             return Ok(ExitCode::SUCCESS);
         }
         // The parent process has ended, and the other nodes are stopping too: no node is left to
@@ -165,10 +164,11 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
         if !is_saved {
             return Err(Failure("stopped; the last writes may be missing in the data directory".to_owned()));
         }
-        output::stderr().line("ringdove: stopped; the data directory has everything");
+        output::stderr().line("ringdove: stopped; all data is saved in the data directory");
         return Ok(ExitCode::SUCCESS);
     }
-    output::stderr().line("ringdove: handing partitions over before leaving; once more to exit at once");
+    output::stderr()
+        .line("ringdove: handing partitions over before leaving; press Ctrl-C again to exit immediately");
     let drained = tokio::select! {
         drained = drain(&node) => drained,
         () = signals.next() => return Ok(ExitCode::FAILURE),
@@ -176,7 +176,8 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
     node.stop().await;
     if !drained {
         return Err(Failure(
-            "--drain-timeout passed with partitions still here; left without handing them over".to_owned(),
+            "--drain-timeout passed before all partitions were handed over; the node has stopped anyway"
+                .to_owned(),
         ));
     }
     output::stderr().line("ringdove: left the cluster");
@@ -206,7 +207,7 @@ async fn ready(mut tables: watch::Receiver<Arc<Table>>, me: NodeId) {
     }
 }
 
-/// Waits for the end of standard input if `watched`, else for ever.
+/// Waits until standard input closes. Never returns if `watched` is false.
 async fn orphaned(watched: bool) {
     if !watched {
         return std::future::pending().await;
@@ -255,7 +256,7 @@ impl Hints {
             false => "--quic ITS-ADDRESS:7379",
         };
         let end = match keeps_data {
-            true => "stop it      Ctrl-C; it returns with its data".to_owned(),
+            true => "stop it      Ctrl-C; the data is kept for the next start".to_owned(),
             false => format!(
                 "add a node   ringdove node --seed {quic} {another}{credentials}\n\
                  \x20 stop it      Ctrl-C hands its partitions over first; a second one exits at once"

@@ -31,7 +31,7 @@ pub struct OneNode {
 impl OneNode {
     /// Resolves the address once, and connects.
     ///
-    /// Fails if no node answers, or if the address may lead to several.
+    /// Fails if no node answers, or if the name may resolve to more than one node.
     pub async fn connect(connection: &Connection) -> Result<OneNode, Failure> {
         let name = connection.seeds();
         if name.contains(", ") {
@@ -53,7 +53,8 @@ impl OneNode {
             if !is_one_node(&addresses.iter().copied().zip(nodes).collect::<Vec<_>>()) {
                 let addresses: Vec<String> = addresses.iter().map(SocketAddr::to_string).collect();
                 return Err(Failure(format!(
-                    "{name} leads to several nodes ({}), so nothing was done: give --quic the address of one",
+                    "{name} resolves to several nodes ({}), so nothing was done: pass the address of one \
+                     node to --quic",
                     addresses.join(", ")
                 )));
             }
@@ -71,7 +72,7 @@ impl OneNode {
         }
     }
 
-    /// Sends a command without arguments. If the connection is lost, [`OneNode::reply`] says so.
+    /// Sends a command without arguments. A lost connection is reported by the next call to [`OneNode::reply`].
     pub async fn send(&mut self, id: u64, command: &[u8]) {
         let mut request = Vec::new();
         let head = RequestHead { id, map: MapId(0), partition: None, exactly_once: None };
@@ -98,7 +99,7 @@ impl OneNode {
                 }
             }
             if !matches!(self.link.recv.read_buf(&mut self.input).await, Ok(1..)) {
-                return Err(Failure("the connection to it has ended".to_owned()));
+                return Err(Failure("the connection to the node has ended".to_owned()));
             }
         }
     }

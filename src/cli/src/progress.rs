@@ -53,7 +53,7 @@ impl Progress {
 
     fn write_over(&self, text: &str) {
         eprint!("\r\x1b[K{:>5} s  {text}", self.start.elapsed().as_secs());
-        // Progress that can't be shown does no harm.
+        // Ignore errors, because progress output is optional.
         let _ = std::io::stderr().flush();
     }
 }

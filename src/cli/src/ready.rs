@@ -12,7 +12,7 @@ use std::str::FromStr;
 pub struct Listening {
     /// The node's id.
     pub node: String,
-    /// Its name for display.
+    /// The node's display name.
     pub name: String,
     /// The address for Redis clients.
     pub resp: SocketAddr,
@@ -32,7 +32,7 @@ impl Listening {
         Listening { node: node.to_string(), name, resp, quic, admin }
     }
 
-    /// The line that says that the node serves.
+    /// Formats the `ringdove ready` line.
     pub fn ready(&self) -> String {
         format!("{READY}{}", self.fields())
     }
@@ -44,7 +44,7 @@ impl Listening {
 }
 
 impl fmt::Display for Listening {
-    /// The line that says that the node listens.
+    /// Formats the `ringdove listening` line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{LISTENING}{}", self.fields())
     }

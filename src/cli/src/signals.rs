@@ -10,7 +10,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Starts to catch them. Needs a running runtime.
+    /// Installs the signal handlers. Must be called inside a Tokio runtime.
     pub fn catch() -> io::Result<Signals> {
         Ok(Signals {
             interrupt: signal(SignalKind::interrupt())?,
@@ -18,7 +18,7 @@ impl Signals {
         })
     }
 
-    /// Waits for the next one.
+    /// Waits for the next SIGINT or SIGTERM.
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}

@@ -19,10 +19,10 @@ pub struct StatusArgs {
     /// Any node's admin address
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9379")]
     admin: HostPort,
-    /// Print what /v1/cluster says, as JSON
+    /// Print the JSON response of /v1/cluster
     #[arg(long)]
     json: bool,
-    /// Show it anew every second, until Ctrl-C
+    /// Refresh the output every second until Ctrl-C
     #[arg(long)]
     watch: bool,
 }
@@ -57,7 +57,7 @@ pub fn run(args: StatusArgs) -> Outcome {
 }
 
 fn show(body: &[u8], json: bool) -> Result<(String, Health), Failure> {
-    let unreadable = |error: serde_json::Error| Failure(format!("this node's answer can't be read: {error}"));
+    let unreadable = |error: serde_json::Error| Failure(format!("cannot parse the node's response: {error}"));
     let status: ClusterStatus = serde_json::from_slice(body).map_err(unreadable)?;
     if !json {
         return Ok((render(&status), status.health));
@@ -72,7 +72,7 @@ fn show(body: &[u8], json: bool) -> Result<(String, Health), Failure> {
 fn render(status: &ClusterStatus) -> String {
     let mut text = String::new();
     if status.members.is_empty() {
-        let _ = writeln!(text, "not in a cluster yet: the log and /readyz of this node name the reason")
+        let _ = writeln!(text, "not in a cluster yet: see this node's log or /readyz for the reason")
             .and_then(|()| data_folder(status, &mut text));
         return text;
     }
@@ -90,13 +90,13 @@ fn render(status: &ClusterStatus) -> String {
 fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let verdict = match status.health {
         Health::Healthy => "healthy",
-        Health::FewerCopies => "serving with fewer copies than configured: too few members",
-        Health::Balancing => "healthy: every copy is complete, some are moving to other members",
-        Health::Healing => "healing: everything is served, copies are being built",
+        Health::FewerCopies => "serving with fewer replicas than configured: too few members",
+        Health::Balancing => "healthy: all replicas are in sync, and some are moving to other members",
+        Health::Healing => "healing: all partitions are served, and missing replicas are being rebuilt",
         Health::Degraded => "degraded: some partitions are not served",
         Health::NoMajority => {
-            "no majority: this node refuses what needs one, and all below is what it knew when it had one.\n\
-             If the others are gone for good: ringdove accept-loss --of-members"
+            "no majority: this node refuses commands that need a majority, and the information below may \
+             be outdated.\nIf the other members will never return: ringdove accept-loss --of-members"
         }
     };
     let leader = status.leader.as_deref().map_or("none", |leader| name(status, leader));
@@ -152,7 +152,7 @@ fn members(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     for row in rows {
         let mut line = String::new();
         for (column, (cell, width)) in row.iter().zip(&widths).enumerate() {
-            // Words to the left, numbers to the right.
+            // Align text to the left, and numbers to the right.
             match column {
                 3..=9 => write!(line, "{cell:>width$}  ")?,
                 _ => write!(line, "{cell:<width$}  ")?,
@@ -208,7 +208,11 @@ fn replication(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     }
     if !status.dead_partitions.is_empty() {
         let ids: Vec<String> = status.dead_partitions.iter().map(u16::to_string).collect();
-        writeln!(text, "dead: every complete copy is lost of {} (see ringdove accept-loss)", ids.join(", "))?;
+        writeln!(
+            text,
+            "dead: these partitions have no complete replica and are offline: {} (see ringdove accept-loss)",
+            ids.join(", ")
+        )?;
     }
     Ok(())
 }
@@ -220,7 +224,8 @@ fn memory(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let (writable, all) = (ByteSize(own.bytes_writable), ByteSize(own.bytes_max));
     writeln!(
         text,
-        "memory: new writes fill up to {writable} of {all}; the rest is for the copies of a lost node"
+        "memory: new writes fill up to {writable} of {all}; the rest is reserved for the replicas of a \
+         failed node"
     )
 }
 
@@ -236,8 +241,8 @@ fn databases(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         match bytes_max {
             Some(bytes_max) if *is_outgrowing => writeln!(
                 text,
-                ": it is about to outgrow its node, which has room for {}. Delete keys, raise maxmemory on all nodes, or \
-                 use database 0 for a part of them",
+                ": it is about to outgrow its node, which can hold {}. Delete keys, raise maxmemory on \
+                 all nodes, or move some keys to database 0",
                 ByteSize(*bytes_max)
             )?,
             _ => writeln!(text)?,
@@ -256,8 +261,10 @@ fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     }
     match &directory.fault {
         Some(fault) => writeln!(text, ": {fault}")?,
-        None if directory.unsynced_bytes == 0 => writeln!(text, ", all on the disk")?,
-        None => writeln!(text, ", on the disk but for the last {:.1} s", seconds(directory.unsynced_ms))?,
+        None if directory.unsynced_bytes == 0 => writeln!(text, ", all synced to disk")?,
+        None => {
+            writeln!(text, ", synced to disk except for the last {:.1} s", seconds(directory.unsynced_ms))?
+        }
     }
     if let Some(synced_ms) = directory.synced_ms {
         writeln!(text, "last sync: {:.1} s ago", seconds(synced_ms))?;
@@ -265,10 +272,10 @@ fn data_folder(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     if let (Some(bytes), Some(free_bytes)) = (directory.disk_bytes, directory.disk_free_bytes) {
         writeln!(text, "disk: {} of {} free", ByteSize(free_bytes), ByteSize(bytes))?;
     }
-    let compaction = if directory.is_rewriting { "under way" } else { "none under way" };
+    let compaction = if directory.is_rewriting { "in progress" } else { "idle" };
     writeln!(
         text,
-        "journal: {} read in {:.1} s at the start; compaction: {compaction}, {} rewritten since the start",
+        "journal: {} read in {:.1} s at startup; compaction: {compaction}, {} rewritten since startup",
         ByteSize(replay.bytes),
         seconds(replay.ms),
         ByteSize(directory.rewritten_bytes),
@@ -301,7 +308,7 @@ fn migrations(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
     let rate: u64 = status.migrations.iter().map(|migration| migration.bytes_per_s).sum();
     match status.migrations.len() {
         0 => return writeln!(text, "migrations: none"),
-        count => writeln!(text, "migrations: {count} under way, {}/s", ByteSize(rate))?,
+        count => writeln!(text, "migrations: {count} in progress, {}/s", ByteSize(rate))?,
     }
     let copying = &status.copying;
     if copying.bytes_left > 0 {
@@ -331,7 +338,7 @@ fn name<'a>(status: &'a ClusterStatus, node: &'a str) -> &'a str {
 }
 
 fn copies(count: u32) -> String {
-    if count == 1 { "1 copy".to_owned() } else { format!("{count} copies") }
+    if count == 1 { "1 replica".to_owned() } else { format!("{count} replicas") }
 }
 
 #[cfg(test)]
@@ -400,12 +407,12 @@ mod tests {
             "level 2,",
             "versions: 0.1.0 on dove-1; 0.1.1 on dove-2\nlevel 2 stays: dove-1 runs 0.1.0\n\n",
             "3 MiB",
-            "memory: new writes fill up to 8 MiB of 12 MiB; the rest is for the copies of a lost node\n",
+            "memory: new writes fill up to 8 MiB of 12 MiB; the rest is reserved for the replicas of a failed node\n",
             "database 0: 9 keys, 4 KiB on all nodes\n",
-            "database 3: 1 key, 5 MiB on dove-2: it is about to outgrow its node, which has room for 6 MiB. ",
-            "replication: 7 partitions have fewer than 2 copies in sync\n",
-            "dead: every complete copy is lost of 77 ",
-            "migrations: 1 under way, 2 MiB/s\n",
+            "database 3: 1 key, 5 MiB on dove-2: it is about to outgrow its node, which can hold 6 MiB. ",
+            "replication: 7 partitions have fewer than 2 replicas in sync\n",
+            "dead: these partitions have no complete replica and are offline: 77 ",
+            "migrations: 1 in progress, 2 MiB/s\n",
             "copying: 10 MiB left at 2 MiB/s, done in 5 s\n",
             "p5      dove-1 → dove-2   42 %  2 MiB/s\n",
         ] {
@@ -435,8 +442,8 @@ mod tests {
             directory.synced_ms = Some(400);
         }
         let text = render(&status);
-        let expected = "\ndata directory: /data, 8 MiB, all on the disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\
-            journal: 8 MiB read in 1.5 s at the start; compaction: under way, 5 MiB rewritten since the start\n";
+        let expected = "\ndata directory: /data, 8 MiB, all synced to disk\nlast sync: 0.4 s ago\ndisk: 1 GiB of 4 GiB free\n\
+            journal: 8 MiB read in 1.5 s at startup; compaction: in progress, 5 MiB rewritten since startup\n";
         assert!(text.ends_with(expected), "{text}");
     }
 

@@ -16,14 +16,15 @@ fn explained(mut error: clap::Error) -> clap::Error {
         && argument.starts_with("--")
     {
         if argument.starts_with("-----") {
-            let reason =
-                "an argument is the content of a key or certificate, where the name of its file is needed\n";
+            let reason = "an argument contains a key or certificate; pass the name of its file instead\n";
             return clap::Error::raw(ErrorKind::UnknownArgument, reason);
         }
         let name = argument.trim_start_matches('-').split('=').next().unwrap_or_default();
         if let Some(place) = place_of_secret(name) {
-            let reason =
-                format!("there is no --{name}, which every user of this machine could see: {place}\n");
+            let reason = format!(
+                "there is no --{name}, because every user of this machine can see command-line \
+                    arguments: {place}\n"
+            );
             return clap::Error::raw(ErrorKind::UnknownArgument, reason);
         }
     }

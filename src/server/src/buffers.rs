@@ -10,7 +10,7 @@ pub struct SpareBuffer {
 }
 
 impl SpareBuffer {
-    /// Starts without a buffer. Buffers with more room than `bytes_max` are not kept.
+    /// Starts without a buffer. Buffers with a capacity above `bytes_max` are not kept.
     pub fn new(bytes_max: usize) -> SpareBuffer {
         SpareBuffer { empty: Cell::new(Vec::new()), bytes_max }
     }

@@ -53,7 +53,7 @@ impl NodeBuilder {
     /// Adds a seed: the QUIC address (`host:port`) of a member of the cluster to join. May be repeated.
     ///
     /// # Errors
-    /// If `seed` isn't of the form `host:port`.
+    /// Fails if `seed` isn't of the form `host:port`.
     pub fn seed(mut self, seed: &str) -> Result<NodeBuilder, String> {
         self.config.seeds.push(seed.parse().map_err(|error| format!("{seed}: {error}"))?);
         Ok(self)
@@ -81,7 +81,7 @@ impl NodeBuilder {
     /// Reads the cluster's secret from a file.
     ///
     /// # Errors
-    /// If the file doesn't hold a secret.
+    /// Fails if the file can't be read, or doesn't contain a valid secret.
     pub fn secret_file(
         mut self,
         path: impl Into<PathBuf>,
@@ -118,7 +118,7 @@ impl NodeBuilder {
             .name("ringdove".to_owned())
             .spawn(move || run(config, started, requests, stopping))
             .map_err(|error| NodeError::Thread(error.to_string()))?;
-        let addresses = start.await.map_err(|_| NodeError::Thread("it ended".to_owned()))??;
+        let addresses = start.await.map_err(|_| NodeError::Thread("exited during startup".to_owned()))??;
         Ok(Node { addresses, caller: LocalCaller { calls }, stop, thread })
     }
 }
@@ -174,7 +174,8 @@ impl Node {
     /// A handle to a named map. A map that doesn't exist yet is created with `options` as its defaults.
     ///
     /// # Errors
-    /// [`Error::MapRefused`] for an invalid name, [`Error::ClusterDown`] if the cluster can't agree on the new map.
+    /// Returns [`Error::MapRefused`] if the name is invalid or there are too many maps, and [`Error::ClusterDown`] if
+    /// the cluster can't create the map in time.
     pub async fn map_with<K: Key + ?Sized, V: Value>(
         &self,
         name: &str,
@@ -189,7 +190,7 @@ impl Node {
         Map::new(self.caller.clone(), MapId(0))
     }
 
-    /// The unnamed map with keys and values as bytes.
+    /// A handle to the unnamed map that treats keys and values as raw bytes.
     pub fn bytes(&self) -> Map<[u8], Raw, LocalCaller> {
         self.unnamed()
     }
@@ -227,7 +228,7 @@ impl Node {
     /// Subscribes to all channels that match one of these glob patterns, such as `user:*`.
     ///
     /// # Errors
-    /// As [`subscribe`](Self::subscribe).
+    /// Fails in the same cases as [`subscribe`](Self::subscribe).
     pub async fn subscribe_patterns<C: AsRef<[u8]>>(
         &self,
         patterns: impl IntoIterator<Item = C>,
@@ -349,7 +350,7 @@ impl Caller for LocalCaller {
     }
 }
 
-/// The node's thread.
+/// The main function of the node's thread.
 fn run(
     config: NodeConfig,
     started: oneshot::Sender<Result<Addresses, NodeError>>,

@@ -15,7 +15,7 @@ struct Line<'a> {
     message: &'a str,
 }
 
-/// From now on all lines of this process are JSON objects.
+/// Switches all further output of this process to JSON.
 pub fn enable() {
     IS_ENABLED.store(true, Ordering::Relaxed);
 }

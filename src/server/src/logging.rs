@@ -1,4 +1,4 @@
-//! Log lines on standard error.
+//! Sets up logging to standard error.
 
 use crate::config::{LogFormat, NodeConfig, log_filter};
 use crate::{json_lines, output, terminal};
@@ -7,7 +7,7 @@ use tracing_subscriber::EnvFilter;
 /// Sends the process's log to standard error, as the configuration says. The first call in a
 /// process wins; later ones (embedded nodes, tests) change nothing.
 ///
-/// The lines are written by a thread of their own: call [`output::finish`] before the process ends.
+/// A separate thread writes the lines, so call [`output::finish`] before the process exits.
 pub fn init(config: &NodeConfig) {
     let filter = EnvFilter::try_new(directives(&config.log_filter))
         .unwrap_or_else(|_| EnvFilter::new(directives("info")));

@@ -15,7 +15,7 @@ use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Bytes that may wait for a stream.
+/// The maximum number of bytes that are queued for one stream.
 const QUEUE_BYTES_MAX: usize = 1 << 20;
 /// Time between two attempts to write to a full stream that another process has made non-blocking.
 const RETRY_PERIOD: Duration = Duration::from_millis(10);
@@ -80,22 +80,23 @@ impl Output {
         Output(shared)
     }
 
-    /// Puts a line into the queue, or drops it if there is no room.
+    /// Queues a line, or drops it if the queue is full.
     pub fn line(&self, line: impl Display) {
         self.put(formatted("INFO", line));
     }
 
-    /// As [`line`](Output::line), but always text: for lines that the parent process reads.
+    /// Like [`line`](Output::line), but never formats the line as JSON. Use this for lines that the parent process
+    /// parses.
     pub fn text(&self, line: impl Display) {
         self.put(format!("{line}\n").into_bytes());
     }
 
-    /// As [`line`](Output::line), for the reason why the process fails.
+    /// Like [`line`](Output::line), but with the level `ERROR` in JSON output.
     pub fn error(&self, line: impl Display) {
         self.put(formatted("ERROR", line));
     }
 
-    /// Puts text into the queue, or drops it if there is no room. The text ends with a line end.
+    /// Queues `text`, which must end with a newline, or drops it if the queue is full.
     fn put(&self, text: Vec<u8>) {
         let mut queue = self.0.lock();
         if queue.bytes + text.len() > QUEUE_BYTES_MAX {
@@ -108,7 +109,7 @@ impl Output {
         self.0.changed.notify_all();
     }
 
-    /// Waits until all lines are written, but no longer than `timeout`. Returns whether they are.
+    /// Waits until all queued lines are written. Returns false if `timeout` passes first.
     pub fn finish(&self, timeout: Duration) -> bool {
         let is_busy = |queue: &mut Queue| queue.is_writing || !queue.lines.is_empty();
         let waited = self.0.changed.wait_timeout_while(self.0.lock(), timeout, is_busy);
@@ -179,7 +180,7 @@ fn write(shared: &Shared, stream: &impl AsFd) {
         };
         match written {
             Ok(()) => (dropped, is_torn) = (0, false),
-            // A full disk or a closed pipe. The disk may have room again.
+            // The disk is full or the pipe is closed. Keep trying with later lines, because disk space may be freed.
             Err(count) => {
                 dropped += 1;
                 is_torn |= count > 0;
@@ -210,7 +211,7 @@ mod tests {
 
     const LONG: Duration = Duration::from_secs(60);
 
-    /// A pipe without room for a byte.
+    /// A completely full pipe.
     fn full_pipe(is_blocking: bool) -> (PipeReader, PipeWriter, usize) {
         let (reader, mut writer) = io::pipe().unwrap();
         rustix::io::ioctl_fionbio(&writer, true).unwrap();
@@ -242,11 +243,11 @@ mod tests {
             let mut known = 1;
             for line in &mut lines {
                 if known == 1 {
-                    // The first two are written, so there is room again.
+                    // The first two are written, so the queue has space again.
                     output.line(marker);
                 }
                 assert_ne!(line, marker, "{known} of {count} lines are accounted for");
-                // If the thread that writes began late, there was room again for some in between.
+                // If the writer thread started late, some of the later lines also fitted into the queue.
                 known += match line.strip_prefix("ringdove: ") {
                     Some(rest) => rest.split(' ').next().unwrap().parse().unwrap(),
                     None => 1,

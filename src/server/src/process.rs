@@ -40,8 +40,8 @@ fn files_for_guests(files_max: u64) -> u64 {
     files_max.saturating_sub(files_for_clients(files_max) + OWN_FILES).clamp(2, GUESTS_MAX)
 }
 
-/// How much memory this process may use: that of the machine, or of its container if that is less. `None` if the system
-/// doesn't say.
+/// The memory available to this process: the machine's memory, or the container's limit if that is lower. `None` if the
+/// operating system reports neither.
 pub fn memory_max() -> Option<u64> {
     let read = |path: &str| std::fs::read_to_string(path).ok();
     let limits =
@@ -95,7 +95,7 @@ pub fn usage() -> Usage {
         .and_then(|statm| statm.split(' ').nth(1)?.parse::<u64>().ok())
         .unwrap_or(0);
     let stat = std::fs::read_to_string("/proc/self/stat").unwrap_or_default();
-    // The process name may hold spaces; the fields behind its parenthesis may not.
+    // The process name may contain spaces, so split only the text after its closing parenthesis.
     let fields: Vec<&str> = stat.rsplit_once(") ").map_or(Vec::new(), |(_, rest)| rest.split(' ').collect());
     let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<u64>().ok()).unwrap_or(0);
     Usage {

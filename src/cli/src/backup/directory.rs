@@ -24,8 +24,8 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
     let directory = shown(path);
     let Some(inspected) = Inspected::open(path).map_err(explain)? else {
         return Err(Failure(format!(
-            "{directory} is neither the data directory of a node nor data that was set aside. Name the directory that was \
-             given to --data, or one in its `aside`"
+            "{directory} is neither the data directory of a node nor data that was set aside. Specify \
+             the directory that was given to --data, or a directory under its `aside` subdirectory"
         )));
     };
     if let Some(set) = &inspected.set {
@@ -53,7 +53,7 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
         ReplayError::Item(ItemError::Unknown(_)) => {
             Failure(format!("{directory}: {error}: use the version that wrote it"))
         }
-        _ => Failure(format!("{directory}: the journal contradicts itself ({error})")),
+        _ => Failure(format!("{directory}: the journal is inconsistent ({error})")),
     })?;
     if let Some(first) =
         found.segments.first().filter(|first| !is_damaged && rebuilding.lacks_segments(first.base))
@@ -65,11 +65,14 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
     }
     if found.damaged_bytes > 0 {
         eprintln!(
-            "ringdove: skipped {} of damaged data: keys may be missing, have older values, or be back after they were deleted",
+            "ringdove: skipped {} of damaged data: keys may be missing or have older values, and deleted \
+             keys may reappear",
             ByteSize(found.damaged_bytes)
         );
     }
-    let no_data = || Failure(format!("{directory} has no data: its node was in no cluster when it stopped"));
+    let no_data = || {
+        Failure(format!("{directory} has no data: its node was not a member of a cluster when it stopped"))
+    };
     rebuilding.finish().ok_or_else(no_data)
 }
 
@@ -105,13 +108,13 @@ pub async fn write<W: Write>(export: &mut Export, out: W) -> Result<(Saved, W), 
     end_file(writer, export.keys())
 }
 
-/// Says how much of its cluster's data the directory had.
+/// Describes how much of the cluster's data the directory contained.
 pub fn describe(coverage: Coverage) -> String {
     let Coverage { partitions, held, stale, incomplete } = coverage;
     let mut text = format!("the directory held {held} of the cluster's {partitions} partitions");
     if held < partitions {
-        text += ": the keys of the others are not in this backup. Back up the directories of other nodes too, and load \
-                 the files with `ringdove restore --over`";
+        text += ": the keys of the other partitions are not in this backup. Back up the directories of other \
+            nodes too, and load the files with `ringdove restore --over`";
     }
     if stale > 0 {
         text += &format!(". {stale} of its replicas were not in sync, and may lack later writes");

@@ -31,13 +31,14 @@ const PIECE_BYTES: usize = 64 << 10;
 
 #[derive(Args)]
 pub struct LoadArgs {
-    /// The backup, or a dump.rdb of Redis. `-` is standard input; a pipe is copied to a temporary file first
+    /// The backup file, or a dump.rdb of Redis. Use `-` for standard input. Input from a pipe is first copied to a
+    /// temporary file
     #[arg(value_parser = path())]
     file: PathBuf,
-    /// Load it though the cluster has keys. Those that the file has, too, are replaced
+    /// Load the file even if the cluster already has keys. Keys from the file replace existing keys of the same name
     #[arg(long)]
     over: bool,
-    /// Leave out what ringdove doesn't have, such as streams
+    /// Skip data that ringdove does not support, such as streams
     #[arg(long)]
     skip_unsupported: bool,
 }
@@ -63,7 +64,7 @@ struct Loaded {
     expired: u64,
 }
 
-/// A map of the cluster that entries go to.
+/// A map of the cluster into which entries are restored.
 #[derive(Clone, Copy)]
 struct Target {
     map: MapId,
@@ -113,7 +114,7 @@ impl LoadArgs {
             let others: Vec<String> =
                 contents.others.iter().map(|(what, count)| format!("{what} ({count})")).collect();
             return Err(Failure(format!(
-                "{} has what ringdove doesn't have: {}. To load the rest, add --skip-unsupported",
+                "{} contains data that ringdove does not support: {}. To load the rest, add --skip-unsupported",
                 self.shown(),
                 others.join(", ")
             )));
@@ -136,7 +137,7 @@ pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
         let entries = load_entries(&client, args, file, &contents, &targets, &mut loaded, &mut progress);
         entries.await.map_err(|Failure(why)| {
             Failure(format!(
-                "{why}. {} of {} keys are loaded; to go on, run it again with --over",
+                "{why}. {} of {} keys are loaded; to continue, run the command again with --over",
                 loaded.keys, contents.keys
             ))
         })?;
@@ -187,7 +188,7 @@ async fn load_entries(
     Ok(())
 }
 
-/// The maps that the databases of the file go to. Named ones are created with their defaults.
+/// Finds the target map for each database of the file. Creates named maps with their defaults.
 async fn targets(client: &Client, contents: &Contents) -> Result<BTreeMap<u64, Target>, Failure> {
     let mut targets = BTreeMap::new();
     for &number in contents.databases.keys() {
@@ -215,8 +216,8 @@ async fn check_empty(client: &Client, targets: &BTreeMap<u64, Target>) -> Result
         )?;
         if size != Reply::Integer(0) {
             return Err(Failure(
-                "the cluster has keys already. To load the file all the same, and replace the keys that it has, too, add \
-                 --over"
+                "the cluster has keys already. To load the file anyway, replacing keys of the same name, \
+                 add --over"
                     .to_owned(),
             ));
         }

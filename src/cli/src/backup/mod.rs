@@ -1,4 +1,4 @@
-//! `ringdove backup` and `ringdove restore`: all keys of a cluster to a file, and back.
+//! `ringdove backup` writes all keys of a cluster to a file, and `ringdove restore` loads such a file.
 
 mod directory;
 mod load;

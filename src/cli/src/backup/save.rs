@@ -27,18 +27,20 @@ const CURSOR_BITS: u32 = 32;
 
 #[derive(Args)]
 pub struct SaveArgs {
-    /// The file; one with this name is replaced once the backup is complete. `-` is standard output
+    /// The file to write, or `-` for standard output. An existing file is replaced only when the backup is complete
     #[arg(value_parser = path())]
     file: PathBuf,
     /// Back up this directory instead of a running cluster: the --data of a stopped node, or data that a node has set aside
     ///
-    /// The directory is only read. Its entries are loaded into memory, so this needs as much memory as the node did. One
-    /// node has only a part of a larger cluster's data: the command says how many partitions the directory held.
+    /// The directory is not modified. Its entries are loaded into memory, so this needs as much memory as the node did.
+    /// In a larger cluster, each node holds only part of the data, and the command reports how many partitions it
+    /// found.
     ///
     /// `ringdove status` lists the data that a node has set aside. It can be backed up while that node runs.
     #[arg(long, value_name = "DIR", value_parser = path())]
     from: Option<PathBuf>,
-    /// With --from: skip damaged parts of the directory. Keys may then be missing, have older values, or be back
+    /// With --from, skip damaged parts of the directory. Keys may then be missing or have older values, and deleted
+    /// keys may reappear
     #[arg(long, requires = "from")]
     skip_damaged: bool,
 }
@@ -99,7 +101,7 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// The file that a path leads to through symbolic links. It needn't exist yet.
+/// Follows symbolic links, and returns the final path. The file at that path does not have to exist.
 fn behind_links(path: &Path) -> io::Result<PathBuf> {
     const LINKS_MAX: usize = 40;
     let mut path = path.to_owned();
@@ -209,7 +211,7 @@ async fn page(client: &Client, cursor: &[u8]) -> Result<Page, Failure> {
         }
         other => other.into(),
     })?;
-    let unexpected = || Failure("RD.BACKUP answered with something else than a page".to_owned());
+    let unexpected = || Failure("unexpected reply to RD.BACKUP: expected a page of keys".to_owned());
     let Reply::Array(page) = reply else { return Err(unexpected()) };
     let Ok([Reply::Bulk(next), Reply::Array(records)]) = <[Reply; 2]>::try_from(page) else {
         return Err(unexpected());
@@ -257,5 +259,5 @@ async fn large(client: &Client, database: u16, key: &[u8]) -> Result<Option<Vec<
             position = vec![next.to_string(), bytes.clone(), version.to_string(), now_ms.to_string()];
         }
     }
-    Err(failed("it is too long to be read while it changes".to_owned()))
+    Err(failed("the collection keeps changing, and is too large to read in one request".to_owned()))
 }

@@ -21,7 +21,7 @@ impl Source {
         let input =
             if is_stdin { io::stdin().as_fd().try_clone_to_owned()?.into() } else { File::open(path)? };
         if input.is_terminal() {
-            return Err(io::Error::other("it is a terminal: name a file, or use a pipe"));
+            return Err(io::Error::other("cannot read a backup from a terminal: name a file, or use a pipe"));
         }
         // Standard input needn't be at the beginning of its file.
         let is_repeatable = !is_stdin && input.metadata()?.is_file();
@@ -47,7 +47,7 @@ impl Read for Source {
     }
 }
 
-/// A file without a name: it is gone when the process ends.
+/// Creates an unlinked temporary file, which the operating system deletes when the process ends.
 fn temporary_file() -> io::Result<File> {
     let path = std::env::temp_dir().join(format!("ringdove-restore-{:016x}", rand::random::<u64>()));
     // Only this user may read the stored data.
@@ -59,7 +59,7 @@ fn temporary_file() -> io::Result<File> {
 fn not_copied(error: io::Error) -> io::Error {
     let directory = std::env::temp_dir();
     io::Error::other(format!(
-        "it can't be copied to {} (TMPDIR names another directory): {error}",
+        "cannot copy the input to {} (set TMPDIR to use another directory): {error}",
         directory.display()
     ))
 }

@@ -25,13 +25,13 @@ pub struct Share {
 }
 
 impl Share {
-    /// Whether a key is one of them.
+    /// Whether this primary serves `key`.
     pub fn holds(&self, key: u64) -> bool {
         self.slots.primary(key) == self.primary
     }
 }
 
-/// The primary of each slot, by its number.
+/// The index of each slot's primary.
 #[derive(Clone, Debug)]
 struct Slots(Arc<[u16]>);
 
@@ -99,7 +99,7 @@ fn range(reply: &Reply, host: &str) -> Option<(RangeInclusive<usize>, HostPort)>
     is_within.then_some((slots, address.to_string().parse().ok()?))
 }
 
-/// Refuses a primary that has none of the keys: its clients would search for one for ever.
+/// Fails if a primary serves none of the keys, because its clients would search forever for a key to use.
 fn require_keys(addresses: &[HostPort], slots: &Slots, keys: u64) -> Result<(), Failure> {
     let mut without: BTreeSet<u16> = (0..addresses.len() as u16).collect();
     let mut tried = 0..keys.min(KEYS_TRIED);

@@ -42,61 +42,60 @@ pub struct BenchArgs {
 
 #[derive(clap::Subcommand)]
 enum BenchCommand {
-    // Described where its flags are.
+    // The help text is on `CompareArgs`.
     Compare(compare::CompareArgs),
 }
 
 #[derive(clap::Args)]
 struct LoadArgs {
-    /// Load this Redis port, of a node or of another server to compare with; without it the
-    /// cluster is loaded over QUIC
+    /// Send the load to this Redis port, of a node or of any other Redis server. Without this flag, the load is sent
+    /// over QUIC
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "quic")]
     resp: Option<HostPort>,
-    /// Load all primaries of the cluster that this port belongs to, as CLUSTER SLOTS names them: each
-    /// client stays with one of them and asks it for random keys of its slots. A slot that moves
-    /// meanwhile gives MOVED, which is an error
+    /// Send the load to all primaries that CLUSTER SLOTS lists. Each client connects to one primary, and uses random
+    /// keys from its slots. If a slot moves during the run, the MOVED replies count as errors
     #[arg(long, requires = "resp")]
     cluster: bool,
     #[command(flatten)]
     connection: Connection,
-    /// Clients at once
+    /// Number of concurrent clients
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: u32,
-    /// Commands that each client keeps under way
+    /// Number of commands that each client keeps in flight
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pipeline: u32,
     /// How long to run [default: 10s, unless --requests is given]
     #[arg(long, value_name = "SECONDS")]
     seconds: Option<u64>,
-    /// How many commands to send in all
+    /// Total number of commands to send
     #[arg(long, value_name = "N", conflicts_with = "seconds")]
     requests: Option<u64>,
-    /// Commands to send a second in all, at even distances, however fast they are answered;
-    /// latencies then count from when a command was due [default: as many as are answered]
+    /// Total commands per second, sent at regular intervals. Latency is then measured from the time when a command was
+    /// due [default: as many as are answered]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=100_000_000))]
     rate: Option<u64>,
-    /// Bytes of a value
+    /// Size of each value
     #[arg(long, value_name = "SIZE", default_value = "64")]
     value_size: ByteSize,
-    /// Seconds that a value lives [default: for ever]
+    /// Time to live of each value, in seconds [default: for ever]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(1..=1_000_000_000))]
     ttl: Option<u64>,
-    /// Different keys, of 16 bytes each; chosen at random, all as likely
+    /// Number of distinct keys. Keys are 16 bytes long, and are chosen uniformly at random
     #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(1..))]
     keys: u64,
-    /// GETs to SETs
+    /// Ratio of GETs to SETs
     #[arg(long, value_name = "GET:SET", default_value = "1:1")]
     ratio: Ratio,
     /// Set every key once before measuring
     #[arg(long)]
     fill: bool,
-    /// Threads that generate the load
+    /// Number of threads that generate the load
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=256))]
     threads: u32,
     /// File with the password for AUTH (RESP)
     #[arg(long, value_name = "FILE")]
     pass_file: Option<std::path::PathBuf>,
-    /// Print the figures as JSON
+    /// Print the results as JSON
     #[arg(long)]
     json: bool,
 }
@@ -107,7 +106,7 @@ Examples:
   ringdove bench --resp 127.0.0.1:6379 --rate 20000 --seconds 30
   ringdove bench --resp 127.0.0.1:6379 --cluster --fill
   ringdove bench --quic 127.0.0.1:7379 --requests 1000000 --value-size 1kb --json
-  ringdove bench compare --redis         ringdove beside Redis on this machine";
+  ringdove bench compare --redis         compare ringdove with Redis on this machine";
 
 /// The longest value sent, in bytes.
 const VALUE_BYTES_MAX: u64 = 512 << 20;
@@ -121,7 +120,7 @@ pub fn run(args: BenchArgs) -> Outcome {
 
 fn run_load(args: LoadArgs) -> Outcome {
     if args.value_size.0 > VALUE_BYTES_MAX {
-        return Err(Failure(format!("--value-size: more than {}", ByteSize(VALUE_BYTES_MAX))));
+        return Err(Failure(format!("--value-size: must be at most {}", ByteSize(VALUE_BYTES_MAX))));
     }
     let plan = Plan {
         keys: args.keys,
@@ -173,7 +172,7 @@ impl Target {
         Ok(Target::Resp(primaries.into()))
     }
 
-    /// The targets that are filled one after the other: each port with the keys that it serves.
+    /// Splits the target into one target per server, so that each server can be filled with the keys that it serves.
     fn parts(&self) -> Vec<Target> {
         match self {
             Target::Resp(ports) => ports.iter().map(|port| Target::Resp([port.clone()].into())).collect(),
@@ -194,7 +193,7 @@ impl std::fmt::Display for Target {
     }
 }
 
-/// Spends the budget with all clients, spread over the threads, and adds up what they measured.
+/// Runs all clients on the configured threads until the budget is spent, and merges their measurements.
 fn drive(target: &Target, plan: &Plan, budget: &Arc<Budget>) -> Result<Measured, Failure> {
     let start = std::time::Instant::now();
     let workers: Vec<_> = (0..plan.threads)

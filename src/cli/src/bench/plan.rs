@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// GETs to SETs.
+/// The ratio of GETs to SETs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ratio {
     gets: u32,
@@ -25,18 +25,18 @@ impl FromStr for Ratio {
     }
 }
 
-/// The load.
+/// The parameters of a load.
 #[derive(Clone)]
 pub struct Plan {
     /// Number of different keys.
     pub keys: u64,
-    /// GETs to SETs.
+    /// The ratio of GETs to SETs.
     pub ratio: Ratio,
     /// The value of each SET.
     pub value: Arc<[u8]>,
     /// The time to live of values in seconds, in digits; `None` if they don't expire.
     pub ttl: Option<Arc<str>>,
-    /// Commands per second of all clients; `None` if each client sends the next when the last is
+    /// Total commands per second. With `None`, each client sends its next batch as soon as the previous one is
     /// answered.
     pub rate: Option<u64>,
     /// Commands in flight per client.
@@ -116,8 +116,8 @@ impl Budget {
         Budget { fills: true, ..Budget::requests(keys) }
     }
 
-    /// Takes up to `count` commands out of the budget; 0 when it is spent. For a fill, also returns the
-    /// number of keys that were left: they are set from the last one down.
+    /// Takes up to `count` commands from the budget, and returns how many it took. The second result is the number of
+    /// commands that were left before the call, which a fill uses to set the keys in descending order.
     fn take(&self, count: u32) -> (u32, u64) {
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             return (0, 0);

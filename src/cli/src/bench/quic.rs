@@ -1,5 +1,5 @@
-//! Load over QUIC, by the library's own client. The clients of a thread share its connections, as
-//! the tasks of a program do.
+//! Generates load over QUIC with the Rust client. The simulated clients of one thread share a `Client`, as the tasks of
+//! an application would.
 
 use super::pace::Pace;
 use super::plan::{Budget, Op, Ops, Plan, key_bytes};
@@ -12,7 +12,7 @@ use ringdove_client::{Client, Error};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Runs these clients, by their numbers, on this thread until the budget is spent.
+/// Runs the clients with the given numbers on this thread until the budget is spent.
 pub async fn load(
     connection: &Connection,
     plan: &Plan,

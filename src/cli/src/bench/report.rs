@@ -13,7 +13,7 @@ pub struct Measured {
     sets: Histogram<u64>,
     /// Error replies by their code, such as `OOM`.
     pub errors: BTreeMap<String, u64>,
-    /// From the first connection to the last reply.
+    /// The time from the first connection to the last reply.
     pub elapsed: Duration,
 }
 
@@ -25,7 +25,7 @@ const ERRORS_MAX: usize = 32;
 
 impl Default for Measured {
     fn default() -> Measured {
-        // Bounds and three digits are constants within the crate's limits.
+        // This cannot fail, because the bounds and the precision are valid constants.
         let [shortest, longest] = LATENCY_NS;
         let histogram = || Histogram::new_with_bounds(shortest, longest, 3).expect("constant bounds");
         Measured { gets: histogram(), sets: histogram(), errors: BTreeMap::new(), elapsed: Duration::ZERO }
@@ -81,7 +81,7 @@ impl Measured {
 
     /// The figures as text.
     pub fn table(&self, target: &str, plan: &Plan) -> String {
-        let rate = plan.rate.map_or(String::new(), |rate| format!(", {rate} a second offered"));
+        let rate = plan.rate.map_or(String::new(), |rate| format!(", {rate} per second offered"));
         let mut text = format!(
             "{target}: {} clients, pipeline {}, {} values, {} keys{rate}\n\n{:<6} {:>12} {:>12} {:>10} {:>10} {:>10} {:>10}\n",
             plan.clients,
@@ -90,7 +90,7 @@ impl Measured {
             plan.keys,
             "",
             "commands",
-            "a second",
+            "per second",
             "p50 ms",
             "p99 ms",
             "p99.9 ms",

@@ -42,7 +42,7 @@ impl RespTarget {
         Ok(RespTarget { address, greeting: greeting.into(), share: None })
     }
 
-    /// Another port of the same cluster, with its share of the keys.
+    /// Returns a target for another server of the same cluster, which serves the keys in `share`.
     pub fn other(&self, address: HostPort, share: Share) -> RespTarget {
         RespTarget { address, share: Some(share), ..self.clone() }
     }
@@ -82,7 +82,7 @@ async fn answer(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> Result<Reply, F
         if let Some((reply, length)) = Reply::parse(buffer, &ANSWER_LIMITS)? {
             buffer.drain(..length);
             return match reply {
-                // Quoted: it may hold control sequences for a terminal.
+                // Escape the text, because it may contain terminal control sequences.
                 Reply::Error(said) => Err(Failure(format!("it says {said:?}"))),
                 reply => Ok(reply),
             };
@@ -102,8 +102,7 @@ impl fmt::Display for RespTarget {
     }
 }
 
-/// Runs these clients, by their numbers, on this thread until the budget is spent. Each client uses one
-/// of the ports.
+/// Runs the clients with the given numbers on this thread until the budget is spent. Each client uses one of the ports.
 pub async fn load(
     ports: &[RespTarget],
     plan: &Plan,

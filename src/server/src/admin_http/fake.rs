@@ -148,7 +148,7 @@ pub async fn answer(nodes: usize, mut requests: mpsc::Receiver<AdminRequest>) {
             AdminRequest::Partitions(answer) => answer.send(table(nodes, tick)).is_err(),
             AdminRequest::Readiness(answer) => {
                 let reasons =
-                    if is_healing(nodes) { vec!["3 copies are not in sync".to_owned()] } else { vec![] };
+                    if is_healing(nodes) { vec!["3 replicas are not in sync".to_owned()] } else { vec![] };
                 answer.send(Readiness { ready: reasons.is_empty(), reasons, voters: None }).is_err()
             }
             AdminRequest::Metrics(answer) => {

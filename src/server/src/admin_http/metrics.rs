@@ -123,18 +123,21 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
             .sample(&[("role", "backup")], own.backups.into())
             .sample(&[("role", "learner")], own.learners.into());
         metrics
-            .gauge("ringdove_keys", "Entries of the partitions that this node is primary of.")
+            .gauge("ringdove_keys", "Keys in the partitions for which this node is the primary.")
             .sample(&[], own.keys as f64);
         metrics
-            .gauge("ringdove_memory_bytes", "Bytes of all entries held, copies included.")
+            .gauge(
+                "ringdove_memory_bytes",
+                "Memory used by the entries of all replicas on this node, in bytes.",
+            )
             .sample(&[], own.bytes as f64);
         metrics
-            .gauge("ringdove_memory_max_bytes", "Bound on the bytes of entries; 0 is none.")
+            .gauge("ringdove_memory_max_bytes", "Memory limit for entries, in bytes; 0 means no limit.")
             .sample(&[], own.bytes_max as f64);
         metrics
             .gauge(
                 "ringdove_memory_writable_bytes",
-                "Bytes of entries up to which new writes are taken; 0 is no bound.",
+                "Memory usage up to which new writes are accepted, in bytes; 0 means no limit.",
             )
             .sample(&[], if own.bytes_max == 0 { 0.0 } else { own.bytes_writable as f64 });
         metrics.gauge("ringdove_clients", "Clients connected.").sample(&[], own.clients.into());
@@ -150,9 +153,9 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     }
     let incarnation = format!("{:016x}", status.incarnation);
     metrics
-        .gauge("ringdove_cluster_info", "The life of the cluster that this node is in.")
+        .gauge("ringdove_cluster_info", "The incarnation of the cluster that this node belongs to.")
         .sample(&[("incarnation", &incarnation)], 1.0);
-    let mut members = metrics.gauge("ringdove_members", "Members of the cluster, by standing.");
+    let mut members = metrics.gauge("ringdove_members", "Members of the cluster, by status.");
     for standing in [Standing::Up, Standing::Leaving, Standing::Suspect, Standing::Down] {
         let count = status.members.iter().filter(|member| member.status == standing).count();
         members = members.sample(&[("status", standing.as_str())], count as f64);
@@ -183,35 +186,39 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     let mut single = |name, help, value: f64| {
         metrics.gauge(name, help).sample(&[], value);
     };
-    single("ringdove_table_version", "Version of the agreed table.", status.table_version as f64);
+    single("ringdove_table_version", "Version of the partition table.", status.table_version as f64);
     single("ringdove_level", "Feature level of the cluster.", status.level.into());
     single(
         "ringdove_has_majority",
         "Whether this node sees a majority of the voters.",
         f64::from(u8::from(status.has_majority)),
     );
-    single("ringdove_migrations", "Copies being built in the cluster.", status.migrations.len() as f64);
+    single("ringdove_migrations", "Replicas being built in the cluster.", status.migrations.len() as f64);
     single(
         "ringdove_copy_left_bytes",
-        "Bytes of copies still to be sent in the cluster, estimated.",
+        "Estimated bytes that remain to be sent to new replicas in the cluster.",
         status.copying.bytes_left as f64,
     );
     single(
         "ringdove_copy_bytes_per_second",
-        "Rate at which copies are sent in the cluster.",
+        "Rate at which data is sent to new replicas in the cluster.",
         status.copying.bytes_per_s as f64,
     );
     if let Some(eta_s) = status.copying.eta_s {
-        single("ringdove_copy_eta_seconds", "Seconds until all copies are sent.", eta_s as f64);
+        single(
+            "ringdove_copy_eta_seconds",
+            "Estimated seconds until all new replicas have received their data.",
+            eta_s as f64,
+        );
     }
     single(
         "ringdove_moves_wanted",
-        "Copies and primaries that are not yet where they should be.",
+        "Replicas and primary roles that still have to move to another node.",
         status.moves_wanted.into(),
     );
     single(
         "ringdove_dead_partitions",
-        "Partitions all of whose complete copies are lost.",
+        "Offline partitions, which have lost all their complete replicas.",
         status.dead_partitions.len() as f64,
     );
     single(
@@ -221,7 +228,7 @@ pub fn describe(status: &ClusterStatus, metrics: &mut Metrics) {
     );
     single(
         "ringdove_under_replicated_partitions",
-        "Partitions with fewer complete copies than they should have.",
+        "Partitions with fewer in-sync replicas than the target number.",
         status.under_replicated_partitions.into(),
     );
 }
@@ -234,13 +241,13 @@ fn describe_data_directory(directory: &DataDirectoryView, metrics: &mut Metrics)
     single("ringdove_journal_bytes", "Bytes of the journal in the data directory.", directory.bytes as f64);
     single(
         "ringdove_journal_unsynced_seconds",
-        "How long the oldest write may have waited to be on the disk itself.",
+        "Upper bound on the age of the oldest write that is not synced to disk.",
         directory.unsynced_ms as f64 / 1e3,
     );
     if let Some(synced_ms) = directory.synced_ms {
         single(
             "ringdove_journal_sync_age_seconds",
-            "How long ago the last sync was: all that was written before is on the disk itself.",
+            "Time since the last sync. All earlier writes are on disk.",
             synced_ms as f64 / 1e3,
         );
     }
@@ -257,17 +264,17 @@ fn describe_data_directory(directory: &DataDirectoryView, metrics: &mut Metrics)
     );
     single(
         "ringdove_journal_replay_seconds",
-        "How long the node has read its journal since its start, or did read it.",
+        "Time spent on replaying the journal at startup.",
         replay.ms as f64 / 1e3,
     );
     single(
         "ringdove_journal_rewriting",
-        "Whether compaction is in progress: live data is written again, so that old parts of the journal can be removed.",
+        "Whether the journal is being compacted.",
         f64::from(u8::from(directory.is_rewriting)),
     );
     single(
         "ringdove_set_aside",
-        "Sets of data that the node has kept on its disk when it gave way to another incarnation of its cluster.",
+        "Data sets that the node preserved on disk before joining another incarnation of its cluster.",
         directory.set_aside.len() as f64,
     );
     single(
@@ -276,8 +283,16 @@ fn describe_data_directory(directory: &DataDirectoryView, metrics: &mut Metrics)
         directory.set_aside_bytes as f64,
     );
     if let (Some(bytes), Some(free_bytes)) = (directory.disk_bytes, directory.disk_free_bytes) {
-        single("ringdove_disk_bytes", "Bytes of the disk with the data directory.", bytes as f64);
-        single("ringdove_disk_free_bytes", "Bytes of that disk that are free.", free_bytes as f64);
+        single(
+            "ringdove_disk_bytes",
+            "Size of the disk that holds the data directory, in bytes.",
+            bytes as f64,
+        );
+        single(
+            "ringdove_disk_free_bytes",
+            "Free space on the disk that holds the data directory, in bytes.",
+            free_bytes as f64,
+        );
     }
     metrics
         .counter(
@@ -286,7 +301,9 @@ fn describe_data_directory(directory: &DataDirectoryView, metrics: &mut Metrics)
         )
         .sample(&[], directory.rewritten_bytes as f64);
     if let Some(sync) = &directory.sync {
-        metrics.gauge("ringdove_journal_info", "When the journal is synced.").sample(&[("sync", sync)], 1.0);
+        metrics
+            .gauge("ringdove_journal_info", "The sync policy of the journal.")
+            .sample(&[("sync", sync)], 1.0);
     }
 }
 

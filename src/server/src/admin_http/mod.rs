@@ -103,7 +103,7 @@ async fn guard(request: Request, next: Next) -> Response {
     response
 }
 
-/// Asks the node; `None` if it is too busy, stopping or gone.
+/// Sends a request to the node. Returns `None` if the node is overloaded, is stopping or has stopped.
 async fn ask<T>(
     source: &AdminSource,
     question: impl FnOnce(oneshot::Sender<T>) -> AdminRequest,

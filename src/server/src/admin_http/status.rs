@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 /// `/v1/cluster`: the cluster as the answering node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ClusterStatus {
-    /// [`ClusterStatus::judge`]'s verdict, filled in by the server.
+    /// The result of [`ClusterStatus::judge`], filled in by the admin server.
     pub health: Health,
     /// The id of the answering node.
     pub node: String,
@@ -132,12 +132,12 @@ impl ClusterStatus {
         let down = self.members.iter().find(is_down).filter(|_| self.copies_wanted < self.settings.replicas);
         [
             (!self.has_majority).then(|| "this node sees no majority of the voters".to_owned()),
-            count(self.dead_partitions.len(), "have lost all complete copies"),
+            count(self.dead_partitions.len(), "have lost all complete replicas"),
             count(self.unavailable_partitions as usize, "have no live primary"),
-            count(self.under_replicated_partitions as usize, "have fewer complete copies than wanted"),
+            count(self.under_replicated_partitions as usize, "have too few in-sync replicas"),
             // Until the member is replaced, too few members remain for the configured number of replicas.
             down.map(|member| {
-                format!("{} is down, and the other members are too few for all copies", member.name)
+                format!("{} is down, and too few members remain to hold all replicas", member.name)
             }),
         ]
         .into_iter()
@@ -168,14 +168,14 @@ pub struct SettingsStatus {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Standing {
-    /// Serving.
+    /// The member is serving.
     #[default]
     Up,
-    /// Handing its partitions over before it leaves.
+    /// The member is handing over its partitions before it leaves.
     Leaving,
-    /// No message has arrived from it lately; it isn't declared down yet.
+    /// The member is not responding, but has not been declared down yet.
     Suspect,
-    /// Declared down.
+    /// The cluster has declared the member down.
     Down,
 }
 
@@ -198,21 +198,21 @@ pub struct MemberView {
     pub node: String,
     /// The member's display name.
     pub name: String,
-    /// Its failure domain.
+    /// The member's failure domain.
     pub zone: Option<String>,
-    /// Its status.
+    /// The member's status.
     pub status: Standing,
-    /// Whether it votes.
+    /// Whether the member is a Raft voter.
     pub voter: bool,
     /// Relative share of partitions; 0 for a witness, which holds none.
     pub weight: u16,
-    /// The version of its program; empty if the answering node doesn't know it.
+    /// The version of ringdove that the member runs; empty if the answering node doesn't know it.
     pub version: String,
-    /// Where peers and QUIC clients reach it.
+    /// The member's address for peers and QUIC clients.
     pub quic: String,
-    /// Where Redis clients reach it.
+    /// The member's address for Redis clients.
     pub resp: String,
-    /// Its admin HTTP address.
+    /// The address of the member's admin HTTP server.
     pub admin: String,
     /// Number of partitions for which the member is primary.
     pub primaries: u32,
@@ -230,7 +230,7 @@ pub struct MemberView {
     pub ops_per_s: f64,
     /// Clients connected by RESP and QUIC.
     pub clients: u32,
-    /// Seconds since its start.
+    /// Seconds since the member's process started.
     pub uptime_s: u64,
     /// Round-trip time from the answering node to the member, in microseconds. `None` for the answering node itself, or
     /// if there is no link.
@@ -265,7 +265,7 @@ pub struct DatabaseView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DataDirectoryView {
-    /// Its path on the node's machine.
+    /// The directory's path on the node's machine.
     pub path: String,
     /// When data is synced: `always`, `everysec` or `no`; none while the journal is read.
     pub sync: Option<String>,
@@ -301,15 +301,15 @@ pub struct DataDirectoryView {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AsideView {
-    /// Its directory on the node's machine, for `ringdove backup --from`.
+    /// The directory that holds the data on the node's machine, for `ringdove backup --from`.
     pub path: String,
     /// Why the node set the data aside.
     pub reason: String,
     /// How many keys the node held.
     pub keys: u64,
-    /// Its bytes on the disk.
+    /// The size of the data on disk, in bytes.
     pub bytes: u64,
-    /// How long ago it was set aside, in seconds.
+    /// How long ago the data was set aside, in seconds.
     pub age_s: u64,
 }
 
@@ -323,12 +323,12 @@ pub struct ReplayView {
     pub bytes: u64,
     /// Bytes that have been read.
     pub read_bytes: u64,
-    /// How long it has taken, in milliseconds.
+    /// The duration of the replay so far, in milliseconds.
     pub ms: u64,
 }
 
 impl ReplayView {
-    /// How much has been read, 0 to 100.
+    /// The percentage of the journal that has been read.
     pub fn percent(&self) -> u64 {
         if self.is_done { 100 } else { (self.read_bytes * 100).checked_div(self.bytes).unwrap_or(0).min(99) }
     }
@@ -339,11 +339,11 @@ impl ReplayView {
 pub struct MigrationStatus {
     /// The partition.
     pub partition: u16,
-    /// The node that streams it.
+    /// The node that sends the snapshot.
     pub from: String,
-    /// The node that receives it.
+    /// The node that receives the snapshot.
     pub to: String,
-    /// How much has been sent, 0 to 100.
+    /// The percentage of the snapshot that has been sent.
     pub percent: f64,
     /// The transfer rate, in bytes per second.
     pub bytes_per_s: u64,
@@ -368,7 +368,7 @@ pub struct PartitionsStatus {
     pub incarnation: u64,
     /// The version of the partition table.
     pub table_version: u64,
-    /// By partition id, from 0.
+    /// All partitions, indexed by partition id.
     pub partitions: Vec<PartitionView>,
 }
 
@@ -396,7 +396,7 @@ pub struct Readiness {
     pub voters: Option<String>,
 }
 
-/// 64 bits as 16 hexadecimal digits.
+/// Serializes a `u64` as 16 hexadecimal digits.
 mod hexadecimal {
     use serde::de::Error;
     use serde::{Deserialize, Deserializer, Serializer};
@@ -438,15 +438,15 @@ mod tests {
             change(&mut status);
             status.missing_copies().join("; ")
         };
-        assert_eq!(missing(|status| status.migrations.push(Default::default())), "", "copies may move");
+        assert_eq!(missing(|status| status.migrations.push(Default::default())), "", "replicas may move");
         assert!(missing(|status| status.has_majority = false).contains("majority"));
         assert_eq!(
             missing(|status| status.dead_partitions.push(7)),
-            "1 partition has lost all complete copies"
+            "1 partition has lost all complete replicas"
         );
         assert_eq!(missing(|status| status.unavailable_partitions = 2), "2 partitions have no live primary");
         assert!(
-            missing(|status| status.under_replicated_partitions = 1).starts_with("1 partition has fewer")
+            missing(|status| status.under_replicated_partitions = 1).starts_with("1 partition has too few")
         );
         let down = |status: &mut ClusterStatus| {
             let gone = MemberView {
@@ -464,7 +464,7 @@ mod tests {
                 status.members.push(status_of_witness);
             }),
             "",
-            "a witness holds no copies"
+            "a witness holds no replicas"
         );
     }
 

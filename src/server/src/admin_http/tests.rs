@@ -52,7 +52,7 @@ async fn health_and_readiness_differ() {
     assert_eq!(request(healthy, "GET", "/readyz").await.1, "ready\n");
     let (head, body) = request(healing, "GET", "/readyz").await;
     assert!(head.starts_with("http/1.1 503"));
-    assert_eq!(body, "not ready: 3 copies are not in sync\n");
+    assert_eq!(body, "not ready: 3 replicas are not in sync\n");
 }
 
 /// A node can be ready while others still rebuild replicas. `?cluster=1` must report that, or a rolling restart would
@@ -79,7 +79,7 @@ async fn readiness_of_the_cluster_is_asked_for() {
     for path in ["/readyz?cluster=1", "/readyz?cluster", "/readyz?a=b&cluster=true"] {
         let (head, body) = request(healing, "GET", path).await;
         assert!(head.starts_with("http/1.1 503"), "{path}: {head}");
-        assert!(body.starts_with("not ready: 1 partition has lost all complete copies; "), "{body}");
+        assert!(body.starts_with("not ready: 1 partition has lost all complete replicas; "), "{body}");
         assert_eq!(request(healthy, "GET", path).await.1, "ready\n", "{path}");
     }
 }
@@ -142,7 +142,7 @@ fn the_page_names_no_other_server() {
 
 /// Not a test: serves the fake cluster for looking at the page in a browser.
 ///
-/// `RINGDOVE_TEST_NODES=5 RINGDOVE_TEST_SECONDS=60 cargo test --lib serve_the_page -- --ignored`
+/// `RINGDOVE_TEST_NODES=5 RINGDOVE_TEST_SECONDS=60 cargo test -p ringdove-server serve_the_page -- --ignored`
 #[tokio::test]
 #[ignore = "serves a page for people to look at"]
 async fn serve_the_page() {

@@ -25,16 +25,16 @@ pub enum Credentials {
 /// The reason why credentials can't be used. Never contains secret material.
 #[derive(Debug, thiserror::Error)]
 pub enum CredentialsError {
-    /// The secret is refused.
+    /// The secret is invalid or can't be read.
     #[error(transparent)]
     Secret(#[from] SecretError),
     /// Both a secret and certificates were given.
     #[error("give either certificates or a secret (--secret-file, RINGDOVE_SECRET), not both")]
     Ambiguous,
-    /// A certificate file is refused.
+    /// A certificate file is invalid or can't be read.
     #[error(transparent)]
     Files(#[from] files::FilesError),
-    /// No TLS configuration can be made.
+    /// The credentials don't yield a valid TLS configuration.
     #[error(transparent)]
     Tls(#[from] TlsError),
 }
@@ -45,8 +45,9 @@ impl Credentials {
     ///
     /// # Errors
     ///
-    /// [`CredentialsError::Secret`], [`CredentialsError::Ambiguous`]. Certificates are read only
-    /// by [`Credentials::trust`].
+    /// Returns [`CredentialsError::Secret`] if the secret is invalid or can't be read, and
+    /// [`CredentialsError::Ambiguous`] if both a secret and certificates are given. Certificates are not read until
+    /// [`Credentials::trust`] is called.
     pub fn choose(
         secret_file: Option<&Path>,
         secret: Option<String>,
@@ -78,7 +79,8 @@ impl Credentials {
     ///
     /// # Errors
     ///
-    /// [`CredentialsError::Files`], [`CredentialsError::Tls`].
+    /// Returns [`CredentialsError::Files`] if a certificate file can't be used, and [`CredentialsError::Tls`] if no TLS
+    /// configuration can be derived from the secret.
     pub fn trust(&self, role: Role) -> Result<Trust, CredentialsError> {
         match self {
             Credentials::Development => Ok(Trust::from_secret(&Secret::development())?),
@@ -88,8 +90,8 @@ impl Credentials {
     }
 }
 
-/// The password of the RESP port. Wiped from memory when dropped; `Debug` shows nothing of it, and
-/// there is no `Display`.
+/// The password of the RESP port. It is wiped from memory when dropped. To keep it out of logs, `Debug` hides the
+/// password and `Display` is not implemented.
 #[derive(Clone)]
 pub struct Password {
     bytes: Zeroizing<Vec<u8>>,
@@ -97,7 +99,7 @@ pub struct Password {
 }
 
 impl Password {
-    /// Wraps the bytes.
+    /// Creates a password from its bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Password {
         Password { bytes: Zeroizing::new(bytes.into()), file: None }
     }
@@ -106,7 +108,7 @@ impl Password {
     ///
     /// # Errors
     ///
-    /// A message, if the file can't be read, is too long, or has an empty first line.
+    /// Returns an error message if the file can't be read, is too long, or has an empty first line.
     pub fn read(path: &Path) -> Result<Password, String> {
         let shown = shown_path(path);
         let shown = shown.display();
@@ -115,7 +117,9 @@ impl Password {
         let file = std::fs::File::open(path).map(|file| file.take(PASSWORD_BYTES_MAX + 1));
         let length = file.and_then(|mut file| file.read_to_end(&mut content));
         if length.map_err(|error| format!("{shown}: {error}"))? as u64 > PASSWORD_BYTES_MAX {
-            return Err(format!("{shown} has more than {PASSWORD_BYTES_MAX} bytes, which no password has"));
+            return Err(format!(
+                "{shown} has more than {PASSWORD_BYTES_MAX} bytes, which is too long for a password file"
+            ));
         }
         let text = Zeroizing::new(utf8(&content).into_owned());
         let line = text.split(|&byte| byte == b'\n').next().unwrap_or_default().trim_ascii();
@@ -129,7 +133,8 @@ impl Password {
     ///
     /// # Errors
     ///
-    /// As [`read`](Self::read). Also fails if `path` is not a regular file, because reading a pipe could block forever.
+    /// Fails in the same cases as [`read`](Self::read). Also fails if `path` is not a regular file, because reading a
+    /// pipe could block forever.
     pub fn read_again(path: &Path) -> Result<Password, String> {
         match std::fs::metadata(path) {
             Ok(found) if !found.is_file() => Err(format!("{} can be read only once", path.display())),
@@ -142,7 +147,7 @@ impl Password {
         self.file.as_deref()
     }
 
-    /// The bytes, for a client that has to send them.
+    /// Returns the password's bytes, for example to send them in an `AUTH` command.
     pub fn expose(&self) -> &[u8] {
         &self.bytes
     }

@@ -28,7 +28,7 @@ pub(super) fn read(
     let content = utf8(&content);
     let text = std::str::from_utf8(&content).map_err(|error| {
         let line = content[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count() + 1;
-        refused(line, HIDDEN.to_owned(), "is not UTF-8: save the file in this encoding".to_owned())
+        refused(line, HIDDEN.to_owned(), "is not UTF-8: save the file with UTF-8 encoding".to_owned())
     })?;
     // Normalise line endings, and the non-breaking spaces that come with text copied from web pages.
     let text = text.replace("\r\n", "\n").replace('\r', "\n").replace('\u{a0}', " ");
@@ -102,7 +102,7 @@ fn words(value: &DeValue<'_>) -> Result<Vec<String>, String> {
         DeValue::Float(number) => Ok(number.to_string()),
         DeValue::Boolean(truth) => Ok(truth.to_string()),
         DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => {
-            Err(format!("is of type {}, which no setting has", value.type_str()))
+            Err(format!("is of type {}, which no setting accepts", value.type_str()))
         }
     };
     match value {

@@ -9,7 +9,7 @@
 //! - `sources`: the precedence of the sources, and the origin of each value;
 //! - `variables` and `file`: the parsers for the environment and the configuration file;
 //! - `names`: the names of settings, and suggestions for misspelt names;
-//! - `log_filter`: aliases of log levels;
+//! - `log_filter`: aliases of log levels, and the log targets of earlier versions;
 //! - `changes`: how each setting can be changed in a running cluster.
 
 mod changes;
@@ -73,7 +73,8 @@ pub struct NodeConfig {
     pub expected_nodes: Option<u16>,
     /// The node's display name; see [`name_for`](NodeConfig::name_for).
     pub name: Option<String>,
-    /// Failure domain.
+    /// The node's failure domain, such as a rack or a site. A partition's replicas are placed in different zones if
+    /// there are enough zones.
     pub zone: Option<String>,
     /// The settings of a cluster that this node forms. A joining node takes those of its cluster instead.
     pub cluster: ClusterSettings,
@@ -118,9 +119,10 @@ pub struct NodeConfig {
     /// How long to wait for a member that has a data directory and is down, before rebuilding its replicas on other
     /// nodes.
     pub rebuild_after: Duration,
-    /// Limits for clients.
+    /// The limits on key and value sizes, connections and waiting time.
     pub limits: Limits,
-    /// Has no effect: records always travel in batches. Version 0.1.0 could send them one by one.
+    /// Has no effect, because records are always replicated in batches. The field remains for compatibility with
+    /// version 0.1.0.
     pub unbatched_replication: Option<u16>,
     /// How long a graceful stop may take to hand partitions over.
     pub drain_timeout: Duration,
@@ -144,9 +146,9 @@ pub enum RespTls {
     NodeCertificate,
     /// TLS with a separate certificate.
     Files {
-        /// The certificate chain, PEM.
+        /// The PEM file with the certificate chain.
         cert: PathBuf,
-        /// Its private key, PEM.
+        /// The PEM file with the certificate's private key.
         key: PathBuf,
     },
 }
@@ -220,7 +222,7 @@ impl Default for NodeConfig {
     }
 }
 
-/// Why a configuration is refused. Each message names the source and the reason, and never a
+/// An error in the configuration. Each message names the source of the setting and the reason, and never contains a
 /// secret.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigError {
@@ -232,7 +234,7 @@ pub enum ConfigError {
         /// The error of the operating system.
         source: std::io::Error,
     },
-    /// A line of the configuration file is refused.
+    /// A line of the configuration file is invalid.
     #[error("{}, line {line}: {reason}\n  {line} | {text}", path.display())]
     Line {
         /// The file.
@@ -241,15 +243,15 @@ pub enum ConfigError {
         line: usize,
         /// The text of the line, without anything that may be a secret.
         text: String,
-        /// Why it is refused.
+        /// Why the line is invalid.
         reason: String,
     },
-    /// An environment variable is refused.
+    /// An environment variable is invalid.
     #[error("{variable}: {reason}")]
     Variable {
-        /// Its name.
+        /// The name of the variable.
         variable: String,
-        /// Why it is refused.
+        /// Why the variable is invalid.
         reason: String,
     },
     /// Individually valid settings conflict with each other, or a file that they name can't be used.
@@ -257,7 +259,7 @@ pub enum ConfigError {
     Refused {
         /// The source of the setting.
         origin: Origin,
-        /// Why it is refused.
+        /// Why the setting can't be used.
         reason: String,
     },
 }
@@ -281,7 +283,8 @@ impl NodeConfig {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`], naming the source (flag, variable, file and line) and the reason.
+    /// Returns a [`ConfigError`] that names the source of the invalid setting (a flag, a variable, or a line of the
+    /// file) and the reason.
     pub fn load(
         config: Option<PathBuf>,
         flags: Settings,
@@ -366,11 +369,11 @@ impl NodeConfig {
         })
     }
 
-    /// Checks the values and whether they fit together.
+    /// Checks that the values are valid and consistent with each other.
     ///
     /// # Errors
     ///
-    /// The first [`Conflict`] found.
+    /// Returns the first [`Conflict`] that is found.
     pub fn check(&self) -> Result<(), Conflict> {
         let ClusterSettings { partitions, replicas, min_copies, .. } = self.cluster;
         if !partitions.is_power_of_two() || partitions > ringdove_core::ids::PARTITION_COUNT_MAX {
@@ -379,7 +382,10 @@ impl NodeConfig {
         if replicas == 0 || min_copies == 0 || min_copies > replicas {
             return conflict(
                 "min_copies",
-                format!("{min_copies} copies for a write, but there are only {replicas} in all (--replicas)"),
+                format!(
+                    "a write would need {min_copies} replicas, but each partition has only {replicas} \
+                    (--replicas)"
+                ),
             );
         }
         if self.weight == 0 && self.seeds.is_empty() {
@@ -392,12 +398,15 @@ impl NodeConfig {
             return conflict("admin", format!("{} is the RESP address already", self.admin));
         }
         if let Some(seed) = self.seeds.iter().find(|seed| seed.port == 0) {
-            return conflict("seed", format!("{seed} has port 0, where nobody listens"));
+            return conflict("seed", format!("{seed} has port 0, which is not a valid port to connect to"));
         }
         if let Some(advertise) = &self.advertise {
             let wildcard = advertise.host.parse::<std::net::IpAddr>().is_ok_and(|ip| ip.is_unspecified());
             if wildcard || advertise.port == 0 {
-                return conflict("advertise", format!("{advertise} is no address that others could reach"));
+                return conflict(
+                    "advertise",
+                    format!("{advertise} is not an address that other nodes can connect to"),
+                );
             }
         }
         if self.memory_bytes_max != 0 && self.memory_bytes_max < MEMORY_BYTES_MIN {
@@ -407,7 +416,10 @@ impl NodeConfig {
             );
         }
         if self.memory_bytes_max > ARENA_BYTES_MAX {
-            return conflict("max_memory", "a node holds 127 GiB at most: start several on this machine");
+            return conflict(
+                "max_memory",
+                "a node holds 127 GiB at most: to use more memory, start several nodes on this machine",
+            );
         }
         self.data.as_deref().map_or(Ok(()), check_data)?;
         let needs_data = [
@@ -427,8 +439,8 @@ impl NodeConfig {
         check_size("max_value_size", value_bytes_max.into(), VALUE_BYTES_MAX)?;
         self.check_exposure()?;
         if self.advertise.is_none() && self.quic.ip().is_unspecified() {
-            let why = "is where other nodes would be told to reach this one, and they can't: name one of this \
-                       machine's addresses, or say where they reach it with --advertise";
+            let why = "is a wildcard address, which other nodes cannot connect to: use one of this machine's \
+                addresses, or set a reachable address with --advertise";
             return conflict("quic", format!("{} {why}", self.quic));
         }
         Ok(())
@@ -439,9 +451,9 @@ impl NodeConfig {
         if !self.credentials.is_development() {
             return Ok(());
         }
-        let why = "would be reachable from other machines with the built-in development secret, which \
-                   everybody knows: give the cluster a secret (--secret-file or RINGDOVE_SECRET) or \
-                   certificates (--certs), or stay on loopback";
+        let why = "would be reachable from other machines with the built-in development secret, which is \
+            public: give the cluster a secret (--secret-file or RINGDOVE_SECRET) or certificates \
+            (--certs), or use a loopback address";
         let listeners = [("resp", self.resp), ("quic", self.quic), ("admin", self.admin)];
         for (key, address) in listeners {
             if !address.ip().to_canonical().is_loopback() {
@@ -467,40 +479,43 @@ impl NodeConfig {
             ));
         }
         if open(self.resp) && self.require_pass.is_some() && self.resp_tls == RespTls::Off {
-            warnings.push(format!("passwords and values cross {} in the clear: set --resp-tls", self.resp));
+            warnings
+                .push(format!("passwords and values are sent to {} in the clear: set --resp-tls", self.resp));
         }
         if open(self.admin) {
-            warnings.push(format!("the admin page at {} asks for no password", self.admin));
+            warnings.push(format!("the admin page at {} requires no password", self.admin));
         }
         for (flag, address) in [("resp", self.resp), ("admin", self.admin)] {
             let told = self.quic.ip();
             if address.ip() == Ipv4Addr::UNSPECIFIED && told.is_ipv6() && !told.is_unspecified() {
                 let port = address.port();
                 warnings.push(format!(
-                    "--{flag} {address} serves IPv4 only, but others are told the host of --quic, {told}: use [::]:{port}"
+                    "--{flag} {address} serves IPv4 only, but the node advertises the IPv6 host of \
+                     --quic, {told}: use [::]:{port}"
                 ));
             }
         }
         if let Some(memory) = process::memory_max().filter(|memory| self.memory_bytes_max > *memory) {
             let (wanted, there) = (ByteSize(self.memory_bytes_max), ByteSize(memory));
             warnings.push(format!(
-                "--max-memory {wanted} is more than this machine or container has, {there}: the system may end the \
-                 node before that is full"
+                "--max-memory {wanted} is more than this machine or container has, {there}: the \
+                 operating system may kill the node before it reaches the limit"
             ));
         }
         if self.eviction != Eviction::NoEviction && self.memory_bytes_max == 0 {
-            warnings.push(format!("--eviction {} never acts without --max-memory", self.eviction.as_str()));
+            warnings
+                .push(format!("--eviction {} has no effect without --max-memory", self.eviction.as_str()));
         }
         for word in log_filter::unknown_words(&self.log_filter) {
             warnings.push(format!(
-                "--log: {} is no level and no part of ringdove: use error, warn, info, debug or trace",
+                "--log: {} is neither a log level nor a known target: use error, warn, info, debug or trace",
                 text::Quoted(word)
             ));
         }
         warnings
     }
 
-    /// The node's name: the configured one, else the host's name and the QUIC port that the node is bound to.
+    /// Returns the configured name of the node. Without one, the name consists of the host name and the port of `quic`.
     pub fn name_for(&self, quic: SocketAddr) -> String {
         match &self.name {
             Some(name) => name.clone(),
@@ -586,7 +601,7 @@ fn check_data(directory: &Path) -> Result<(), Conflict> {
             "`data` is empty: name a directory, or leave it out to keep the data in memory only",
         ),
         [b'~', ..] => {
-            conflict("data", "`data` begins with `~`, which no shell has expanded: write the whole path")
+            conflict("data", "`data` begins with `~`, which only a shell can expand: use the full path")
         }
         _ => Ok(()),
     }

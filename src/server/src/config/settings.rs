@@ -18,9 +18,9 @@ macro_rules! settings {
         lists { $($(#[doc = $list_doc:literal])* #[arg $list_arg:tt] $list:ident: $item:ty,)* }
         scalars { $($(#[doc = $doc:literal])* #[arg $arg:tt] $($key:literal =>)? $field:ident: $type:ty,)* }
     ) => {
-        /// One layer of settings. Keys are the field names with `-` for `_`: the flag is
-        /// `--max-memory`, the variable `RINGDOVE_MAX_MEMORY`, the line of the file
-        /// `max-memory = "512mb"` (`max_memory` is understood as well).
+        /// The settings from one source: the flags, the environment or the configuration file. Each source derives its
+        /// names from the field names. For example, `max_memory` is the flag `--max-memory`, the variable
+        /// `RINGDOVE_MAX_MEMORY`, and the key `max-memory` or `max_memory` in the file.
         #[derive(Clone, Debug, Default)]
         #[cfg_attr(any(test, feature = "clap"), derive(clap::Args))]
         pub struct Settings {
@@ -34,7 +34,8 @@ macro_rules! settings {
                 #[cfg_attr(any(test, feature = "clap"), arg $arg)]
                 pub $field: Option<$type>,
             )*
-            /// `log_lines` as programs for version 0.1.0 know it. It counts where `log_lines` is `None`.
+            /// The predecessor of `log_lines`, kept for programs written for version 0.1.0. It is used only if
+            /// `log_lines` is `None`.
             #[cfg_attr(any(test, feature = "clap"), arg(skip))]
             pub log_format: Option<LogFormat>,
         }
@@ -132,144 +133,150 @@ pub fn path() -> impl clap::builder::TypedValueParser<Value = PathBuf> {
 
 settings! {
     lists {
-        /// Where other nodes of the cluster are, or a name that resolves to all of them; repeat it for more. Give all
-        /// nodes the same list: they find each other, and one forms the cluster once most of them answer. Without it
-        /// the node runs alone
+        /// QUIC address of another node, or a DNS name that resolves to all nodes; may be repeated. Give all nodes the
+        /// same list: they form a cluster once a majority of them is reachable. Without seeds, the node starts a
+        /// cluster of its own
         #[arg(long, value_name = "HOST:PORT", help_heading = "Cluster")]
         seed: HostPort,
     }
     scalars {
-        /// The cluster's name. Nodes with different ones refuse each other; a node without one matches all, so
-        /// that the nodes of a running cluster can be given it one after the other
+        /// Name of the cluster. Nodes with different cluster names refuse to connect to each other. A node without a
+        /// cluster name accepts any name, so you can add the name to a running cluster one node at a time
         #[arg(long, value_name = "NAME", help_heading = "Cluster")]
         cluster: Label,
-        /// How many nodes a new cluster begins with, where the seeds don't name them all; it forms once most of them
-        /// answer. With 1, a node whose seed is a name may begin alone. Other values count only if they exceed the number
-        /// of nodes that the seeds name [default: as many as the seeds name]
+        /// Initial number of nodes of a new cluster, if the seeds do not list them all. The cluster forms once a
+        /// majority of them is reachable. With 1, a node whose seed is a DNS name may start alone. Other values apply
+        /// only if they exceed the number of nodes that the seeds list [default: as many as the seeds name]
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         expect_nodes: Bounded<1, 4_096>,
-        /// A name for people [default: the host's name and the QUIC port]
+        /// Name of this node in logs and status output [default: the host's name and the QUIC port]
         #[arg(long, value_name = "NAME", help_heading = "Cluster")]
         name: Label,
-        /// Failure domain (rack, site): two copies never share one
+        /// Failure domain, such as a rack or a site. A partition's replicas are placed in different zones if there are
+        /// at least as many zones as replicas; otherwise some share a zone. A node without a zone counts as a zone of
+        /// its own
         #[arg(long, value_name = "ZONE", help_heading = "Cluster")]
         zone: Label,
-        /// Copies in all, the primary included; of the cluster that this node forms. `CONFIG SET replicas` changes those of a
-        /// running one [default: 2]
+        /// Number of replicas of each partition, including the primary. Applies only if this node forms a new cluster;
+        /// use `CONFIG SET replicas` in a running one [default: 2]
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         replicas: Bounded<1, 8>,
-        /// Copies that a write needs before it is acknowledged [default: 2, or --replicas if less]
+        /// Minimum number of replicas that must have a write before it is acknowledged [default: 2, or --replicas if
+        /// less]
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         min_copies: Bounded<1, 8>,
-        /// Partitions, a power of two up to 16384; fixed when the cluster forms. The default suits up to some
-        /// thirty nodes: take eight a node or more, for fair shares [default: 256]
+        /// Number of partitions, a power of two up to 16384; fixed when the cluster forms. For an even distribution,
+        /// use at least eight per node. The default suits up to about thirty nodes [default: 256]
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         partitions: PartitionCount,
-        /// A database whose keys are kept together, for programs written for one Redis: every command, transaction and
-        /// blocking command may name any of them, and all must fit one node. Fixed when the cluster forms, with
-        /// one partition
+        /// Keep all keys of this database in one partition, for applications written for a single Redis server.
+        /// Commands and transactions may then combine any keys, but all keys must fit on one node. The only valid value
+        /// is 0, which forms a cluster with one partition and cannot be changed later
         #[arg(long, value_name = "DATABASE", help_heading = "Cluster")]
         together: SpreadDatabase,
-        /// Who goes on when members are lost: `auto` (any survivor until the cluster had three
-        /// members, a majority from then on), `majority`, `takeover` (any survivors: a network split makes two
-        /// clusters) [default: auto]
+        /// Which nodes may continue after members fail. `majority` requires a majority. `takeover` lets any survivors
+        /// continue, so a network split creates two clusters. `auto` acts as `takeover` until the cluster has had three
+        /// members, and as `majority` from then on [default: auto]
         #[arg(long, value_name = "RULE", help_heading = "Cluster")]
         survival: Survival,
-        /// Share of the partitions relative to other members, 1 to 10000 [default: 100]
+        /// This node's share of the partitions relative to other members, from 1 to 10000 [default: 100]
         #[arg(long, value_name = "N", help_heading = "Cluster")]
         weight: Bounded<1, 10_000>,
-        /// Vote, but hold no partition: a small third member that makes a majority possible
+        /// Make this node a witness, which votes but holds no partitions. A witness lets a cluster with two data nodes
+        /// keep its majority when one fails
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Cluster")]
         witness: Switch,
 
-        /// Where Redis clients connect (TCP); port 0 picks a free one [default: 127.0.0.1:6379]
+        /// TCP address for Redis clients; port 0 picks a free port [default: 127.0.0.1:6379]
         #[arg(long, value_name = "ADDR", help_heading = "Addresses")]
         resp: ListenAddress,
-        /// Where peers and QUIC clients connect (UDP) [default: 127.0.0.1:7379]
+        /// UDP address for other nodes and QUIC clients [default: 127.0.0.1:7379]
         #[arg(long, value_name = "ADDR", help_heading = "Addresses")]
         quic: ListenAddress,
-        /// Where the admin page, metrics and health are served (HTTP) [default: 127.0.0.1:9379]
+        /// HTTP address for the admin page, metrics and health checks [default: 127.0.0.1:9379]
         #[arg(long, value_name = "ADDR", help_heading = "Addresses")]
         admin: ListenAddress,
-        /// The QUIC address that others should use, if it isn't the one listened on; its host
-        /// goes for RESP and admin too
+        /// QUIC address that other nodes and clients should connect to, if it differs from --quic. Its host is also
+        /// advertised for --resp and --admin if they are wildcard addresses
         #[arg(long, value_name = "HOST:PORT", help_heading = "Addresses")]
         advertise: HostPort,
 
-        /// File with the cluster's secret (or RINGDOVE_SECRET), read at the start only; needed beyond loopback
+        /// File with the cluster's secret, which is read only at startup. Alternatively, set RINGDOVE_SECRET. Addresses
+        /// other than loopback require a secret or --certs
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         secret_file: PathBuf,
-        /// Directory with ca.pem, node.pem and node.key (see `ringdove certs`), instead of a secret;
-        /// new ones are in use a minute later, or at once after SIGHUP
+        /// Directory with ca.pem, node.pem and node.key (see `ringdove certs`), instead of a secret. Changed files are
+        /// reloaded within a minute, or immediately on SIGHUP
         #[arg(long, value_name = "DIR", value_parser = path(), help_heading = "Security")]
         certs: PathBuf,
-        /// File with the password that Redis clients must AUTH with; a new one is in use a minute later, or at once after
-        /// SIGHUP
+        /// File with the password that Redis clients must send with AUTH. A changed file is reloaded within a minute,
+        /// or immediately on SIGHUP
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         require_pass_file: PathBuf,
-        /// Speak TLS on the RESP port
+        /// Require TLS on the RESP port
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Security")]
         resp_tls: Switch,
-        /// Certificate chain for --resp-tls, read again like --certs [default: the node's own]
+        /// Certificate chain for --resp-tls, which is reloaded like --certs [default: the node's own]
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         resp_tls_cert: PathBuf,
         /// Private key of --resp-tls-cert
         #[arg(long, value_name = "FILE", value_parser = path(), help_heading = "Security")]
         resp_tls_key: PathBuf,
 
-        /// Memory for entries, counted in real bytes, at most 127GiB: 512mb, 2GiB; 0 is no bound. Of n nodes, if there
-        /// are more than copies, each takes new writes up to (n-1)/n of it: the rest is for the copies of a lost node.
-        /// With `allkeys-lru` they may fill all of it [default: 0]
+        /// Memory limit for entries, such as 512mb or 2GiB, up to 127GiB; 0 means no limit. If a cluster has more nodes
+        /// than replicas, each of its n nodes accepts new writes up to (n-1)/n of the limit, and reserves the rest for
+        /// the replicas of a failed node. With `allkeys-lru`, writes may use the whole limit [default: 0]
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_memory: ByteSize,
-        /// When it is full: `noeviction`, `allkeys-lru`, `volatile-ttl` [default: noeviction]
+        /// Eviction policy for when memory is full: `noeviction`, `allkeys-lru` or `volatile-ttl` [default: noeviction]
         #[arg(long, value_name = "POLICY", help_heading = "Memory")]
         eviction: Eviction,
-        /// The longest key, at most 64kb [default: 64kb]
+        /// Maximum size of a key, up to 64kb [default: 64kb]
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_key_size: ByteSize,
-        /// The longest value, at most 64mb [default: 64mb]
+        /// Maximum size of a value, up to 64mb [default: 64mb]
         #[arg(long, value_name = "SIZE", help_heading = "Memory")]
         max_value_size: ByteSize,
 
-        /// Directory in which the node keeps its data, to return with it after a restart; made if it doesn't exist
-        /// [default: in memory only]
+        /// Directory in which the node keeps its data across restarts. It is created if it does not exist [default: in
+        /// memory only]
         #[arg(long, value_name = "DIR", value_parser = path(), help_heading = "Disk")]
         data: PathBuf,
-        /// The data directory was moved or restored to where it is, on purpose, and the original is gone. Without this a copied
-        /// directory never counts as the latest data of a cluster, as the others may have written since
+        /// Declare that the data directory was deliberately moved or restored here, and that the original is gone.
+        /// Without this flag, a copied directory never counts as the cluster's latest data, because other nodes may
+        /// have accepted writes since the copy was made
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Disk")]
         data_moved: Switch,
-        /// Start although parts of the data directory are damaged: the data in them is lost, the rest is kept. For a node whose
-        /// data no other one has; make a copy of the directory before
+        /// Start even if parts of the data directory are damaged. The data in those parts is lost, and the rest is
+        /// kept. Use this only if no other node has the data, and copy the directory first
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Disk")]
         data_damaged: Switch,
-        /// When writes reach the disk itself, for power cuts: `always` (before the reply), `everysec`, `no` (when the
-        /// system likes). The death of the process alone loses nothing with any of them [default: everysec]
+        /// When writes are synced to disk: `always` (before the reply), `everysec` (once per second) or `no` (left to
+        /// the operating system). This matters for power failures; a crash of the process alone loses no writes with
+        /// any policy [default: everysec]
         #[arg(long, value_name = "WHEN", help_heading = "Disk")]
         sync: SyncPolicy,
-        /// How long the others wait for a member with a data directory that is down, before they copy its data to another
-        /// one. New writes have all their copies meanwhile. Use the same value everywhere [default: 60s]
+        /// How long the cluster waits for a failed member that has a data directory before rebuilding its replicas on
+        /// other nodes. New writes are fully replicated in the meantime. Use the same value on all nodes [default: 60s]
         #[arg(long, value_name = "TIME", help_heading = "Disk")]
         rebuild_after: Millis,
 
-        /// Redis connections at once [default: 10000]
+        /// Maximum number of concurrent Redis connections [default: 10000]
         #[arg(long, value_name = "N", help_heading = "Clients")]
         max_clients: Bounded<1, 1_000_000>,
-        /// How long a command may wait for its partition before it is refused; more than a failover takes
+        /// How long a command may wait for its partition before it fails. This should be longer than a failover takes
         /// [default: 8s]
         #[arg(long, value_name = "TIME", help_heading = "Clients")]
         op_timeout: Millis,
-        /// Answer MOVED instead of forwarding, for cluster-aware Redis clients
+        /// Reply with MOVED instead of forwarding commands, for cluster-aware Redis clients
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         resp_redirect: Switch,
-        /// Let transactions on keys of several slots run, one command after the other and not atomically, instead
-        /// of refusing them
+        /// Allow transactions whose keys are in different slots. Their commands run one after another, not atomically
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Clients")]
         split_transactions: Switch,
@@ -278,28 +285,31 @@ settings! {
               default_missing_value = "true", help_heading = "Clients")]
         enable_debug_command: Switch,
 
-        /// Accepted for version 0.1.0's sake, and without effect: records always travel in batches
+        /// Has no effect, because records are always replicated in batches. Accepted for compatibility with version
+        /// 0.1.0
         #[arg(long, value_name = "N", help_heading = "Operation")]
         unbatched_replication: Bounded<1, 1_000>,
 
-        /// Keep the cluster at the feature level that it has, so that the program may be replaced by the version before.
-        /// Without it the level rises half a minute after the last member was upgraded, and never falls. A cluster that
-        /// this node forms begins at the oldest level
+        /// Keep the cluster at its current feature level, so that you can roll back to the previous version. Without
+        /// this flag, the level rises 30 seconds after the last member is upgraded, and cannot be lowered. If this node
+        /// forms a new cluster with this flag, the cluster starts at the oldest level
         #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
               default_missing_value = "true", help_heading = "Operation")]
         hold_level: Switch,
-        /// Bytes a second that this node sends to make copies on others; 0 is no bound [default: 0]
+        /// Maximum bytes per second that this node sends to build replicas on other nodes; 0 means no limit [default:
+        /// 0]
         #[arg(long, value_name = "SIZE", help_heading = "Operation")]
         copy_rate: ByteSize,
-        /// How long a graceful stop may take to hand partitions over. Kubernetes kills a container after 30s and Docker
-        /// after 10s: let them wait longer than this (terminationGracePeriodSeconds: 70, stop_grace_period: 70s, docker
-        /// stop -t 70) [default: 60s]
+        /// How long a graceful stop may take to hand over partitions. Kubernetes kills a container after 30s and Docker
+        /// after 10s, so configure them to wait longer than this timeout (terminationGracePeriodSeconds: 70,
+        /// stop_grace_period: 70s, docker stop -t 70) [default: 60s]
         #[arg(long, value_name = "TIME", help_heading = "Operation")]
         drain_timeout: Millis,
-        /// What is logged to stderr: a level, or info,ringdove::drivers=debug [default: info]
+        /// Filter for the log on stderr: a level, or directives such as info,ringdove_server=debug [default: info]
         #[arg(long, value_name = "FILTER", help_heading = "Operation")]
         log: LogFilter,
-        /// `text`, `plain` without time and colours, or `json`: each line of all output is an object then [default: text]
+        /// Log format: `text`, `plain` (without timestamps and colours) or `json` (one object per line, on both stdout
+        /// and stderr) [default: text]
         #[arg(long = "log-format", value_name = "FORMAT", help_heading = "Operation")]
         "log_format" => log_lines: LineFormat,
     }

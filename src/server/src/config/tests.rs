@@ -190,7 +190,9 @@ fn the_file_is_refused_with_line_and_reason() {
     assert!(refusal("op_timeout = '1s'\nop-timeout = '2s'").contains("`op-timeout` is set twice"));
     assert!(refusal("name = 'a'\nthis is not toml").starts_with("FILE, line 2:"));
     // A contradiction between two lines is reported at the one to change.
-    assert!(refusal("replicas = 2\nmin-copies = 3").starts_with("FILE, line 2: 3 copies for a write"));
+    assert!(
+        refusal("replicas = 2\nmin-copies = 3").starts_with("FILE, line 2: a write would need 3 replicas")
+    );
 }
 
 #[test]

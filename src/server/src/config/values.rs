@@ -8,7 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// A count of bytes: `512mb`, `2GiB`, `1.5g`, `4096`. `0` usually means "no bound".
+/// A size in bytes, such as `512mb`, `2GiB`, `1.5g` or `4096`. For most settings, `0` means no limit.
 ///
 /// The units are those of Redis: `k`, `m`, `g`, `t` are powers of 1,000; `kb`, `mb`, `gb`, `tb`
 /// and `kib`, `mib`, `gib`, `tib` are powers of 1,024, as are `Ki`, `Mi`, `Gi`, `Ti` of Kubernetes. Case doesn't matter.
@@ -42,7 +42,7 @@ impl FromStr for ByteSize {
             "tb" | "ti" | "tib" => 1 << 40,
             _ => return Err(wrong()),
         };
-        let too_large = || format!("{shown} is more bytes than 64 bits can count");
+        let too_large = || format!("{shown} is too large: the number of bytes must fit in 64 bits");
         if let Ok(whole) = number.parse::<u64>() {
             return whole.checked_mul(factor).map(ByteSize).ok_or_else(too_large);
         }
@@ -87,9 +87,8 @@ impl FromStr for Millis {
     fn from_str(text: &str) -> Result<Millis, String> {
         let text = cleaned(text);
         let shown = Quoted(text);
-        let wrong = || {
-            format!("{shown} is not a length of time: write a number and a unit, such as 250ms, 5s, 2m or 1h")
-        };
+        let wrong =
+            || format!("{shown} is not a duration: write a number and a unit, such as 250ms, 5s, 2m or 1h");
         let (number, unit) = split_unit(text);
         let factor = match unit {
             "ms" => 1.0,
@@ -253,7 +252,8 @@ impl FromStr for SpreadDatabase {
     }
 }
 
-/// A short printable word: a node's name or zone. 1 to 64 letters, digits, `-`, `_`, `.`.
+/// The name of a node, a zone or a cluster. It has 1 to 64 characters, which may be ASCII letters, digits, `-`, `_` or
+/// `.`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label(pub String);
 
@@ -271,7 +271,7 @@ impl FromStr for Label {
     }
 }
 
-/// A switch: `true`, `yes`, `on`, `1` or their opposites. A flag without a value means `true`.
+/// A boolean setting: `true`, `yes`, `on` or `1`, and `false`, `no`, `off` or `0`. A flag without a value means `true`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Switch(pub bool);
 
@@ -307,7 +307,7 @@ impl FromStr for SyncPolicy {
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum LogFormat {
-    /// Time, level, target, message and fields; colours on a terminal.
+    /// Each line has the time, level, target, message and fields. The output is coloured on a terminal.
     #[default]
     Text,
     /// Like `Text`, but without time and colours, for collectors such as journald that add their own.
@@ -332,7 +332,7 @@ impl FromStr for LogFormat {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LineFormat {
-    /// Time, level, target, message and fields; colours on a terminal.
+    /// Each line has the time, level, target, message and fields. The output is coloured on a terminal.
     #[default]
     Text,
     /// Like `Text`, but without time and colours, for collectors such as journald that add their own.
@@ -364,7 +364,8 @@ impl FromStr for LineFormat {
 }
 
 /// The log filter: a level (`error`, `warn`, `info`, `debug`, `trace`) or directives such as
-/// `info,ringdove::drivers=debug`.
+/// `info,ringdove_server=debug`. The `ringdove` program also accepts the targets of version 0.1, such as
+/// `ringdove::drivers`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogFilter(pub String);
 
@@ -433,7 +434,7 @@ mod tests {
         assert_eq!("2m".parse(), Ok(Millis(120_000)));
         assert_eq!("1h".parse(), Ok(Millis(3_600_000)));
         for text in ["5", "s", "-1s", "5 weeks", "", "1..5s"] {
-            assert!(text.parse::<Millis>().unwrap_err().contains("length of time"), "{text}");
+            assert!(text.parse::<Millis>().unwrap_err().contains("is not a duration"), "{text}");
         }
         assert!("99999999999d".parse::<Millis>().is_err());
     }

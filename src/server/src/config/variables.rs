@@ -93,7 +93,7 @@ fn misspelling(name: &str) -> String {
 }
 
 fn empty(variable: &str) -> ConfigError {
-    let reason = "is empty, which protects nothing: set it, or remove it if that is wanted".to_owned();
+    let reason = "is empty: give it a value, or unset it to run without this protection".to_owned();
     ConfigError::Variable { variable: variable.to_owned(), reason }
 }
 
@@ -129,7 +129,7 @@ pub fn ignored_variables(environment: impl IntoIterator<Item = (OsString, OsStri
         };
         if known(&name.to_ascii_lowercase()).is_none() && matches!(judge(name, &value), Verdict::Unknown) {
             ignored.push(format!(
-                "{PREFIX}{name} is ignored: it is no setting (`ringdove node --help` lists them all)"
+                "{PREFIX}{name} is ignored: it is not a setting (`ringdove node --help` lists all settings)"
             ));
         }
     }
@@ -143,9 +143,9 @@ fn name_of(variable: &OsStr) -> Option<&str> {
 /// The meaning of a variable that has our prefix but names no setting.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
-    /// It belongs to other software, or is empty.
+    /// The variable belongs to other software, or is empty.
     Foreign,
-    /// It may belong to an image or a template: ignored with a warning.
+    /// The variable may belong to a container image or a template. It is ignored with a warning.
     Unknown,
     /// The variable looks like a misspelt setting, and is rejected.
     Misspelt,

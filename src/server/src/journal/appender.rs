@@ -41,9 +41,9 @@ pub(super) struct Appender {
     level: Level,
     /// The number of the next segment. Its file, the *spare*, is created as soon as the current segment is in use.
     next: u64,
-    /// How many chores the syncer was given.
+    /// The number of space tasks that were submitted to the syncer.
     chores: u64,
-    /// Only the syncer may use the spare until the syncer has completed this many chores.
+    /// Only the syncer may use the spare until it has completed this many space tasks.
     spare_from: u64,
     end: Position,
 }
@@ -91,7 +91,7 @@ impl Appender {
         self.segments.front().map_or(self.end, |segment| segment.base)
     }
 
-    /// The position at which the present segment begins.
+    /// The position at which the current segment begins.
     pub fn last_base(&self) -> Position {
         self.segments.back().map_or(self.end, |segment| segment.base)
     }
@@ -122,18 +122,18 @@ impl Appender {
         self.syncer.wait_until_synced(self.end)
     }
 
-    /// Whether someone has deleted the present segment.
+    /// Whether another process has deleted the current segment.
     pub fn is_removed(&self) -> bool {
         self.file.is_removed()
     }
 
-    /// Gives the syncer a chore, which it does after the syncs that were asked for.
+    /// Submits a space task to the syncer, which runs it after the syncs that are already queued.
     pub fn ask(&mut self, chore: Chore) {
         self.chores += 1;
         self.syncer.ask_for(chore);
     }
 
-    /// True if the syncer has completed all chores, so that it is not about to allocate or free disk space.
+    /// True if the syncer has completed all space tasks, so that it is not about to allocate or free disk space.
     pub fn is_idle(&self) -> bool {
         self.progress().borrow().chores_done == self.chores
     }
@@ -159,7 +159,8 @@ impl Appender {
         self.spare().is_some_and(|spare| spare.reserved_bytes() > 0 && spare.trim(0).is_ok())
     }
 
-    /// How many more bytes can be written; `None` if the system doesn't say. This is exact only while the syncer is idle.
+    /// How many more bytes can be written; `None` if the operating system doesn't report free space. The result is
+    /// exact only while the syncer is idle.
     pub fn room_bytes(&self) -> Option<u64> {
         let spare = self.spare();
         let reserved = self.file.allocated_bytes().saturating_sub(self.in_segment())
@@ -193,7 +194,8 @@ impl Appender {
         }
     }
 
-    /// Whether the present segment has its full length, or has used up its space while the next one has more.
+    /// Whether the current segment has reached its full length, or has used up its reserved space while the next
+    /// segment has more.
     pub fn is_segment_complete(&self) -> bool {
         let wanted = self.in_segment() + LEFT_BYTES_MIN + RESTART_BYTES;
         wanted > SEGMENT_BYTES

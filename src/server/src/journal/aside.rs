@@ -1,5 +1,4 @@
-//! Preserves the journal for the operator when a node drops its data to join another incarnation of its cluster ("gives
-//! way").
+//! Preserves the journal for the operator when a node discards its data to join another incarnation of its cluster.
 //!
 //! Each preserved journal is called a *set*, and is stored under `aside/NAME` in the data directory. A set contains
 //! hard links to the segments, so no data is copied. A description file lists the segments and the end position, which
@@ -22,7 +21,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
-/// The most sets that are kept.
+/// The maximum number of sets that are kept.
 pub const SETS_MAX: usize = 4;
 /// Older sets are deleted while all sets together take more than `1 / DISK_PARTS` of the disk.
 pub const DISK_PARTS: u64 = 4;
@@ -69,12 +68,12 @@ impl Set {
         Ok(Some(Set { path: path.to_owned(), description }))
     }
 
-    /// Its directory.
+    /// The set's directory.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Why the node gave way.
+    /// Why the node set the data aside.
     pub fn reason(&self) -> &str {
         &self.description.reason
     }
@@ -84,7 +83,7 @@ impl Set {
         self.description.keys
     }
 
-    /// When it was set aside, in seconds since 1970.
+    /// When the data was set aside, in seconds since the Unix epoch.
     pub fn unix_s(&self) -> u64 {
         self.description.unix_s
     }
@@ -94,7 +93,7 @@ impl Set {
         self.description.end.saturating_sub(self.description.base)
     }
 
-    /// Its journal, for reading. The node may be running.
+    /// Describes the set's journal for a reader. The journal can be read while the node is running.
     pub fn source(&self) -> Source {
         // A segment that could not be hard-linked may move from the journal to a set at any time. This search order
         // finds it even during the move.
@@ -130,7 +129,7 @@ pub fn discard(path: &Path) -> io::Result<()> {
 #[derive(Debug)]
 pub(super) struct Aside {
     data: PathBuf,
-    /// The oldest comes first.
+    /// The sets, oldest first.
     sets: VecDeque<Set>,
     /// The position at which the journal ended when it was last set aside.
     end: Position,

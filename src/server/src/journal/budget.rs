@@ -1,4 +1,4 @@
-//! Divides disk space between new writes and compaction. `compacting` acts on the result.
+//! Divides disk space between new writes and compaction. `compactor` acts on the result.
 //!
 //! Compaction needs free space before it can free any: it rewrites partitions, oldest first, and can remove a segment
 //! only when no partition needs it any more. The *headroom* is the free space that would remain at peak disk usage if

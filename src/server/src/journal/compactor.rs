@@ -268,7 +268,7 @@ impl Journal {
         self.write(engine, now);
         self.change_segment(engine, now);
         let may_step = self.pacing.round.is_some_and(|round| self.appender.last_base() >= round.end);
-        may_step && self.rewrite(engine, now)
+        may_step && self.compact_step(engine, now)
     }
 
     /// Takes a background compaction step if the journal is damaged or far larger than the live data. Returns true if
@@ -277,7 +277,7 @@ impl Journal {
         let live_bytes = engine.bytes_used() + engine.bytes_used() / 4 + HEADS_BYTES;
         self.appender.segments().len() > 1
             && (self.damaged_before.is_some() || self.surplus(engine) > live_bytes + SLACK_BYTES)
-            && self.rewrite(engine, now)
+            && self.compact_step(engine, now)
     }
 
     /// During shutdown, continues the rewrite in progress by one step if a restarted node would lack the space to start
@@ -287,11 +287,11 @@ impl Journal {
         done_bytes > 0
             && self.pacing.budget.headroom_bytes.saturating_sub_unsigned(done_bytes)
                 < HEADROOM_BYTES_MIN + RECOVERY_BYTES
-            && self.rewrite(engine, now)
+            && self.compact_step(engine, now)
     }
 
     /// Takes one compaction step. Returns false if that is currently impossible or useless.
-    pub fn rewrite(&mut self, engine: &mut Engine, now: Now) -> bool {
+    pub fn compact_step(&mut self, engine: &mut Engine, now: Now) -> bool {
         self.step(engine, now, STEP_BYTES).is_some()
     }
 
@@ -345,7 +345,7 @@ impl Journal {
         self.appender.remove_before(base, |number| self.aside.lacking(number));
         self.pacing.survey_at = Position(0);
         if self.damaged_before.take_if(|end| base >= *end).is_some() {
-            tracing::info!("everything in the data directory is written again: its damaged parts are gone");
+            tracing::info!("the data directory has been compacted: its damaged parts are gone");
         }
     }
 }

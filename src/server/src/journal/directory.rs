@@ -34,7 +34,7 @@ pub enum DirectoryError {
     },
     /// Another process has locked the directory.
     #[error(
-        "{} is in use by another node{owner}: stop that one, or use another directory",
+        "{} is in use by another node{owner}: stop that node, or use another directory",
         visible_path(path)
     )]
     InUse {
@@ -44,7 +44,7 @@ pub enum DirectoryError {
         owner: String,
     },
     /// The directory is not empty, and is not a data directory.
-    #[error("{} is no data directory of ringdove, and isn't empty: use an empty or a new directory", visible_path(.0))]
+    #[error("{} is not a ringdove data directory, and isn't empty: use an empty or a new directory", visible_path(.0))]
     Foreign(PathBuf),
     /// A newer build wrote the directory, in a newer format.
     #[error(
@@ -54,7 +54,7 @@ pub enum DirectoryError {
     Newer {
         /// The directory.
         path: PathBuf,
-        /// Its format.
+        /// The directory's format version.
         format: u32,
     },
     /// The file that describes the directory is damaged.
@@ -62,7 +62,7 @@ pub enum DirectoryError {
     Damaged {
         /// The file.
         path: PathBuf,
-        /// The fault.
+        /// A description of the damage.
         reason: String,
     },
     /// A later build, or a cluster at a later level, has written the journal.
@@ -70,7 +70,7 @@ pub enum DirectoryError {
     NewerJournal {
         /// The segment.
         path: PathBuf,
-        /// Why this build can't read it.
+        /// Why this build can't read the segment.
         fault: SegmentFault,
     },
     /// The journal is damaged.
@@ -81,9 +81,9 @@ pub enum DirectoryError {
     Journal {
         /// The segment.
         path: PathBuf,
-        /// The offset in it.
+        /// The offset of the damage in the segment, in bytes.
         at: u64,
-        /// The fault.
+        /// A description of the damage.
         reason: String,
     },
     /// The journal has no segments, although a node has used the directory.
@@ -92,30 +92,30 @@ pub enum DirectoryError {
     /// The first segments are gone.
     #[error("{}: files of the journal before this one are missing. {RESTORE}", visible_path(path))]
     MissingSegments {
-        /// The first segment that is there.
+        /// The oldest segment that exists.
         path: PathBuf,
     },
 }
 
 /// The remedy for a damaged directory.
-pub(crate) const RESTORE: &str = "If other nodes have the data, start this one with an empty directory: it copies everything from them. If not, \
-                       restore the directory from a backup";
+pub(crate) const RESTORE: &str = "If other nodes have the data, start this node with an empty directory, and it will copy the data \
+    from them. Otherwise, restore the directory from a backup";
 
 /// An alternative remedy, which continues the last sentence of `RESTORE`.
 const SKIP: &str =
-    ", or make a copy of it and start once with --data-damaged: that loses only what can't be read";
+    ", or make a copy of it and start once with --data-damaged, which loses only the unreadable data";
 
 /// Advice for an I/O error, to be appended to its message.
 fn remedy(error: &io::Error) -> &'static str {
     match error.kind() {
         io::ErrorKind::PermissionDenied => {
-            ". The user of this process needs the right to write there: change the owner, or use another directory"
+            ". The user of this process needs write permission: change the owner, or use another directory"
         }
         io::ErrorKind::ReadOnlyFilesystem => {
             ". Mount that file system for writing, or use another directory. If it was writable before, check the disk: the \
              system stops writing after errors"
         }
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ". Free some room there",
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => ". Free some space on that disk",
         _ => "",
     }
 }
@@ -133,7 +133,7 @@ pub struct Directory {
     store: StoreId,
     /// What is known about the directory's previous use.
     past: Past,
-    /// Locked until the process ends.
+    /// The lock file. Closing it releases the lock.
     _lock: File,
 }
 
@@ -169,7 +169,7 @@ impl Directory {
         &self.path
     }
 
-    /// Its id.
+    /// The directory's id.
     pub fn store(&self) -> StoreId {
         self.store
     }
@@ -252,10 +252,9 @@ pub(super) fn read(path: &Path, store_path: &Path) -> Result<StoreId, DirectoryE
     let text = fs::read_to_string(store_path).map_err(failed(store_path, "read"))?;
     let damaged =
         |reason: &str| DirectoryError::Damaged { path: store_path.to_owned(), reason: reason.to_owned() };
-    let fields: toml::Table =
-        cleaned(&text).parse().map_err(|_| damaged("it isn't the file that ringdove wrote"))?;
+    let fields: toml::Table = cleaned(&text).parse().map_err(|_| damaged("the file is not valid TOML"))?;
     match fields.get("format").and_then(toml::Value::as_integer) {
-        None => return Err(damaged("it names no format")),
+        None => return Err(damaged("the `format` field is missing or invalid")),
         Some(format) if format > i64::from(FORMAT) => {
             let format = u32::try_from(format).unwrap_or(u32::MAX);
             return Err(DirectoryError::Newer { path: path.to_owned(), format });
@@ -264,5 +263,5 @@ pub(super) fn read(path: &Path, store_path: &Path) -> Result<StoreId, DirectoryE
     }
     let store = fields.get("store").and_then(toml::Value::as_str);
     let store = store.and_then(|store| u64::from_str_radix(store, 16).ok());
-    store.map(StoreId).ok_or_else(|| damaged("it names no store"))
+    store.map(StoreId).ok_or_else(|| damaged("the `store` field is missing or invalid"))
 }

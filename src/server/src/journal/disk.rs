@@ -24,7 +24,7 @@ pub fn room(directory: &Path) -> Option<DiskSpace> {
     (room.bytes > 0).then_some(room)
 }
 
-/// Whether an error means that the disk or the user's quota has no more room.
+/// Whether an error means that the disk is full or the user's quota is exhausted.
 pub fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

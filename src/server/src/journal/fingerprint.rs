@@ -33,7 +33,7 @@ impl Directory {
         // A former process may have been killed before it could rename the file.
         let _left_over = fs::remove_file(self.path().join(NEW_PLACE));
         if let Err(error) = record() {
-            tracing::debug!(%error, "cannot record the place of the data directory");
+            tracing::debug!(%error, "cannot record the fingerprint of the data directory");
         }
     }
 

@@ -11,9 +11,9 @@ use std::path::Path;
 /// A journal that is open for reading only.
 #[derive(Debug)]
 pub struct Inspected {
-    /// Its files.
+    /// The journal's files.
     pub source: Source,
-    /// The description, if it is data that was set aside.
+    /// The set's description, if the journal is data that was set aside.
     pub set: Option<Set>,
     /// Prevents nodes from starting on the directory while it is being read.
     _lock: Option<File>,
@@ -40,7 +40,8 @@ impl Inspected {
     }
 }
 
-/// Takes the lock of a data directory for reading. A copy of a directory may lack that file.
+/// Takes a shared lock on a data directory. Returns `None` if the lock file is missing, as it may be in a copied
+/// directory.
 fn lock_shared(path: &Path) -> Result<Option<File>, DirectoryError> {
     let lock_path = path.join(LOCK);
     let mut file = match File::open(&lock_path) {

@@ -1,5 +1,5 @@
-//! Stores the journal in a data directory. `engine::journal` defines the format; this module manages the files and the
-//! threads that read and sync them.
+//! Stores the journal in a data directory. [`ringdove_engine::journal`] defines the format; this module manages the
+//! files and the threads that read and sync them.
 //!
 //! - [`directory`] opens and locks the directory. [`fingerprint`] detects copies and reboots.
 //! - [`segments`] names and creates the segment files. [`segment_file`] writes to one of them.
@@ -38,6 +38,10 @@ pub mod writer;
 
 pub use directory::{Directory, DirectoryError};
 pub use writer::Journal;
+
+/// The name under which version 0.1.1 exposed [`DirectoryError`], as part of `StartError::Data`.
+#[doc(hidden)]
+pub type FolderError = DirectoryError;
 
 /// When the journal is synced, that is, flushed from the page cache to the disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -64,7 +64,8 @@ impl Source {
         if numbers.is_empty() && past.was_used {
             return Err(DirectoryError::NoJournal(journal));
         }
-        // The files of a running node are copied at different times.
+        // Ignore the mark in a copied directory. If the node was running, the mark may have been copied later than the
+        // segments.
         let reached = SyncedMark::read(path, store).filter(|_| !past.is_copy).unwrap_or_default();
         let may_have_gaps = !past.is_same_boot || past.is_copy;
         Ok(Source { directories: vec![journal], numbers, store, may_have_gaps, reached, until: None })
@@ -115,7 +116,7 @@ impl Source {
                 let used = file.written_from(0)?;
                 let end = End { path: file.path.clone(), at: 0, position: found.end };
                 if used > 0 && found.segments.is_empty() && number > 1 {
-                    return Err(end.damage("it has no valid head"));
+                    return Err(end.damage("the segment has no valid header"));
                 }
                 if used > 0 {
                     self.check(&end, &mut file, found.end, HEAD_BYTES)?;
@@ -194,7 +195,7 @@ impl Source {
         let synced_min = if self.may_have_gaps { end.position.after(1) } else { Position(0) };
         while let Some(frame) = later.frame(base, at)? {
             if frame.synced >= synced_min {
-                return Err(end.damage("what follows was written after it"));
+                return Err(end.damage("data is missing here, but later writes exist"));
             }
             at += frame.bytes;
         }
@@ -219,7 +220,7 @@ impl Source {
             Err(fault) => return Err(DirectoryError::NewerJournal { path: file.path.clone(), fault }),
         };
         if head.store != self.store || head.number != number {
-            let reason = "it is of another data directory, or was renamed".to_owned();
+            let reason = "the segment belongs to another data directory, or was renamed".to_owned();
             return Err(DirectoryError::Journal { path: file.path.clone(), at: 0, reason });
         }
         Ok(Some(head))
@@ -240,11 +241,11 @@ impl End {
     }
 }
 
-/// Reads the journal of a node's own directory as [`Source::scan`] does, and cuts off the bytes after the last complete
+/// Reads the journal of a node's own directory as [`Source::scan`] does, and truncates it after the last complete
 /// operation.
 ///
 /// # Errors
-/// The journal is damaged before its end, or can't be read or cut.
+/// The journal is damaged before its end, or can't be read or truncated.
 pub fn read(
     directory: &Directory,
     skips_damage: bool,
@@ -253,7 +254,7 @@ pub fn read(
     let found =
         Source::of(directory.path(), directory.store(), directory.past())?.scan(skips_damage, pass_on)?;
     if let Some(mark) = SyncedMark::open(directory) {
-        mark.cut(found.end).map_err(failed(directory.path(), "write"))?;
+        mark.rewind(found.end).map_err(failed(directory.path(), "write"))?;
     }
     for path in &found.unused {
         fs::remove_file(path).map_err(failed(path, "remove"))?;
@@ -289,7 +290,7 @@ fn settle(found: &Found) -> Result<(), DirectoryError> {
     Ok(())
 }
 
-/// Frames to pass on.
+/// Frames that have been read but not yet passed to the caller.
 #[derive(Default)]
 struct Batch {
     frames: Vec<PlacedItems>,

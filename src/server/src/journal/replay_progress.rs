@@ -24,7 +24,7 @@ impl Replaying {
     /// Starts tracking the replay of this directory's journal.
     ///
     /// # Errors
-    /// If the system refuses to list its segments.
+    /// Fails if the segments can't be listed.
     pub fn begin(directory: &Directory) -> Result<Replaying, DirectoryError> {
         let mut bytes = 0;
         for number in segments::numbers(&directory.journal())? {
@@ -68,7 +68,7 @@ impl Replaying {
         self.read_bytes.min(self.bytes)
     }
 
-    /// How long it has taken so far, or did take.
+    /// The duration of the replay, or the elapsed time if the replay is still running.
     pub fn duration(&self) -> Duration {
         self.took.unwrap_or_else(|| self.began.elapsed())
     }

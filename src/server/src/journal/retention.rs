@@ -50,7 +50,7 @@ impl Journal {
         if self.aside.sets().len() > 1 {
             let disk_bytes = disk::room(self.directory.path()).map(|disk| disk.bytes);
             while self.aside.exceeds_bounds(disk_bytes) {
-                self.give_up_oldest("newer data was set aside, and the bound is reached");
+                self.give_up_oldest("newer data was set aside, and the limit on such data is reached");
             }
         }
     }

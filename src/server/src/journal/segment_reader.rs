@@ -13,7 +13,7 @@ pub(super) const WINDOW_BYTES: u64 = 256 << 10;
 
 /// A valid frame that was read from a file.
 pub(super) struct StoredFrame {
-    /// Its items, encoded.
+    /// The frame's encoded items.
     pub items: Bytes,
     /// See [`Frame::goes_on`].
     pub goes_on: bool,

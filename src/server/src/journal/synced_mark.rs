@@ -45,7 +45,7 @@ impl SyncedMark {
         bytes
     }
 
-    /// Everything before this position was on the disk; `None` if the file doesn't say.
+    /// The position up to which the journal was synced; `None` if the file has no valid mark.
     pub fn get(&self) -> Option<Position> {
         let mut bytes = [0; BYTES];
         self.file.read_exact_at(&mut bytes, 0).ok()?;
@@ -55,7 +55,7 @@ impl SyncedMark {
 
     /// Records that everything before `position` is on disk.
     pub fn advance(&self, position: Position) {
-        // A mark that stays behind is still true.
+        // Ignore errors, because an outdated mark is still a valid lower bound.
         let _behind = self.file.write_all_at(&self.encode(position), 0);
     }
 
@@ -63,7 +63,7 @@ impl SyncedMark {
     ///
     /// # Errors
     /// Any I/O error, in which case the journal must not be truncated.
-    pub fn cut(&self, position: Position) -> io::Result<()> {
+    pub fn rewind(&self, position: Position) -> io::Result<()> {
         if self.get().is_some_and(|synced| synced > position) {
             self.file.write_all_at(&self.encode(position), 0)?;
             self.file.sync_data()?;

@@ -20,14 +20,14 @@ const WAIT_MAX: Duration = Duration::from_secs(2);
 enum Task {
     /// Sync `file`. Together with the earlier segments, it holds the journal up to `end`.
     Sync { file: Arc<SegmentFile>, end: Position, asked: Instant },
-    /// Take or free space.
+    /// Allocate or free disk space.
     Chore(Chore),
 }
 
 /// A segment that the journal no longer needs, and the path to which it is moved if it is not to be deleted.
 pub type OldSegment = (PathBuf, Option<PathBuf>);
 
-/// A task that takes or frees space on the disk.
+/// A task that allocates or frees disk space.
 #[derive(Debug)]
 pub enum Chore {
     /// Create the file for the segment with this number unless it exists, and reserve space for it.
@@ -53,9 +53,9 @@ pub struct Progress {
     pub failure: Option<Arc<str>>,
     /// The most recently created segment file, with its number.
     pub spare: Option<(u64, Arc<SegmentFile>)>,
-    /// Whether the system refused space for that file although it reports free space.
+    /// Whether the file system refused to reserve space for `spare`, although it reports free space.
     pub is_out_of_space: bool,
-    /// How many chores are done, with or without success.
+    /// The number of space tasks that have finished, successfully or not.
     pub chores_done: u64,
 }
 
@@ -90,7 +90,7 @@ impl Syncer {
         Ok(Syncer { tasks: Some(tasks), progress, thread: Some(thread) })
     }
 
-    fn ask(&self, task: Task) {
+    fn send(&self, task: Task) {
         if let Some(tasks) = &self.tasks {
             // The thread runs until the `Syncer` is dropped, so sending doesn't fail.
             let _ended = tasks.send(task);
@@ -99,7 +99,7 @@ impl Syncer {
 
     /// Queues a sync of `file`, which holds the journal up to `end`.
     pub fn sync(&self, file: &Arc<SegmentFile>, end: Position) {
-        self.ask(Task::Sync { file: file.clone(), end, asked: Instant::now() });
+        self.send(Task::Sync { file: file.clone(), end, asked: Instant::now() });
     }
 
     /// Blocks until the journal is on the disk up to `end`, which must be covered by a queued sync. Returns false if that
@@ -110,9 +110,9 @@ impl Syncer {
         is_synced()
     }
 
-    /// Queues a chore, which runs after all earlier tasks.
+    /// Queues a space task, which runs after all earlier tasks.
     pub fn ask_for(&self, chore: Chore) {
-        self.ask(Task::Chore(chore));
+        self.send(Task::Chore(chore));
     }
 
     /// The progress of the thread.
@@ -144,7 +144,7 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: O
     while let Some(task) = next.take() {
         match task {
             Task::Sync { file, mut end, mut asked } => {
-                // Later requests for the same file are satisfied together.
+                // One sync also covers the following requests for the same file.
                 while let Ok(later) = tasks.try_recv() {
                     match later {
                         Task::Sync { file: same, end: later_end, asked: later }
@@ -171,7 +171,7 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: O
     }
 }
 
-/// What the thread remembers between chores.
+/// The state that the thread keeps between space tasks.
 #[derive(Default)]
 struct Chores {
     /// Segments to be removed, the oldest first.
@@ -212,7 +212,7 @@ impl Chores {
                 self.report(
                     path,
                     error,
-                    "cannot make the next segment of the journal; the present one grows",
+                    "cannot create the next segment of the journal; the current segment keeps growing",
                 );
                 disk::is_full(error)
             }

@@ -73,7 +73,7 @@ impl Written {
         fs::write(self.file(number), bytes).expect("it is written");
     }
 
-    /// The numbers of the frames that a start finds.
+    /// The numbers of the frames that a starting node reads.
     fn read(&self) -> Result<(Vec<i64>, Found), DirectoryError> {
         self.read_with(false)
     }
@@ -101,7 +101,7 @@ impl Written {
         self.read().expect("a sound journal").0
     }
 
-    /// The data that a start finds set aside.
+    /// The set-aside data that a starting node finds.
     fn aside(&self) -> Aside {
         Aside::open(&self.path, self.directory.as_ref().expect("open").store(), self.end)
     }
@@ -125,7 +125,7 @@ impl Written {
 fn everything_is_read_across_segments() {
     let mut written = Written::new();
     written.frame(1, Position(0));
-    // The file was made larger than what was written to it when the next one began.
+    // The file still had unused reserved space when the next segment began.
     written.edit(1, |bytes| bytes.resize(5_000, 0));
     written.begin_segment();
     written.frame(2, written.end);
@@ -141,7 +141,7 @@ fn what_a_power_cut_leaves_is_cut_off() {
     let synced = written.end;
     written.frame(2, synced);
     written.frame(3, synced);
-    // The page with the second one is missing.
+    // The page with the second frame is missing.
     let second = synced.0 as usize;
     written.edit(1, |bytes| bytes[second..second + 20].fill(0));
     assert_eq!(written.numbers(), [1]);

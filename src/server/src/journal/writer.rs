@@ -57,7 +57,7 @@ pub struct Journal {
     pub(super) compaction: Compaction,
     /// Segments before this position are damaged. Compaction rewrites their data and then removes them.
     pub(super) damaged_before: Option<Position>,
-    /// Why nothing can be written any more.
+    /// The error that has made the journal unwritable, if any.
     failure: Option<Arc<str>>,
 }
 
@@ -72,7 +72,7 @@ pub struct JournalStatus {
     pub bytes: u64,
     /// Bytes that are not known to be on the disk.
     pub unsynced_bytes: u64,
-    /// How long the oldest of them may have waited, in milliseconds.
+    /// An upper bound on the age of the oldest unsynced write, in milliseconds.
     pub unsynced_ms: u64,
     /// How long ago the last sync was, in milliseconds: everything written before it is on the disk.
     pub synced_ms: u64,
@@ -84,13 +84,13 @@ pub struct JournalStatus {
     pub disk: Option<DiskSpace>,
     /// True if the current segment was deleted while the node was running.
     pub is_removed: bool,
-    /// Why nothing can be written any more.
+    /// The error that has made the journal unwritable, if any.
     pub failure: Option<Arc<str>>,
     /// Why writes that need space are refused.
     pub no_room: Option<String>,
     /// The data that is set aside, the oldest first.
     pub aside: Vec<Set>,
-    /// Bytes of all that data.
+    /// The total size of the data in `aside`, in bytes.
     pub aside_bytes: u64,
 }
 
@@ -98,7 +98,7 @@ impl Journal {
     /// Continues the journal in `directory` after the segments in `found`. `level` is the cluster's level.
     ///
     /// # Errors
-    /// If no segment can be made.
+    /// Fails if the new segment can't be created.
     pub fn start(
         directory: Directory,
         found: Found,
@@ -183,7 +183,7 @@ impl Journal {
         }
     }
 
-    /// Tells the other nodes whether they may rely on this one's disk.
+    /// Checks whether the disk is lagging, and reports the result to the engine, which informs the other nodes.
     fn look_at_disk(&mut self, engine: &mut Engine, now: Now) {
         self.looked_us = now.mono_us;
         let is_late = {
@@ -193,8 +193,8 @@ impl Journal {
         if std::mem::replace(&mut self.is_late, is_late) != is_late && self.syncs() {
             match is_late {
                 true => tracing::warn!(
-                    "the disk with the data directory falls behind: with --sync everysec, writes don't wait for it while other \
-                     nodes' disks have them"
+                    "the disk with the data directory falls behind: with --sync everysec, writes don't \
+                     wait for this disk as long as other nodes sync them in time"
                 ),
                 false => tracing::info!("the disk with the data directory has caught up"),
             }
@@ -287,7 +287,7 @@ impl Journal {
         self.write_buffers(engine);
     }
 
-    /// Housekeeping, once a second.
+    /// Runs periodic maintenance. Must be called once per second.
     pub fn tick(&mut self, engine: &mut Engine, now: Now) {
         if self.failure().is_some() {
             return;
@@ -330,7 +330,7 @@ impl Journal {
         self.appender.progress().clone()
     }
 
-    /// Why nothing can be written any more.
+    /// The error that has made the journal unwritable, if any.
     pub fn failure(&self) -> Option<Arc<str>> {
         self.failure.clone().or_else(|| self.appender.progress().borrow().failure.clone())
     }

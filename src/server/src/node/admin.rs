@@ -58,7 +58,7 @@ pub async fn answer(
     loop {
         tokio::select! {
             _ = timer.tick() => core.look(|engine, now| {
-                rates.look(engine, now);
+                rates.sample(engine, now);
                 readiness(engine, &mut was_ready);
             }),
             request = requests.recv() => {
@@ -100,7 +100,7 @@ pub async fn answer(
 }
 
 impl Rates {
-    fn look(&mut self, engine: &Engine, now: Now) {
+    fn sample(&mut self, engine: &Engine, now: Now) {
         let elapsed_s = (now.mono_us.saturating_sub(self.at_us)) as f64 / 1e6;
         self.at_us = now.mono_us;
         let own = (engine.me(), engine.load().operations);
@@ -301,7 +301,7 @@ fn level_obstacle(engine: &Engine) -> Option<String> {
         }
         LevelObstacle::Held(node) => format!("{} holds it (--hold-level)", table.name_of(node)),
         LevelObstacle::Silent(node) => {
-            format!("{} has not said yet what it supports", table.name_of(node))
+            format!("{} has not reported its supported levels yet", table.name_of(node))
         }
     })
 }
@@ -422,11 +422,18 @@ fn own_metrics(status: &ClusterStatus, metrics: &mut Metrics) {
 fn database_metrics(databases: &[DatabaseLoad], metrics: &mut Metrics) {
     type Figure = fn(&DatabaseLoad) -> Option<u64>;
     let figures: [(_, _, Figure); 3] = [
-        ("ringdove_database_keys", "Keys that this node is primary of, by database.", |load| Some(load.keys)),
-        ("ringdove_database_bytes", "Bytes of these keys, by database.", |load| Some(load.bytes)),
+        ("ringdove_database_keys", "Keys for which this node is the primary, by database.", |load| {
+            Some(load.keys)
+        }),
+        (
+            "ringdove_database_bytes",
+            "Bytes of the entries for which this node is the primary, by database.",
+            |load| Some(load.bytes),
+        ),
         (
             "ringdove_database_max_bytes",
-            "Bytes that a database may have that is kept on this node as a whole: more would not fit a single node.",
+            "Maximum size of a database that is stored in one partition and must therefore fit on one \
+             node, in bytes.",
             |load| load.room,
         ),
     ];
@@ -488,15 +495,15 @@ fn readiness(engine: &Engine, was_ready: &mut Incarnation) -> Readiness {
         Some(member) if member.status == MemberStatus::Down => reasons.push("declared down".to_owned()),
         Some(_) if !engine.sees_majority() => reasons.push("no majority of the members answers".to_owned()),
         Some(_) if !engine.can_decide() => {
-            reasons.push("no leader can decide anything: too few of the members that vote answer".to_owned());
+            reasons.push("no leader can commit changes: too few voters are reachable".to_owned());
         }
         Some(_) if let Some(reason) = engine.waits_for() => reasons.push(reason.to_string()),
         Some(_) if *was_ready != table.incarnation && !engine.is_ready() => {
-            reasons.push("its copies are not in sync yet".to_owned());
+            reasons.push("this node's replicas are not in sync yet".to_owned());
         }
         // In a rolling restart, the supervisor stops the next node as soon as this one is ready.
         Some(_) if was_ready.0 == 0 && engine.restores_replicas() => {
-            reasons.push("other nodes are still restoring lost copies".to_owned());
+            reasons.push("other nodes are still rebuilding lost replicas".to_owned());
         }
         Some(_) => {}
     }

@@ -113,9 +113,7 @@ impl Certificates {
         let mut sets = self.sets.borrow_mut();
         let mut password = self.password.borrow_mut();
         if sets.is_empty() && password.is_none() {
-            tracing::info!(
-                "asked to read certificates and the password again, but this node has none in files"
-            );
+            tracing::info!("nothing to reload: this node has no certificate or password files");
         }
         if let Some(password) = password.as_mut() {
             password.read_again();
@@ -133,7 +131,7 @@ impl Certificates {
             Ok(valid_until) => {
                 set.expiry = Expiry::new(valid_until);
                 set.refused = None;
-                tracing::info!(certificate, "certificate files read again; new connections use them");
+                tracing::info!(certificate, "certificate files reloaded; new connections use them");
             }
             Err(error) => {
                 if set.refused.get_or_insert_default().is_due(now) {
@@ -153,13 +151,13 @@ impl Certificates {
         loop {
             looks.tick().await;
             // Use the system clock, because certificates are verified against it.
-            self.look(SystemTime::now());
+            self.check(SystemTime::now());
         }
     }
 
-    fn look(&self, now: SystemTime) {
+    fn check(&self, now: SystemTime) {
         if let Some(password) = self.password.borrow_mut().as_mut() {
-            password.look(now);
+            password.check(now);
         }
         for set in self.sets.borrow_mut().iter_mut() {
             if set.watch.look() {
@@ -195,7 +193,7 @@ impl Certificates {
         }
         let mut family = metrics.gauge(
             "ringdove_certificate_expiry_timestamp_seconds",
-            "When the certificates from files that are in use expire, in seconds since 1970.",
+            "Expiry time of the certificates loaded from files, in seconds since the Unix epoch.",
         );
         for (name, at) in ends {
             let since_1970 = at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();

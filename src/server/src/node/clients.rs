@@ -154,7 +154,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
 
 const TOO_MANY_MAPS: &[u8] = b"there are too many maps";
 
-/// Maps that a client waits for, with the tickets of its requests.
+/// The names of the maps that a client is waiting for, with the ids of its requests.
 #[derive(Default)]
 struct AwaitedMaps(BTreeMap<String, Vec<CallId>>);
 
@@ -238,9 +238,9 @@ impl ClientHost for Host<'_> {
         let op_outcome = self.calls.submit(&call, &mut self.sink, reply).outcome()?;
         let outcome = outcome_of(op_outcome);
         if outcome != Outcome::Ok {
-            let told = self.told(outcome, &reply[reply_at..]).to_vec();
+            let text = self.told(outcome, &reply[reply_at..]).to_vec();
             reply.truncate(reply_at);
-            reply.extend_from_slice(&told);
+            reply.extend_from_slice(&text);
         }
         Some(outcome)
     }

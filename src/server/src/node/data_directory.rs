@@ -69,7 +69,7 @@ fn in_use(journal: JournalStatus, replay: ReplayView) -> DataDirectoryView {
         (Some(failure), _) => Some(format!("it can't be written ({failure})")),
         _ if journal.is_removed => Some("it was deleted: the data is in memory only".to_owned()),
         (None, Some(no_room)) => {
-            Some(format!("there is no room for more ({no_room}): writes that need it are refused"))
+            Some(format!("not enough disk space ({no_room}): writes that need space are refused"))
         }
         (None, None) => None,
     };

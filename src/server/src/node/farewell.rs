@@ -68,9 +68,9 @@ pub(super) async fn deliver(core: &NodeCore) {
 /// partitions.
 fn verdict(table: &Table, me: NodeId) -> &'static str {
     if table.members.contains_key(&me) {
-        "-ERR it stopped before the others had taken its partitions over and removed it\r\n"
+        "-ERR the node stopped before the other members had taken over its partitions and removed it\r\n"
     } else if table.partition_ids().any(|id| table.is_dead(id)) {
-        "-ERR it is no member any more, but some partitions are offline\r\n"
+        "-ERR the node is no longer a member, but some partitions are offline\r\n"
     } else {
         "+OK\r\n"
     }

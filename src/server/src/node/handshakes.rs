@@ -45,7 +45,8 @@ impl Handshakes {
         now_us: impl Fn() -> u64,
     ) -> Option<TlsStream<TcpStream>> {
         let shaken = tokio::time::timeout(TIMEOUT, shake(acceptor, stream)).await;
-        let timed_out = |_| Err(Error::new(ErrorKind::TimedOut, "the client did not complete it in time"));
+        let timed_out =
+            |_| Err(Error::new(ErrorKind::TimedOut, "the client did not complete the handshake in time"));
         match shaken.unwrap_or_else(timed_out) {
             Ok(stream) => stream,
             Err(error) => {
@@ -64,7 +65,8 @@ impl Handshakes {
     }
 }
 
-/// `None` if the client closes the connection before it sends anything, as health checks of load balancers do.
+/// Performs the TLS handshake. Returns `None` if the client closes the connection without sending anything, as the
+/// health checks of load balancers do.
 async fn shake(acceptor: TlsAcceptor, stream: TcpStream) -> Result<Option<TlsStream<TcpStream>>> {
     if stream.peek(&mut [0]).await? == 0 {
         return Ok(None);

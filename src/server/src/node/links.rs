@@ -61,7 +61,7 @@ impl Links for NodeLinks {
             let (route, body) =
                 Route::open(peer, me, body).map_err(|refusal| Rejection(refusal.to_string()))?;
             if core.look(|engine, _| engine.process_of(route.from)) != peer {
-                return Err(Rejection("in the name of another voter".to_owned()));
+                return Err(Rejection("the request names another voter as its sender".to_owned()));
             }
             log.handle(route, body).await.map_err(|refusal| Rejection(refusal.to_string()))
         })

@@ -118,7 +118,7 @@ struct Shared {
 /// When to write the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Journaling {
-    /// At once.
+    /// Immediately after the input.
     Now,
     /// Before the caller sends any output, when it calls [`NodeCore::commit`]. Until then, other connections can add
     /// their changes to the same write.
@@ -211,9 +211,9 @@ impl NodeCore {
     }
 
     /// Reads the engine's state without changing it.
-    pub fn look<R>(&self, look: impl FnOnce(&Engine, Now) -> R) -> R {
+    pub fn look<R>(&self, read: impl FnOnce(&Engine, Now) -> R) -> R {
         let engine = self.0.engine.borrow();
-        look(&engine, engine.cluster_now(self.0.clock.now()))
+        read(&engine, engine.cluster_now(self.0.clock.now()))
     }
 
     /// This machine's clocks. The wall clock is not the cluster's time.
@@ -241,7 +241,7 @@ impl NodeCore {
         self.0.mesh.get()
     }
 
-    /// Notifies of every new partition table.
+    /// Returns a receiver that is notified of every new partition table.
     pub fn tables(&self) -> watch::Receiver<Arc<Table>> {
         self.0.tables.subscribe()
     }
@@ -418,19 +418,21 @@ impl NodeCore {
                 self.0.tables.send_replace(table);
             }
             Output::Removed => self.end(
-                "this node was away for so long that the others have removed it: start it again, and it joins as a new one"
+                "this node was away for so long that the other members have removed it: restart the \
+                 node, and it will join as a new member"
                     .to_owned(),
             ),
             Output::Stale => self.end(
-                "the data directory had been set back to an older state, and another node has later data: start this node again, \
-                 and it joins as a new one"
+                "the data directory was set back to an older state, and another node has newer data: \
+                 restart this node, and it will join as a new member"
                     .to_owned(),
             ),
             Output::Twin(other) => {
                 let addr = self.look(|engine, _| engine.peers().get(other).and_then(|peer| peer.quic));
                 let addr = addr.map_or(String::new(), |addr| format!(" (at {addr})"));
                 self.end(format!(
-                    "another node{addr} runs with a copy of this data directory: give this one an empty directory"
+                    "another node{addr} runs with a copy of this data directory: give this node an empty \
+                     directory"
                 ));
             }
             Output::Left => {

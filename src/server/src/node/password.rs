@@ -31,7 +31,7 @@ impl PasswordFile {
     }
 
     /// Reads the file again if it has changed, or was refused.
-    pub fn look(&mut self, now: SystemTime) {
+    pub fn check(&mut self, now: SystemTime) {
         if self.watch.look() {
             self.refused = None;
             self.renew(now);
@@ -46,7 +46,7 @@ impl PasswordFile {
             Ok(password) => {
                 self.refused = None;
                 self.front.set_password(Some(password));
-                tracing::info!("password file read again; clients that connect now need its password");
+                tracing::info!("password file reloaded; new clients must use its password");
             }
             Err(error) => {
                 if self.refused.get_or_insert_default().is_due(now) {

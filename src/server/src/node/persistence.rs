@@ -49,12 +49,12 @@ pub(super) struct LoadOptions {
 
 /// Reads the whole journal to check for damage. Returns the directory, and true if the journal is damaged.
 async fn look_for_damage(directory: Directory) -> Result<(Directory, bool), String> {
-    let look = move || match reader::read(&directory, false, drop) {
+    let scan = move || match reader::read(&directory, false, drop) {
         Ok(_) => Ok((directory, false)),
         Err(DirectoryError::Journal { .. }) => Ok((directory, true)),
         Err(error) => Err(error.to_string()),
     };
-    tokio::task::spawn_blocking(look).await.map_err(|error| error.to_string())?
+    tokio::task::spawn_blocking(scan).await.map_err(|error| error.to_string())?
 }
 
 /// The result of reading the journal, from the thread that does it.
@@ -103,7 +103,7 @@ impl NodeCore {
                     ReplayError::Item(ItemError::Unknown(_)) => {
                         format!("{}: {error}: install the version that wrote it", path.display())
                     }
-                    _ => format!("{}: the journal contradicts itself ({error}). {RESTORE}", path.display()),
+                    _ => format!("{}: the journal is inconsistent ({error}). {RESTORE}", path.display()),
                 })?;
                 replaying.has_replayed(at, frame.len());
             }
@@ -130,7 +130,8 @@ impl NodeCore {
             return Err(DirectoryError::MissingSegments { path }.to_string());
         }
         if is_damaged && self.look(|engine, _| engine.lacks_table()) {
-            let reason = "the damaged parts have the partition table, without which nothing can be read";
+            let reason =
+                "the damaged parts contain the partition table, which is needed to read the remaining data";
             return Err(format!("{}: {reason}. {RESTORE}", path.display()));
         }
         let Found { torn_bytes, damaged_bytes, .. } = found;
@@ -161,8 +162,9 @@ impl NodeCore {
         if damaged_bytes > 0 {
             tracing::warn!(
                 path = %path.display(), damaged_bytes,
-                "damaged parts of the data directory were passed over: keys may be missing, have older values, or be back. \
-                 Everything is written again now, and until the log says that this is done, further starts need --data-damaged"
+                "damaged parts of the data directory were skipped: keys may be missing or have older \
+                 values, and deleted keys may reappear. The journal is now being compacted. Until the \
+                 log reports that this is done, every start needs --data-damaged"
             );
         }
         if torn_bytes > 0 {
@@ -213,10 +215,11 @@ impl NodeCore {
                 match is_full {
                     true => tracing::error!(
                         path = %path.display(), reason = no_room,
-                        "the disk with the data directory is full: writes that need room are refused until some is freed"
+                        "the disk with the data directory is full: writes that need space are refused \
+                         until space is freed"
                     ),
                     false => {
-                        tracing::info!(path = %path.display(), "the disk has room again: all writes are executed")
+                        tracing::info!(path = %path.display(), "the disk has free space again: all writes are accepted")
                     }
                 }
             }
@@ -239,7 +242,7 @@ impl NodeCore {
     /// Writes the replicas received from other nodes to the journal. Their senders wait until all the data is on disk.
     async fn save_replica_counts(&self) {
         while self.with_both(|journal, engine, now| {
-            engine.has_unsaved() && !journal.is_full() && journal.rewrite(engine, now)
+            engine.has_unsaved() && !journal.is_full() && journal.compact_step(engine, now)
         }) {
             // Let client requests run between steps.
             tokio::task::yield_now().await;

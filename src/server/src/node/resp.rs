@@ -99,7 +99,7 @@ struct Counters {
     untaken_bytes: Cell<usize>,
     /// Bytes of messages queued for subscribers that aren't reading. A shared message counts once per subscriber.
     unheard_bytes: Cell<usize>,
-    /// Clients closed because they did not take their replies.
+    /// The number of clients that were disconnected because they did not read their replies.
     slow_closed: Cell<u64>,
     slow: Tally,
     http: Tally,
@@ -126,7 +126,7 @@ struct RespSink {
     killed: Cell<bool>,
     /// Whether commands have changed data since the last output, if there is a journal.
     has_changed: Cell<bool>,
-    /// Never borrowed while its task sleeps.
+    /// The connection's state machine. It is never borrowed across an `await`.
     connection: RefCell<Connection>,
 }
 
@@ -266,7 +266,7 @@ impl RespFront {
         while sink.connection.borrow().turn_is_over() && !sink.killed.get() {
             self.go_on(&sink).await;
         }
-        self.give_up(&sink);
+        self.cancel_waiting(&sink);
         self.sinks.borrow_mut().remove(&number);
         self.sink_closed.notify();
         self.core.close_sink(number);
@@ -279,7 +279,7 @@ impl RespFront {
         if sink.connection.borrow().breach() == Some(ProtocolError::Http)
             && let Some(closed) = self.counters.http.note(self.core.now().mono_us)
         {
-            tracing::warn!(closed, last_from = %remote, "closed RESP connections that spoke HTTP: an attack by a web page?");
+            tracing::warn!(closed, last_from = %remote, "closed RESP connections that spoke HTTP: this may be a cross-protocol attack from a web page");
         }
     }
 
@@ -351,7 +351,7 @@ impl RespFront {
                 }
                 if runs_long && read.read_ahead(context) {
                     // The client is gone. The commands that it sent before still run.
-                    self.give_up(sink);
+                    self.cancel_waiting(sink);
                 }
                 let event = woken.as_mut().poll(context).map(|()| None);
                 if event.is_pending() {
@@ -390,7 +390,7 @@ impl RespFront {
 
     /// Cancels commands that would otherwise keep waiting, such as a wait for a lock. Called when the client has
     /// disconnected or its connection is about to be closed.
-    fn give_up(&self, sink: &RespSink) {
+    fn cancel_waiting(&self, sink: &RespSink) {
         let connection = &mut *sink.connection.borrow_mut();
         if connection.is_waiting() {
             self.core.with(|engine, now| {

@@ -284,7 +284,7 @@ impl RunningNode {
                     tracing::error!(
                         partitions,
                         keys,
-                        "leaving the cluster with the only copies of some partitions: their keys are lost"
+                        "leaving the cluster with the only replicas of some partitions: their keys are lost"
                     );
                 }
                 return false;

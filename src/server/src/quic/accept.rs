@@ -37,7 +37,7 @@ fn admit(shared: &Shared, incoming: Incoming) -> Option<Incoming> {
     match shared.admission.borrow_mut().admit(now_us, shared.handshakes.get(), dialler) {
         Verdict::Accept => Some(incoming),
         Verdict::Prove => {
-            // `retry` fails only if the address is proved, which was just ruled out.
+            // `retry` fails only if the address is already validated, and this address is not.
             let _ = incoming.retry();
             None
         }
@@ -64,7 +64,7 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
                 shared.note_refusal(RefusalKind::Expired, addr, &reason);
                 return;
             }
-            // Usual after restarts: nodes dial the addresses that they know.
+            // This is normal after a restart, because peers still dial the address of the previous process.
             Ok(Err(DownReason::Closed(Some(CloseCode::Itself | CloseCode::WrongNode), _))) => return,
             // This node refused the link because it is busy, which it reports elsewhere.
             Ok(Err(_)) if shared.handler().is_some_and(|handler| handler.is_busy().is_some()) => return,

@@ -1,6 +1,6 @@
-//! Rate-limits incoming handshakes. A handshake costs CPU time before the peer is authenticated, and anyone can request
-//! any number of them, so cluster members must not have to wait behind strangers. A peer counts as known if this node
-//! maintains a link to its address.
+//! Rate-limits incoming handshakes. A handshake costs CPU time before the peer is authenticated, and anyone can start
+//! any number of them, so cluster members must not have to wait behind unknown peers. A peer counts as known if this
+//! node maintains a link to its address.
 
 /// The number of handshakes per second that unknown peers and clients may start after the initial burst. A handshake
 /// takes up to a millisecond, so this leaves most of the CPU free. The rate suffices for clients, because they stay
@@ -13,9 +13,9 @@ const US_PER_S: u64 = 1_000_000;
 pub(super) enum Verdict {
     /// Begin the handshake.
     Accept,
-    /// Have the dialler prove first that it receives packets sent to its address.
+    /// Send a QUIC Retry packet, so that the dialler must first prove that it receives packets at its source address.
     Prove,
-    /// Drop the packet: an honest dialler sends another.
+    /// Drop the packet. A legitimate dialler will retransmit it.
     Ignore,
 }
 
@@ -54,7 +54,7 @@ impl Admission {
         let elapsed_us = now_us.saturating_sub(self.at_us);
         self.at_us = self.at_us.max(now_us);
         self.saved_us = self.saved_us.saturating_add(elapsed_us).min(Admission::saved_us_max(self.max));
-        // An address can be forged until it is proved.
+        // A source address may be spoofed until it has been validated.
         if dialler.known && under_way < self.max.saturating_mul(2) {
             return if dialler.proved || under_way < self.max / 2 { Verdict::Accept } else { Verdict::Prove };
         }

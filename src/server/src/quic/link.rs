@@ -83,7 +83,7 @@ impl Link {
         SocketAddr::new(addr.ip().to_canonical(), addr.port())
     }
 
-    /// Queues a frame; `false` if there is no room or the frame is too long.
+    /// Queues a frame. Returns false if the queue is full or the frame is too long.
     pub(super) fn enqueue(&self, class: Class, frame: Bytes, bytes_max: usize) -> bool {
         let outbox = &self.outboxes[class.index()];
         let queued = outbox.bytes.get();
@@ -123,7 +123,7 @@ pub(super) fn start(shared: &Rc<Shared>, link: &Rc<Link>) {
     for class in Class::ALL {
         let (shared, link) = (shared.clone(), link.clone());
         spawn_local(async move {
-            // It fails only if the connection does, and that is noticed below.
+            // Writing fails only if the connection is lost, which the task below handles.
             let _lost = write_frames(&shared, &link, class).await;
             link.writers.set(link.writers.get() - 1);
             link.writer_finished.notify_one();

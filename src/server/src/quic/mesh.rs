@@ -39,9 +39,10 @@ pub struct MeshConfig {
     pub trust: Trust,
     /// This node's id.
     pub node: NodeId,
-    /// This node's name for people, at most 255 bytes.
+    /// This node's display name, at most 255 bytes.
     pub name: String,
-    /// The name of the cluster, at most 64 bytes: nodes with different ones refuse each other. Empty matches all.
+    /// The name of the cluster, at most 64 bytes. Nodes with different cluster names refuse to connect to each other.
+    /// An empty name matches any name.
     pub cluster: String,
     /// The clock that [`Mesh::last_heard_us`] reads.
     pub clock: Clock,
@@ -51,7 +52,7 @@ pub struct MeshConfig {
     pub keep_alive: Duration,
     /// The timeout of dialling and of accepting a connection, hellos included.
     pub dial_timeout: Duration,
-    /// The shortest and the longest delay before a lost peer is dialled again. It doubles in between.
+    /// The minimum and maximum delay before a lost peer is dialled again. The delay doubles with each failure.
     pub redial_delay: (Duration, Duration),
     /// Maximum bytes queued for one peer before further frames are refused, by [`Class::index`]. The last frame may
     /// exceed it, however long it is.
@@ -91,11 +92,11 @@ impl MeshConfig {
     }
 }
 
-/// Events for the node. Called on the runtime's thread, between other work: must not block. Calling back into the
-/// [`Mesh`] is fine.
+/// The callbacks through which the mesh reports events to the node. They run on the runtime's thread, so they must not
+/// block. They may call the [`Mesh`].
 pub trait Links {
-    /// The first link to `peer` is up. `addr` is where its packets come from; where it listens is
-    /// `hello.quic`.
+    /// Called when the first link to `peer` is up. `addr` is the source address of the peer's packets, and `hello.quic`
+    /// is the address that the peer advertises.
     fn link_up(&self, peer: NodeId, hello: &Hello, addr: SocketAddr);
 
     /// The last link to `peer` is gone. Frames still queued are lost.
@@ -105,11 +106,11 @@ pub trait Links {
     /// kept for long. Frames left in `frames` are dropped.
     fn frames(&self, peer: NodeId, class: Class, frames: &mut Vec<Bytes>);
 
-    /// A datagram.
+    /// Called for each datagram from `peer`.
     fn datagram(&self, peer: NodeId, bytes: Bytes);
 
-    /// A request; the future's result is the answer. It runs to its end even if the requesting peer has gone, so it
-    /// needs a timeout of its own.
+    /// Handles a request, and returns a future for the response. The future runs to completion even if the peer has
+    /// disconnected, so it needs its own timeout.
     fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>>;
 
     /// A client has connected. The handler serves the connection, and closes it when done.
@@ -129,7 +130,7 @@ pub trait Links {
         None
     }
 
-    /// Everything queued for `peer` in the bulk class has been handed to QUIC: there is room.
+    /// Called when all bulk frames queued for `peer` have been handed to QUIC, so that more can be queued.
     fn bulk_drained(&self, _peer: NodeId) {}
 
     /// Called when redialling `peer` finds another node at its address, which means that the process of `peer` is gone.
@@ -141,24 +142,24 @@ pub trait Links {
 #[error("{0}")]
 pub struct Rejection(pub String);
 
-/// Why a request brought no answer.
+/// Why a request got no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// There is no link; it was not sent.
+    /// There is no link to the peer. The request was not sent.
     #[error("no link to {0}")]
     NoLink(NodeId),
-    /// The body is beyond the bound; it was not sent.
+    /// The body exceeds the size limit. The request was not sent.
     #[error("a request of {bytes} bytes, at most {bound} are allowed")]
     TooLong {
-        /// Its length, in bytes.
+        /// The length of the body, in bytes.
         bytes: usize,
-        /// The bound, in bytes.
+        /// The limit, in bytes.
         bound: usize,
     },
-    /// No answer in time; it may have been carried out.
+    /// The request timed out. The peer may have executed it.
     #[error("no answer in time")]
     Timeout,
-    /// The link broke, or the answer was malformed; it may have been carried out.
+    /// The link was lost, or the response was malformed. The peer may have executed the request.
     #[error("link lost: {0}")]
     Lost(DownReason),
     /// The peer refused the request.
@@ -316,8 +317,8 @@ impl Mesh {
         }
     }
 
-    /// Stops redialling `peer` and closes its links, with `reason` for the peer. The handler gets `link_down` if
-    /// there was one.
+    /// Stops redialling `peer`, and closes its links with `reason`. If a link was up, the handler's `link_down` is
+    /// called.
     pub fn disconnect(&self, peer: NodeId, reason: &str) {
         self.forget(peer);
         let links = self.0.peers.borrow().get(&peer).cloned().unwrap_or_default();
@@ -326,8 +327,8 @@ impl Mesh {
         }
     }
 
-    /// Queues a frame for `peer`. `false` if it is not sent: there is no link, its queue is full,
-    /// or the frame is beyond [`Class::frame_bytes_max`]. `true` is no promise that it arrives.
+    /// Queues a frame for `peer`. Returns false if there is no link, the queue is full, or the frame exceeds
+    /// [`Class::frame_bytes_max`]. A queued frame can still be lost if the link fails.
     pub fn send(&self, peer: NodeId, class: Class, frame: Bytes) -> bool {
         let Some(link) = self.0.current(peer) else {
             return false;
@@ -339,15 +340,15 @@ impl Mesh {
         queued
     }
 
-    /// Sends a datagram. `false` if it is not sent: no link, or longer than
-    /// [`Mesh::datagram_bytes_max`]. When the network is slow, the oldest waiting ones are dropped.
+    /// Sends a datagram. Returns false if there is no link, or the datagram exceeds [`Mesh::datagram_bytes_max`]. On a
+    /// slow network, the oldest queued datagrams are dropped.
     pub fn send_datagram(&self, peer: NodeId, bytes: Bytes) -> bool {
         let link = self.0.current(peer);
         link.is_some_and(|link| link.connection.send_datagram(bytes).is_ok())
     }
 
-    /// The longest datagram that `peer` can be sent now, in bytes. About 1,150 on a fresh link;
-    /// more once the path has proved to carry more.
+    /// The current maximum size of a datagram to `peer`, in bytes. It is about 1,150 on a new link, and grows with path
+    /// MTU discovery.
     pub fn datagram_bytes_max(&self, peer: NodeId) -> Option<usize> {
         self.0.current(peer)?.connection.max_datagram_size()
     }

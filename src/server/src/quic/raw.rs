@@ -1,5 +1,4 @@
-//! QUIC with the settings of the links and nothing on top: the baseline for benchmarks of the
-//! links.
+//! A plain QUIC endpoint with the mesh's settings. Benchmarks use it as a baseline for the mesh.
 
 use ringdove_client::pki::{Role, Trust};
 use ringdove_client::quic::transport::{self, Timeouts};
@@ -8,10 +7,10 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An endpoint that accepts and dials as a node's does, both sides verified.
+/// Creates an endpoint that accepts and dials connections with mutual TLS, as a node does.
 ///
 /// # Errors
-/// If the address can't be bound or the trust makes no TLS configuration.
+/// Fails if the address can't be bound, or if `trust` doesn't yield a valid TLS configuration.
 pub fn endpoint(listen: SocketAddr, trust: &Trust) -> io::Result<quinn::Endpoint> {
     let timeouts = Timeouts { idle_timeout: Duration::from_secs(10), keep_alive: Duration::from_secs(1) };
     let invalid = |error| io::Error::new(io::ErrorKind::InvalidInput, error);

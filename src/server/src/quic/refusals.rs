@@ -11,7 +11,7 @@ pub(super) enum RefusalKind {
     UntrustedInbound,
     /// We dialled a peer, and one side didn't accept the other's certificate.
     UntrustedOutbound,
-    /// Either way, a certificate has expired, or isn't valid yet.
+    /// The certificate of either side has expired, or isn't valid yet.
     Expired,
     /// The hello was invalid or missing, or the peer was refused.
     Hello,

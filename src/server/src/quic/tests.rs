@@ -369,7 +369,7 @@ fn a_process_that_reads_its_data_does_not_show_that_it_is_a_new_one() {
         let reborn = TestNode::with(C, |config| config.listen = addr);
         reborn.is_busy.set(true);
         a.down(B).await;
-        // Many times the delay after which it dials again.
+        // Wait for many times the redial delay.
         tokio::time::sleep(Duration::from_millis(500)).await;
         assert!(a.events.borrow_mut().try_recv().is_err());
         reborn.is_busy.set(false);
@@ -615,7 +615,7 @@ fn nodes_of_clusters_with_different_names_refuse_each_other() {
         assert_eq!(a.mesh.counters().refused_hello, 1);
         assert!(matches!(a.mesh.dial(b.addr).await, Err(DialError::OtherCluster(_))));
         assert!(a.has_event().is_none() && b.has_event().is_none());
-        // Nodes of one cluster are given its name one after the other; clients name none.
+        // An empty cluster name matches any name, which allows a rolling change. Clients send no cluster name.
         assert_eq!(unnamed.mesh.dial(a.addr).await, Ok(A));
         assert_eq!(b.mesh.dial(unnamed.addr).await, Ok(C));
         connect_client(a.addr, &trust("one secret of the test")).await.unwrap();
@@ -707,7 +707,7 @@ fn clients_and_handshakes_are_bounded() {
         );
         assert!(a.mesh.counters().refused_busy > 0);
 
-        // From half of the bound on, diallers prove their address first; it still works.
+        // Above half of the limit, diallers must validate their address first, but can still connect.
         let a = TestNode::with(A, |config| (config.clients_max, config.handshakes_max) = (1, 1));
         let _one = connect_client(a.addr, &trust).await.unwrap();
         let two = connect_client(a.addr, &trust).await;

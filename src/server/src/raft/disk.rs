@@ -68,7 +68,7 @@ pub struct Synced {
     pub voter: VoterId,
     /// The number of changes that were synced under this id.
     pub writes: u64,
-    /// Why nothing can be written any more.
+    /// The error that has made the file unwritable, if any.
     pub failure: Option<String>,
 }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// The resources that a node's successive seats share.
+/// The resources that a node's successive Raft instances share.
 pub(super) struct Resources {
     pub config: LogConfig,
     pub rpc: Arc<dyn RpcSender>,
@@ -58,12 +58,12 @@ impl Seat {
         Ok(Seat { me, raft, machine, group, left, disk, leadership_task })
     }
 
-    /// The group, once this seat has one.
+    /// The Raft group, once this instance has joined one.
     pub fn group(&self) -> Option<GroupId> {
         self.group.get().copied()
     }
 
-    /// Joins `group` unless this seat already has a group. Returns the seat's group.
+    /// Joins `group` unless this instance already has a group. Returns the instance's group.
     pub fn join(&self, group: GroupId) -> GroupId {
         *self.group.get_or_init(|| {
             // This change reaches the disk before any vote or entry of the group. If it fails, those later writes fail
@@ -73,7 +73,7 @@ impl Seat {
         })
     }
 
-    /// Stops this seat. Entries that are applied later are not published.
+    /// Stops this instance. Entries that are applied later are not published.
     pub async fn close(&self) {
         self.leadership_task.abort();
         self.machine.retire();

@@ -15,8 +15,8 @@ pub struct Loaded {
 }
 
 impl Loaded {
-    /// Reads the Raft log in `directory`, or makes an empty one. A damaged log is replaced by an empty one: the node then
-    /// votes under a new id. `None` if the disk has no room for a new log.
+    /// Reads the Raft log in `directory`, or creates an empty one. A damaged log is replaced by an empty one, and the
+    /// node then votes under a new id. Returns `None` if the disk has no space for a new log.
     ///
     /// # Errors
     /// If the system refuses to read or write the file.
@@ -34,8 +34,8 @@ impl Loaded {
             Err(error) if is_full(&error) => {
                 tracing::warn!(
                     path = %path.display(),
-                    "the disk has no room for the Raft log: this node keeps its vote in memory only. Free some room, and \
-                     restart the node"
+                    "the disk has no space for the Raft log: this node keeps its vote in memory only. \
+                     Free some space, and restart the node"
                 );
                 Ok(None)
             }

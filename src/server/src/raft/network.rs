@@ -55,7 +55,7 @@ pub enum RpcFailure {
 /// A request for the links' task to send.
 #[derive(Debug)]
 pub struct OutgoingRpc {
-    /// Its sender and receiver.
+    /// The sender and the receiver of the request.
     pub route: Route,
     /// The opaque request.
     pub body: Bytes,
@@ -100,7 +100,7 @@ pub(super) struct Network {
     pub(super) me: VoterId,
     pub(super) group: Arc<OnceLock<GroupId>>,
     pub(super) rpc: Arc<dyn RpcSender>,
-    /// For requests that carry entries; a heartbeat has its own, shorter limit.
+    /// The timeout of requests that carry entries. Heartbeats have a shorter timeout.
     pub(super) rpc_timeout: Duration,
 }
 

@@ -22,12 +22,11 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-/// A handle to this node's *seat*, which is its membership in one Raft group. Cloning is cheap, and all clones share
-/// the seat.
+/// A handle to this node's Raft instance, which takes part in one Raft group. Cloning is cheap, and all clones share
+/// the instance.
 ///
-/// A new seat belongs to no group. Either a leader adds it (the seat joins the first group from
-/// which it receives a message), or it [forms](RaftLog::form) a group. Call
-/// [`shutdown`](RaftLog::shutdown) before dropping the last clone.
+/// A new instance belongs to no group. It either joins the first group from which it receives a message, or
+/// [forms](RaftLog::form) a group. Call [`shutdown`](RaftLog::shutdown) before dropping the last clone.
 #[derive(Clone)]
 pub struct RaftLog {
     shared: Arc<Shared>,
@@ -39,8 +38,8 @@ const LEFT_MAX: usize = 64;
 struct Shared {
     around: Resources,
     seat: Mutex<Arc<Seat>>,
-    /// Held while the seat is being replaced. It contains the Raft log that was loaded from the data directory, until a
-    /// seat resumes or discards that log.
+    /// Held while the instance is being replaced. It contains the Raft log that was loaded from the data directory,
+    /// until an instance resumes or discards that log.
     exchanging: tokio::sync::Mutex<Option<Saved>>,
     desired: watch::Sender<Option<DesiredVoters>>,
     voters_task: Mutex<Option<JoinHandle<()>>>,
@@ -49,15 +48,15 @@ struct Shared {
 /// This node's role in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Doesn't vote. Receives the log if the node belongs to a group.
+    /// The node doesn't vote. It receives the log if it belongs to a group.
     Learner,
-    /// Votes and follows.
+    /// The node votes, and receives the log from the leader.
     Follower,
-    /// Asks for votes.
+    /// The node is requesting votes in an election.
     Candidate,
-    /// Leads.
+    /// The node is the leader.
     Leader,
-    /// Stopped for good.
+    /// The Raft instance has stopped permanently.
     Stopped,
 }
 
@@ -89,9 +88,9 @@ pub struct LogStatus {
 /// An entry that is committed and applied.
 #[derive(Clone, Debug)]
 pub struct Proposed {
-    /// The table's version after it.
+    /// The table's version after the entry was applied.
     pub table_version: TableVersion,
-    /// The result of its changes.
+    /// The result of the entry's changes.
     pub applied: Applied,
 }
 
@@ -107,8 +106,8 @@ pub enum ProposeError {
     /// Not added: the entry is larger than [`ENTRY_BYTES_MAX`].
     #[error("entry larger than {ENTRY_BYTES_MAX} bytes")]
     TooLarge,
-    /// Unknown: it may be committed now, later, or never. Read the table to find out.
-    #[error("unknown whether the entry is agreed")]
+    /// The entry may be committed now, later, or never. Read the table to find out.
+    #[error("the entry may or may not have been committed")]
     InDoubt,
     /// Not added: the log is stopped.
     #[error("the Raft log is stopped")]
@@ -162,7 +161,7 @@ impl RaftLog {
     /// requests while it has this id.
     pub const NOBODY: VoterId = VoterId(0);
 
-    /// Starts with a seat that belongs to no group yet. Needs a running tokio runtime with timers.
+    /// Starts an instance that belongs to no group yet. Must be called inside a Tokio runtime with timers.
     ///
     /// # Errors
     ///
@@ -220,7 +219,7 @@ impl RaftLog {
         if seat.group().is_some() {
             seat = self.exchange_seat(seat.me, group.incarnation, &mut saved).await?;
         }
-        // In the meantime, the new seat may have joined the group of a leader that sent it a message.
+        // In the meantime, the new instance may have joined the group of a leader that sent it a message.
         let joined = seat.join(group);
         if joined != group {
             return Err(FormError::NotNewer(joined.incarnation));
@@ -240,7 +239,7 @@ impl RaftLog {
         self.write(&seat, begin).await.map_err(FormError::First)
     }
 
-    /// Persists all later seats in the Raft log of the data directory. The next [`join`](RaftLog::join) resumes or
+    /// Makes all later instances persist their state in the data directory. The next [`join`](RaftLog::join) resumes or
     /// discards the contents of `loaded`.
     pub async fn keep_on(&self, loaded: Loaded) {
         let mut saved = self.shared.exchanging.lock().await;
@@ -249,8 +248,8 @@ impl RaftLog {
         }
     }
 
-    /// Takes part in Raft as `voter`, and only in the group of `incarnation`. The current seat or the saved log is kept
-    /// if it matches both arguments.
+    /// Takes part in Raft as `voter`, and only in the group of `incarnation`. The current instance or the saved log is
+    /// kept if it matches both arguments.
     ///
     /// Otherwise the node leaves its group for good, and waits to be added to another one. The node forgets the votes and
     /// entries of the former group. That is safe, because the node never answers that group again under the same id.
@@ -448,13 +447,13 @@ impl RaftLog {
         {
             let is_over =
                 |metrics: &voters::Metrics| metrics.current_leader.is_some_and(|leader| leader != seat.me);
-            // If it fails, the others elect a leader later.
+            // If the transfer fails, the other voters elect a leader after their election timeout.
             let _in_time = seat.raft.wait(Some(timeout)).metrics(is_over, "another voter leads").await;
         }
     }
 
-    /// Stops for good. To the other voters the node looks dead. To avoid that, remove it with
-    /// [`set_voters`](RaftLog::set_voters) first.
+    /// Stops the Raft log permanently. The other voters see this as a failure of the node, unless it was first removed
+    /// with [`set_voters`](RaftLog::set_voters).
     pub async fn shutdown(&self) {
         let _exchanging = self.shared.exchanging.lock().await;
         if let Some(task) = self.shared.voters_task.lock().unwrap_or_else(PoisonError::into_inner).take() {
@@ -467,8 +466,8 @@ impl RaftLog {
         self.shared.around.leadership.send_replace(Leadership::default());
     }
 
-    /// Replaces the seat with a new one for `voter`. The new seat resumes the saved log if that log belongs to `voter`
-    /// and `incarnation`, and otherwise starts without a group. The caller must hold `exchanging`.
+    /// Replaces the instance with a new one for `voter`. The new instance resumes the saved log if that log belongs to
+    /// `voter` and `incarnation`, and otherwise starts without a group. The caller must hold `replacing`.
     async fn exchange_seat(
         &self,
         voter: VoterId,

@@ -23,7 +23,7 @@ pub(super) struct ReservedFile {
 }
 
 impl ReservedFile {
-    /// Opens the file, or makes it.
+    /// Opens or creates the file.
     pub fn open(path: &Path) -> io::Result<ReservedFile> {
         let file =
             File::options().read(true).write(true).create(true).truncate(false).mode(0o600).open(path)?;
@@ -33,8 +33,8 @@ impl ReservedFile {
         match reserve(&file) {
             // A new log on a full disk would fail at its first write.
             Err(error) if len == 0 && is_full(&error) => return Err(error),
-            // Not every file system can reserve room.
-            Err(error) => tracing::debug!(%error, "cannot reserve room for the Raft log"),
+            // Not every file system can reserve space.
+            Err(error) => tracing::debug!(%error, "cannot reserve disk space for the Raft log"),
             Ok(()) => {}
         }
         if len == 0
@@ -46,7 +46,7 @@ impl ReservedFile {
     }
 }
 
-/// Allocates the reserved room without changing the length of the file.
+/// Allocates the reserved space without changing the length of the file.
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn reserve(file: &File) -> io::Result<()> {
     use rustix::fs::{FallocateFlags, fallocate};
@@ -69,7 +69,7 @@ impl StorageBackend for ReservedFile {
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let (before, on_disk) = (self.len()?, self.file.metadata()?.len());
-        // The database expects zeros where it grows.
+        // redb expects newly added space to contain zeros.
         for at in (before..len.min(on_disk)).step_by(CLEAR_BYTES) {
             let bytes = (len.min(on_disk) - at).min(CLEAR_BYTES as u64);
             self.file.write_all_at(&vec![0; bytes as usize], at)?;

@@ -30,7 +30,7 @@ const GROUP_BYTES: usize = 16;
 
 /// The Raft group that a message belongs to.
 ///
-/// The founder is part of it because both halves of a split pair may start the same incarnation.
+/// The id includes the founder, because both nodes of a split two-node cluster may start the same incarnation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GroupId {
     /// The incarnation of the cluster that the group serves.
@@ -97,7 +97,7 @@ pub enum RpcError {
     /// Longer than [`RPC_BODY_BYTES_MAX`], or not a message of this protocol.
     #[error("malformed message of the Raft log: {0}")]
     Malformed(&'static str),
-    /// It belongs to another group than this node's, or to one this node has left for good.
+    /// The message belongs to a group other than this node's, or to a group that this node has left.
     #[error("message of a foreign Raft log ({theirs:?})")]
     Foreign {
         /// The group named in the message.
@@ -230,7 +230,8 @@ impl Request {
     }
 }
 
-/// [`Request::encode`] for a request that its sender may have to shorten.
+/// Like [`Request::encode`], but borrows the request, so that the caller can remove entries and retry if the result is
+/// too large.
 pub(super) fn encode_append(request: &AppendEntriesRequest<LogTypes>, group: GroupId) -> Option<Bytes> {
     framed(KIND_APPEND, group, request)
 }
@@ -252,8 +253,7 @@ pub(super) fn decode_response<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     whole(bytes).ok()
 }
 
-/// Decodes a request or any response, as another voter may have sent it, and encodes the result
-/// again: for tests of the decoders with hostile bytes.
+/// Decodes a request or a response, and encodes the result again. Fuzz tests use this to exercise the decoders.
 ///
 /// # Errors
 /// [`RpcError`], as for an incoming request.

@@ -1,6 +1,6 @@
 //! Bar charts as SVG, in two columns of panels.
 //!
-//! `benches/zz_chart.rs` draws with it, too.
+//! `benches/zz_chart.rs` also uses this module.
 
 use std::fmt::Write;
 
@@ -8,9 +8,9 @@ use std::fmt::Write;
 pub struct Bar {
     pub label: String,
     pub value: f64,
-    /// The text behind the bar.
+    /// The text to the right of the bar.
     pub shown: String,
-    /// Whether it is ringdove's; others are paler.
+    /// Whether the bar shows a result of ringdove. Other bars are drawn in a paler colour.
     pub is_ours: bool,
 }
 
@@ -20,7 +20,7 @@ pub struct Panel {
     /// Clauses separated by semicolons, each on a line of its own.
     pub note: String,
     pub bars: Vec<Bar>,
-    /// A line across all bars.
+    /// The value at which a reference line is drawn across all bars.
     pub reference: Option<f64>,
 }
 
@@ -37,7 +37,7 @@ const THEIRS: &str = "#b0b8be";
 const INK: &str = "#22282e";
 const FAINT: &str = "#687078";
 
-/// The drawing; panels without bars are left out.
+/// Renders the panels as SVG, omitting those without bars.
 pub fn svg(panels: &[Panel]) -> String {
     let column_width = (WIDTH - 3 * MARGIN) / 2;
     let mut bottoms = [MARGIN; 2];

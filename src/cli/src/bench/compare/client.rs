@@ -1,6 +1,6 @@
 //! A blocking connection to a Redis port, for commands that the load programs don't send.
 //!
-//! The benchmarks in `benches/` use it, too.
+//! The benchmarks in `benches/` also use this module.
 
 use std::io::{self, BufRead, BufReader, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -35,7 +35,8 @@ impl Client {
         self
     }
 
-    /// Sends the pipeline and reads its replies, which have no line breaks within strings. Fails if one is an error.
+    /// Sends the pipeline and reads the replies. Fails if any reply is an error. Strings in the replies must not
+    /// contain line breaks.
     pub fn send(&mut self) -> io::Result<()> {
         self.stream.get_mut().write_all(&self.unsent)?;
         self.unsent.clear();

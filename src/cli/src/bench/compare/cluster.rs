@@ -1,5 +1,6 @@
-//! Three nodes with two synchronous, encrypted copies, compared with a Redis Cluster of three masters with
-//! an asynchronous, unencrypted replica each; and the cost of sending all commands through one node.
+//! Compares three ringdove nodes with a Redis Cluster of three masters and three replicas. Ringdove replicates
+//! synchronously with encryption, and Redis asynchronously without it. Also measures the cost of sending all commands
+//! through one node.
 
 use super::Failure;
 use super::cost::Side;
@@ -16,10 +17,11 @@ const PIPELINES: [(u32, u64, f64, f64); 3] =
 /// Commands in flight per client, number of commands, and the target for the cost of GETs through one node,
 /// relative to GETs that go to the primaries.
 const FORWARDED: [(u32, u64, f64); 2] = [(1, 100_000, 1.8), (16, 400_000, 2.2)];
-/// In cluster mode, `redis-benchmark` uses one slot of each node for the whole run, so that the keys of a
-/// node differ only in their random numbers: numbers below this make 1 M keys on three nodes.
+/// The range of the random numbers in keys, chosen so that three nodes hold a million keys. In cluster mode,
+/// `redis-benchmark` uses one slot per node for the whole run, so the keys of a node differ only in their random
+/// numbers.
 const NUMBERS_A_NODE: u64 = 333_333;
-/// Number of random SETs after which 95 of 100 of these keys exist.
+/// The number of random SETs after which 95% of the keys exist.
 const FILL_REQUESTS: u64 = 3_000_000;
 
 pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
@@ -80,12 +82,12 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
     drop(redis);
     for (pipeline, requests, bar) in FORWARDED {
         let direct = load(Commands::Get, pipeline, comparison.requests(requests));
-        // Without hash tags its keys are spread over all slots.
+        // Without hash tags, the keys of `redis-benchmark` are spread over all slots.
         let through_one = RedisBenchmark { is_cluster_aware: false, keys: KEYS, ..direct };
         let what = format!("GET through one node, pipeline {pipeline}");
         comparison.cpu_row(what, Some("direct"), bar, &[(ours(), through_one), (ours(), direct)]).await?;
 
-        // The same keys, from the same program.
+        // Repeat the measurement with `ringdove bench`, which uses the same keys for both sides.
         let direct = spread("1:0", pipeline, comparison.requests(requests));
         let through_one = Load { is_cluster_aware: false, ..direct };
         let what = format!("GET through one node, pipeline {pipeline}, keys in all slots");

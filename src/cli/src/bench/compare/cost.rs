@@ -1,4 +1,4 @@
-//! The cost of a load for the servers behind an address.
+//! Measures the CPU time that servers spend on a load.
 
 use super::Failure;
 use super::load::Load;
@@ -6,7 +6,7 @@ use super::redis_benchmark::RedisBenchmark;
 use super::servers::{Server, cpu_us_of};
 use std::net::SocketAddr;
 
-/// One side of a comparison: an address, and all processes that work behind it.
+/// One side of a comparison: the address that receives the load, and all server processes that take part.
 pub struct Side<'a> {
     pub at: SocketAddr,
     pub servers: Vec<&'a Server>,
@@ -35,7 +35,7 @@ pub trait Costly {
     /// Number of commands.
     fn requests(&self) -> u64;
 
-    /// Sends them. Returns the number of commands answered per second.
+    /// Sends the commands. Returns the number of commands answered per second.
     async fn send(&self, at: SocketAddr) -> Result<f64, Failure>;
 }
 

@@ -1,6 +1,6 @@
 //! The kinds of collections, and the commands that fill them.
 //!
-//! The benchmarks in `benches/` use them, too.
+//! The benchmarks in `benches/` also use this module.
 
 use std::fmt::Write;
 use std::ops::Range;
@@ -17,7 +17,7 @@ pub enum Kind {
 impl Kind {
     pub const ALL: [Kind; 4] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
 
-    /// As TYPE names it.
+    /// The name that the `TYPE` command returns.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Hash => "hash",
@@ -27,8 +27,8 @@ impl Kind {
         }
     }
 
-    /// The command that adds the elements with these numbers. Names and values have 16 bytes, as `redis-benchmark` makes
-    /// them of `elt:__rand_int__`.
+    /// Builds the command that adds the elements with these numbers. Names and values are 16 bytes long, like those
+    /// that `redis-benchmark` generates from `elt:__rand_int__`.
     pub fn add(self, key: &str, numbers: Range<u64>) -> String {
         let name = match self {
             Kind::Hash => "HSET",

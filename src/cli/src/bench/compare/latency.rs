@@ -28,7 +28,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
             rows(comparison, name, ratio, None, addresses, LOCAL_BAR).await?;
         }
     }
-    // The first is primary of nearly all partitions, so that nothing is forwarded.
+    // The weights make the first node the primary of nearly all partitions, so that almost no command is forwarded.
     let pair = Node::cluster(&[&["--weight", "10000"], &["--weight", "1"]]).await?;
     Load::new("0:1", 1, 64, 0).fill(pair[0].resp).await?;
     let addresses = [pair[0].resp, node.resp];

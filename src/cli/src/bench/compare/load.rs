@@ -1,7 +1,7 @@
-//! `ringdove bench` as the load: a separate process, so that its processor time isn't counted as the
-//! servers'.
+//! Generates load with `ringdove bench`. It runs as a separate process, so that its CPU time is not attributed to the
+//! servers.
 //!
-//! The benchmarks in `benches/` use it, too.
+//! The benchmarks in `benches/` also use this module.
 
 use super::program;
 use super::servers::output;
@@ -19,7 +19,7 @@ pub struct Load {
     pub keys: u64,
     /// Ratio of GETs to SETs.
     pub ratio: &'static str,
-    /// Commands per second; `None` if each client sends the next when the last is answered.
+    /// Commands per second. With `None`, each client sends its next command as soon as the previous one is answered.
     pub rate: Option<u64>,
     /// The time to live of values in seconds; `None` if they don't expire.
     pub ttl_s: Option<u64>,
@@ -79,7 +79,7 @@ impl Load {
         }
         let report: serde_json::Value = serde_json::from_str(&output(command.args(more)).await?)?;
         let figure = |value: &serde_json::Value| {
-            value.as_f64().ok_or_else(|| io::Error::other("a report without figures"))
+            value.as_f64().ok_or_else(|| io::Error::other("a number is missing from the benchmark's report"))
         };
         let latency = |kind: &serde_json::Value| {
             io::Result::Ok(Latency { p50_us: figure(&kind["p50_us"])?, p99_us: figure(&kind["p99_us"])? })

@@ -1,4 +1,4 @@
-//! Measures rows: alternating runs of both sides. Each row is printed as soon as it is complete.
+//! Measures the rows of the table by running both sides alternately. Each row is printed as soon as it is complete.
 
 use super::cost::{Cost, Costly, Side};
 use super::redis::TempDirectory;

@@ -1,5 +1,5 @@
-//! Resident memory per entry of servers that were just filled: the growth that the entries caused, and the
-//! total with the process itself included.
+//! Measures the resident memory per entry of newly filled servers, both with and without the memory of the empty
+//! process.
 
 use super::Failure;
 use super::load::Load;
@@ -10,12 +10,12 @@ use super::servers::{Node, Server};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// Long enough that nothing expires meanwhile.
+/// A time to live that is long enough for no key to expire during the measurement.
 const TTL_S: u64 = 86_400;
 /// The kinds of entries, with time to live and target.
 const ENTRIES: [(&str, Option<u64>, f64); 2] =
     [("entry without TTL", None, 0.75), ("entry with TTL", Some(TTL_S), 0.63)];
-/// Maximum time until the memory of a server that just started no longer grows by itself.
+/// How long to wait for the memory usage of a newly started server to become stable.
 pub const REST: Duration = Duration::from_secs(2);
 
 /// The figures of each kind of entry.

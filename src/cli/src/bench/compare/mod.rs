@@ -49,26 +49,26 @@ pub struct CompareArgs {
     /// Compare with Redis
     #[arg(long, required = true)]
     redis: bool,
-    /// Fewer rows, half the commands, and 3 runs
+    /// Run a shorter comparison: fewer rows, half as many commands, and 3 runs
     #[arg(long)]
     quick: bool,
-    /// Runs of each side a row [default: 5, with --quick 3]
+    /// Number of runs per server for each row [default: 5, with --quick 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=99))]
     runs: Option<u8>,
-    /// Measure only this part; repeat it for more
+    /// Measure only this part; may be repeated
     #[arg(long, value_name = "PART", value_enum)]
     only: Vec<Part>,
-    /// Entries of which the memory is measured; 10000000 take 2.5 GB
+    /// Number of entries for the memory measurement; 10000000 entries need 2.5 GB
     #[arg(long, value_name = "N", default_value_t = KEYS, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
     memory_keys: u64,
-    /// Write the figures to this file as JSON
+    /// Write the results to this file as JSON
     #[arg(long, value_name = "FILE")]
     json: Option<PathBuf>,
-    /// Draw the ratios into this file as SVG
+    /// Write a chart of the ratios to this file as SVG
     #[arg(long, value_name = "FILE")]
     chart: Option<PathBuf>,
-    /// Write the table as Markdown to this file, new or with the lines <!-- compare:begin --> and
-    /// <!-- compare:end --> that it goes between
+    /// Write the table to this Markdown file. In an existing file, the table replaces the text between the lines <!--
+    /// compare:begin --> and <!-- compare:end -->
     #[arg(long, value_name = "FILE")]
     markdown: Option<PathBuf>,
 }
@@ -87,11 +87,11 @@ enum Part {
     Disk,
     /// CPU and memory of hashes, lists, sets and sorted sets
     Collections,
-    /// Three nodes beside a Redis Cluster, and forwarding
+    /// Three nodes compared with a Redis Cluster, and the cost of forwarding
     Cluster,
-    /// Bytes an entry
+    /// Memory per entry
     Memory,
-    /// One client, one command at a time
+    /// Latency of one client that sends one command at a time
     Latency,
 }
 
@@ -116,7 +116,7 @@ pub fn run(args: CompareArgs) -> Outcome {
 async fn compare(args: &CompareArgs) -> Outcome {
     if servers::cpu_us("self").is_nan() {
         return Err(Failure(
-            "the comparison reads CPU and memory from /proc, which isn't here: it needs Linux".to_owned(),
+            "the comparison needs Linux: it reads CPU time and memory usage from /proc, which is not available".to_owned(),
         ));
     }
     check_files(args)?;
@@ -148,7 +148,7 @@ async fn compare(args: &CompareArgs) -> Outcome {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Refuses files that can't be written, before anything is measured.
+/// Checks the output paths, so that a wrong path is reported before the measurements start.
 fn check_files(args: &CompareArgs) -> Result<(), Failure> {
     for path in [&args.json, &args.chart, &args.markdown].into_iter().flatten() {
         let directory = path.parent().filter(|directory| !directory.as_os_str().is_empty());
@@ -167,7 +167,10 @@ fn placed(path: &Path, block: &str) -> Result<String, Failure> {
     };
     let [begin, end] = table::MARKS;
     table::placed(block, &old).ok_or_else(|| {
-        Failure(format!("{}: has no lines {begin} and {end} for the table to go between", path.display()))
+        Failure(format!(
+            "{}: cannot insert the table, because the file has no lines {begin} and {end}",
+            path.display()
+        ))
     })
 }
 
@@ -214,7 +217,7 @@ fn panels(report: &Report) -> Vec<chart::Panel> {
     report.sections.iter().map(panel).collect()
 }
 
-/// The program under test: this one.
+/// The path of the program under test, which is the current executable.
 fn program() -> io::Result<PathBuf> {
     std::env::current_exe()
 }

@@ -1,4 +1,4 @@
-//! One node beside one Redis server.
+//! Compares one node with one Redis server.
 
 use super::Failure;
 use super::cost::{Cost, Side};
@@ -12,21 +12,20 @@ use super::servers::Node;
 /// Commands in flight per client, number of commands, and the target for processor time.
 const PIPELINES: [(u32, u64, f64); 3] = [(1, 100_000, 0.88), (16, 800_000, 0.35), (64, 1_600_000, 0.20)];
 const LARGE_VALUE_BYTES: u32 = 1_024;
-/// The same for commands on ten keys each.
+/// Like `PIPELINES`, for commands with ten keys each.
 const TEN_KEYS: [(u32, u64, f64); 2] = [(1, 60_000, 0.5), (16, 120_000, 0.5)];
 const THROUGHPUT_PIPELINE: u32 = 64;
 const THROUGHPUT_REQUESTS: u64 = 3_000_000;
 const THROUGHPUT_BAR: f64 = 2.0;
-/// The load at which latencies are compared: a fraction of the commands per second that Redis can answer, the seconds
-/// of a turn, and the turns of a run. Other work on the machine affects the 99th percentile first: many short turns
-/// average it out.
+/// Latencies are compared at this fraction of Redis's maximum throughput. Each run consists of several short turns,
+/// which averages out the effect of other processes on the 99th percentile.
 const EQUAL_LOAD: f64 = 0.6;
 const EQUAL_LOAD_SECONDS: f64 = 1.0;
 const EQUAL_LOAD_TURNS: usize = 5;
 const EQUAL_LOAD_BAR: f64 = 1.0;
-/// Commands in flight per client, number of commands, and the target for processor time with the data on disk, too.
+/// Like `PIPELINES`, for servers that also write their data to disk.
 const STORED: [(u32, u64, f64); 2] = [(1, 100_000, 1.0), (16, 800_000, 0.6)];
-/// The target beside a node without a data directory: 0.4 µs more, where that takes 0.7.
+/// The reference ratio to a node without a data directory. It allows the journal to add 0.4 µs to a write of 0.7 µs.
 const JOURNAL_BAR: f64 = 1.57;
 /// Number of commands to measure how many Redis can answer per second.
 const CAPACITY_REQUESTS: u64 = 150_000;
@@ -78,7 +77,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
     single_keys(comparison, &servers, LARGE_VALUE_BYTES).await
 }
 
-/// Both write to the disk, and sync it once a second.
+/// Compares the servers while both write to disk and sync once per second.
 pub async fn measure_on_disk(comparison: &mut Comparison) -> Result<(), Failure> {
     comparison.section(
         "One node, on disk",
@@ -165,12 +164,12 @@ async fn throughput(comparison: &mut Comparison, servers: &Servers) -> Result<()
     Ok(())
 }
 
-/// The 99th percentile while both get the same number of commands per second, whether they keep up or not.
+/// Measures the 99th percentile of the latency while both servers receive commands at the same fixed rate.
 async fn equal_load(comparison: &mut Comparison, servers: &Servers) -> Result<(), Failure> {
     let load = Load { keys: KEYS, ..Load::new("1:1", CLIENTS, 1, CAPACITY_REQUESTS) };
     let mut capacity = Vec::new();
     for run in 0..comparison.runs {
-        comparison.progress.run("commands a second that Redis can answer", run + 1, comparison.runs);
+        comparison.progress.run("measuring the maximum throughput of Redis", run + 1, comparison.runs);
         capacity.push(load.run(servers.redis.at).await?.per_second);
     }
     let rate = (Samples::of(capacity).median() * EQUAL_LOAD).max(1.0);

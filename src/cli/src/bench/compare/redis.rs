@@ -46,7 +46,7 @@ pub async fn version() -> io::Result<String> {
 pub struct TempDirectory(PathBuf);
 
 impl TempDirectory {
-    /// A directory in it.
+    /// The path of a subdirectory.
     pub fn join(&self, name: &str) -> PathBuf {
         self.0.join(name)
     }
@@ -61,7 +61,7 @@ impl TempDirectory {
 
 impl Drop for TempDirectory {
     fn drop(&mut self) {
-        // Files that can't be removed are small, and in the directory for temporary files.
+        // Ignore errors: any remaining files are small, and are in the system's temporary directory.
         let _ = std::fs::remove_dir_all(&self.0);
     }
 }
@@ -78,7 +78,7 @@ impl Redis {
         Redis::start_on_a_free_port(directory, storage, None).await
     }
 
-    /// Three masters with a replica each.
+    /// Starts a Redis Cluster of three masters with one replica each.
     pub async fn cluster(directory: &TempDirectory) -> io::Result<Vec<Redis>> {
         let mut nodes = Vec::new();
         for _ in 0..6 {
@@ -111,7 +111,9 @@ impl Redis {
                 return Ok(redis);
             }
         }
-        Err(io::Error::other(format!("redis-server ended at once, {PORTS_TRIED} times")))
+        Err(io::Error::other(format!(
+            "redis-server exited immediately in all {PORTS_TRIED} attempts to start it"
+        )))
     }
 
     /// Starts a server and waits until it serves; `None` if it ends because its port is taken.
@@ -134,7 +136,7 @@ impl Redis {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        Err(io::Error::other(format!("redis-server doesn't serve after {START_TIMEOUT:?}")))
+        Err(io::Error::other(format!("redis-server is not ready after {START_TIMEOUT:?}")))
     }
 
     /// Whether this process, and not another one, answers at the port.
@@ -157,7 +159,8 @@ impl Redis {
     }
 }
 
-/// A loopback port that was free a moment ago, and so was the one `above` it if asked for.
+/// Finds a free loopback port. If `above` is set, the port at that offset must be free too. Another process may still
+/// take either port first.
 fn free_port(above: Option<u16>) -> io::Result<u16> {
     for _ in 0..1_000 {
         let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();

@@ -1,4 +1,4 @@
-//! `redis-benchmark` as the load.
+//! Generates load with `redis-benchmark`.
 
 use super::servers::output;
 use std::io;
@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::process::Command;
 
-/// Time limit of a run: `redis-benchmark` repeats for ever the commands that a cluster refuses.
+/// The timeout of a run. It is needed because `redis-benchmark` retries forever if a cluster refuses its commands.
 const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// The commands that are sent.
@@ -14,10 +14,10 @@ const RUN_TIMEOUT: Duration = Duration::from_secs(600);
 pub enum Commands {
     Set,
     Get,
-    /// Of ten keys each.
+    /// `MSET` with ten keys. `Mget` also uses ten keys.
     Mset,
     Mget,
-    /// Words that are separated by spaces.
+    /// Any other command, with its arguments separated by spaces.
     Other(&'static str),
 }
 
@@ -78,7 +78,7 @@ impl RedisBenchmark {
     }
 }
 
-/// The figure in a report: `"SET","52301.25","0.895",…` below a line of headings.
+/// Parses the throughput from a CSV report, in which a row such as `"SET","52301.25","0.895",…` follows the header.
 fn per_second(report: &str) -> Option<f64> {
     let row = report.lines().rfind(|line| line.starts_with('"'))?;
     row.split(',').nth(1)?.trim_matches('"').parse().ok()

@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// The figures of a side's runs.
+/// The results of one side's runs, in ascending order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Samples(Vec<f64>);
 
@@ -13,7 +13,7 @@ impl Samples {
         Samples(runs)
     }
 
-    /// The median; of an even number of runs the lower middle. NaN if there is none.
+    /// The median, or NaN if there are no runs. For an even number of runs, this is the lower of the two middle values.
     pub fn median(&self) -> f64 {
         self.0.get(self.0.len().saturating_sub(1) / 2).copied().unwrap_or(f64::NAN)
     }

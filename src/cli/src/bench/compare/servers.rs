@@ -1,7 +1,7 @@
-//! Servers as child processes, their processor time and memory. Each is killed, by its id, when its
-//! handle is dropped: at the end, after an error, and after Ctrl-C.
+//! Runs servers as child processes, and reads their CPU time and memory usage. Dropping a server's handle kills its
+//! process, so no server is left running after an error or Ctrl-C.
 //!
-//! The benchmarks in `benches/` start their servers with it, too.
+//! The benchmarks in `benches/` also use this module.
 
 use super::ready::{Listening, Ready};
 use super::{http, program};
@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use tokio::io::{AsyncBufReadExt, AsyncRead, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 
-/// Time limit until a server serves.
+/// How long to wait for a server to become ready.
 pub const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time limit until the copies of a cluster are complete.
+/// How long to wait for all replicas of a cluster to be in sync.
 const SYNC_TIMEOUT: Duration = Duration::from_secs(90);
 /// Time without migrations after which a cluster counts as settled.
 const SETTLED_FOR: Duration = Duration::from_secs(1);
@@ -27,9 +27,9 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts it, with pipes to its input and output.
+    /// Starts the process, with pipes to its standard input and output.
     pub fn spawn(command: &mut Command) -> io::Result<Server> {
-        // Its own process group, or Ctrl-C would reach it before us.
+        // Use a separate process group, so that Ctrl-C reaches only the parent process.
         let command = command.process_group(0).kill_on_drop(true);
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
         Ok(Server { child })
@@ -40,17 +40,17 @@ impl Server {
         self.child.id()
     }
 
-    /// Whether it has ended by itself.
+    /// Whether the process has exited.
     pub fn has_ended(&mut self) -> bool {
         !matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// Processor time that all its threads have used, in microseconds.
+    /// The CPU time that all threads of the process have used, in microseconds.
     pub fn cpu_us(&self) -> f64 {
         self.id().map_or(f64::NAN, |id| cpu_us(&id.to_string()))
     }
 
-    /// Its resident memory in bytes.
+    /// The resident memory of the process, in bytes.
     pub fn resident_bytes(&self) -> f64 {
         let statm = self.id().map(|id| std::fs::read_to_string(format!("/proc/{id}/statm")));
         let statm = statm.and_then(Result::ok).unwrap_or_default();
@@ -58,17 +58,20 @@ impl Server {
         pages * rustix::param::page_size() as f64
     }
 
-    /// Its output, to be read from now on.
+    /// Takes the pipe from the process's standard output.
     pub fn take_stdout(&mut self) -> io::Result<ChildStdout> {
-        self.child.stdout.take().ok_or_else(|| io::Error::other("its output is taken"))
+        self.child
+            .stdout
+            .take()
+            .ok_or_else(|| io::Error::other("the server's standard output was already taken"))
     }
 }
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.child.start_kill();
-        // The next server may need its port, its directory and the processor.
+        // Wait for the exit, because the next server may need the same port or directory, and an idle CPU.
         let start = Instant::now();
         while matches!(self.child.try_wait(), Ok(None)) && start.elapsed() < KILL_TIMEOUT {
             std::thread::sleep(Duration::from_millis(1));
@@ -93,7 +96,7 @@ pub async fn output(command: &mut Command) -> io::Result<String> {
 /// without `/proc`.
 pub fn cpu_us(process: &str) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap_or_default();
-    // The process's name may hold spaces; the fields behind its parenthesis may not.
+    // The process name may contain spaces, so split only the text after its closing parenthesis.
     let fields: Vec<&str> = stat.rsplit_once(") ").map_or(Vec::new(), |(_, rest)| rest.split(' ').collect());
     let ticks =
         |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok()).unwrap_or(f64::NAN);
@@ -125,13 +128,13 @@ impl Node {
         let mut server = Server::spawn(command.args(flags))?;
         let stdout = BufReader::new(server.take_stdout()?);
         let (at, stdout) = tokio::time::timeout(START_TIMEOUT, ready(stdout)).await??;
-        // Kept open: the node may print more.
+        // Keep the pipe open, because the node may print more lines.
         server.child.stdout = Some(stdout.into_inner());
         Ok(Node { resp: at.resp, quic: at.quic, admin: at.admin, server })
     }
 
-    /// Starts a cluster: the first node, then the others with its address as their seed. Waits
-    /// until all copies are complete. `flags` has the flags of each node.
+    /// Starts a cluster whose first node is the seed of the others, and waits until all replicas are in sync. `flags`
+    /// contains the flags of each node.
     pub async fn cluster(flags: &[&[&str]]) -> io::Result<Vec<Node>> {
         let mut nodes: Vec<Node> = Vec::new();
         for own in flags {
@@ -146,7 +149,7 @@ impl Node {
         Ok(nodes)
     }
 
-    /// Waits until every copy is complete and no partition is migrating.
+    /// Waits until every replica is in sync and no partition is migrating.
     pub async fn wait_for_copies(nodes: &[Node]) -> io::Result<()> {
         let start = Instant::now();
         let mut unsettled = start;
@@ -156,17 +159,17 @@ impl Node {
                     unsettled = Instant::now();
                 }
             }
-            // Copies are also complete between two steps of a rebalance.
+            // Require a quiet period, because the cluster also looks settled between two steps of a rebalance.
             if unsettled.elapsed() > SETTLED_FOR {
                 return Ok(());
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
         let status = nodes[0].status().await?;
-        Err(io::Error::other(format!("copies are not complete after {SYNC_TIMEOUT:?}: {status}")))
+        Err(io::Error::other(format!("replicas are not in sync after {SYNC_TIMEOUT:?}: {status}")))
     }
 
-    /// Whether this node sees this number of members, all copies complete and no migrations.
+    /// Whether this node reports `members` members, all replicas in sync, and no migrations.
     pub async fn is_settled(&self, members: usize) -> io::Result<bool> {
         let status = self.status().await?;
         let holds = |member: &serde_json::Value| {
@@ -190,7 +193,7 @@ impl Node {
     }
 }
 
-/// Removes settings from the environment: they are meant for other nodes.
+/// Removes `RINGDOVE_*` variables from the child's environment, because they are meant for other nodes.
 fn forget_settings(command: &mut Command) {
     for (variable, _) in std::env::vars_os() {
         if variable.to_string_lossy().starts_with("RINGDOVE_") {

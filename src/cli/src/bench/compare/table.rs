@@ -1,9 +1,9 @@
-//! The table: as lines for a terminal, and as the block of Markdown that the README shows.
+//! Formats the results as a table, either for a terminal or in Markdown.
 
 use super::rows::{Pair, Report, Row, Samples, Section, Unit};
 use std::path::Path;
 
-/// The marks around the block in a file that has other content, too.
+/// The markers between which the table is inserted into a Markdown file.
 pub const MARKS: [&str; 2] = ["<!-- compare:begin -->", "<!-- compare:end -->"];
 
 /// The lines above a section's rows.
@@ -22,7 +22,7 @@ pub fn heading(section: &Section) -> String {
     )
 }
 
-/// A row.
+/// Formats a row for a terminal.
 pub fn line(row: &Row) -> String {
     let [ours, theirs] = figures(row);
     let wall = wall(row).map_or(String::new(), |[ours, theirs]| format!(" {ours:>9} {theirs:>9}"));
@@ -45,13 +45,13 @@ fn figures(row: &Row) -> Pair<String> {
     [show(&row.figures[0]), show(&row.figures[1])]
 }
 
-/// Both sides' thousands of commands per second.
+/// The throughput of both sides, in thousands of commands per second.
 fn wall(row: &Row) -> Option<Pair<String>> {
     let show = |samples: &Samples| Unit::PerSecond.show(samples.median());
     row.wall.as_ref().map(|[ours, theirs]| [show(ours), show(theirs)])
 }
 
-/// The block for a README; `chart` is the path to the chart from there.
+/// Formats the report as Markdown. `chart` is the path of the chart, relative to the Markdown file.
 pub fn markdown(report: &Report, chart: Option<&Path>) -> String {
     let mut text = String::new();
     if let Some(chart) = chart {
@@ -84,8 +84,8 @@ pub fn markdown(report: &Report, chart: Option<&Path>) -> String {
     text
 }
 
-/// `old` with the block between its marks, or the block alone if `old` is empty. `None` if `old`
-/// has content but no marks: it must not be overwritten.
+/// Replaces the text between the markers in `old` with `block`. If `old` is empty, returns `block` with new markers.
+/// Returns `None` if `old` has content but no markers, because such a file must not be overwritten.
 pub fn placed(block: &str, old: &str) -> Option<String> {
     let [begin, end] = MARKS;
     if old.trim().is_empty() {

@@ -17,14 +17,14 @@ impl RespFront {
         let by_name = commands.by_name();
         let mut family = metrics.counter(
             "ringdove_resp_commands_total",
-            "Commands of Redis clients that this node was asked for.",
+            "Commands that this node received from Redis clients, by command.",
         );
         for (name, figures) in by_name.iter().filter(|(_, figures)| figures.calls() > 0) {
             family = family.sample(&[("command", name)], figures.calls() as f64);
         }
         let mut family = metrics.counter(
             "ringdove_resp_command_seconds_total",
-            "Time until the replies to these commands were there.",
+            "Total time until the replies to Redis clients were ready, by command.",
         );
         for (name, figures) in by_name.iter().filter(|(_, figures)| figures.calls() > 0) {
             family = family.sample(&[("command", name)], figures.us as f64 / 1e6);

@@ -72,9 +72,9 @@ impl RespHost<'_> {
     /// The error for a cluster-wide setting that can't be changed at the moment.
     fn cannot_decide(&self) -> ConfigSetError {
         let reason = match self.sink.engine.table().incarnation.0 {
-            0 => "this node is in no cluster yet: nothing was changed",
+            0 => "this node is not in a cluster yet: nothing was changed",
             _ if self.sink.engine.table().level < Level(3) => {
-                "not all members support it yet: nothing was changed (see `ringdove status`)"
+                "not all members support this setting yet: nothing was changed (see `ringdove status`)"
             }
             _ => "no majority of the members answers: nothing was changed",
         };

@@ -319,7 +319,7 @@ async fn oversize_entries_are_refused_before_they_are_sent() {
 async fn entries_beyond_one_request_are_sent_in_several() {
     let cluster = Cluster::new(2).await;
     cluster.form(1).await;
-    // Too long a name to have an effect, and quick to copy.
+    // The name is too long to define a map, so the entry is large but leaves the table small.
     let bulky = entry(&"x".repeat(ENTRY_BYTES_MAX - 64));
     for _ in 0..RPC_BODY_BYTES_MAX / ENTRY_BYTES_MAX + 3 {
         cluster.log(1).propose(bulky.clone()).await.unwrap();
@@ -347,7 +347,7 @@ async fn the_channel_bridges_to_one_thread() {
 
 #[test]
 fn the_largest_real_entries_fit() {
-    // Every partition of the largest cluster failing over at once, with three copies left.
+    // Every partition of the largest cluster failing over at once, with three replicas left.
     let nodes: Vec<NodeId> = (0..3).map(|n| NodeId(u64::MAX - n)).collect();
     let all: Vec<TableChange> = (0..ringdove_core::ids::PARTITION_COUNT_MAX)
         .map(|partition| TableChange::Failover {
