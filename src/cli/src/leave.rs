@@ -5,7 +5,7 @@ use crate::one_node::OneNode;
 use crate::{Failure, Outcome, block_on};
 use clap::Args;
 use ringdove_core::resp::Reply;
-use ringdove_server::node::farewell::LEFT;
+use ringdove_server::node::leave_waiter::LEFT;
 use std::io::{self, Write};
 use std::process::ExitCode;
 use std::time::Duration;

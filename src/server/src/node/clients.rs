@@ -2,7 +2,7 @@
 //! engine.
 
 use super::NodeCore;
-use super::farewell::Farewell;
+use super::leave_waiter::Farewell;
 use super::offline::Offline;
 use super::reply_queue::ReplyQueue;
 use ringdove_client::quic::ClientConnection;
@@ -46,7 +46,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
     let mut session = ClientSession::new(limits, first_view);
     let mut calls = Calls::default();
     let mut maps = AwaitedMaps::default();
-    let mut farewell = Farewell::new(core.clone());
+    let mut leave_waiter = Farewell::new(core.clone());
     let mut out = Vec::new();
     let mut owed = None;
     let result = loop {
@@ -84,8 +84,8 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
             },
             () = sink.wake() => input = &[],
             () = std::future::ready(()), if session.is_behind() || sink.messages().bytes() > 0 => input = &[],
-            () = farewell.due(), if farewell.is_awaited() => {
-                farewell.answer(&mut session);
+            () = leave_waiter.due(), if leave_waiter.is_awaited() => {
+                leave_waiter.answer(&mut session);
                 continue;
             }
             changed = tables.changed() => {
@@ -109,7 +109,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
             let mut host = Host {
                 calls: &mut calls,
                 maps: &mut maps,
-                farewell: &mut farewell,
+                leave_waiter: &mut leave_waiter,
                 offline: core.0.offline.get(),
                 sink: EngineSink { engine, now, sink: number },
             };
@@ -195,7 +195,7 @@ fn outcome_of(op_outcome: OpOutcome) -> Outcome {
 struct Host<'a> {
     calls: &'a mut Calls,
     maps: &'a mut AwaitedMaps,
-    farewell: &'a mut Farewell,
+    leave_waiter: &'a mut Farewell,
     offline: Offline,
     sink: EngineSink<'a>,
 }
@@ -220,7 +220,7 @@ impl ClientHost for Host<'_> {
     }
 
     fn submit(&mut self, request_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
-        if self.farewell.takes(request_id, &request.args) {
+        if self.leave_waiter.takes(request_id, &request.args) {
             return None;
         }
         let RequestHead { map, exactly_once, .. } = request.head;

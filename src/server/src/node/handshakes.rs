@@ -1,6 +1,6 @@
 //! TLS handshakes of Redis clients.
 
-use crate::tally::Tally;
+use crate::log_throttle::Tally;
 use std::cell::Cell;
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;

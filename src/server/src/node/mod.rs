@@ -7,7 +7,7 @@
 //! - [`links`]: passes events from the QUIC mesh to the engine.
 //! - [`resp`]: connections of Redis clients. It uses `handshakes` for TLS, `requests` to read ahead for slow clients,
 //!   and `messages` to queue messages for subscribers.
-//! - [`clients`]: connections of QUIC clients. It uses [`farewell`] to report that the node has left the cluster, and
+//! - [`clients`]: connections of QUIC clients. It uses [`leave_waiter`] to report that the node has left the cluster, and
 //!   `offline` to report partitions that stay offline.
 //! - [`reply_queue`]: queues replies and messages until a connection takes them.
 //! - [`maps`]: creates named maps.
@@ -24,8 +24,8 @@ mod advertise;
 pub mod certificates;
 pub mod clients;
 mod data_directory;
-pub mod farewell;
 mod handshakes;
+pub mod leave_waiter;
 pub mod links;
 pub mod maps;
 mod messages;

@@ -3,8 +3,8 @@
 //! Each connection has one task, which drives the I/O-free [`Connection`] state machine. Whenever the task wakes, it
 //! reads the available input, runs all complete commands against the engine, and sends the pending output in one write.
 
-mod figures;
 mod host;
+mod metrics;
 
 use super::handshakes::Handshakes;
 use super::messages::Messages;
@@ -12,8 +12,8 @@ use super::requests::{Requests, Share, UNTAKEN_BYTES_MAX};
 use super::{Journaling, NodeCore, ReplySink};
 use crate::buffers::SpareBuffer;
 use crate::config::{NodeConfig, Password};
+use crate::log_throttle::Tally;
 use crate::process;
-use crate::tally::Tally;
 use crate::wake::Wake;
 use bytes::BufMut;
 use host::RespHost;

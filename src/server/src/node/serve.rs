@@ -4,7 +4,7 @@ use super::certificates::Certificates;
 use super::links::NodeLinks;
 use super::persistence::LoadOptions;
 use super::resp::RespFront;
-use super::{NodeCore, admin, advertise, clients, farewell, raft_tasks, seeds};
+use super::{NodeCore, admin, advertise, clients, leave_waiter, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
 use crate::config::{CredentialsError, NodeConfig};
@@ -322,7 +322,7 @@ impl RunningNode {
     /// data directory.
     pub async fn stop(self) -> bool {
         self.accepting.abort();
-        farewell::deliver(&self.core).await;
+        leave_waiter::deliver(&self.core).await;
         match self.core.has_failed() {
             // The journal has failed, so no reply can be sent. Let the other nodes take over immediately.
             true => {

@@ -1,6 +1,6 @@
 //! Logs refused connections. Each kind of refusal is logged at most once a minute, with a count.
 
-use crate::tally::Tally;
+use crate::log_throttle::Tally;
 use std::fmt::Display;
 use std::net::SocketAddr;
 

@@ -30,10 +30,10 @@ mod tests {
 
     #[test]
     fn one_line_a_minute() {
-        let tally = Tally::default();
-        assert_eq!(tally.note(5), Some(1));
-        assert!((0..1_000).all(|i| tally.note(6 + i).is_none()));
-        assert_eq!(tally.note(5 + LINE_EVERY_US), Some(1_001));
-        assert_eq!(tally.note(6 + LINE_EVERY_US), None);
+        let log_throttle = Tally::default();
+        assert_eq!(log_throttle.note(5), Some(1));
+        assert!((0..1_000).all(|i| log_throttle.note(6 + i).is_none()));
+        assert_eq!(log_throttle.note(5 + LINE_EVERY_US), Some(1_001));
+        assert_eq!(log_throttle.note(6 + LINE_EVERY_US), None);
     }
 }
