@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 /// How long to keep retrying. The missing members must first be silent for some seconds, and then a leader must be
 /// elected.
-const PATIENCE: Duration = Duration::from_secs(40);
-const RETRY: Duration = Duration::from_millis(500);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(40);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// In an error reply that redirects, the text that precedes the address of the deciding node.
-const REFERRAL: &str = "(QUIC: ";
+const REDIRECT_PREFIX: &str = "(QUIC: ";
 
 #[derive(Args)]
 pub struct AcceptLossArgs {
@@ -88,24 +88,24 @@ fn accept(connection: &mut Connection, command: &[&[u8]]) -> Result<i64, Failure
             Ok(_) => return Err(Failure("unexpected reply to RD.ACCEPTLOSS: expected a number".to_owned())),
             Err(failure) => failure.to_string(),
         };
-        if let Some(decides) = referral(&refusal) {
-            *connection = connection.to(decides);
+        if let Some(target) = redirect_target(&refusal) {
+            *connection = connection.to(target);
         } else if !refusal.contains("TRYAGAIN") {
             return Err(Failure(refusal));
         }
-        if began.elapsed() >= PATIENCE {
+        if began.elapsed() >= RETRY_TIMEOUT {
             return Err(Failure(refusal));
         }
         if !std::mem::replace(&mut said, true) {
             writeln!(io::stderr(), "waiting: {refusal}")?;
         }
-        std::thread::sleep(RETRY);
+        std::thread::sleep(RETRY_DELAY);
     }
 }
 
 /// Extracts the address of the deciding node from an error reply, if the reply names one.
-fn referral(refusal: &str) -> Option<HostPort> {
-    let (_, rest) = refusal.split_once(REFERRAL)?;
+fn redirect_target(refusal: &str) -> Option<HostPort> {
+    let (_, rest) = refusal.split_once(REDIRECT_PREFIX)?;
     rest.split_once(')')?.0.parse().ok()
 }
 
@@ -115,14 +115,14 @@ mod tests {
     use ringdove_core::loss::AcceptLossError;
 
     #[test]
-    fn the_node_that_decides_is_found_in_the_refusal() {
+    fn the_redirect_target_is_parsed_from_the_error() {
         for quic in ["10.0.0.1:7379", "[::1]:7379"] {
             let addr = quic.parse().unwrap();
             for resp in [None, Some(addr)] {
                 let refusal = AcceptLossError::Another { resp, quic: addr }.resp_error();
-                assert_eq!(referral(&refusal).unwrap().to_string(), quic, "{refusal}");
+                assert_eq!(redirect_target(&refusal).unwrap().to_string(), quic, "{refusal}");
             }
         }
-        assert!(referral(&AcceptLossError::Majority.resp_error()).is_none());
+        assert!(redirect_target(&AcceptLossError::Majority.resp_error()).is_none());
     }
 }

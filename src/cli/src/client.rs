@@ -81,7 +81,7 @@ impl Connection {
 
 /// The arguments of a subcommand, together with the connection flags.
 #[derive(Args)]
-pub struct At<T: Args> {
+pub struct WithConnection<T: Args> {
     #[command(flatten)]
     what: T,
     #[command(flatten)]
@@ -91,64 +91,64 @@ pub struct At<T: Args> {
 #[derive(Subcommand)]
 pub enum DataCommand {
     /// Print the value of a key
-    Get(At<GetArgs>),
+    Get(WithConnection<GetArgs>),
     /// Set a key
-    Set(At<SetArgs>),
+    Set(WithConnection<SetArgs>),
     /// Delete keys, and print how many of them existed
-    Del(At<Keys>),
+    Del(WithConnection<Keys>),
     /// Print how many of the keys exist
-    Exists(At<Keys>),
+    Exists(WithConnection<Keys>),
     /// Increment a number, and print the result
-    Incr(At<StepArgs>),
+    Incr(WithConnection<StepArgs>),
     /// Decrement a number, and print the result
-    Decr(At<StepArgs>),
+    Decr(WithConnection<StepArgs>),
     /// Print the remaining time to live of a key
-    Ttl(At<OneKey>),
+    Ttl(WithConnection<OneKey>),
     /// Set the time to live of a key
-    Expire(At<ExpireArgs>),
+    Expire(WithConnection<ExpireArgs>),
     /// Remove the time to live of a key
-    Persist(At<OneKey>),
+    Persist(WithConnection<OneKey>),
     /// Print the keys of the whole cluster, one per line
     #[command(visible_alias = "keys")]
-    Scan(At<ScanArgs>),
+    Scan(WithConnection<ScanArgs>),
     /// Print the number of keys in the whole cluster
-    Count(At<Nothing>),
+    Count(WithConnection<NoArgs>),
     /// Set a key if it has the expected value (compare and swap)
-    Cas(At<CasArgs>),
+    Cas(WithConnection<CasArgs>),
     /// Acquire a lock, and print its fencing token. A token is three numbers, compared from left to right, and each new
     /// holder gets a greater token
-    Lock(At<LockArgs>),
+    Lock(WithConnection<LockArgs>),
     /// Release a lock
-    Unlock(At<UnlockArgs>),
+    Unlock(WithConnection<UnlockArgs>),
     /// Publish a message to a channel, and print the number of subscriptions that it was sent to
-    Publish(At<PublishArgs>),
+    Publish(WithConnection<PublishArgs>),
     /// Subscribe to channels, and print one message per line until interrupted
-    Subscribe(At<SubscribeArgs>),
+    Subscribe(WithConnection<SubscribeArgs>),
     /// Run any Redis command that works on keys, such as: ringdove call SET key value XX GET. For connection and server
     /// commands (PING, INFO, CONFIG), use a Redis client
-    Call(At<CallArgs>),
+    Call(WithConnection<CallArgs>),
     /// Accept a loss of data so that the cluster can serve again. Each offline partition continues from its best
     /// remaining replica, or empty if there is none. Prints the number of these partitions or, with --of-members, of
     /// the removed members
-    AcceptLoss(At<accept_loss::AcceptLossArgs>),
+    AcceptLoss(WithConnection<accept_loss::AcceptLossArgs>),
     /// Make the node at --quic hand over its partitions, leave the cluster permanently and stop. A node without a data
     /// directory also does this on a normal stop. A node with a data directory stays a member after a normal stop, and
     /// returns with its data
     ///
     /// Exits with 0 only if the node confirms that it has left and that no partition is offline. Otherwise keep its data
     /// directory.
-    Leave(At<leave::LeaveArgs>),
+    Leave(WithConnection<leave::LeaveArgs>),
     /// Copy all keys of a running cluster, or of a data directory, to a file, in the format of Redis's dump.rdb
     ///
     /// Each key is copied consistently, but different keys are copied at different times. Do not rename keys or swap
     /// databases during a backup. Locks are not included.
-    Backup(At<backup::SaveArgs>),
+    Backup(WithConnection<backup::SaveArgs>),
     /// Load a backup, or a dump.rdb of Redis, into a running cluster of any size
-    Restore(At<backup::LoadArgs>),
+    Restore(WithConnection<backup::LoadArgs>),
 }
 
 #[derive(Args)]
-pub struct Nothing {}
+pub struct NoArgs {}
 
 #[derive(Args)]
 pub struct OneKey {
@@ -277,8 +277,8 @@ pub fn run(command: DataCommand) -> Outcome {
             reply => print_reply(&reply),
         },
         C::Set(at) => set(&at),
-        C::Del(at) => one(&at.connection, &words(b"DEL", &at.what.keys)),
-        C::Exists(at) => one(&at.connection, &words(b"EXISTS", &at.what.keys)),
+        C::Del(at) => run_and_print(&at.connection, &words(b"DEL", &at.what.keys)),
+        C::Exists(at) => run_and_print(&at.connection, &words(b"EXISTS", &at.what.keys)),
         C::Incr(at) => step(&at, b"INCRBY"),
         C::Decr(at) => step(&at, b"DECRBY"),
         C::Ttl(at) => ttl(&at),
@@ -292,20 +292,21 @@ pub fn run(command: DataCommand) -> Outcome {
             "no such key, or it has no expiry",
         ),
         C::Scan(at) => scan(&at),
-        C::Count(at) => one(&at.connection, &[b"DBSIZE"]),
+        C::Count(at) => run_and_print(&at.connection, &[b"DBSIZE"]),
         C::Cas(at) => cas(&at),
         C::Lock(at) => lock(&at),
         C::Unlock(at) => {
             let command: [&[u8]; 3] = [b"RD.UNLOCK", at.what.key.as_bytes(), at.what.owner.as_bytes()];
             condition(&at.connection, &command, "the lock is not held by that owner")
         }
-        C::Publish(at) => {
-            one(&at.connection, &[b"PUBLISH", at.what.channel.as_bytes(), at.what.message.as_bytes()])
-        }
+        C::Publish(at) => run_and_print(
+            &at.connection,
+            &[b"PUBLISH", at.what.channel.as_bytes(), at.what.message.as_bytes()],
+        ),
         C::Subscribe(at) => subscribe(&at),
         C::Call(at) => {
             let words: Vec<&[u8]> = at.what.words.iter().map(|word| word.as_bytes()).collect();
-            one(&at.connection, &words)
+            run_and_print(&at.connection, &words)
         }
         C::AcceptLoss(at) => accept_loss::run(&at.connection, &at.what),
         C::Leave(at) => leave::run(&at.connection, &at.what),
@@ -333,7 +334,7 @@ pub fn reply_of(connection: &Connection, command: &[&[u8]]) -> Result<Reply, Fai
 }
 
 /// Runs one command and prints its reply.
-fn one(connection: &Connection, command: &[&[u8]]) -> Outcome {
+fn run_and_print(connection: &Connection, command: &[&[u8]]) -> Outcome {
     print_reply(&reply_of(connection, command)?)
 }
 
@@ -345,7 +346,7 @@ fn condition(connection: &Connection, command: &[&[u8]], otherwise: &str) -> Out
     }
 }
 
-fn set(at: &At<SetArgs>) -> Outcome {
+fn set(at: &WithConnection<SetArgs>) -> Outcome {
     let SetArgs { key, value, ttl, keep_ttl, if_absent, if_present } = &at.what;
     let mut input = Vec::new();
     let value = if value == OsStr::new("-") {
@@ -365,12 +366,12 @@ fn set(at: &At<SetArgs>) -> Outcome {
     condition(&at.connection, &command, otherwise)
 }
 
-fn step(at: &At<StepArgs>, name: &[u8]) -> Outcome {
+fn step(at: &WithConnection<StepArgs>, name: &[u8]) -> Outcome {
     let by = at.what.by.to_string();
-    one(&at.connection, &[name, at.what.key.as_bytes(), by.as_bytes()])
+    run_and_print(&at.connection, &[name, at.what.key.as_bytes(), by.as_bytes()])
 }
 
-fn ttl(at: &At<OneKey>) -> Outcome {
+fn ttl(at: &WithConnection<OneKey>) -> Outcome {
     match reply_of(&at.connection, &[b"PTTL", at.what.key.as_bytes()])? {
         Reply::Integer(-2) => Err(Failure("no such key".to_owned())),
         Reply::Integer(-1) => print_reply(&Reply::Simple("for ever".to_owned())),
@@ -379,7 +380,7 @@ fn ttl(at: &At<OneKey>) -> Outcome {
     }
 }
 
-fn scan(at: &At<ScanArgs>) -> Outcome {
+fn scan(at: &WithConnection<ScanArgs>) -> Outcome {
     with_client(&at.connection, async |client| {
         let mut cursor = b"0".to_vec();
         loop {
@@ -403,7 +404,7 @@ fn scan(at: &At<ScanArgs>) -> Outcome {
 }
 
 /// Compares the value on the client, and then swaps by version, so that any write in between makes the swap fail.
-fn cas(at: &At<CasArgs>) -> Outcome {
+fn cas(at: &WithConnection<CasArgs>) -> Outcome {
     let CasArgs { key, expected, value } = &at.what;
     with_client(&at.connection, async |client| {
         let differs = || Err(Failure("the key has another value".to_owned()));
@@ -427,7 +428,7 @@ fn cas(at: &At<CasArgs>) -> Outcome {
     })
 }
 
-fn lock(at: &At<LockArgs>) -> Outcome {
+fn lock(at: &WithConnection<LockArgs>) -> Outcome {
     let LockArgs { key, owner, lease } = &at.what;
     let lease = lease.0.to_string();
     let command: [&[u8]; 4] = [b"RD.LOCK", key.as_bytes(), owner.as_bytes(), lease.as_bytes()];
@@ -446,7 +447,7 @@ fn lock(at: &At<LockArgs>) -> Outcome {
     }
 }
 
-fn subscribe(at: &At<SubscribeArgs>) -> Outcome {
+fn subscribe(at: &WithConnection<SubscribeArgs>) -> Outcome {
     let SubscribeArgs { channels, patterns } = &at.what;
     with_client(&at.connection, async |client| {
         let names = channels.iter().map(|channel| channel.as_bytes());

@@ -9,15 +9,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 /// Timeout for writing the last lines.
-const LAST_LINES_TIMEOUT: Duration = Duration::from_secs(1);
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// Timeout for writing the report of a panic, after which the process may either exit at once or continue.
 const PANIC_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Runs a subcommand that runs nodes. Panics and errors are reported through the output queues, which are flushed at
 /// the end.
-pub fn beside_nodes(run: impl FnOnce() -> Outcome) -> Outcome {
+pub fn with_queued_output(run: impl FnOnce() -> Outcome) -> Outcome {
     std::panic::set_hook(Box::new(report));
-    let _last_lines = LastLines;
+    let _flush_guard = FlushGuard;
     run().or_else(|failure| {
         output::stderr().error(format_args!("ringdove: {failure}"));
         Ok(ExitCode::FAILURE)
@@ -25,11 +25,11 @@ pub fn beside_nodes(run: impl FnOnce() -> Outcome) -> Outcome {
 }
 
 /// When dropped, waits for the queued lines to be written, also after a panic.
-struct LastLines;
+struct FlushGuard;
 
-impl Drop for LastLines {
+impl Drop for FlushGuard {
     fn drop(&mut self) {
-        output::finish(LAST_LINES_TIMEOUT);
+        output::finish(FLUSH_TIMEOUT);
     }
 }
 
@@ -51,7 +51,7 @@ mod tests {
     use std::process::Command;
 
     #[test]
-    fn the_report_of_a_panic_leaves_before_the_process_ends() {
+    fn a_panic_report_is_written_before_exit() {
         let ended = Command::new(std::env::current_exe().unwrap())
             .args(["--ignored", "--exact", "console::tests::panics"])
             .output()
@@ -67,6 +67,6 @@ mod tests {
     #[test]
     #[ignore = "the test above runs it in a process of its own"]
     fn panics() {
-        let _unreached = beside_nodes(|| panic!("its last words"));
+        let _unreached = with_queued_output(|| panic!("its last words"));
     }
 }

@@ -26,7 +26,7 @@ pub struct DevArgs {
 
 pub fn run(args: DevArgs) -> Outcome {
     crate::allocator::start_returning_memory();
-    console::beside_nodes(|| block_on(cluster(args)))
+    console::with_queued_output(|| block_on(cluster(args)))
 }
 
 async fn cluster(args: DevArgs) -> Outcome {
@@ -66,7 +66,7 @@ struct DevNode {
     child: Child,
     /// The child's standard input. It is kept open because the child exits when the pipe closes, which happens when
     /// this process ends.
-    _lifeline: ChildStdin,
+    _stdin: ChildStdin,
     at: Listening,
 }
 
@@ -106,7 +106,7 @@ async fn start(args: &DevArgs) -> Result<Vec<DevNode>, Failure> {
 /// Waits for a child's ready line, and forwards the child's later output to standard output.
 async fn ready(mut child: Child) -> Result<DevNode, Failure> {
     // Take the pipes out of `child`, because `Child::wait` would close its standard input.
-    let (Some(stdout), Some(lifeline)) = (child.stdout.take(), child.stdin.take()) else {
+    let (Some(stdout), Some(stdin)) = (child.stdout.take(), child.stdin.take()) else {
         return Err(Failure("cannot open the standard input and output of a node".to_owned()));
     };
     let mut lines = BufReader::new(stdout).lines();
@@ -125,7 +125,7 @@ async fn ready(mut child: Child) -> Result<DevNode, Failure> {
                     output::stdout().line(line);
                 }
             });
-            Ok(DevNode { child, _lifeline: lifeline, at })
+            Ok(DevNode { child, _stdin: stdin, at })
         }
         Ok(Ok(None)) => {
             let status = child.wait().await?;

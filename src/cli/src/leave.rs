@@ -11,9 +11,9 @@ use std::process::ExitCode;
 use std::time::Duration;
 use tokio::time::timeout;
 
-const ASK_AGAIN: Duration = Duration::from_millis(500);
+const POLL_PERIOD: Duration = Duration::from_millis(500);
 /// The id of the `LEFT` request, which the node answers last, to say whether it has left.
-const LAST: u64 = 0;
+const LEFT_REQUEST_ID: u64 = 0;
 
 #[derive(Args)]
 pub struct LeaveArgs {}
@@ -30,15 +30,15 @@ pub fn run(connection: &Connection, _: &LeaveArgs) -> Outcome {
 }
 
 /// Asks the node to leave, and prints its progress until it confirms that it has left.
-async fn leave(node: &mut OneNode, patience: Duration) -> Result<(), Failure> {
-    node.send(LAST, LEFT).await;
-    let (mut id, mut held) = (LAST, None);
+async fn leave(node: &mut OneNode, reply_timeout: Duration) -> Result<(), Failure> {
+    node.send(LEFT_REQUEST_ID, LEFT).await;
+    let (mut id, mut held) = (LEFT_REQUEST_ID, None);
     loop {
         id += 1;
         node.send(id, b"RD.LEAVE").await;
-        let silent = |_| Err(Failure(format!("the node has not answered for {patience:?}")));
-        match timeout(patience, node.reply()).await.unwrap_or_else(silent).map_err(unconfirmed)? {
-            (LAST, reply) => return verdict(reply),
+        let silent = |_| Err(Failure(format!("the node has not answered for {reply_timeout:?}")));
+        match timeout(reply_timeout, node.reply()).await.unwrap_or_else(silent).map_err(unconfirmed)? {
+            (LEFT_REQUEST_ID, reply) => return verdict(reply),
             (_, Reply::Integer(partitions)) => {
                 if held.replace(partitions) != Some(partitions) {
                     writeln!(io::stderr(), "{partitions} partitions to hand over")?;
@@ -49,7 +49,7 @@ async fn leave(node: &mut OneNode, patience: Duration) -> Result<(), Failure> {
             (_, Reply::Error(refusal)) => return Err(Failure(refusal)),
             _ => return Err(Failure("unexpected reply to RD.LEAVE: expected a number".to_owned())),
         }
-        if let Ok(last) = timeout(ASK_AGAIN, node.reply()).await {
+        if let Ok(last) = timeout(POLL_PERIOD, node.reply()).await {
             return verdict(last.map_err(unconfirmed)?.1);
         }
     }

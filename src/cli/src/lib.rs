@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn help_teaches() {
+    fn node_help_lists_all_headings_and_settings() {
         let mut command = Cli::command();
         let node = command.find_subcommand_mut("node").unwrap().render_long_help().to_string();
         for heading in

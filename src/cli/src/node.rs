@@ -59,7 +59,7 @@ Examples:
 
 pub fn run(args: NodeArgs) -> Outcome {
     crate::allocator::start_returning_memory();
-    console::beside_nodes(|| start(args))
+    console::with_queued_output(|| start(args))
 }
 
 fn start(args: NodeArgs) -> Outcome {
@@ -83,7 +83,7 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
     let mut hangups = signals::hangups()?;
     let orphaned = orphaned(exit_with_stdin);
     let hints = Hints::of(&config);
-    let is_for_people = !exit_with_stdin && !config.log_json;
+    let prints_hints = !exit_with_stdin && !config.log_json;
     let manager = ServiceManager::from_environment();
     let drain_timeout = config.drain_timeout;
     let is_ready = Cell::new(false);
@@ -99,7 +99,7 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
         announce(at.ready());
         is_ready.set(true);
         manager.ready();
-        if is_for_people {
+        if prints_hints {
             output::stdout().line(hints.welcome(&at));
         }
         std::future::pending::<()>().await;
@@ -117,7 +117,7 @@ async fn serve(config: NodeConfig, exit_with_stdin: bool) -> Outcome {
         std::future::pending::<()>().await;
     };
     let loading = async {
-        while node.core().look(|engine, _| engine.is_loading()) {
+        while node.core().inspect(|engine, _| engine.is_loading()) {
             manager.starting(LOADING_PERIOD * 6);
             tokio::time::sleep(LOADING_PERIOD).await;
         }

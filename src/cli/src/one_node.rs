@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_of_several_nodes_is_told_from_a_node_with_several_addresses() {
+    fn several_nodes_are_distinguished_from_one_node_with_several_addresses() {
         let is_one = |answers: &[(&str, Option<u64>)]| {
             let parsed = answers.iter().map(|(address, node)| (address.parse().unwrap(), node.map(NodeId)));
             is_one_node(&parsed.collect::<Vec<_>>())

@@ -27,25 +27,25 @@ impl ServiceManager {
 
     /// Reports that the node is still starting, and extends the start timeout by `time`.
     pub fn starting(&self, time: Duration) {
-        self.tell(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
+        self.notify(&format!("EXTEND_TIMEOUT_USEC={}", time.as_micros()));
     }
 
     /// Reports that the node is serving, either for the first time or after [`reloading`](Self::reloading).
     pub fn ready(&self) {
-        self.tell("READY=1");
+        self.notify("READY=1");
     }
 
     /// Reports that the node is reloading its certificate and password files.
     pub fn reloading(&self) {
-        self.tell(&format!("RELOADING=1\nMONOTONIC_USEC={}", process::monotonic_us()));
+        self.notify(&format!("RELOADING=1\nMONOTONIC_USEC={}", process::monotonic_us()));
     }
 
     /// Reports that the node is stopping, and extends the stop timeout by `time`.
     pub fn stopping(&self, time: Duration) {
-        self.tell(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", time.as_micros()));
+        self.notify(&format!("STOPPING=1\nEXTEND_TIMEOUT_USEC={}", time.as_micros()));
     }
 
-    fn tell(&self, state: &str) {
+    fn notify(&self, state: &str) {
         if let Some((socket, address)) = &self.0
             && let Err(error) = socket.send_to_addr(state.as_bytes(), address)
         {
@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_socket_holds_nothing_up() {
+    fn a_full_socket_does_not_block() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("notify");
         let manager = UnixDatagram::bind(&path).unwrap();

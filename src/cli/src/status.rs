@@ -105,7 +105,7 @@ fn headline(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
         text,
         "{} partitions × {}, level {}, incarnation {:016x}, table {}, leader {leader}\n",
         status.settings.partitions,
-        copies(status.copies_wanted.into()),
+        replica_count(status.copies_wanted.into()),
         status.level,
         status.incarnation,
         status.table_version,
@@ -198,7 +198,7 @@ fn row(status: &ClusterStatus, member: &MemberView) -> [String; 12] {
 }
 
 fn replication(status: &ClusterStatus, text: &mut String) -> std::fmt::Result {
-    let wanted = copies(status.copies_wanted.into());
+    let wanted = replica_count(status.copies_wanted.into());
     match status.under_replicated_partitions {
         0 => writeln!(text, "\nreplication: every partition has {wanted} in sync")?,
         short => writeln!(text, "\nreplication: {short} partitions have fewer than {wanted} in sync")?,
@@ -337,7 +337,7 @@ fn name<'a>(status: &'a ClusterStatus, node: &'a str) -> &'a str {
     status.member(node).map_or(node, |member| &member.name)
 }
 
-fn copies(count: u32) -> String {
+fn replica_count(count: u32) -> String {
     if count == 1 { "1 replica".to_owned() } else { format!("{count} replicas") }
 }
 
@@ -398,7 +398,7 @@ mod tests {
     }
 
     #[test]
-    fn all_that_matters_is_said() {
+    fn status_text_has_all_sections() {
         let text = render(&sample());
         for part in [
             "degraded: some partitions are not served\n",

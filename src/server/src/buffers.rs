@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_one_given_back_is_lent() {
+    fn the_last_returned_buffer_is_reused() {
         let spare = SpareBuffer::new(20);
         let (mut first, mut second) = (Vec::with_capacity(10), Vec::with_capacity(20));
         let second_at = second.as_ptr();
@@ -53,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_in_use_or_huge_is_not_kept() {
+    fn nonempty_and_oversized_buffers_are_not_kept() {
         let spare = SpareBuffer::new(20);
         let mut full = vec![1];
         spare.take_back(&mut full);

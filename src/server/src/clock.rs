@@ -16,8 +16,8 @@ const BOOT: rustix::time::ClockId = rustix::time::ClockId::Monotonic;
 
 /// The tolerance for reading both clocks back to back, in microseconds. A larger difference means that the process was
 /// paused between the readings, or that a clock was stepped.
-const TOGETHER_US: i64 = 2_000;
-/// The maximum number of attempts to read both clocks within `TOGETHER_US`.
+const READ_GAP_US_MAX: i64 = 2_000;
+/// The maximum number of attempts to read both clocks within `READ_GAP_US_MAX`.
 const TRIES: usize = 10;
 
 /// Reads the boot-time clock and the wall clock of the machine. Clones share their state.
@@ -43,9 +43,9 @@ impl Clock {
     pub fn now(&self) -> Now {
         let (mut mono_us, mut wall_us) = (boot_us(), wall_us());
         let mut offset_us = wall_us.cast_signed() - mono_us.cast_signed();
-        if (offset_us - self.0.offset_us.load(Relaxed)).abs() > TOGETHER_US {
+        if (offset_us - self.0.offset_us.load(Relaxed)).abs() > READ_GAP_US_MAX {
             for _ in 0..TRIES {
-                if boot_us().cast_signed() - mono_us.cast_signed() <= TOGETHER_US {
+                if boot_us().cast_signed() - mono_us.cast_signed() <= READ_GAP_US_MAX {
                     break;
                 }
                 (mono_us, wall_us) = (boot_us(), self::wall_us());
@@ -61,9 +61,9 @@ impl Clock {
         boot_us()
     }
 
-    /// The cluster's time in milliseconds since the Unix epoch, or 0 until [`Clock::lead`] is called. Hellos carry this
+    /// The cluster's time in milliseconds since the Unix epoch, or 0 until [`Clock::set_cluster_time`] is called. Hellos carry this
     /// time, because nodes of the first release take the cluster's time from them.
-    pub fn leading_ms(&self) -> u64 {
+    pub fn cluster_time_ms(&self) -> u64 {
         match self.0.cluster_offset_ms.load(Relaxed) {
             0 => 0,
             offset_ms => offset_ms + boot_us() / 1_000,
@@ -71,7 +71,7 @@ impl Clock {
     }
 
     /// Sets the cluster's time: it is `now.wall_ms` when the boot-time clock reads `now.mono_us`.
-    pub fn lead(&self, now: Now) {
+    pub fn set_cluster_time(&self, now: Now) {
         self.0.cluster_offset_ms.store(now.wall_ms.saturating_sub(now.mono_us / 1_000), Relaxed);
     }
 }
@@ -98,7 +98,7 @@ mod tests {
         for _ in 0..10_000 {
             let now = clock.now();
             assert!(before.mono_us <= now.mono_us);
-            assert!((offset_ms(now) - first_ms).abs() <= 2 * TOGETHER_US / 1_000 + 1, "{now:?}");
+            assert!((offset_ms(now) - first_ms).abs() <= 2 * READ_GAP_US_MAX / 1_000 + 1, "{now:?}");
             before = now;
         }
     }
@@ -106,9 +106,9 @@ mod tests {
     #[test]
     fn nodes_of_the_released_build_are_told_the_clusters_time() {
         let clock = Clock::new();
-        assert_eq!(clock.leading_ms(), 0);
+        assert_eq!(clock.cluster_time_ms(), 0);
         let now = clock.now();
-        clock.clone().lead(Now { wall_ms: now.wall_ms + 3_600_000, ..now });
-        assert!(clock.leading_ms() >= now.wall_ms + 3_600_000 - 1);
+        clock.clone().set_cluster_time(Now { wall_ms: now.wall_ms + 3_600_000, ..now });
+        assert!(clock.cluster_time_ms() >= now.wall_ms + 3_600_000 - 1);
     }
 }

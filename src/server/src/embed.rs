@@ -448,9 +448,13 @@ async fn take_calls(core: NodeCore, mut requests: mpsc::Receiver<Call>) {
                 }
             }
         });
-        let owed = if replies.is_empty() { None } else { core.owed().max(core.owed_for_changes()) };
-        if let Some(owed) = owed
-            && core.settled(owed).await.is_err()
+        let required_sync = if replies.is_empty() {
+            None
+        } else {
+            core.required_sync().max(core.required_sync_for_changes())
+        };
+        if let Some(required_sync) = required_sync
+            && core.wait_synced(required_sync).await.is_err()
         {
             // The journal failed. Dropping the reply channels gives the callers `Error::InDoubt`.
             replies.clear();
@@ -488,6 +492,6 @@ async fn open_map(
 ) {
     let opened = maps::open(core.clone(), &name, defaults).await;
     // Wait until the new map is on disk, so that its id can't be given to another map after a power failure.
-    let opened = if core.all_settled().await.is_ok() { opened } else { Err(Error::InDoubt) };
+    let opened = if core.wait_all_synced().await.is_ok() { opened } else { Err(Error::InDoubt) };
     let _gave_up = reply.send(opened);
 }

@@ -7,12 +7,12 @@ const LINE_EVERY_US: u64 = 60_000_000;
 
 /// Counts the events of one kind between log lines.
 #[derive(Default)]
-pub struct Tally {
+pub struct LogThrottle {
     unlogged: Cell<u64>,
     logged_at_us: Cell<Option<u64>>,
 }
 
-impl Tally {
+impl LogThrottle {
     /// Counts one event. If the next line is due, returns the number of events for it.
     pub fn note(&self, now_us: u64) -> Option<u64> {
         self.unlogged.set(self.unlogged.get() + 1);
@@ -30,7 +30,7 @@ mod tests {
 
     #[test]
     fn one_line_a_minute() {
-        let log_throttle = Tally::default();
+        let log_throttle = LogThrottle::default();
         assert_eq!(log_throttle.note(5), Some(1));
         assert!((0..1_000).all(|i| log_throttle.note(6 + i).is_none()));
         assert_eq!(log_throttle.note(5 + LINE_EVERY_US), Some(1_001));

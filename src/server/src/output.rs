@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_pipe_holds_nothing_up_and_the_next_line_says_what_is_missing() {
+    fn a_full_pipe_does_not_block_and_dropped_lines_are_reported() {
         for is_blocking in [true, false] {
             let (mut reader, writer, filled) = full_pipe(is_blocking);
             let output = Output::start(writer);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_lines_are_there_when_it_has_finished() {
+    fn finish_waits_for_all_queued_lines() {
         let (mut reader, writer) = io::pipe().unwrap();
         let output = Output::start(writer);
         (0..100).for_each(|number| output.line(number));

@@ -20,7 +20,7 @@ const SPARE_FILES: u64 = 200;
 const OWN_FILES: u64 = 24;
 /// The maximum number of concurrent connections to the admin server. Further ones wait in the kernel's backlog, where
 /// they use no file descriptors.
-const GUESTS_MAX: u64 = 128;
+const ADMIN_CONNECTIONS_MAX: u64 = 128;
 
 /// The number of Redis clients that the open file limit allows, up to `wanted`.
 pub fn clients_max(wanted: u32) -> u32 {
@@ -28,16 +28,16 @@ pub fn clients_max(wanted: u32) -> u32 {
 }
 
 /// The number of connections to the admin server that the open file limit allows.
-pub fn guests_max() -> usize {
-    files_max().map_or(GUESTS_MAX, files_for_guests) as usize
+pub fn admin_connections_max() -> usize {
+    files_max().map_or(ADMIN_CONNECTIONS_MAX, files_for_admin_connections) as usize
 }
 
 fn files_for_clients(files_max: u64) -> u64 {
     files_max.saturating_sub(SPARE_FILES).max(files_max / 3).max(1)
 }
 
-fn files_for_guests(files_max: u64) -> u64 {
-    files_max.saturating_sub(files_for_clients(files_max) + OWN_FILES).clamp(2, GUESTS_MAX)
+fn files_for_admin_connections(files_max: u64) -> u64 {
+    files_max.saturating_sub(files_for_clients(files_max) + OWN_FILES).clamp(2, ADMIN_CONNECTIONS_MAX)
 }
 
 /// The memory available to this process: the machine's memory, or the container's limit if that is lower. `None` if the
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_those_of_all_groups_around() {
+    fn limits_include_all_ancestor_cgroups() {
         let files = |groups: &str| control_group_limits(groups).join(" ");
         let around =
             "/sys/fs/cgroup/system.slice/memory.max /sys/fs/cgroup/system.slice/a.service/memory.max";
@@ -126,10 +126,12 @@ mod tests {
     }
 
     #[test]
-    fn clients_leave_files_to_the_rest() {
-        for (files_max, clients, guests) in [(64, 21, 19), (300, 100, 128), (1_024, 824, 128), (12, 4, 2)] {
+    fn clients_cannot_use_all_file_descriptors() {
+        for (files_max, clients, admin_connections) in
+            [(64, 21, 19), (300, 100, 128), (1_024, 824, 128), (12, 4, 2)]
+        {
             assert_eq!(files_for_clients(files_max), clients, "{files_max}");
-            assert_eq!(files_for_guests(files_max), guests, "{files_max}");
+            assert_eq!(files_for_admin_connections(files_max), admin_connections, "{files_max}");
         }
     }
 }

@@ -8,7 +8,7 @@ use ringdove_engine::journal::export::{Coverage, Export, Rebuilding};
 use ringdove_engine::journal::{ItemError, ReplayError};
 use ringdove_server::config::ByteSize;
 use ringdove_server::journal::DirectoryError;
-use ringdove_server::journal::inspection::Inspected;
+use ringdove_server::journal::inspection::ReadOnlyJournal;
 use std::io::Write;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
@@ -22,7 +22,7 @@ fn shown(path: &Path) -> String {
 /// Reads all data in a directory into memory.
 pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
     let directory = shown(path);
-    let Some(inspected) = Inspected::open(path).map_err(explain)? else {
+    let Some(inspected) = ReadOnlyJournal::open(path).map_err(explain)? else {
         return Err(Failure(format!(
             "{directory} is neither the data directory of a node nor data that was set aside. Specify \
              the directory that was given to --data, or a directory under its `aside` subdirectory"

@@ -1,7 +1,7 @@
 //! `ringdove restore`: validates a backup or a Redis dump file, and then loads it into a running cluster.
 
-use super::patiently;
 use super::source::Source;
+use super::with_retries;
 use crate::client::{Connection, with_client};
 use crate::progress::Progress;
 use crate::{Failure, Outcome};
@@ -24,10 +24,10 @@ use std::process::ExitCode;
 use std::time::UNIX_EPOCH;
 
 /// Limits on the number of entries in flight, and on their total size.
-const AT_ONCE: usize = 256;
-const BYTES_AT_ONCE: usize = 64 << 20;
+const IN_FLIGHT_MAX: usize = 256;
+const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// Collections larger than this are restored with several commands instead of one `RESTORE`.
-const PIECE_BYTES: usize = 64 << 10;
+const CHUNK_BYTES: usize = 64 << 10;
 
 #[derive(Args)]
 pub struct LoadArgs {
@@ -126,7 +126,7 @@ impl LoadArgs {
 pub fn load(connection: &Connection, args: &LoadArgs) -> Outcome {
     let mut source = Source::open(&args.file).map_err(|error| args.failed(&error.into()))?;
     let contents = args.check(&mut source)?;
-    let file = source.again().map_err(|error| args.failed(&error.into()))?;
+    let file = source.rewound().map_err(|error| args.failed(&error.into()))?;
     let mut loaded = Loaded::default();
     with_client(connection, async |client| {
         let targets = targets(&client, &contents).await?;
@@ -162,7 +162,7 @@ async fn load_entries(
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     let mut reader = args.reader(file)?;
-    let (mut under_way, mut bytes) = (FuturesUnordered::new(), 0);
+    let (mut in_flight, mut bytes) = (FuturesUnordered::new(), 0);
     while let Some(part) = reader.next_part().map_err(|error| args.failed(&error))? {
         let Part::Entry(entry) = part else { continue };
         let target =
@@ -170,9 +170,9 @@ async fn load_entries(
         let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
         loaded.expired += u64::from((1..=now_ms).contains(&entry.expire_at_ms));
         bytes += entry.value.len();
-        under_way.push(restore(client, *target, entry));
-        while under_way.len() >= AT_ONCE || bytes > BYTES_AT_ONCE {
-            let Some(done) = under_way.next().await else { break };
+        in_flight.push(restore(client, *target, entry));
+        while in_flight.len() >= IN_FLIGHT_MAX || bytes > IN_FLIGHT_BYTES_MAX {
+            let Some(done) = in_flight.next().await else { break };
             bytes -= done?;
             loaded.keys += 1;
         }
@@ -181,7 +181,7 @@ async fn load_entries(
             format!("{} of {} keys, {percent} %", loaded.keys, contents.keys)
         });
     }
-    while let Some(done) = under_way.next().await {
+    while let Some(done) = in_flight.next().await {
         done?;
         loaded.keys += 1;
     }
@@ -195,7 +195,7 @@ async fn targets(client: &Client, contents: &Contents) -> Result<BTreeMap<u64, T
         let target = match contents.maps.get(&number) {
             Some(NamedMap { definition, .. }) => {
                 let open = async || client.open_map(&definition.name, definition.defaults).await;
-                Target { map: patiently(open).await?, expires: definition.defaults.ttl_ms != 0 }
+                Target { map: with_retries(open).await?, expires: definition.defaults.ttl_ms != 0 }
             }
             None => Target { map: MapId::of_database(number as u16), expires: false },
         };
@@ -206,14 +206,15 @@ async fn targets(client: &Client, contents: &Contents) -> Result<BTreeMap<u64, T
 
 async fn check_empty(client: &Client, targets: &BTreeMap<u64, Target>) -> Result<(), Failure> {
     for (number, target) in targets {
-        let size = patiently(async || client.call(target.map, &[b"DBSIZE"]).await).await.map_err(
-            |error| match error {
-                Error::UnknownMap => {
-                    Failure(format!("database {number} can be used once all nodes have been upgraded"))
+        let size =
+            with_retries(async || client.call(target.map, &[b"DBSIZE"]).await).await.map_err(|error| {
+                match error {
+                    Error::UnknownMap => {
+                        Failure(format!("database {number} can be used once all nodes have been upgraded"))
+                    }
+                    other => other.into(),
                 }
-                other => other.into(),
-            },
-        )?;
+            })?;
         if size != Reply::Integer(0) {
             return Err(Failure(
                 "the cluster has keys already. To load the file anyway, replacing keys of the same name, \
@@ -229,12 +230,12 @@ async fn check_empty(client: &Client, targets: &BTreeMap<u64, Target>) -> Result
 async fn restore(client: &Client, target: Target, entry: Entry) -> Result<usize, Failure> {
     let (key, len) = (&entry.key[..], entry.value.len());
     let dump = rdb::seal(&entry.value);
-    let restored = patiently(async || {
-        if len > PIECE_BYTES {
+    let restored = with_retries(async || {
+        if len > CHUNK_BYTES {
             let dumped = rdb::decode(&dump, usize::MAX)
                 .map_err(|error: DumpError| Error::Decode(error.to_string()))?;
             if dumped.kind.is_collection() {
-                return in_pieces(client, target, &entry, &dumped).await;
+                return restore_in_chunks(client, target, &entry, &dumped).await;
             }
         }
         let expire_at_ms = entry.expire_at_ms.to_string();
@@ -252,7 +253,7 @@ async fn restore(client: &Client, target: Target, entry: Entry) -> Result<usize,
     Ok(len)
 }
 
-async fn in_pieces(
+async fn restore_in_chunks(
     client: &Client,
     target: Target,
     entry: &Entry,

@@ -12,11 +12,11 @@ use ringdove_client::Error;
 use std::time::{Duration, Instant};
 
 /// How long a command is retried while the cluster recovers, beyond the client's own deadline.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Retries a command until it succeeds, fails permanently, or `PATIENCE` runs out. The command must be safe to repeat.
-async fn patiently<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
+/// Retries a command until it succeeds, fails permanently, or `RETRY_TIMEOUT` runs out. The command must be safe to repeat.
+async fn with_retries<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
     let began = Instant::now();
     loop {
         match command().await {
@@ -27,7 +27,7 @@ async fn patiently<T>(mut command: impl AsyncFnMut() -> Result<T, Error>) -> Res
                 | Error::Unreachable(_)
                 | Error::DeadlineExceeded
                 | Error::InDoubt,
-            ) if began.elapsed() < PATIENCE => tokio::time::sleep(PAUSE).await,
+            ) if began.elapsed() < RETRY_TIMEOUT => tokio::time::sleep(RETRY_DELAY).await,
             result => return result,
         }
     }

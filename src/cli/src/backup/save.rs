@@ -1,6 +1,6 @@
 //! `ringdove backup`: writes all keys of a running cluster, or of a data directory, to a file in Redis's dump format.
 
-use super::{directory, patiently};
+use super::{directory, with_retries};
 use crate::client::Connection;
 use crate::progress::Progress;
 use crate::signals::Signals;
@@ -80,17 +80,17 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
         let file = OpenOptions::new().write(true).open(&args.file).map_err(failed)?;
         block_on(origin.copy(file))?.0
     } else {
-        let wanted = behind_links(&args.file).map_err(failed)?;
+        let wanted = resolve_symlinks(&args.file).map_err(failed)?;
         block_on(async {
             // Catch signals so that an interrupted backup removes its unfinished file.
             let mut signals = Signals::catch()?;
-            let unfinished = Unfinished::create(&wanted).map_err(failed)?;
+            let temp_file = TempFile::create(&wanted).map_err(failed)?;
             let (saved, file) = tokio::select! {
-                copied = origin.copy(&unfinished.file) => copied?,
+                copied = origin.copy(&temp_file.file) => copied?,
                 () = signals.next() => return Err(Failure(format!("interrupted: {shown} was not written"))),
             };
             file.sync_all().map_err(failed)?;
-            unfinished.publish(&wanted).map_err(failed)?;
+            temp_file.publish(&wanted).map_err(failed)?;
             Ok(saved)
         })?
     };
@@ -102,7 +102,7 @@ pub fn save(connection: &Connection, args: &SaveArgs) -> Outcome {
 }
 
 /// Follows symbolic links, and returns the final path. The file at that path does not have to exist.
-fn behind_links(path: &Path) -> io::Result<PathBuf> {
+fn resolve_symlinks(path: &Path) -> io::Result<PathBuf> {
     const LINKS_MAX: usize = 40;
     let mut path = path.to_owned();
     for _ in 0..LINKS_MAX {
@@ -114,19 +114,19 @@ fn behind_links(path: &Path) -> io::Result<PathBuf> {
 }
 
 /// A file with a temporary name. It is renamed when it is complete, and removed otherwise.
-struct Unfinished {
+struct TempFile {
     file: File,
     path: PathBuf,
 }
 
-impl Unfinished {
-    fn create(wanted: &Path) -> io::Result<Unfinished> {
+impl TempFile {
+    fn create(wanted: &Path) -> io::Result<TempFile> {
         let mut path = wanted.to_owned().into_os_string();
         path.push(".unfinished");
         let path = PathBuf::from(path);
         // Only this user may read the stored data.
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&path)?;
-        Ok(Unfinished { file, path })
+        Ok(TempFile { file, path })
     }
 
     fn publish(&self, wanted: &Path) -> io::Result<()> {
@@ -136,7 +136,7 @@ impl Unfinished {
     }
 }
 
-impl Drop for Unfinished {
+impl Drop for TempFile {
     fn drop(&mut self) {
         // Removal fails harmlessly if the file has already been renamed.
         let _gone = fs::remove_file(&self.path);
@@ -205,7 +205,7 @@ type Page = (Vec<u8>, Vec<(u16, Vec<u8>)>);
 
 async fn page(client: &Client, cursor: &[u8]) -> Result<Page, Failure> {
     let command: [&[u8]; 4] = [b"RD.BACKUP", cursor, b"COUNT", PAGE_KEYS];
-    let reply = patiently(async || client.command(&command).await).await.map_err(|error| match error {
+    let reply = with_retries(async || client.command(&command).await).await.map_err(|error| match error {
         Error::Command(text) if text.contains("unknown command") => {
             Failure("a node runs a version without backups: upgrade all nodes first".to_owned())
         }
@@ -226,20 +226,20 @@ async fn page(client: &Client, cursor: &[u8]) -> Result<Page, Failure> {
     Ok((next, records.collect::<Result<_, _>>()?))
 }
 
-/// Reads a large collection in pieces, so that other requests can run in between. Starts over if the collection
+/// Reads a large collection in chunks, so that other requests can run in between. Starts over if the collection
 /// changes, and reads it in a single request after `TRIES` attempts. Returns `None` if the key no longer exists.
 async fn large(client: &Client, database: u16, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
-    const PIECE_BYTES: &str = "262144";
+    const CHUNK_BYTES: &str = "262144";
     const ALL_BYTES: &str = "9223372036854775807";
     const TRIES: u32 = 20;
     let failed = |why: String| Failure(format!("key {}: {why}", visible(&String::from_utf8_lossy(key))));
     for tried in 0..=TRIES {
-        let bytes = if tried < TRIES { PIECE_BYTES } else { ALL_BYTES }.to_owned();
+        let bytes = if tried < TRIES { CHUNK_BYTES } else { ALL_BYTES }.to_owned();
         let (mut entry, mut position) = (Vec::new(), vec!["0".to_owned(), bytes.clone()]);
         loop {
             let mut command: Vec<&[u8]> = vec![b"RD.PIECE", key];
             command.extend(position.iter().map(String::as_bytes));
-            let reply = patiently(async || client.call(map_of(database), &command).await).await;
+            let reply = with_retries(async || client.call(map_of(database), &command).await).await;
             let reply = match reply.map_err(|error| failed(error.to_string()))? {
                 Reply::Null if entry.is_empty() => return Ok(None),
                 // The collection has changed, so start over.
@@ -247,12 +247,12 @@ async fn large(client: &Client, database: u16, key: &[u8]) -> Result<Option<Vec<
                 reply => reply,
             };
             let Reply::Array(reply) = &reply else { return Err(failed("an unexpected reply".to_owned())) };
-            let [Reply::Integer(next), Reply::Integer(version), Reply::Integer(now_ms), Reply::Bulk(piece)] =
+            let [Reply::Integer(next), Reply::Integer(version), Reply::Integer(now_ms), Reply::Bulk(chunk)] =
                 reply.as_slice()
             else {
                 return Err(failed("an unexpected reply".to_owned()));
             };
-            entry.extend_from_slice(piece);
+            entry.extend_from_slice(chunk);
             if *next == 0 {
                 return Ok(Some(entry));
             }

@@ -7,7 +7,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
-/// The input of a restore. Its `Read` implementation serves the first pass, and `again` prepares the second.
+/// The input of a restore. Its `Read` implementation serves the first pass, and `rewound` prepares the second.
 pub struct Source {
     input: File,
     /// The copy of the bytes read so far, unless the input can be read again.
@@ -25,12 +25,12 @@ impl Source {
         }
         // Standard input needn't be at the beginning of its file.
         let is_repeatable = !is_stdin && input.metadata()?.is_file();
-        let spool = if is_repeatable { None } else { Some(temporary_file().map_err(not_copied)?) };
+        let spool = if is_repeatable { None } else { Some(temporary_file().map_err(spool_error)?) };
         Ok(Source { input, spool })
     }
 
     /// Returns the input for the second pass, rewound to its beginning.
-    pub fn again(self) -> io::Result<File> {
+    pub fn rewound(self) -> io::Result<File> {
         let mut file = self.spool.unwrap_or(self.input);
         file.rewind()?;
         Ok(file)
@@ -41,7 +41,7 @@ impl Read for Source {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let count = self.input.read(buffer)?;
         if let Some(spool) = &mut self.spool {
-            spool.write_all(&buffer[..count]).map_err(not_copied)?;
+            spool.write_all(&buffer[..count]).map_err(spool_error)?;
         }
         Ok(count)
     }
@@ -56,7 +56,7 @@ fn temporary_file() -> io::Result<File> {
     Ok(file)
 }
 
-fn not_copied(error: io::Error) -> io::Error {
+fn spool_error(error: io::Error) -> io::Error {
     let directory = std::env::temp_dir();
     io::Error::other(format!(
         "cannot copy the input to {} (set TMPDIR to use another directory): {error}",

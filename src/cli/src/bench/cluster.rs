@@ -46,10 +46,10 @@ impl Slots {
 ///
 /// Fails if the port doesn't answer, its answer is malformed, or some slot has no primary.
 pub async fn primaries(asked: &RespTarget, keys: u64) -> Result<Vec<RespTarget>, Failure> {
-    let of_whom = |Failure(why)| Failure(format!("{asked}: {why}"));
-    let reply = asked.ask(&[b"CLUSTER", b"SLOTS"]).await.map_err(of_whom)?;
-    let (addresses, slots) = table(&reply, &asked.address.host).map_err(of_whom)?;
-    require_keys(&addresses, &slots, keys).map_err(of_whom)?;
+    let with_address = |Failure(why)| Failure(format!("{asked}: {why}"));
+    let reply = asked.ask(&[b"CLUSTER", b"SLOTS"]).await.map_err(with_address)?;
+    let (addresses, slots) = table(&reply, &asked.address.host).map_err(with_address)?;
+    require_keys(&addresses, &slots, keys).map_err(with_address)?;
     let target = |(address, primary)| asked.other(address, Share { slots: slots.clone(), primary });
     Ok(addresses.into_iter().zip(0..).map(target).collect())
 }
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_port_is_asked() {
+    async fn primaries_are_fetched_from_a_server() {
         let halves = [slots(0, 8_191, "", 7000), slots(8_192, 16_383, "", 7001)];
         let found = asked(answer(&halves)).await.unwrap();
         let addresses: Vec<_> = found.iter().map(RespTarget::to_string).collect();

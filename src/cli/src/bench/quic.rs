@@ -45,13 +45,13 @@ async fn client_loop(client: &Client, plan: &Plan, budget: &Budget, seed: u64) -
             Some(pace) => pace.next().await,
             None => Instant::now(),
         };
-        let mut under_way: FuturesUnordered<_> = batch.iter().map(|op| send(client, plan, *op)).collect();
-        while let Some(outcome) = under_way.next().await {
+        let mut in_flight: FuturesUnordered<_> = batch.iter().map(|op| send(client, plan, *op)).collect();
+        while let Some(outcome) = in_flight.next().await {
             if let Err(error) = outcome {
                 measured.error(format!("{error:?}").as_bytes());
             }
         }
-        drop(under_way);
+        drop(in_flight);
         measured.batch(&batch, start.elapsed());
     }
 }

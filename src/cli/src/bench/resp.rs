@@ -26,7 +26,7 @@ const ANSWER_LIMITS: ReplyLimits = ReplyLimits { bulk_bytes_max: 1 << 10, entrie
 #[derive(Clone)]
 pub struct RespTarget {
     pub address: HostPort,
-    greeting: Arc<[u8]>,
+    auth_request: Arc<[u8]>,
     /// The keys that the server serves; `None` means all keys.
     share: Option<Share>,
 }
@@ -34,12 +34,12 @@ pub struct RespTarget {
 impl RespTarget {
     /// Reads the password from `pass_file`, if there is one.
     pub fn new(address: HostPort, pass_file: Option<&Path>) -> Result<RespTarget, Failure> {
-        let mut greeting = Vec::new();
+        let mut auth_request = Vec::new();
         if let Some(path) = pass_file {
             let password = Password::read(path).map_err(Failure)?;
-            push_command(&mut greeting, &[b"AUTH", password.expose()]);
+            push_command(&mut auth_request, &[b"AUTH", password.expose()]);
         }
-        Ok(RespTarget { address, greeting: greeting.into(), share: None })
+        Ok(RespTarget { address, auth_request: auth_request.into(), share: None })
     }
 
     /// Returns a target for another server of the same cluster, which serves the keys in `share`.
@@ -62,11 +62,11 @@ impl RespTarget {
     pub async fn ask(&self, words: &[&[u8]]) -> Result<Reply, Failure> {
         let asking = async {
             let mut stream = self.connect().await?;
-            let mut request = self.greeting.to_vec();
+            let mut request = self.auth_request.to_vec();
             push_command(&mut request, words);
             stream.write_all(&request).await?;
             let mut buffer = Vec::new();
-            if !self.greeting.is_empty() {
+            if !self.auth_request.is_empty() {
                 answer(&mut stream, &mut buffer).await?;
             }
             answer(&mut stream, &mut buffer).await
@@ -129,8 +129,8 @@ async fn client_loop(target: &RespTarget, plan: &Plan, budget: &Budget, seed: u6
     let mut stream = target.connect().await?;
     let (mut measured, mut ops) = (Measured::default(), Ops::new(seed));
     let (mut batch, mut request, mut replies) = (Vec::new(), Vec::new(), Replies::default());
-    if !target.greeting.is_empty() {
-        stream.write_all(&target.greeting).await?;
+    if !target.auth_request.is_empty() {
+        stream.write_all(&target.auth_request).await?;
         replies.read(&mut stream, 1, |error| measured.error(error)).await?;
     }
     let mut pace = Pace::of(plan, ops.fraction());

@@ -19,12 +19,12 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Accepts connections, up to the limit.
 pub struct AdminListener {
     listener: TcpListener,
-    places: Arc<Semaphore>,
+    permits: Arc<Semaphore>,
 }
 
 impl AdminListener {
     pub fn new(listener: TcpListener) -> AdminListener {
-        AdminListener { listener, places: Arc::new(Semaphore::new(process::guests_max())) }
+        AdminListener { listener, permits: Arc::new(Semaphore::new(process::admin_connections_max())) }
     }
 }
 
@@ -34,9 +34,9 @@ impl axum::serve::Listener for AdminListener {
 
     async fn accept(&mut self) -> (AdminConnection<TcpStream>, SocketAddr) {
         // The semaphore is never closed, so that acquiring can't fail.
-        let place = self.places.clone().acquire_owned().await.ok();
+        let permit = self.permits.clone().acquire_owned().await.ok();
         let (stream, address) = axum::serve::Listener::accept(&mut self.listener).await;
-        (AdminConnection::new(stream, IDLE_TIMEOUT, place), address)
+        (AdminConnection::new(stream, IDLE_TIMEOUT, permit), address)
     }
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
@@ -48,21 +48,21 @@ impl axum::serve::Listener for AdminListener {
 pub struct AdminConnection<S> {
     stream: S,
     idle_timeout: Duration,
-    leaves: Pin<Box<Sleep>>,
+    idle_timer: Pin<Box<Sleep>>,
     /// Whether the client has sent anything since the last response.
-    has_asked: bool,
-    _place: Option<OwnedSemaphorePermit>,
+    has_request: bool,
+    _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl<S> AdminConnection<S> {
-    fn new(stream: S, idle_timeout: Duration, place: Option<OwnedSemaphorePermit>) -> AdminConnection<S> {
-        let leaves = Box::pin(tokio::time::sleep(idle_timeout));
-        AdminConnection { stream, idle_timeout, leaves, has_asked: false, _place: place }
+    fn new(stream: S, idle_timeout: Duration, permit: Option<OwnedSemaphorePermit>) -> AdminConnection<S> {
+        let idle_timer = Box::pin(tokio::time::sleep(idle_timeout));
+        AdminConnection { stream, idle_timeout, idle_timer, has_request: false, _permit: permit }
     }
 
-    fn stay(&mut self) {
-        let leaves_at = Instant::now() + self.idle_timeout;
-        self.leaves.as_mut().reset(leaves_at);
+    fn reset_idle_timer(&mut self) {
+        let deadline = Instant::now() + self.idle_timeout;
+        self.idle_timer.as_mut().reset(deadline);
     }
 
     /// The result of `poll`, or an error after the idle timeout.
@@ -71,7 +71,7 @@ impl<S> AdminConnection<S> {
         context: &mut Context<'_>,
         poll: impl FnOnce(&mut S, &mut Context<'_>) -> Poll<io::Result<T>>,
     ) -> Poll<io::Result<T>> {
-        match self.leaves.as_mut().poll(context) {
+        match self.idle_timer.as_mut().poll(context) {
             Poll::Ready(()) => Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
             Poll::Pending => poll(&mut self.stream, context),
         }
@@ -88,9 +88,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for AdminConnection<S> {
         // Extend the timeout only once per request, so that a client can't keep the connection open by sending one byte
         // at a time.
         if let Poll::Ready(Ok(())) = read
-            && !std::mem::replace(&mut self.has_asked, true)
+            && !std::mem::replace(&mut self.has_request, true)
         {
-            self.stay();
+            self.reset_idle_timer();
         }
         read
     }
@@ -105,8 +105,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for AdminConnection<S> {
         let written =
             self.poll_in_time(context, |stream, context| Pin::new(stream).poll_write(context, bytes));
         if let Poll::Ready(Ok(_)) = written {
-            self.has_asked = false;
-            self.stay();
+            self.has_request = false;
+            self.reset_idle_timer();
         }
         written
     }
@@ -126,9 +126,9 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
 
     #[tokio::test]
-    async fn who_gets_nothing_has_to_leave_whatever_it_sends() {
+    async fn a_connection_without_responses_times_out_despite_input() {
         let (mut theirs, ours) = duplex(1 << 10);
-        let mut guest = AdminConnection::new(ours, Duration::from_millis(50), None);
+        let mut connection = AdminConnection::new(ours, Duration::from_millis(50), None);
         let drip = async {
             while theirs.write_all(b"G").await.is_ok() {
                 tokio::time::sleep(Duration::from_millis(1)).await;
@@ -136,7 +136,7 @@ mod tests {
         };
         let mut requests = Vec::new();
         let left = tokio::select! {
-            left = guest.read_to_end(&mut requests) => left,
+            left = connection.read_to_end(&mut requests) => left,
             () = drip => unreachable!("it is still there"),
         };
         assert_eq!(left.unwrap_err().kind(), io::ErrorKind::TimedOut);
@@ -144,13 +144,13 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_is_given_something_may_stay() {
+    async fn a_response_resets_the_idle_timeout() {
         let (mut theirs, ours) = duplex(1 << 10);
-        let mut guest = AdminConnection::new(ours, Duration::from_secs(5), None);
-        let before = guest.leaves.deadline();
-        guest.write_all(b"an answer").await.unwrap();
-        assert!(guest.leaves.deadline() > before);
+        let mut connection = AdminConnection::new(ours, Duration::from_secs(5), None);
+        let before = connection.idle_timer.deadline();
+        connection.write_all(b"an answer").await.unwrap();
+        assert!(connection.idle_timer.deadline() > before);
         theirs.write_all(b"the next request").await.unwrap();
-        assert_eq!(guest.read(&mut [0; 99]).await.unwrap(), 16);
+        assert_eq!(connection.read(&mut [0; 99]).await.unwrap(), 16);
     }
 }

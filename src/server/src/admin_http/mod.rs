@@ -114,7 +114,7 @@ async fn ask<T>(
 }
 
 /// The response if the node didn't answer.
-fn silent() -> Response {
+fn unavailable() -> Response {
     (StatusCode::SERVICE_UNAVAILABLE, "the node does not answer: it is starting, stopping or overloaded\n")
         .into_response()
 }
@@ -125,14 +125,14 @@ async fn cluster(State(source): State<AdminSource>) -> Response {
             status.health = status.judge();
             Json(status).into_response()
         }
-        None => silent(),
+        None => unavailable(),
     }
 }
 
 async fn partitions(State(source): State<AdminSource>) -> Response {
     match ask(&source, AdminRequest::Partitions).await {
         Some(status) => Json(status).into_response(),
-        None => silent(),
+        None => unavailable(),
     }
 }
 
@@ -140,12 +140,12 @@ async fn partitions(State(source): State<AdminSource>) -> Response {
 /// their replicas and that the set of Raft voters is complete.
 async fn readyz(State(source): State<AdminSource>, uri: Uri) -> Response {
     let Some(Readiness { mut reasons, voters, .. }) = ask(&source, AdminRequest::Readiness).await else {
-        return silent();
+        return unavailable();
     };
     if is_about_cluster(uri.query().unwrap_or_default()) {
         match ask(&source, AdminRequest::Cluster).await {
             Some(status) => reasons.extend(status.missing_copies().into_iter().chain(voters)),
-            None => return silent(),
+            None => return unavailable(),
         }
     }
     match reasons.is_empty() {
@@ -170,7 +170,7 @@ async fn prometheus(State(source): State<AdminSource>) -> Response {
             ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], metrics.into_text())
                 .into_response()
         }
-        None => silent(),
+        None => unavailable(),
     }
 }
 

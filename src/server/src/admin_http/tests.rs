@@ -114,7 +114,7 @@ async fn only_reads_are_answered_and_all_answers_are_guarded() {
 }
 
 #[tokio::test]
-async fn a_silent_node_is_said_to_be() {
+async fn an_unresponsive_node_yields_503() {
     // The node is gone.
     let (source, requests) = mpsc::channel(1);
     drop(requests);

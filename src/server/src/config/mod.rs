@@ -486,19 +486,19 @@ impl NodeConfig {
             warnings.push(format!("the admin page at {} requires no password", self.admin));
         }
         for (flag, address) in [("resp", self.resp), ("admin", self.admin)] {
-            let told = self.quic.ip();
-            if address.ip() == Ipv4Addr::UNSPECIFIED && told.is_ipv6() && !told.is_unspecified() {
+            let advertised = self.quic.ip();
+            if address.ip() == Ipv4Addr::UNSPECIFIED && advertised.is_ipv6() && !advertised.is_unspecified() {
                 let port = address.port();
                 warnings.push(format!(
                     "--{flag} {address} serves IPv4 only, but the node advertises the IPv6 host of \
-                     --quic, {told}: use [::]:{port}"
+                     --quic, {advertised}: use [::]:{port}"
                 ));
             }
         }
         if let Some(memory) = process::memory_max().filter(|memory| self.memory_bytes_max > *memory) {
-            let (wanted, there) = (ByteSize(self.memory_bytes_max), ByteSize(memory));
+            let (wanted, available) = (ByteSize(self.memory_bytes_max), ByteSize(memory));
             warnings.push(format!(
-                "--max-memory {wanted} is more than this machine or container has, {there}: the \
+                "--max-memory {wanted} is more than this machine or container has, {available}: the \
                  operating system may kill the node before it reaches the limit"
             ));
         }

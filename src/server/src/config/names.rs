@@ -35,9 +35,9 @@ pub fn misspelt(name: &str) -> Option<&'static str> {
         words.sort();
         words
     };
-    let slips_max = |key: &str| (key.len() / 4).clamp(1, 3);
-    let (slips, key) = Settings::KEYS.iter().map(|key| (slips(&name, key), *key)).min()?;
-    if slips <= slips_max(key).min(slips_max(&name)) {
+    let distance_max = |key: &str| (key.len() / 4).clamp(1, 3);
+    let (edit_distance, key) = Settings::KEYS.iter().map(|key| (edit_distance(&name, key), *key)).min()?;
+    if edit_distance <= distance_max(key).min(distance_max(&name)) {
         return Some(key);
     }
     Settings::KEYS
@@ -54,11 +54,12 @@ pub fn place_of_secret(name: &str) -> Option<&'static str> {
     let has = |words: &[&str]| words.iter().any(|word| name.contains(word));
     if has_key {
         None
-    } else if has(&["pass", "pasw", "pwd"]) || name.ends_with("auth") || slips(&name, "password") <= 1 {
+    } else if has(&["pass", "pasw", "pwd"]) || name.ends_with("auth") || edit_distance(&name, "password") <= 1
+    {
         Some(
             "the password is read from the file that --require-pass-file or RINGDOVE_REQUIRE_PASS_FILE names",
         )
-    } else if has(&["secret", "token", "credential", "psk"]) || slips(&name, "secret") <= 1 {
+    } else if has(&["secret", "token", "credential", "psk"]) || edit_distance(&name, "secret") <= 1 {
         Some("the secret is read from the file that --secret-file names, or from RINGDOVE_SECRET")
     } else {
         None
@@ -70,8 +71,8 @@ pub fn unknown(what: &str, name: &str) -> String {
     if let Some(place) = place_of_secret(name) {
         return format!("unknown {what} `{}`; {place}", spelled(name));
     }
-    let nearest = Settings::KEYS.iter().map(|key| (slips(&spelled(name), &spelled(key)), *key)).min();
-    let nearest = nearest.filter(|(slips, _)| *slips <= 3).map(|(_, key)| key);
+    let nearest = Settings::KEYS.iter().map(|key| (edit_distance(&spelled(name), &spelled(key)), *key)).min();
+    let nearest = nearest.filter(|(edit_distance, _)| *edit_distance <= 3).map(|(_, key)| key);
     let name = spelled(name);
     match misspelt(&name).or(nearest) {
         Some(key) => format!("unknown {what} `{name}`; did you mean `{}`?", spelled(key)),
@@ -81,7 +82,7 @@ pub fn unknown(what: &str, name: &str) -> String {
 
 /// The edit distance: the least number of letters to insert, delete, replace or swap with the next to turn `a` into
 /// `b` (Damerau and Levenshtein).
-fn slips(a: &str, b: &str) -> usize {
+fn edit_distance(a: &str, b: &str) -> usize {
     let (a, b) = (a.as_bytes(), b.as_bytes());
     let mut rows = vec![(0..=b.len()).collect::<Vec<usize>>()];
     for i in 1..=a.len() {
@@ -106,14 +107,14 @@ mod tests {
 
     #[test]
     fn distance() {
-        assert_eq!(slips("max-memory", "max-memory"), 0);
-        assert_eq!(slips("max-memry", "max-memory"), 1);
-        assert_eq!(slips("max-memroy", "max-memory"), 1);
-        assert_eq!(slips("kitten", "sitting"), 3);
+        assert_eq!(edit_distance("max-memory", "max-memory"), 0);
+        assert_eq!(edit_distance("max-memry", "max-memory"), 1);
+        assert_eq!(edit_distance("max-memroy", "max-memory"), 1);
+        assert_eq!(edit_distance("kitten", "sitting"), 3);
     }
 
     #[test]
-    fn slips_are_told_from_other_names() {
+    fn typos_are_distinguished_from_other_names() {
         for (name, key) in [
             ("MAX_MEMRY", "max_memory"),
             ("maxmemory", "max_memory"),

@@ -280,7 +280,7 @@ fn secrets_are_read_and_never_shown() {
 }
 
 #[test]
-fn open_doors_are_warned_about() {
+fn unprotected_listeners_cause_warnings() {
     let config = load(
         &["--resp", "0.0.0.0:0", "--eviction", "allkeys-lru"],
         &[("RINGDOVE_SECRET", "correct horse battery staple")],
@@ -412,7 +412,7 @@ fn an_empty_variable_is_an_unset_one() {
 }
 
 #[test]
-fn what_surrounds_a_value_is_left_out_whatever_its_source() {
+fn values_from_all_sources_are_trimmed() {
     let secret = file("correct horse battery staple\n");
     let values =
         [("name", "a"), ("max-memory", "2GiB"), ("seed", "a:1"), ("log", "debug"), ("witness", "no")];
@@ -446,7 +446,7 @@ fn what_surrounds_a_value_is_left_out_whatever_its_source() {
 }
 
 #[test]
-fn variables_of_others_stop_no_node() {
+fn variables_of_other_software_are_ignored() {
     let foreign = [("RINGDOVE_PORT", "tcp://10.0.0.1:7379"), ("RINGDOVE_SERVICE_PORT_RESP", "6379")];
     let unknown = [("RINGDOVE_HOME", "/srv"), ("RINGDOVE_VERSION", "1"), ("RINGDOVE_RESP_PORT", "6380")];
     let all = [&foreign[..], &unknown].concat();
@@ -481,7 +481,7 @@ fn a_client_finds_its_credentials_in_the_variables_of_a_node() {
 }
 
 #[test]
-fn a_data_directory_that_can_not_be_meant_is_refused_by_name() {
+fn an_invalid_data_path_is_refused_with_its_source() {
     assert!(refusal("data = ''").starts_with("FILE, line 1: `data` is empty"));
     assert!(load(&["--data", " "], &[]).unwrap_err().starts_with("--data: `data` is empty"));
     assert!(

@@ -14,7 +14,7 @@ const CONFIG: &str = "CONFIG";
 pub(super) const SECRET_VARIABLE: &str = "RINGDOVE_SECRET";
 const SECRET: &str = "SECRET";
 /// Security settings. An empty variable for one of these is most likely a mistake.
-const PROTECTING: [&str; 3] = ["secret_file", "certs", "require_pass_file"];
+const SECURITY_KEYS: [&str; 3] = ["secret_file", "certs", "require_pass_file"];
 
 /// The settings from the environment.
 #[derive(Default)]
@@ -61,7 +61,7 @@ impl Variables {
                 false => Some(cleaned(value)).filter(|word| !word.is_empty()).into_iter().collect(),
             };
             match words.is_empty() {
-                true if PROTECTING.contains(&key) => variables.missing.push(variable_of(key)),
+                true if SECURITY_KEYS.contains(&key) => variables.missing.push(variable_of(key)),
                 true => {}
                 false => variables.settings.set(key, words).map_err(refused)?,
             }
@@ -184,7 +184,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_slips_are_refused() {
+    fn only_misspelt_settings_are_refused() {
         let check =
             |name: &str, value: &str, verdict| assert_eq!(judge(name, value.as_ref()), verdict, "{name}");
         for (name, value) in [

@@ -6,11 +6,11 @@
 
 use super::directory::{Directory, DirectoryError, failed};
 use super::disk;
-use super::reader::Found;
+use super::reader::ScanResult;
 use super::segment_file::SegmentFile;
 use super::segments::{self, SEGMENT_BYTES, Segment};
 use super::synced_mark::SyncedMark;
-use super::syncer::{Chore, Progress, Syncer};
+use super::syncer::{Progress, SpaceTask, Syncer};
 use ringdove_core::ids::Level;
 use ringdove_engine::journal::frame::SEGMENT_HEAD_BYTES;
 use ringdove_engine::journal::{Buffer, Position, SegmentHead, StoreId};
@@ -42,7 +42,7 @@ pub(super) struct Appender {
     /// The number of the next segment. Its file, the *spare*, is created as soon as the current segment is in use.
     next: u64,
     /// The number of space tasks that were submitted to the syncer.
-    chores: u64,
+    space_tasks: u64,
     /// Only the syncer may use the spare until it has completed this many space tasks.
     spare_from: u64,
     end: Position,
@@ -51,8 +51,8 @@ pub(super) struct Appender {
 impl Appender {
     /// Begins a new segment after the existing ones. This works even on a full disk, so that users can still delete
     /// keys.
-    pub fn start(locked: &Directory, found: Found, level: Level) -> Result<Appender, DirectoryError> {
-        let Found { segments, end, next, .. } = found;
+    pub fn start(locked: &Directory, found: ScanResult, level: Level) -> Result<Appender, DirectoryError> {
+        let ScanResult { segments, end, next, .. } = found;
         let (directory, store) = (locked.journal(), locked.store());
         let path = segments::path_of(&directory, next);
         let make = || -> io::Result<SegmentFile> {
@@ -68,7 +68,18 @@ impl Appender {
         let mut segments = VecDeque::from(segments);
         segments.push_back(Segment { path, number: next, base: end });
         let (next, end) = (next + 1, end.after(SEGMENT_HEAD_BYTES));
-        Ok(Appender { directory, store, syncer, segments, file, level, next, chores: 0, spare_from: 0, end })
+        Ok(Appender {
+            directory,
+            store,
+            syncer,
+            segments,
+            file,
+            level,
+            next,
+            space_tasks: 0,
+            spare_from: 0,
+            end,
+        })
     }
 
     /// The position after everything written.
@@ -128,29 +139,29 @@ impl Appender {
     }
 
     /// Submits a space task to the syncer, which runs it after the syncs that are already queued.
-    pub fn ask(&mut self, chore: Chore) {
-        self.chores += 1;
-        self.syncer.ask_for(chore);
+    pub fn submit(&mut self, space_task: SpaceTask) {
+        self.space_tasks += 1;
+        self.syncer.submit(space_task);
     }
 
     /// True if the syncer has completed all space tasks, so that it is not about to allocate or free disk space.
     pub fn is_idle(&self) -> bool {
-        self.progress().borrow().chores_done == self.chores
+        self.progress().borrow().space_tasks_done == self.space_tasks
     }
 
     /// The file of the next segment, unless the syncer is working on it.
     fn spare(&self) -> Option<Arc<SegmentFile>> {
         let progress = self.progress().borrow();
         let (number, file) = progress.spare.as_ref()?;
-        (*number == self.next && progress.chores_done >= self.spare_from).then(|| file.clone())
+        (*number == self.next && progress.space_tasks_done >= self.spare_from).then(|| file.clone())
     }
 
     /// Asks the syncer to create the next segment's file, or to complete that file's reservation.
     pub fn prepare_spare(&mut self) {
-        let is_asked = self.progress().borrow().chores_done < self.spare_from;
+        let is_asked = self.progress().borrow().space_tasks_done < self.spare_from;
         if !is_asked && self.spare().is_none_or(|spare| spare.reserved_bytes() < SEGMENT_BYTES) {
-            self.ask(Chore::Prepare(self.next, segments::path_of(&self.directory, self.next)));
-            self.spare_from = self.chores;
+            self.submit(SpaceTask::Prepare(self.next, segments::path_of(&self.directory, self.next)));
+            self.spare_from = self.space_tasks;
         }
     }
 
@@ -161,13 +172,13 @@ impl Appender {
 
     /// How many more bytes can be written; `None` if the operating system doesn't report free space. The result is
     /// exact only while the syncer is idle.
-    pub fn room_bytes(&self) -> Option<u64> {
+    pub fn space_bytes(&self) -> Option<u64> {
         let spare = self.spare();
         let reserved = self.file.allocated_bytes().saturating_sub(self.in_segment())
             + spare.map_or(0, |spare| spare.allocated_bytes());
         // `statvfs` doesn't report quotas. Only a failed reservation reveals that one is exhausted.
         let is_exhausted = self.progress().borrow().is_out_of_space;
-        Some(reserved + if is_exhausted { 0 } else { disk::room(&self.directory)?.free_bytes })
+        Some(reserved + if is_exhausted { 0 } else { disk::space(&self.directory)?.free_bytes })
     }
 
     /// Writes the frames of a buffer, either all or none of them. Everything before `synced` is on the disk.
@@ -225,7 +236,7 @@ impl Appender {
         }
         self.sync();
         let closed = std::mem::replace(&mut self.file, file);
-        self.ask(Chore::Trim(closed, used));
+        self.submit(SpaceTask::Trim(closed, used));
         self.segments.push_back(Segment { path: segments::path_of(&self.directory, number), number, base });
         (self.level, self.next, self.end) = (level, number + 1, base.after(SEGMENT_HEAD_BYTES));
         self.prepare_spare();
@@ -239,9 +250,9 @@ impl Appender {
         let old = self.segments.drain(..count).map(|Segment { path, number, .. }| {
             (path, keeper(number).map(|directory| segments::path_of(directory, number)))
         });
-        let chore = Chore::Remove(old.collect());
+        let space_task = SpaceTask::Remove(old.collect());
         self.sync();
-        self.ask(chore);
+        self.submit(space_task);
         self.prepare_spare();
     }
 }

@@ -21,7 +21,7 @@ const PACE_MAX: i64 = 16;
 /// The manual requires a disk of roughly twice the size of the live data plus this much.
 const PRESCRIBED_BYTES: i64 = 128 << 20;
 /// A lower bound on the free space from which a pace is computed, which keeps the pace finite.
-const ROOM_BYTES_MIN: i64 = 1 << 20;
+const SPACE_BYTES_MIN: i64 = 1 << 20;
 /// If this pace or a higher one is needed, space counts as scarce.
 const PACE_HIGH: i64 = 8;
 
@@ -75,21 +75,21 @@ impl Budget {
         let wanted = HEADROOM_BYTES_WANTED + 2 * signed(sizes.write_bytes);
         // At a constant pace p, the journal peaks at (live + partition) * (1 + 1/p) bytes, plus part of a segment.
         let round = live + partition;
-        let steady_room = capacity - wanted - signed(SEGMENT_BYTES) - round;
+        let steady_space = capacity - wanted - signed(SEGMENT_BYTES) - round;
         // If a crash interrupts the rewrite of a partition, the rewrite starts over. Allow for that if the disk is
         // large enough.
-        let for_restart = if (steady_room - partition) * PACE_HIGH >= round { partition } else { 0 };
+        let for_restart = if (steady_space - partition) * PACE_HIGH >= round { partition } else { 0 };
         let (mut headroom_bytes, mut present_pace) = (capacity, 0);
-        let mut necessary_pace = pace(round, steady_room.max(HEADROOM_BYTES_MIN));
+        let mut necessary_pace = pace(round, steady_space.max(HEADROOM_BYTES_MIN));
         for Stage { kept_bytes, written_bytes } in stages {
             let work = signed(written_bytes);
             let left = capacity - signed(kept_bytes) - work;
             headroom_bytes = headroom_bytes.min(left);
             present_pace = present_pace.max(pace(work, left - wanted - for_restart));
-            let room = (left - wanted).max((left - HEADROOM_BYTES_MIN) / 4).max(ROOM_BYTES_MIN);
-            necessary_pace = necessary_pace.max(pace(work, room));
+            let space = (left - wanted).max((left - HEADROOM_BYTES_MIN) / 4).max(SPACE_BYTES_MIN);
+            necessary_pace = necessary_pace.max(pace(work, space));
         }
-        let mut chosen_pace = present_pace.max(pace(round, steady_room - for_restart)).min(PACE_MAX);
+        let mut chosen_pace = present_pace.max(pace(round, steady_space - for_restart)).min(PACE_MAX);
         // On a smaller disk, refusing writes is better than slowing them down without a limit.
         if capacity >= 2 * live + PRESCRIBED_BYTES {
             chosen_pace = chosen_pace.max(necessary_pace);
@@ -97,7 +97,7 @@ impl Budget {
         // Writes that are never refused, such as EXPIRE, must not use up the remaining headroom before a round of
         // compaction has freed space.
         if headroom_bytes < HEADROOM_BYTES_MIN {
-            chosen_pace = chosen_pace.max(4 * live / headroom_bytes.max(ROOM_BYTES_MIN));
+            chosen_pace = chosen_pace.max(4 * live / headroom_bytes.max(SPACE_BYTES_MIN));
         }
         Budget {
             headroom_bytes,
@@ -108,12 +108,12 @@ impl Budget {
     }
 }
 
-/// The pace needed to compact `work` bytes before other writes use up `room` bytes; 0 if compaction can still wait.
-fn pace(work: i64, room: i64) -> i64 {
-    match room {
+/// The pace needed to compact `work` bytes before other writes use up `space` bytes; 0 if compaction can still wait.
+fn pace(work: i64, space: i64) -> i64 {
+    match space {
         ..=0 => i64::MAX,
-        _ if work < room => 0,
-        _ => (work + room - 1) / room,
+        _ if work < space => 0,
+        _ => (work + space - 1) / space,
     }
 }
 
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_disk_of_the_prescribed_size_always_has_room_for_writes() {
+    fn a_disk_of_the_prescribed_size_always_has_space_for_writes() {
         for live in [MIB, 100 * MIB, 1_000 * MIB, 8_000 * MIB] {
             for partitions in [1, 2, 32] {
                 // The Raft log takes 16 of the 256 MiB.
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn with_room_for_its_largest_partition_a_node_compacts_little_and_can_begin_it_again() {
+    fn with_space_for_its_largest_partition_a_node_compacts_little_and_can_begin_it_again() {
         let live = 2_000 * MIB;
         for partitions in [1, 2, 32] {
             let largest = live / partitions;
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn writes_that_are_never_refused_leave_compaction_room_on_a_disk_that_is_too_small() {
+    fn writes_that_are_never_refused_leave_compaction_space_on_a_disk_that_is_too_small() {
         let (smallest, _) = overwrite(2_150 * MIB, 2_000 * MIB, 32);
         assert!((0..HEADROOM_BYTES_MIN).contains(&smallest), "{smallest}");
     }

@@ -26,7 +26,7 @@ const HEADS_BYTES: u64 = 4 << 20;
 const RECEIVED_BYTES_MAX: u64 = 1 << 30;
 /// The longest time that one write may spend on compaction, so that other nodes don't declare this node dead. The limit
 /// is ignored if a few more such writes would leave compaction no space.
-const PAYING_MAX: Duration = Duration::from_millis(400);
+const WRITE_COMPACTION_TIME_MAX: Duration = Duration::from_millis(400);
 /// Compaction leaves this much headroom for deletes.
 const DELETES_BYTES: i64 = 2 << 20;
 /// Once writes are refused, they are accepted again when the headroom is this much above its minimum.
@@ -35,7 +35,7 @@ const RECOVERY_BYTES: i64 = 4 << 20;
 const CHANGED_BYTES_MIN: u64 = 1 << 20;
 /// The budget is recomputed each time an eighth of the headroom has been written. These are the bounds of that
 /// interval.
-const SURVEY_BYTES: (i64, i64) = (256 << 10, 8 << 20);
+const BUDGET_INTERVAL_BYTES: (i64, i64) = (256 << 10, 8 << 20);
 /// With more headroom than this, the size of individual writes is not checked.
 const WRITE_BYTES_CHECKED: i64 = 1 << 30;
 
@@ -49,7 +49,7 @@ pub(super) struct Pacing {
     awaits_space: bool,
     budget: Budget,
     /// The budget is computed again when the journal reaches this position.
-    survey_at: Position,
+    budget_due_at: Position,
     /// Whether writes that need space are refused.
     is_full: bool,
     /// Bytes of compaction that writes have not paid for yet.
@@ -78,7 +78,7 @@ impl Default for Pacing {
             capacity_bytes: None,
             awaits_space: false,
             budget: Budget::UNLIMITED,
-            survey_at: Position(0),
+            budget_due_at: Position(0),
             is_full: false,
             owed_bytes: 0,
             written_bytes: 0,
@@ -100,9 +100,9 @@ impl Pacing {
         self.write_bytes -= self.write_bytes / 64;
     }
 
-    /// Makes the next survey wait for a new measurement, because the syncer is about to free space.
+    /// Makes the next budget update wait for a new measurement, because the syncer is about to free space.
     pub fn await_space(&mut self) {
-        (self.awaits_space, self.survey_at) = (true, Position(0));
+        (self.awaits_space, self.budget_due_at) = (true, Position(0));
     }
 
     /// Why writes are refused, if they are.
@@ -127,7 +127,7 @@ impl Journal {
     /// a lower bound.
     pub(super) fn measure(&mut self) {
         let (is_exact, own_bytes) = (self.appender.is_idle(), self.kept_bytes(Position(0)));
-        let measured = self.appender.room_bytes().map(|room| room.saturating_add(own_bytes));
+        let measured = self.appender.space_bytes().map(|space| space.saturating_add(own_bytes));
         let known = self.pacing.capacity_bytes.filter(|_| !is_exact).unwrap_or_default();
         self.pacing.capacity_bytes = measured.map(|measured| measured.max(known));
         self.pacing.awaits_space &= !is_exact;
@@ -141,7 +141,7 @@ impl Journal {
     }
 
     /// Computes the budget, and tells the engine which writes to refuse.
-    pub(super) fn survey(&mut self, engine: &mut Engine) {
+    pub(super) fn update_budget(&mut self, engine: &mut Engine) {
         self.measure();
         if self.pacing.awaits_space {
             return;
@@ -151,16 +151,18 @@ impl Journal {
         let headroom_min = HEADROOM_BYTES_MIN + if self.pacing.is_full { RECOVERY_BYTES } else { 0 };
         let is_stuck = self.is_stalled && self.appender.is_idle();
         let is_full = is_stuck || headroom < headroom_min;
-        if is_full && self.give_up_oldest("the disk needs the space") {
+        if is_full && self.delete_oldest_set("the disk needs the space") {
             return;
         }
         let pacing = &mut self.pacing;
         (pacing.budget, pacing.is_full) = (budget, is_full);
-        pacing.survey_at =
-            self.appender.end().after((headroom / 8).clamp(SURVEY_BYTES.0, SURVEY_BYTES.1) as usize);
+        pacing.budget_due_at = self
+            .appender
+            .end()
+            .after((headroom / 8).clamp(BUDGET_INTERVAL_BYTES.0, BUDGET_INTERVAL_BYTES.1) as usize);
         engine.set_disk_full(is_full);
-        let room = headroom.saturating_add_unsigned(self.aside.bytes()).saturating_sub(DELETES_BYTES);
-        engine.set_disk_room((room < WRITE_BYTES_CHECKED).then_some(room.max(0).cast_unsigned()));
+        let space = headroom.saturating_add_unsigned(self.aside.bytes()).saturating_sub(DELETES_BYTES);
+        engine.set_disk_room((space < WRITE_BYTES_CHECKED).then_some(space.max(0).cast_unsigned()));
         self.plan_round(engine.bytes_used());
     }
 
@@ -205,10 +207,10 @@ impl Journal {
     }
 
     /// Runs the compaction owed for a write of `bytes` bytes, after switching to the next segment if that is due.
-    pub(super) fn pay_for(&mut self, engine: &mut Engine, now: Now, bytes: u64) {
+    pub(super) fn compact_after_write(&mut self, engine: &mut Engine, now: Now, bytes: u64) {
         self.pacing.written_bytes += bytes;
         self.pacing.write_bytes = self.pacing.write_bytes.max(bytes);
-        self.survey_if_due(engine);
+        self.update_budget_if_due(engine);
         self.change_segment(engine, now);
         let required = self.pacing.budget.pace;
         let pace = required.max(self.pace_for_length(engine));
@@ -230,16 +232,16 @@ impl Journal {
                 self.pacing.owed_bytes = 0;
             }
             if self.pacing.owed_bytes <= later_bytes + STEP_BYTES_MIN / 4
-                || (may_pause && began.elapsed() > PAYING_MAX)
+                || (may_pause && began.elapsed() > WRITE_COMPACTION_TIME_MAX)
             {
                 break;
             }
         }
     }
 
-    fn survey_if_due(&mut self, engine: &mut Engine) {
-        if self.is_stalled || self.appender.end() >= self.pacing.survey_at {
-            self.survey(engine);
+    fn update_budget_if_due(&mut self, engine: &mut Engine) {
+        if self.is_stalled || self.appender.end() >= self.pacing.budget_due_at {
+            self.update_budget(engine);
         }
     }
 
@@ -315,7 +317,7 @@ impl Journal {
         self.write_buffers(engine);
         self.change_segment(engine, now);
         self.drop_segments(engine);
-        self.survey_if_due(engine);
+        self.update_budget_if_due(engine);
         Some(written)
     }
 
@@ -343,7 +345,7 @@ impl Journal {
             return;
         }
         self.appender.remove_before(base, |number| self.aside.lacking(number));
-        self.pacing.survey_at = Position(0);
+        self.pacing.budget_due_at = Position(0);
         if self.damaged_before.take_if(|end| base >= *end).is_some() {
             tracing::info!("the data directory has been compacted: its damaged parts are gone");
         }

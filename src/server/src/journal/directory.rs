@@ -1,6 +1,6 @@
 //! Creates, opens and locks a data directory, and reads its id.
 
-use super::fingerprint::Past;
+use super::fingerprint::PreviousUse;
 use ringdove_core::text::{cleaned, visible_path};
 use ringdove_engine::journal::StoreId;
 use ringdove_engine::journal::frame::SegmentFault;
@@ -132,7 +132,7 @@ pub struct Directory {
     path: PathBuf,
     store: StoreId,
     /// What is known about the directory's previous use.
-    past: Past,
+    previous_use: PreviousUse,
     /// The lock file. Closing it releases the lock.
     _lock: File,
 }
@@ -155,13 +155,13 @@ impl Directory {
             true => create(path, &store_path)?,
             false => read(path, &store_path)?,
         };
-        let past = if is_new { Past::default() } else { Past::read(path) };
-        Ok(Directory { path: path.to_owned(), store, past, _lock: lock })
+        let previous_use = if is_new { PreviousUse::default() } else { PreviousUse::read(path) };
+        Ok(Directory { path: path.to_owned(), store, previous_use, _lock: lock })
     }
 
     /// What is known about the directory's previous use.
-    pub fn past(&self) -> &Past {
-        &self.past
+    pub fn past(&self) -> &PreviousUse {
+        &self.previous_use
     }
 
     /// The path as given.

@@ -13,15 +13,15 @@ pub struct DiskSpace {
 }
 
 /// The space on the disk that holds `directory`; `None` if the operating system doesn't report it.
-pub fn room(directory: &Path) -> Option<DiskSpace> {
+pub fn space(directory: &Path) -> Option<DiskSpace> {
     let disk = rustix::fs::statvfs(directory).ok()?;
     // Some blocks may be reserved for the superuser.
     let reserved = disk.f_bfree.saturating_sub(disk.f_bavail);
     let bytes = |blocks: u64| blocks.saturating_mul(disk.f_frsize);
-    let room =
+    let space =
         DiskSpace { bytes: bytes(disk.f_blocks.saturating_sub(reserved)), free_bytes: bytes(disk.f_bavail) };
     // File systems that report no blocks have no meaningful size.
-    (room.bytes > 0).then_some(room)
+    (space.bytes > 0).then_some(space)
 }
 
 /// Whether an error means that the disk is full or the user's quota is exhausted.

@@ -2,7 +2,7 @@
 
 use super::aside::Set;
 use super::directory::{self, DirectoryError, LOCK, STORE, failed};
-use super::fingerprint::Past;
+use super::fingerprint::PreviousUse;
 use super::reader::Source;
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -10,7 +10,7 @@ use std::path::Path;
 
 /// A journal that is open for reading only.
 #[derive(Debug)]
-pub struct Inspected {
+pub struct ReadOnlyJournal {
     /// The journal's files.
     pub source: Source,
     /// The set's description, if the journal is data that was set aside.
@@ -19,24 +19,24 @@ pub struct Inspected {
     _lock: Option<File>,
 }
 
-impl Inspected {
+impl ReadOnlyJournal {
     /// Opens a directory. Returns `None` if it is neither a data directory nor data that was set aside.
     ///
     /// # Errors
     /// See [`DirectoryError`]. It is [`DirectoryError::InUse`] for the directory of a running node. Data that such a node has set
     /// aside can be read.
-    pub fn open(path: &Path) -> Result<Option<Inspected>, DirectoryError> {
+    pub fn open(path: &Path) -> Result<Option<ReadOnlyJournal>, DirectoryError> {
         fs::read_dir(path).map_err(failed(path, "read this directory"))?;
         if let Some(set) = Set::open(path)? {
-            return Ok(Some(Inspected { source: set.source(), set: Some(set), _lock: None }));
+            return Ok(Some(ReadOnlyJournal { source: set.source(), set: Some(set), _lock: None }));
         }
         let store_path = path.join(STORE);
         if !store_path.try_exists().map_err(failed(&store_path, "read"))? {
             return Ok(None);
         }
         let lock = lock_shared(path)?;
-        let source = Source::of(path, directory::read(path, &store_path)?, &Past::read(path))?;
-        Ok(Some(Inspected { source, set: None, _lock: lock }))
+        let source = Source::of(path, directory::read(path, &store_path)?, &PreviousUse::read(path))?;
+        Ok(Some(ReadOnlyJournal { source, set: None, _lock: lock }))
     }
 }
 

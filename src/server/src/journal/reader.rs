@@ -1,7 +1,7 @@
 //! Reads a journal: at the start of a node, or for a backup.
 
 use super::directory::{Directory, DirectoryError, JOURNAL, failed};
-use super::fingerprint::Past;
+use super::fingerprint::PreviousUse;
 use super::segment_reader::{SegmentReader, WINDOW_BYTES};
 use super::segments::{self, Segment};
 use super::synced_mark::SyncedMark;
@@ -18,11 +18,11 @@ const BATCH_BYTES: usize = 256 << 10;
 const HEAD_BYTES: u64 = SEGMENT_HEAD_BYTES as u64;
 
 /// The items of a frame, and the position of the frame.
-pub type PlacedItems = (Position, Bytes);
+pub type PositionedItems = (Position, Bytes);
 
 /// The segments on disk, and the end of the journal.
 #[derive(Debug, Default)]
-pub struct Found {
+pub struct ScanResult {
     /// The segments in use.
     pub segments: Vec<Segment>,
     /// The position after the last complete frame.
@@ -58,16 +58,20 @@ pub struct Source {
 
 impl Source {
     /// Describes the journal of a data directory.
-    pub(super) fn of(path: &Path, store: StoreId, past: &Past) -> Result<Source, DirectoryError> {
+    pub(super) fn of(
+        path: &Path,
+        store: StoreId,
+        previous_use: &PreviousUse,
+    ) -> Result<Source, DirectoryError> {
         let journal = path.join(JOURNAL);
         let numbers = segments::numbers(&journal)?;
-        if numbers.is_empty() && past.was_used {
+        if numbers.is_empty() && previous_use.was_used {
             return Err(DirectoryError::NoJournal(journal));
         }
         // Ignore the mark in a copied directory. If the node was running, the mark may have been copied later than the
         // segments.
-        let reached = SyncedMark::read(path, store).filter(|_| !past.is_copy).unwrap_or_default();
-        let may_have_gaps = !past.is_same_boot || past.is_copy;
+        let reached = SyncedMark::read(path, store).filter(|_| !previous_use.is_copy).unwrap_or_default();
+        let may_have_gaps = !previous_use.is_same_boot || previous_use.is_copy;
         Ok(Source { directories: vec![journal], numbers, store, may_have_gaps, reached, until: None })
     }
 
@@ -88,7 +92,7 @@ impl Source {
         result
     }
 
-    /// Reads all segments without changing any file, and passes their frames to `pass_on` in order, in batches that
+    /// Reads all segments without changing any file, and passes their frames to `on_batch` in order, in batches that
     /// contain only complete operations. With `skips_damage`, reading continues after damaged bytes.
     ///
     /// # Errors
@@ -96,9 +100,10 @@ impl Source {
     pub fn scan(
         &self,
         skips_damage: bool,
-        mut pass_on: impl FnMut(Vec<PlacedItems>),
-    ) -> Result<Found, DirectoryError> {
-        let mut found = Found { next: self.numbers.last().map_or(1, |last| last + 1), ..Found::default() };
+        mut on_batch: impl FnMut(Vec<PositionedItems>),
+    ) -> Result<ScanResult, DirectoryError> {
+        let mut found =
+            ScanResult { next: self.numbers.last().map_or(1, |last| last + 1), ..ScanResult::default() };
         let mut batch = Batch::default();
         // Where the previous segment ends. If more bytes may follow there, also its reader and base position.
         let mut last: Option<(End, Option<(SegmentReader, Position)>)> = None;
@@ -152,7 +157,7 @@ impl Source {
                     continue;
                 };
                 found.synced = found.synced.max(frame.synced);
-                batch.take((Position(base.0 + at), frame.items), frame.goes_on, &mut pass_on);
+                batch.take((Position(base.0 + at), frame.items), frame.goes_on, &mut on_batch);
                 at += frame.bytes;
                 if !frame.goes_on {
                     found.end = Position(base.0 + at);
@@ -175,7 +180,7 @@ impl Source {
             }
             found.damaged_bytes += missing_bytes;
         }
-        batch.finish(&mut pass_on);
+        batch.finish(&mut on_batch);
         Ok(found)
     }
 
@@ -249,17 +254,17 @@ impl End {
 pub fn read(
     directory: &Directory,
     skips_damage: bool,
-    pass_on: impl FnMut(Vec<PlacedItems>),
-) -> Result<Found, DirectoryError> {
+    on_batch: impl FnMut(Vec<PositionedItems>),
+) -> Result<ScanResult, DirectoryError> {
     let found =
-        Source::of(directory.path(), directory.store(), directory.past())?.scan(skips_damage, pass_on)?;
+        Source::of(directory.path(), directory.store(), directory.past())?.scan(skips_damage, on_batch)?;
     if let Some(mark) = SyncedMark::open(directory) {
         mark.rewind(found.end).map_err(failed(directory.path(), "write"))?;
     }
     for path in &found.unused {
         fs::remove_file(path).map_err(failed(path, "remove"))?;
     }
-    settle(&found)?;
+    truncate_and_sync(&found)?;
     Ok(found)
 }
 
@@ -267,7 +272,7 @@ pub fn read(
 /// there. Everything that was read counts as synced from now on, so bytes that may be only in the page cache are
 /// rewritten and synced. Syncing alone is not enough, because the operating system doesn't retry the pages of a failed
 /// sync.
-fn settle(found: &Found) -> Result<(), DirectoryError> {
+fn truncate_and_sync(found: &ScanResult) -> Result<(), DirectoryError> {
     let ends = found.segments.iter().skip(1).map(|next| next.base).chain([found.end]);
     for (Segment { path, base, .. }, end) in found.segments.iter().zip(ends) {
         if end <= found.synced && end != found.end {
@@ -293,29 +298,34 @@ fn settle(found: &Found) -> Result<(), DirectoryError> {
 /// Frames that have been read but not yet passed to the caller.
 #[derive(Default)]
 struct Batch {
-    frames: Vec<PlacedItems>,
+    frames: Vec<PositionedItems>,
     bytes: usize,
     /// The number of leading frames that form complete operations.
     complete: usize,
 }
 
 impl Batch {
-    fn take(&mut self, frame: PlacedItems, goes_on: bool, pass_on: &mut impl FnMut(Vec<PlacedItems>)) {
+    fn take(
+        &mut self,
+        frame: PositionedItems,
+        goes_on: bool,
+        on_batch: &mut impl FnMut(Vec<PositionedItems>),
+    ) {
         self.bytes += frame.1.len();
         self.frames.push(frame);
         if !goes_on {
             self.complete = self.frames.len();
             if self.bytes >= BATCH_BYTES {
-                self.finish(pass_on);
+                self.finish(on_batch);
             }
         }
     }
 
-    fn finish(&mut self, pass_on: &mut impl FnMut(Vec<PlacedItems>)) {
+    fn finish(&mut self, on_batch: &mut impl FnMut(Vec<PositionedItems>)) {
         let Batch { mut frames, complete, .. } = std::mem::take(self);
         frames.truncate(complete);
         if !frames.is_empty() {
-            pass_on(frames);
+            on_batch(frames);
         }
     }
 }

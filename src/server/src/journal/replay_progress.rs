@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 /// The progress of a replay.
 #[derive(Clone, Debug)]
-pub struct Replaying {
+pub struct ReplayProgress {
     path: PathBuf,
     began: Instant,
     /// The length of all segments.
@@ -20,19 +20,19 @@ pub struct Replaying {
     took: Option<Duration>,
 }
 
-impl Replaying {
+impl ReplayProgress {
     /// Starts tracking the replay of this directory's journal.
     ///
     /// # Errors
     /// Fails if the segments can't be listed.
-    pub fn begin(directory: &Directory) -> Result<Replaying, DirectoryError> {
+    pub fn begin(directory: &Directory) -> Result<ReplayProgress, DirectoryError> {
         let mut bytes = 0;
         for number in segments::numbers(&directory.journal())? {
             let path = segments::path_of(&directory.journal(), number);
             bytes += fs::metadata(&path).map_err(failed(&path, "read"))?.len();
         }
         let path = directory.path().to_owned();
-        Ok(Replaying { path, began: Instant::now(), bytes, first: None, read_bytes: 0, took: None })
+        Ok(ReplayProgress { path, began: Instant::now(), bytes, first: None, read_bytes: 0, took: None })
     }
 
     /// Records that the frame at `at`, with `bytes` bytes, has been replayed.

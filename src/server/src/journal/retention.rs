@@ -1,7 +1,7 @@
 //! Sets the journal [aside](super::aside) when the node drops its data to join another incarnation, and deletes old
 //! sets when they exceed their limits.
 
-use super::syncer::Chore;
+use super::syncer::SpaceTask;
 use super::{Journal, disk};
 use ringdove_core::text::visible_path;
 use ringdove_engine::node::DiscardedData;
@@ -41,28 +41,28 @@ impl Journal {
                  had are lost"
             ),
         }
-        self.bound_aside();
+        self.enforce_aside_limits();
     }
 
     /// Deletes the oldest sets while there are too many, or while they are too large.
-    pub(super) fn bound_aside(&mut self) {
+    pub(super) fn enforce_aside_limits(&mut self) {
         self.aside.forget_deleted();
         if self.aside.sets().len() > 1 {
-            let disk_bytes = disk::room(self.directory.path()).map(|disk| disk.bytes);
+            let disk_bytes = disk::space(self.directory.path()).map(|disk| disk.bytes);
             while self.aside.exceeds_bounds(disk_bytes) {
-                self.give_up_oldest("newer data was set aside, and the limit on such data is reached");
+                self.delete_oldest_set("newer data was set aside, and the limit on such data is reached");
             }
         }
     }
 
     /// Asks the syncer to delete the oldest set. Returns false if there is none.
-    pub(super) fn give_up_oldest(&mut self, reason: &str) -> bool {
+    pub(super) fn delete_oldest_set(&mut self, reason: &str) -> bool {
         let Some(set) = self.aside.take_oldest() else { return false };
         tracing::warn!(
             keys = set.keys(), bytes = set.bytes(), path = %visible_path(set.path()),
             "deleting data that was set aside, because {reason}"
         );
-        self.appender.ask(Chore::Discard(set.path().to_owned()));
+        self.appender.submit(SpaceTask::Discard(set.path().to_owned()));
         self.appender.prepare_spare();
         self.pacing.await_space();
         true

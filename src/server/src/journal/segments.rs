@@ -67,7 +67,7 @@ pub fn create(path: &Path) -> io::Result<SegmentFile> {
 /// Reserves space for a whole segment in the file at `path`, or as much as is available. Returns true if the file
 /// system refused space that it reports as free, as happens under a quota.
 pub fn reserve(file: &SegmentFile, path: &Path) -> bool {
-    let disk = path.parent().and_then(disk::room);
+    let disk = path.parent().and_then(disk::space);
     let (free_bytes, reserved) = (disk.map_or(u64::MAX, |disk| disk.free_bytes), file.reserved_bytes());
     let allowed = free_bytes.saturating_sub(FREE_BYTES_MIN).max(SHORT_SEGMENT_BYTES.saturating_sub(reserved));
     let mut more = SEGMENT_BYTES

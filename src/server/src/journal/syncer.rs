@@ -21,7 +21,7 @@ enum Task {
     /// Sync `file`. Together with the earlier segments, it holds the journal up to `end`.
     Sync { file: Arc<SegmentFile>, end: Position, asked: Instant },
     /// Allocate or free disk space.
-    Chore(Chore),
+    SpaceTask(SpaceTask),
 }
 
 /// A segment that the journal no longer needs, and the path to which it is moved if it is not to be deleted.
@@ -29,7 +29,7 @@ pub type OldSegment = (PathBuf, Option<PathBuf>);
 
 /// A task that allocates or frees disk space.
 #[derive(Debug)]
-pub enum Chore {
+pub enum SpaceTask {
     /// Create the file for the segment with this number unless it exists, and reserve space for it.
     Prepare(u64, PathBuf),
     /// Truncate a closed segment to this length, which releases its unused reserved space.
@@ -56,7 +56,7 @@ pub struct Progress {
     /// Whether the file system refused to reserve space for `spare`, although it reports free space.
     pub is_out_of_space: bool,
     /// The number of space tasks that have finished, successfully or not.
-    pub chores_done: u64,
+    pub space_tasks_done: u64,
 }
 
 /// A handle to the syncer thread.
@@ -82,7 +82,7 @@ impl Syncer {
             failure: None,
             spare: None,
             is_out_of_space: false,
-            chores_done: 0,
+            space_tasks_done: 0,
         });
         let thread = thread::Builder::new()
             .name("journal".to_owned())
@@ -111,8 +111,8 @@ impl Syncer {
     }
 
     /// Queues a space task, which runs after all earlier tasks.
-    pub fn ask_for(&self, chore: Chore) {
-        self.send(Task::Chore(chore));
+    pub fn submit(&self, space_task: SpaceTask) {
+        self.send(Task::SpaceTask(space_task));
     }
 
     /// The progress of the thread.
@@ -139,7 +139,7 @@ fn wait_until(is_done: impl Fn() -> bool) {
 }
 
 fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: Option<&SyncedMark>) {
-    let mut chores = Chores::default();
+    let mut space_tasks = SpaceTasks::default();
     let mut next = tasks.recv().ok();
     while let Some(task) = next.take() {
         match task {
@@ -160,9 +160,9 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: O
                 }
                 sync(&file, end, asked, progress, mark);
             }
-            Task::Chore(chore) => {
-                chores.run(chore, progress);
-                progress.send_modify(|progress| progress.chores_done += 1);
+            Task::SpaceTask(space_task) => {
+                space_tasks.run(space_task, progress);
+                progress.send_modify(|progress| progress.space_tasks_done += 1);
             }
         }
         if next.is_none() {
@@ -173,29 +173,29 @@ fn run(tasks: &mpsc::Receiver<Task>, progress: &watch::Sender<Progress>, mark: O
 
 /// The state that the thread keeps between space tasks.
 #[derive(Default)]
-struct Chores {
+struct SpaceTasks {
     /// Segments to be removed, the oldest first.
     old: VecDeque<OldSegment>,
     /// The file whose failure was logged last. Further attempts with it are not logged.
     reported: Option<PathBuf>,
 }
 
-impl Chores {
-    fn run(&mut self, chore: Chore, progress: &watch::Sender<Progress>) {
-        match chore {
-            Chore::Prepare(number, path) => {
+impl SpaceTasks {
+    fn run(&mut self, space_task: SpaceTask, progress: &watch::Sender<Progress>) {
+        match space_task {
+            SpaceTask::Prepare(number, path) => {
                 self.remove_old();
                 self.prepare(number, &path, progress);
             }
             // If this fails, the space is freed when the segment is removed.
-            Chore::Trim(file, bytes) => drop(file.trim(bytes)),
+            SpaceTask::Trim(file, bytes) => drop(file.trim(bytes)),
             // After a failed sync, the data that replaces these segments may not be on disk.
-            Chore::Remove(_) if progress.borrow().failure.is_some() => {}
-            Chore::Remove(segments) => {
+            SpaceTask::Remove(_) if progress.borrow().failure.is_some() => {}
+            SpaceTask::Remove(segments) => {
                 self.old.extend(segments);
                 self.remove_old();
             }
-            Chore::Discard(path) => {
+            SpaceTask::Discard(path) => {
                 if let Err(error) = aside::discard(&path) {
                     self.report(&path, &error, "cannot delete data that was set aside: delete it by hand");
                 }

@@ -2,7 +2,7 @@
 
 use super::aside::{self, Aside, SETS_MAX, Set};
 use super::directory::{Directory, DirectoryError};
-use super::reader::{Found, read};
+use super::reader::{ScanResult, read};
 use super::segments::path_of;
 use super::synced_mark::SyncedMark;
 use super::{Journal, SyncPolicy};
@@ -74,11 +74,11 @@ impl Written {
     }
 
     /// The numbers of the frames that a starting node reads.
-    fn read(&self) -> Result<(Vec<i64>, Found), DirectoryError> {
+    fn read(&self) -> Result<(Vec<i64>, ScanResult), DirectoryError> {
         self.read_with(false)
     }
 
-    fn read_with(&self, skips_damage: bool) -> Result<(Vec<i64>, Found), DirectoryError> {
+    fn read_with(&self, skips_damage: bool) -> Result<(Vec<i64>, ScanResult), DirectoryError> {
         let mut numbers = Vec::new();
         let found = read(self.directory.as_ref().expect("open"), skips_damage, |frames| {
             for (_, items) in frames {
@@ -135,7 +135,7 @@ fn everything_is_read_across_segments() {
 }
 
 #[test]
-fn what_a_power_cut_leaves_is_cut_off() {
+fn torn_writes_are_truncated() {
     let mut written = Written::new();
     written.frame(1, Position(0));
     let synced = written.end;
@@ -227,7 +227,7 @@ fn a_missing_end_that_was_synced_is_noticed() {
 }
 
 #[test]
-fn a_damaged_mark_says_nothing() {
+fn a_damaged_mark_is_ignored() {
     let mut written = Written::new();
     written.frame(1, Position(0));
     fs::write(written.path.join("synced"), [0xFF; 12]).expect("it is written");
@@ -335,16 +335,16 @@ async fn with_everysec_writes_wait_for_a_disk_that_is_2_s_behind() {
     let mut journal =
         Journal::start(directory, found, SyncPolicy::EverySecond, Level::FIRST).expect("a journal");
     let (end, bound) = (journal.end(), Duration::from_secs(2));
-    assert!(journal.owes(true).is_none() || since.elapsed() > bound, "writes wait too early");
+    assert!(journal.required_sync(true).is_none() || since.elapsed() > bound, "writes wait too early");
     // The journal reads the real clock.
     tokio::time::sleep(bound + Duration::from_millis(1)).await;
-    assert_eq!(journal.owes(true), Some(end));
-    assert_eq!(journal.owes(false), None, "reads don't wait");
+    assert_eq!(journal.required_sync(true), Some(end));
+    assert_eq!(journal.required_sync(false), None, "reads don't wait");
 
     journal.sync();
     let mut progress = journal.progress();
     assert!(progress.wait_for(|done| done.synced >= end || done.failure.is_some()).await.is_ok());
-    assert_eq!(journal.owes(true), None);
+    assert_eq!(journal.required_sync(true), None);
 }
 
 #[test]
@@ -411,7 +411,7 @@ fn data_that_is_set_aside_outlasts_its_segments_with_and_without_hard_links() {
         appender.remove_before(appender.last_base(), |number| aside.lacking(number));
         let mut progress = appender.progress().clone();
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        assert!(runtime.block_on(progress.wait_for(|progress| progress.chores_done > 0)).is_ok());
+        assert!(runtime.block_on(progress.wait_for(|progress| progress.space_tasks_done > 0)).is_ok());
         assert!(!written.file(1).exists() && !written.file(2).exists());
         assert_eq!(both(), [vec![1], vec![1, 2, 3]]);
         aside::discard(older.path()).expect("it was there");

@@ -8,7 +8,7 @@ use super::compaction::{Compaction, CompactionStatus};
 use super::compactor::Pacing;
 use super::directory::{Directory, DirectoryError};
 use super::disk::{self, DiskSpace};
-use super::reader::Found;
+use super::reader::ScanResult;
 use super::syncer::Progress;
 use ringdove_core::ids::{Incarnation, Level};
 use ringdove_core::time::Now;
@@ -25,7 +25,7 @@ const UNSYNCED_MAX: Duration = Duration::from_secs(2);
 /// Once a write has been unsynced for longer than this, the node tells its peers that its disk is lagging.
 const LATE_FROM: Duration = Duration::from_millis(1_500);
 /// How often the node checks whether its disk is lagging.
-const LOOK_EVERY_US: u64 = 100_000;
+const LAG_CHECK_PERIOD_US: u64 = 100_000;
 /// How often a write that has found no space is tried again.
 const RETRY_EVERY_US: u64 = 2_000;
 
@@ -53,7 +53,7 @@ pub struct Journal {
     /// True if this disk is lagging but other nodes sync each write promptly, so that replies needn't wait.
     others_keep_up: bool,
     /// When `is_late` and `others_keep_up` were last updated.
-    looked_us: u64,
+    lag_checked_us: u64,
     pub(super) compaction: Compaction,
     /// Segments before this position are damaged. Compaction rewrites their data and then removes them.
     pub(super) damaged_before: Option<Position>,
@@ -87,7 +87,7 @@ pub struct JournalStatus {
     /// The error that has made the journal unwritable, if any.
     pub failure: Option<Arc<str>>,
     /// Why writes that need space are refused.
-    pub no_room: Option<String>,
+    pub space_shortage: Option<String>,
     /// The data that is set aside, the oldest first.
     pub aside: Vec<Set>,
     /// The total size of the data in `aside`, in bytes.
@@ -101,7 +101,7 @@ impl Journal {
     /// Fails if the new segment can't be created.
     pub fn start(
         directory: Directory,
-        found: Found,
+        found: ScanResult,
         policy: SyncPolicy,
         level: Level,
     ) -> Result<Journal, DirectoryError> {
@@ -119,7 +119,7 @@ impl Journal {
             unsynced_since: Instant::now(),
             is_late: false,
             others_keep_up: false,
-            looked_us: 0,
+            lag_checked_us: 0,
             compaction: Compaction::default(),
             damaged_before: is_damaged.then_some(end),
             failure: None,
@@ -142,12 +142,12 @@ impl Journal {
         if has_written {
             self.append(engine, now);
         }
-        self.owes(has_written)
+        self.required_sync(has_written)
     }
 
     /// The position that must be synced before a reply is sent, or `None` if the reply needn't wait. `is_write` is true
     /// for the reply to a write.
-    pub fn owes(&self, is_write: bool) -> Option<Position> {
+    pub fn required_sync(&self, is_write: bool) -> Option<Position> {
         let progress = self.appender.progress().borrow();
         let is_behind = || progress.synced < self.end();
         let is_halted = self.is_stalled || self.failure.is_some() || progress.failure.is_some();
@@ -172,20 +172,20 @@ impl Journal {
         }
         let before = self.appender.end();
         if !self.write_buffers(engine) {
-            return self.survey(engine);
+            return self.update_budget(engine);
         }
-        if now.mono_us >= self.looked_us + LOOK_EVERY_US {
-            self.look_at_disk(engine, now);
+        if now.mono_us >= self.lag_checked_us + LAG_CHECK_PERIOD_US {
+            self.check_disk_lag(engine, now);
         }
-        self.pay_for(engine, now, self.appender.end().0 - before.0);
+        self.compact_after_write(engine, now, self.appender.end().0 - before.0);
         if self.policy == SyncPolicy::Always {
             self.sync();
         }
     }
 
     /// Checks whether the disk is lagging, and reports the result to the engine, which informs the other nodes.
-    fn look_at_disk(&mut self, engine: &mut Engine, now: Now) {
-        self.looked_us = now.mono_us;
+    fn check_disk_lag(&mut self, engine: &mut Engine, now: Now) {
+        self.lag_checked_us = now.mono_us;
         let is_late = {
             let progress = self.appender.progress().borrow();
             self.unsynced_for(&progress) > LATE_FROM
@@ -301,10 +301,10 @@ impl Journal {
             self.write_buffers(engine);
             self.noted = self.end();
         }
-        self.look_at_disk(engine, now);
-        self.bound_aside();
+        self.check_disk_lag(engine, now);
+        self.enforce_aside_limits();
         self.pacing.age();
-        self.survey(engine);
+        self.update_budget(engine);
         self.drop_segments(engine);
         if !self.is_stalled {
             self.appender.prepare_spare();
@@ -354,10 +354,10 @@ impl Journal {
             synced_ms: progress.as_of.elapsed().as_millis() as u64,
             sync_us: progress.took_us,
             compaction: self.compaction.status(Instant::now()),
-            disk: disk::room(self.directory.path()),
+            disk: disk::space(self.directory.path()),
             is_removed: self.is_removed(),
             failure,
-            no_room: self.pacing.shortage(),
+            space_shortage: self.pacing.shortage(),
             aside: self.aside.sets().iter().cloned().collect(),
             aside_bytes: self.aside.bytes(),
         }

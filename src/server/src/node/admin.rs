@@ -2,7 +2,7 @@
 //! engine.
 
 use super::certificates::Certificates;
-use super::resp::RespFront;
+use super::resp::RespServer;
 use super::{NodeCore, data_directory};
 use crate::admin_http::{
     AdminRequest, ClusterStatus, CopyingStatus, DatabaseView, MemberView, Metrics, MigrationStatus,
@@ -43,21 +43,21 @@ struct Rates {
 pub async fn answer(
     core: NodeCore,
     certificates: Rc<Certificates>,
-    front: Rc<RespFront>,
+    front: Rc<RespServer>,
     started_with: ClusterSettings,
     mut requests: mpsc::Receiver<AdminRequest>,
 ) {
     let mut rates = Rates::default();
     let mut was_ready = Incarnation(0);
     let status_now = |rates: &Rates| {
-        let status = core.look(|engine, _| cluster(engine, started_with, rates));
+        let status = core.inspect(|engine, _| cluster(engine, started_with, rates));
         ClusterStatus { data_folder: data_directory::view(&core), ..status }
     };
     let mut timer = tokio::time::interval(RATE_PERIOD);
     timer.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            _ = timer.tick() => core.look(|engine, now| {
+            _ = timer.tick() => core.inspect(|engine, now| {
                 rates.sample(engine, now);
                 readiness(engine, &mut was_ready);
             }),
@@ -69,12 +69,12 @@ pub async fn answer(
                         let _ = reply.send(status_now(&rates));
                     }
                     AdminRequest::Partitions(reply) => {
-                        let _ = reply.send(core.look(|engine, _| partitions(engine)));
+                        let _ = reply.send(core.inspect(|engine, _| partitions(engine)));
                     }
                     AdminRequest::Readiness(reply) => {
                         let _ = reply.send(match data_directory::reading(&core) {
                             Some(reason) => Readiness { ready: false, reasons: vec![reason], voters: None },
-                            None => core.look(|engine, _| readiness(engine, &mut was_ready)),
+                            None => core.inspect(|engine, _| readiness(engine, &mut was_ready)),
                         });
                     }
                     AdminRequest::Metrics(reply) => {
@@ -82,10 +82,10 @@ pub async fn answer(
                         let mut metrics = Metrics::default();
                         describe(&status, &mut metrics);
                         own_metrics(&status, &mut metrics);
-                        core.look(|engine, _| database_metrics(engine.own_databases(), &mut metrics));
+                        core.inspect(|engine, _| database_metrics(engine.own_databases(), &mut metrics));
                         metrics
                             .gauge("ringdove_subscriptions", "Subscriptions of this node's clients.")
-                            .sample(&[], core.look(|engine, _| engine.registry().len()) as f64);
+                            .sample(&[], core.inspect(|engine, _| engine.registry().len()) as f64);
                         certificates.describe(&mut metrics);
                         front.describe(&mut metrics);
                         if let Some(mesh) = core.mesh() {
@@ -122,7 +122,7 @@ impl Rates {
         };
         self.copied = others.chain([own]).map(rate_of).collect();
         let mut snapshots = BTreeMap::new();
-        for (partition, node, sent, _) in sendings(engine) {
+        for (partition, node, sent, _) in outgoing_snapshots(engine) {
             let before = self.snapshots.get(&(partition, node)).map_or(0, |&(before, _)| before);
             snapshots.insert(
                 (partition, node),
@@ -134,13 +134,13 @@ impl Rates {
 }
 
 /// The snapshots that this node is sending, as (partition, learner, bytes sent, percent done).
-fn sendings(engine: &Engine) -> Vec<(u16, NodeId, u64, f64)> {
+fn outgoing_snapshots(engine: &Engine) -> Vec<(u16, NodeId, u64, f64)> {
     let mut found = Vec::new();
     for partition in engine.partitions().iter() {
-        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.replica) else { continue };
+        let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else { continue };
         for follower in &primary.followers {
             if let Some(sending) = follower.sending() {
-                let total = copy.shard.len().max(1) as f64;
+                let total = replica.shard.len().max(1) as f64;
                 let percent = if follower.is_bound() {
                     100.0
                 } else {
@@ -309,12 +309,12 @@ fn level_obstacle(engine: &Engine) -> Option<String> {
 fn lag(engine: &Engine, node: NodeId) -> u64 {
     let mut records = 0;
     for partition in engine.partitions().iter() {
-        let (Role::Primary(primary), Some(copy)) = (&partition.role, &partition.replica) else { continue };
+        let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else { continue };
         records += primary
             .followers
             .iter()
             .filter(|follower| follower.node == node && follower.is_attached())
-            .map(|follower| copy.last.0.saturating_sub(follower.acked.0))
+            .map(|follower| replica.last.0.saturating_sub(follower.acked.0))
             .sum::<u64>();
     }
     records
@@ -322,7 +322,7 @@ fn lag(engine: &Engine, node: NodeId) -> u64 {
 
 /// All replicas being built, according to the partition table. Progress is only known for those that this node sends.
 fn migrations(engine: &Engine, rates: &Rates) -> Vec<MigrationStatus> {
-    let own: BTreeMap<(u16, NodeId), f64> = sendings(engine)
+    let own: BTreeMap<(u16, NodeId), f64> = outgoing_snapshots(engine)
         .into_iter()
         .map(|(partition, node, _, percent)| ((partition, node), percent))
         .collect();

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_address_is_one_that_is_listened_at() {
+    fn the_advertised_address_matches_the_listener() {
         let check = |found: &[&str], own: &[&str], listener: &str, expected: Option<&str>| {
             let parsed = |text: &&str| text.parse::<SocketAddr>().unwrap();
             let found: Vec<SocketAddr> = found.iter().map(parsed).collect();

@@ -2,7 +2,7 @@
 //! certificate expires. Reloading doesn't close existing connections.
 
 use super::password::PasswordFile;
-use super::resp::RespFront;
+use super::resp::RespServer;
 use super::serve::StartError;
 use crate::admin_http::Metrics;
 use crate::config::{Credentials, CredentialsError, NodeConfig, Password, RespTls};
@@ -14,7 +14,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 /// Interval between checks of the files. Changed files are loaded at the second check that sees them.
-const LOOK_PERIOD: Duration = Duration::from_secs(30);
+const CHECK_PERIOD: Duration = Duration::from_secs(30);
 
 /// The purpose of a certificate.
 #[derive(Clone, Copy, Debug)]
@@ -49,7 +49,7 @@ struct FileSet {
 pub struct Certificates {
     config: NodeConfig,
     mesh: Mesh,
-    front: Rc<RespFront>,
+    front: Rc<RespServer>,
     /// Empty if the certificates are derived from a secret: those are renewed automatically.
     sets: RefCell<Vec<FileSet>>,
     password: RefCell<Option<PasswordFile>>,
@@ -60,7 +60,7 @@ impl Certificates {
     ///
     /// # Errors
     /// [`StartError::Credentials`], [`StartError::RespTls`].
-    pub fn start(config: NodeConfig, mesh: Mesh, front: Rc<RespFront>) -> Result<Certificates, StartError> {
+    pub fn start(config: NodeConfig, mesh: Mesh, front: Rc<RespServer>) -> Result<Certificates, StartError> {
         let file = config.require_pass.as_ref().and_then(Password::file);
         let password = RefCell::new(file.map(|file| PasswordFile::new(file, front.clone())));
         let certificates = Certificates { config, mesh, front, sets: RefCell::default(), password };
@@ -146,10 +146,10 @@ impl Certificates {
         if self.sets.borrow().is_empty() && self.password.borrow().is_none() {
             return;
         }
-        let mut looks = tokio::time::interval(LOOK_PERIOD);
-        looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut checks = tokio::time::interval(CHECK_PERIOD);
+        checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            checks.tick().await;
             // Use the system clock, because certificates are verified against it.
             self.check(SystemTime::now());
         }

@@ -2,7 +2,7 @@
 //! engine.
 
 use super::NodeCore;
-use super::leave_waiter::Farewell;
+use super::leave_waiter::LeaveWaiter;
 use super::offline::Offline;
 use super::reply_queue::ReplyQueue;
 use ringdove_client::quic::ClientConnection;
@@ -46,9 +46,9 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
     let mut session = ClientSession::new(limits, first_view);
     let mut calls = Calls::default();
     let mut maps = AwaitedMaps::default();
-    let mut leave_waiter = Farewell::new(core.clone());
+    let mut leave_waiter = LeaveWaiter::new(core.clone());
     let mut out = Vec::new();
-    let mut owed = None;
+    let mut required_sync = None;
     let result = loop {
         if sink.messages().has_overflowed() {
             tracing::warn!(%addr, "closed a client that doesn't read the messages of its subscriptions");
@@ -56,8 +56,8 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
         }
         session.take_output(&mut out);
         if !out.is_empty() {
-            if let Some(owed) = owed.take()
-                && core.settled(owed).await.is_err()
+            if let Some(required_sync) = required_sync.take()
+                && core.wait_synced(required_sync).await.is_err()
             {
                 break Ok(());
             }
@@ -98,7 +98,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
                 maps.open(&table, &mut session);
                 // Wait until the new maps are on disk, so that their ids can't be given to other maps after a power
                 // failure.
-                if maps.0.len() < awaited && core.all_settled().await.is_err() {
+                if maps.0.len() < awaited && core.wait_all_synced().await.is_err() {
                     break Ok(());
                 }
                 continue;
@@ -117,7 +117,7 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
                 has_replies = true;
                 if let Some((request_id, reply)) = host.calls.reply(operation, reply, &mut host.sink) {
                     let outcome = outcome_of(reply.outcome());
-                    session.complete(CallId(request_id), outcome, host.told(outcome, &reply));
+                    session.complete(CallId(request_id), outcome, host.payload(outcome, &reply));
                 }
             }
             let received = session.receive(input, &mut host);
@@ -133,11 +133,11 @@ async fn serve(core: NodeCore, limits: SessionLimits, connection: ClientConnecti
             maps.open(&table, &mut session);
             received
         });
-        owed = core.owed().max(owed);
+        required_sync = core.required_sync().max(required_sync);
         if has_replies {
-            owed = core.owed_for_changes().max(owed);
+            required_sync = core.required_sync_for_changes().max(required_sync);
         }
-        if maps.0.len() < maps_awaited && core.all_settled().await.is_err() {
+        if maps.0.len() < maps_awaited && core.wait_all_synced().await.is_err() {
             break Ok(());
         }
         if let Err(error) = received {
@@ -195,14 +195,14 @@ fn outcome_of(op_outcome: OpOutcome) -> Outcome {
 struct Host<'a> {
     calls: &'a mut Calls,
     maps: &'a mut AwaitedMaps,
-    leave_waiter: &'a mut Farewell,
+    leave_waiter: &'a mut LeaveWaiter,
     offline: Offline,
     sink: EngineSink<'a>,
 }
 
 impl Host<'_> {
     /// The payload to send with an outcome: the reply for `Outcome::Ok`, otherwise the error text.
-    fn told<'r>(&self, outcome: Outcome, reply: &'r [u8]) -> &'r [u8] {
+    fn payload<'r>(&self, outcome: Outcome, reply: &'r [u8]) -> &'r [u8] {
         if outcome == Outcome::Ok {
             return reply;
         }
@@ -238,7 +238,7 @@ impl ClientHost for Host<'_> {
         let op_outcome = self.calls.submit(&call, &mut self.sink, reply).outcome()?;
         let outcome = outcome_of(op_outcome);
         if outcome != Outcome::Ok {
-            let text = self.told(outcome, &reply[reply_at..]).to_vec();
+            let text = self.payload(outcome, &reply[reply_at..]).to_vec();
             reply.truncate(reply_at);
             reply.extend_from_slice(&text);
         }
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn who_opens_one_map_too_many_is_told() {
+    fn opening_too_many_maps_returns_an_error() {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
         let mut table = Table::new(Incarnation(1), settings);

@@ -5,21 +5,21 @@ use crate::admin_http::{AsideView, DataDirectoryView, ReplayView};
 use crate::config::ByteSize;
 use crate::journal::aside::Set;
 use crate::journal::disk;
-use crate::journal::replay_progress::Replaying;
+use crate::journal::replay_progress::ReplayProgress;
 use crate::journal::writer::JournalStatus;
 use ringdove_commands::session::JournalStats;
 use std::time::UNIX_EPOCH;
 
 /// The statistics for the admin server; `None` without a data directory.
 pub(super) fn view(core: &NodeCore) -> Option<DataDirectoryView> {
-    let replaying = core.replaying()?;
-    let replay = replay(&replaying);
+    let replay_progress = core.replay_progress()?;
+    let replay = replay(&replay_progress);
     Some(match core.journal_status() {
         Some(journal) => in_use(journal, replay),
         None => {
-            let disk = disk::room(replaying.path());
+            let disk = disk::space(replay_progress.path());
             DataDirectoryView {
-                path: replaying.path().display().to_string(),
+                path: replay_progress.path().display().to_string(),
                 bytes: replay.bytes,
                 disk_bytes: disk.map(|disk| disk.bytes),
                 disk_free_bytes: disk.map(|disk| disk.free_bytes),
@@ -32,7 +32,7 @@ pub(super) fn view(core: &NodeCore) -> Option<DataDirectoryView> {
 
 /// The statistics for `INFO`; `None` without a data directory.
 pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
-    let replay = replay(&core.replaying()?);
+    let replay = replay(&core.replay_progress()?);
     let stats = JournalStats {
         bytes: replay.bytes,
         replay_bytes: replay.bytes,
@@ -51,25 +51,25 @@ pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
 
 /// Describes the progress of the journal replay; `None` unless a replay is running.
 pub(super) fn reading(core: &NodeCore) -> Option<String> {
-    let replay = replay(&core.replaying().filter(|replaying| !replaying.has_ended())?);
+    let replay = replay(&core.replay_progress().filter(|replay_progress| !replay_progress.has_ended())?);
     Some(format!("reading its data directory, {} % of {}", replay.percent(), ByteSize(replay.bytes)))
 }
 
-fn replay(replaying: &Replaying) -> ReplayView {
+fn replay(replay_progress: &ReplayProgress) -> ReplayView {
     ReplayView {
-        is_done: replaying.has_ended(),
-        bytes: replaying.bytes(),
-        read_bytes: replaying.read_bytes(),
-        ms: replaying.duration().as_millis() as u64,
+        is_done: replay_progress.has_ended(),
+        bytes: replay_progress.bytes(),
+        read_bytes: replay_progress.read_bytes(),
+        ms: replay_progress.duration().as_millis() as u64,
     }
 }
 
 fn in_use(journal: JournalStatus, replay: ReplayView) -> DataDirectoryView {
-    let fault = match (journal.failure, journal.no_room) {
+    let fault = match (journal.failure, journal.space_shortage) {
         (Some(failure), _) => Some(format!("it can't be written ({failure})")),
         _ if journal.is_removed => Some("it was deleted: the data is in memory only".to_owned()),
-        (None, Some(no_room)) => {
-            Some(format!("not enough disk space ({no_room}): writes that need space are refused"))
+        (None, Some(space_shortage)) => {
+            Some(format!("not enough disk space ({space_shortage}): writes that need space are refused"))
         }
         (None, None) => None,
     };

@@ -1,6 +1,6 @@
 //! TLS handshakes of Redis clients.
 
-use crate::log_throttle::Tally;
+use crate::log_throttle::LogThrottle;
 use std::cell::Cell;
 use std::io::{Error, ErrorKind, Result};
 use std::net::SocketAddr;
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub struct Handshakes {
     failed: Cell<u64>,
     failed_at_reset: Cell<u64>,
-    unlogged: Tally,
+    unlogged: LogThrottle,
 }
 
 impl Handshakes {
@@ -44,10 +44,10 @@ impl Handshakes {
         remote: SocketAddr,
         now_us: impl Fn() -> u64,
     ) -> Option<TlsStream<TcpStream>> {
-        let shaken = tokio::time::timeout(TIMEOUT, shake(acceptor, stream)).await;
+        let handshake_result = tokio::time::timeout(TIMEOUT, run_handshake(acceptor, stream)).await;
         let timed_out =
             |_| Err(Error::new(ErrorKind::TimedOut, "the client did not complete the handshake in time"));
-        match shaken.unwrap_or_else(timed_out) {
+        match handshake_result.unwrap_or_else(timed_out) {
             Ok(stream) => stream,
             Err(error) => {
                 self.failed.set(self.failed.get() + 1);
@@ -67,7 +67,7 @@ impl Handshakes {
 
 /// Performs the TLS handshake. Returns `None` if the client closes the connection without sending anything, as the
 /// health checks of load balancers do.
-async fn shake(acceptor: TlsAcceptor, stream: TcpStream) -> Result<Option<TlsStream<TcpStream>>> {
+async fn run_handshake(acceptor: TlsAcceptor, stream: TcpStream) -> Result<Option<TlsStream<TcpStream>>> {
     if stream.peek(&mut [0]).await? == 0 {
         return Ok(None);
     }

@@ -15,16 +15,16 @@ pub const LEFT: &[u8] = b"RD.LEFT";
 const DELIVERY_TIME: Duration = Duration::from_secs(2);
 
 /// The pending `RD.LEFT` requests of one connection.
-pub(super) struct Farewell {
+pub(super) struct LeaveWaiter {
     core: NodeCore,
     requests: Vec<CallId>,
     /// Keeps the node from stopping until the connection has ended.
     hold: Option<watch::Receiver<()>>,
 }
 
-impl Farewell {
-    pub fn new(core: NodeCore) -> Farewell {
-        Farewell { core, requests: Vec::new(), hold: None }
+impl LeaveWaiter {
+    pub fn new(core: NodeCore) -> LeaveWaiter {
+        LeaveWaiter { core, requests: Vec::new(), hold: None }
     }
 
     /// Queues the request and returns true if it is `RD.LEFT`.
@@ -32,7 +32,7 @@ impl Farewell {
         let is_asked = matches!(args, [name] if *name == LEFT);
         if is_asked {
             self.requests.push(request_id);
-            self.hold = Some(self.core.0.farewells.subscribe());
+            self.hold = Some(self.core.0.leave_waiters.subscribe());
         }
         is_asked
     }
@@ -50,7 +50,7 @@ impl Farewell {
 
     /// Answers the requests. The node must have left.
     pub fn answer(&mut self, session: &mut ClientSession) {
-        let reply = self.core.look(|engine, _| verdict(engine.table(), engine.me()));
+        let reply = self.core.inspect(|engine, _| verdict(engine.table(), engine.me()));
         for request_id in self.requests.drain(..) {
             session.complete(request_id, Outcome::Ok, reply.as_bytes());
         }
@@ -60,7 +60,7 @@ impl Farewell {
 /// If the node has left, waits up to `DELIVERY_TIME` for the clients that sent `RD.LEFT` to disconnect.
 pub(super) async fn deliver(core: &NodeCore) {
     if *core.left().borrow() {
-        let _too_slow = tokio::time::timeout(DELIVERY_TIME, core.0.farewells.closed()).await;
+        let _too_slow = tokio::time::timeout(DELIVERY_TIME, core.0.leave_waiters.closed()).await;
     }
 }
 

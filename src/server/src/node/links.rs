@@ -57,10 +57,10 @@ impl Links for NodeLinks {
     fn request(&self, peer: NodeId, body: Bytes) -> LocalFuture<Result<Bytes, Rejection>> {
         let (core, log) = (self.core.clone(), self.log.clone());
         Box::pin(async move {
-            let me = core.look(|engine, _| engine.me());
+            let me = core.inspect(|engine, _| engine.me());
             let (route, body) =
                 Route::open(peer, me, body).map_err(|refusal| Rejection(refusal.to_string()))?;
-            if core.look(|engine, _| engine.process_of(route.from)) != peer {
+            if core.inspect(|engine, _| engine.process_of(route.from)) != peer {
                 return Err(Rejection("the request names another voter as its sender".to_owned()));
             }
             log.handle(route, body).await.map_err(|refusal| Rejection(refusal.to_string()))
@@ -72,11 +72,11 @@ impl Links for NodeLinks {
     }
 
     fn outdated(&self, hello: &Hello) -> Option<String> {
-        self.core.look(|engine, _| engine.outdated(Level(hello.protocol_max), hello.incarnation))
+        self.core.inspect(|engine, _| engine.outdated(Level(hello.protocol_max), hello.incarnation))
     }
 
     fn accepts(&self, hello: &Hello) -> Result<(), Rejection> {
-        if !self.core.look(|engine, _| engine.accepts_link(hello.incarnation)) {
+        if !self.core.inspect(|engine, _| engine.accepts_link(hello.incarnation)) {
             return Err(Rejection(
                 "a member of another cluster: did one of the two start without --seed?".to_owned(),
             ));
@@ -85,7 +85,9 @@ impl Links for NodeLinks {
     }
 
     fn is_busy(&self) -> Option<&'static str> {
-        self.core.look(|engine, _| engine.is_reading()).then_some("this node is reading its data directory")
+        self.core
+            .inspect(|engine, _| engine.is_reading())
+            .then_some("this node is reading its data directory")
     }
 
     fn replaced(&self, peer: NodeId, addr: SocketAddr) {

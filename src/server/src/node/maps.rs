@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// time, or [`Error::ShutDown`] if the node stops.
 pub async fn open(core: NodeCore, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
     let mut tables = core.tables();
-    if core.look(|engine, _| engine.table().map_id(name).is_none()) {
+    if core.inspect(|engine, _| engine.table().map_id(name).is_none()) {
         let definition = MapDefinition { name: name.to_owned(), defaults };
         core.with(|engine, now| engine.define_map(now, definition));
     }

@@ -61,7 +61,7 @@ mod tests {
     use ringdove_core::pubsub::Kind;
 
     #[test]
-    fn who_lets_too_much_lie_loses_it() {
+    fn an_overflow_drops_all_messages() {
         let message = |bytes| {
             let payload = Bytes::from(vec![0; bytes]);
             Arc::new(Delivery { kind: Kind::Channel, pattern: None, channel: Bytes::new(), payload })

@@ -44,7 +44,7 @@ pub mod serve;
 
 use crate::clock::Clock;
 use crate::journal::Journal;
-use crate::journal::replay_progress::Replaying;
+use crate::journal::replay_progress::ReplayProgress;
 use crate::quic::Mesh;
 use crate::raft::Loaded;
 use crate::turn::Turn;
@@ -75,7 +75,7 @@ pub trait ReplySink {
 }
 
 /// How long the node keeps dialling a removed member's address, in case a new node starts there.
-const LOOKED_FOR: Duration = Duration::from_secs(3_600);
+const REDIAL_REMOVED_FOR: Duration = Duration::from_secs(3_600);
 
 /// Once this many bytes are pending, the journal is written immediately, so that compaction can keep up with large
 /// writes from many clients.
@@ -98,7 +98,7 @@ struct Shared {
     tables: watch::Sender<Arc<Table>>,
     left: watch::Sender<bool>,
     /// Has one receiver for each connection that waits for the reply to `RD.LEFT`.
-    farewells: watch::Sender<()>,
+    leave_waiters: watch::Sender<()>,
     end: watch::Sender<Option<String>>,
     offline: Cell<offline::Offline>,
     /// Peak memory used by entries, in bytes.
@@ -106,13 +106,13 @@ struct Shared {
     /// Whether the node has a data directory.
     keeps_data: bool,
     /// Progress of the journal replay, once it has begun.
-    replaying: RefCell<Option<Replaying>>,
+    replay_progress: RefCell<Option<ReplayProgress>>,
     /// The journal, once it has been replayed.
     journal: OnceCell<RefCell<Journal>>,
     /// Notified when the journal has background work, such as saving replicas received from other nodes.
     saving: Wake,
     /// The journal position that must be synced before replies to the last input may be sent.
-    owed: Cell<Option<Position>>,
+    required_sync: Cell<Option<Position>>,
 }
 
 /// When to write the journal.
@@ -159,15 +159,15 @@ impl NodeCore {
             log_orders,
             tables,
             left,
-            farewells: watch::Sender::default(),
+            leave_waiters: watch::Sender::default(),
             end: watch::Sender::default(),
             offline: Cell::default(),
             memory_peak_bytes: Cell::new(0),
             keeps_data,
-            replaying: RefCell::default(),
+            replay_progress: RefCell::default(),
             journal: OnceCell::new(),
             saving: Wake::default(),
-            owed: Cell::new(None),
+            required_sync: Cell::new(None),
         };
         (NodeCore(Rc::new(shared)), receiver)
     }
@@ -203,7 +203,7 @@ impl NodeCore {
     #[inline]
     fn write_journal(&self, engine: &mut Engine, now: Now) {
         if let Some(journal) = self.0.journal.get() {
-            self.0.owed.set(journal.borrow_mut().write(engine, now));
+            self.0.required_sync.set(journal.borrow_mut().write(engine, now));
             if engine.has_unsaved() || journal.borrow().is_behind() {
                 self.0.saving.notify();
             }
@@ -211,7 +211,7 @@ impl NodeCore {
     }
 
     /// Reads the engine's state without changing it.
-    pub fn look<R>(&self, read: impl FnOnce(&Engine, Now) -> R) -> R {
+    pub fn inspect<R>(&self, read: impl FnOnce(&Engine, Now) -> R) -> R {
         let engine = self.0.engine.borrow();
         read(&engine, engine.cluster_now(self.0.clock.now()))
     }
@@ -311,8 +311,8 @@ impl NodeCore {
     /// Ticks the engine whenever it is due, and frees memory in between.
     pub async fn run_ticker(self) {
         loop {
-            let wake_us = self.look(|engine, _| engine.next_wake_us());
-            let wait_us = || self.look(|_, now| wake_us.saturating_sub(now.mono_us));
+            let wake_us = self.inspect(|engine, _| engine.next_wake_us());
+            let wait_us = || self.inspect(|_, now| wake_us.saturating_sub(now.mono_us));
             reclamation::free_until(&self, self.mono_us() + wait_us()).await;
             tokio::time::sleep(std::time::Duration::from_micros(wait_us().max(1_000))).await;
             self.with(|engine, now| {
@@ -327,16 +327,16 @@ impl NodeCore {
     /// Flushes the engine and carries out its outputs, such as sending messages and delivering replies. With `--sync
     /// always`, the changes that the outputs reveal are synced to disk first.
     async fn flush(&self) {
-        let owed = {
+        let required_sync = {
             let mut engine = self.0.engine.borrow_mut();
             let now = engine.clocks(self.0.clock.now());
             engine.flush(now);
             self.write_journal(&mut engine, now);
-            self.owed_for_changes()
+            self.required_sync_for_changes()
         };
-        if let Some(owed) = owed {
+        if let Some(required_sync) = required_sync {
             let outputs: Vec<Output> = std::iter::from_fn(|| self.0.engine.borrow_mut().poll()).collect();
-            let has_failed = self.settled_if_owed(owed).await.is_err();
+            let has_failed = self.wait_synced_if_required(required_sync).await.is_err();
             // Gossip reveals nothing about the data, so it may be sent even if the journal has failed.
             let may_leave = |output: &Output| !has_failed || matches!(output, Output::Datagram(..));
             outputs.into_iter().filter(may_leave).for_each(|output| self.act(output));
@@ -391,9 +391,9 @@ impl NodeCore {
                     // otherwise form its own cluster.
                     let core = self.clone();
                     tokio::task::spawn_local(async move {
-                        tokio::time::sleep(LOOKED_FOR).await;
+                        tokio::time::sleep(REDIAL_REMOVED_FOR).await;
                         // The peer may have become a member again in the meantime.
-                        if !core.look(|engine, _| engine.maintains(peer)) {
+                        if !core.inspect(|engine, _| engine.maintains(peer)) {
                             mesh.forget(peer);
                         }
                     });
@@ -404,9 +404,9 @@ impl NodeCore {
             Output::Form(table) => self.order(LogOrder::Form(table)),
             Output::JoinLog(voter, incarnation) => self.order(LogOrder::Join(voter, incarnation)),
             Output::TableChanged => {
-                let (table, settled) = self.look(|engine, now| {
+                let (table, settled) = self.inspect(|engine, now| {
                     if engine.has_cluster_time() {
-                        self.0.clock.lead(now);
+                        self.0.clock.set_cluster_time(now);
                     }
                     (engine.table().clone(), engine.settled_incarnation())
                 });
@@ -428,7 +428,7 @@ impl NodeCore {
                     .to_owned(),
             ),
             Output::Twin(other) => {
-                let addr = self.look(|engine, _| engine.peers().get(other).and_then(|peer| peer.quic));
+                let addr = self.inspect(|engine, _| engine.peers().get(other).and_then(|peer| peer.quic));
                 let addr = addr.map_or(String::new(), |addr| format!(" (at {addr})"));
                 self.end(format!(
                     "another node{addr} runs with a copy of this data directory: give this node an empty \

@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_docs_call_changeable_is() {
+    fn settings_documented_as_changeable_can_be_changed() {
         let values = ["1", "yes", "512mb", "noeviction"];
         for key in crate::config::Settings::KEYS {
             let (Change::AtNode(name) | Change::AtCluster(name)) = change_of(key) else { continue };
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_checked_is_changed() {
+    fn valid_values_are_applied() {
         let mut config = NodeConfig::default();
         for (name, value) in [
             ("maxmemory", "\"512mb\"\r"),

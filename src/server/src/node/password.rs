@@ -1,7 +1,7 @@
 //! Reloads the password file of the RESP port when it changes or on SIGHUP. Clients that authenticated with the old
 //! password stay connected.
 
-use super::resp::RespFront;
+use super::resp::RespServer;
 use crate::config::Password;
 use ringdove_client::pki::{Daily, Watch};
 use std::path::{Path, PathBuf};
@@ -12,14 +12,14 @@ use std::time::SystemTime;
 pub struct PasswordFile {
     path: PathBuf,
     watch: Watch,
-    front: Rc<RespFront>,
+    front: Rc<RespServer>,
     /// Set while the file is invalid. Limits how often the error is logged.
     refused: Option<Daily>,
 }
 
 impl PasswordFile {
     /// Starts watching the file at `path`, which was first read when the configuration was loaded.
-    pub fn new(path: &Path, front: Rc<RespFront>) -> PasswordFile {
+    pub fn new(path: &Path, front: Rc<RespServer>) -> PasswordFile {
         let path = path.to_owned();
         PasswordFile { watch: Watch::new(vec![path.clone()]), path, front, refused: None }
     }

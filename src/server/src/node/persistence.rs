@@ -4,8 +4,8 @@
 use super::NodeCore;
 use super::restart::Findings;
 use crate::journal::directory::{DirectoryError, RESTORE};
-use crate::journal::reader::{self, Found, PlacedItems};
-use crate::journal::replay_progress::Replaying;
+use crate::journal::reader::{self, PositionedItems, ScanResult};
+use crate::journal::replay_progress::ReplayProgress;
 use crate::journal::writer::JournalStatus;
 use crate::journal::{Directory, Journal, SyncPolicy, preallocation};
 use ringdove_core::time::Now;
@@ -23,7 +23,7 @@ const AHEAD_MAX: usize = 4;
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 const SYNC_PERIOD: Duration = Duration::from_secs(1);
 /// How often a task that waits for a sync checks whether it still needs to wait.
-const LOOK_AGAIN: Duration = Duration::from_millis(200);
+const RECHECK_PERIOD: Duration = Duration::from_millis(200);
 /// Maximum number of 64 KiB compaction steps per period, in addition to the steps that writes trigger.
 const STEPS_PER_PERIOD: usize = 256;
 /// How often to poll the journal while it waits for the sync thread or for disk space.
@@ -48,7 +48,7 @@ pub(super) struct LoadOptions {
 }
 
 /// Reads the whole journal to check for damage. Returns the directory, and true if the journal is damaged.
-async fn look_for_damage(directory: Directory) -> Result<(Directory, bool), String> {
+async fn scan_for_damage(directory: Directory) -> Result<(Directory, bool), String> {
     let scan = move || match reader::read(&directory, false, drop) {
         Ok(_) => Ok((directory, false)),
         Err(DirectoryError::Journal { .. }) => Ok((directory, true)),
@@ -58,7 +58,7 @@ async fn look_for_damage(directory: Directory) -> Result<(Directory, bool), Stri
 }
 
 /// The result of reading the journal, from the thread that does it.
-type Read = oneshot::Receiver<Result<(Directory, Found), DirectoryError>>;
+type Read = oneshot::Receiver<Result<(Directory, ScanResult), DirectoryError>>;
 
 impl NodeCore {
     /// Replays the journal into the engine, and resumes from the recovered state. Until then, clients are told that the
@@ -68,17 +68,19 @@ impl NodeCore {
     /// A message that explains why the node can't use the directory.
     pub(super) async fn load(&self, directory: Directory, options: LoadOptions) -> Result<(), String> {
         let path = directory.path().to_owned();
-        let mut replaying = Replaying::begin(&directory).map_err(|error| error.to_string())?;
-        let show = |replaying: &Replaying| drop(self.0.replaying.replace(Some(replaying.clone())));
-        show(&replaying);
+        let mut replay_progress = ReplayProgress::begin(&directory).map_err(|error| error.to_string())?;
+        let show = |replay_progress: &ReplayProgress| {
+            drop(self.0.replay_progress.replace(Some(replay_progress.clone())))
+        };
+        show(&replay_progress);
         let (directory, is_damaged) = match options.skips_damage {
-            true => look_for_damage(directory).await?,
+            true => scan_for_damage(directory).await?,
             false => (directory, false),
         };
         if is_damaged {
             self.with(|engine, _| engine.accept_gaps());
         }
-        let (batches, mut read_ahead) = mpsc::channel::<Vec<PlacedItems>>(AHEAD_MAX);
+        let (batches, mut read_ahead) = mpsc::channel::<Vec<PositionedItems>>(AHEAD_MAX);
         let (done, read): (_, Read) = oneshot::channel();
         let read_all = move || {
             let found = reader::read(&directory, is_damaged, |batch| {
@@ -94,7 +96,7 @@ impl NodeCore {
         let mut reported = Instant::now();
         let mut blocks = None;
         while let Some(batch) = read_ahead.recv().await {
-            if self.look(|engine, _| engine.bytes_used()) >= preallocation::LOADED_BYTES_MIN {
+            if self.inspect(|engine, _| engine.bytes_used()) >= preallocation::LOADED_BYTES_MIN {
                 let blocks = blocks.get_or_insert_with(preallocation::blocks);
                 self.with(|engine, _| engine.stock(|| blocks.try_recv().ok()));
             }
@@ -105,14 +107,14 @@ impl NodeCore {
                     }
                     _ => format!("{}: the journal is inconsistent ({error}). {RESTORE}", path.display()),
                 })?;
-                replaying.has_replayed(at, frame.len());
+                replay_progress.has_replayed(at, frame.len());
             }
             // Free deleted data now: replay deletes much faster than clients did, and later entries need the memory.
             self.with(|engine, _| while engine.free_some() {});
-            show(&replaying);
+            show(&replay_progress);
             if reported.elapsed() >= REPORT_PERIOD {
                 reported = Instant::now();
-                let (mib, of_mib) = (replaying.read_bytes() >> 20, replaying.bytes() >> 20);
+                let (mib, of_mib) = (replay_progress.read_bytes() >> 20, replay_progress.bytes() >> 20);
                 tracing::info!(path = %path.display(), mib, of_mib, "reading the data directory");
             }
             tokio::task::yield_now().await;
@@ -124,39 +126,39 @@ impl NodeCore {
         let (directory, found) = read.map_err(|error| error.to_string())?;
         if let Some(first) = found.segments.first()
             && !is_damaged
-            && self.look(|engine, _| engine.lacks_segments(first.base))
+            && self.inspect(|engine, _| engine.lacks_segments(first.base))
         {
             let path = first.path.clone();
             return Err(DirectoryError::MissingSegments { path }.to_string());
         }
-        if is_damaged && self.look(|engine, _| engine.lacks_table()) {
+        if is_damaged && self.inspect(|engine, _| engine.lacks_table()) {
             let reason =
                 "the damaged parts contain the partition table, which is needed to read the remaining data";
             return Err(format!("{}: {reason}. {RESTORE}", path.display()));
         }
-        let Found { torn_bytes, damaged_bytes, .. } = found;
+        let ScanResult { torn_bytes, damaged_bytes, .. } = found;
         let findings =
             Findings { is_damaged, is_torn: torn_bytes > 0, is_moved: options.is_moved, end: found.end };
         let arrival = self.examine(&directory, findings).await?;
-        let level = self.look(|engine, _| engine.journaled_level());
+        let level = self.inspect(|engine, _| engine.journaled_level());
         let journal =
             Journal::start(directory, found, options.policy, level).map_err(|error| error.to_string())?;
         let _first = self.0.journal.set(RefCell::new(journal));
-        let keys = self.look(|engine, _| engine.loaded_keys());
-        replaying.end();
-        show(&replaying);
+        let keys = self.inspect(|engine, _| engine.loaded_keys());
+        replay_progress.end();
+        show(&replay_progress);
         let has_data = self.with(|engine, now| engine.resume(now, arrival));
-        self.with_both(|journal, engine, _| journal.note_beginning(engine));
+        self.with_journal_and_engine(|journal, engine, _| journal.note_beginning(engine));
         self.0.flush.notify();
         // `record_use` erases the evidence that the directory is a copy, so the journal must record that fact on disk
         // first.
-        if self.all_settled().await.is_ok()
+        if self.wait_all_synced().await.is_ok()
             && let Some(journal) = self.0.journal.get()
         {
             journal.borrow().directory().record_use();
         }
         if has_data {
-            let (mib, ms) = (replaying.bytes() >> 20, replaying.duration().as_millis() as u64);
+            let (mib, ms) = (replay_progress.bytes() >> 20, replay_progress.duration().as_millis() as u64);
             tracing::info!(path = %path.display(), keys, mib, ms, "read the data directory");
         }
         if damaged_bytes > 0 {
@@ -194,7 +196,7 @@ impl NodeCore {
             if self.check_journal().is_err() {
                 return;
             }
-            self.save_replica_counts().await;
+            self.save_received_replicas().await;
             self.step_while(Journal::catch_up).await;
             if !is_tick {
                 continue;
@@ -207,14 +209,14 @@ impl NodeCore {
                      directory, or make a backup, before you stop this one"
                 );
             }
-            self.with_both(Journal::tick);
+            self.with_journal_and_engine(Journal::tick);
             let is_full = journal.borrow().is_full();
             if is_full != was_full {
                 was_full = is_full;
-                let JournalStatus { path, no_room, .. } = journal.borrow().status();
+                let JournalStatus { path, space_shortage, .. } = journal.borrow().status();
                 match is_full {
                     true => tracing::error!(
-                        path = %path.display(), reason = no_room,
+                        path = %path.display(), reason = space_shortage,
                         "the disk with the data directory is full: writes that need space are refused \
                          until space is freed"
                     ),
@@ -230,7 +232,7 @@ impl NodeCore {
     /// Takes up to [`STEPS_PER_PERIOD`] steps of compaction. Returns whether `step` may have more to do.
     async fn step_while(&self, step: fn(&mut Journal, &mut Engine, Now) -> bool) -> bool {
         for _ in 0..STEPS_PER_PERIOD {
-            if !self.with_both(step) {
+            if !self.with_journal_and_engine(step) {
                 return false;
             }
             // Let client requests run between steps.
@@ -240,14 +242,14 @@ impl NodeCore {
     }
 
     /// Writes the replicas received from other nodes to the journal. Their senders wait until all the data is on disk.
-    async fn save_replica_counts(&self) {
-        while self.with_both(|journal, engine, now| {
+    async fn save_received_replicas(&self) {
+        while self.with_journal_and_engine(|journal, engine, now| {
             engine.has_unsaved() && !journal.is_full() && journal.compact_step(engine, now)
         }) {
             // Let client requests run between steps.
             tokio::task::yield_now().await;
         }
-        if !self.look(|engine, _| engine.has_unsynced()) {
+        if !self.inspect(|engine, _| engine.has_unsynced()) {
             return;
         }
         let Some(journal) = self.0.journal.get().filter(|journal| !journal.borrow().is_stalled()) else {
@@ -257,12 +259,15 @@ impl NodeCore {
             let journal = journal.borrow();
             (journal.end(), journal.syncs())
         };
-        if !waits || self.settled(end).await.is_ok() {
+        if !waits || self.wait_synced(end).await.is_ok() {
             self.with(|engine, _| engine.synced(end));
         }
     }
 
-    fn with_both<R: Default>(&self, act: impl FnOnce(&mut Journal, &mut Engine, Now) -> R) -> R {
+    fn with_journal_and_engine<R: Default>(
+        &self,
+        act: impl FnOnce(&mut Journal, &mut Engine, Now) -> R,
+    ) -> R {
         let Some(journal) = self.0.journal.get() else { return R::default() };
         let mut engine = self.0.engine.borrow_mut();
         let now = engine.clocks(self.0.clock.now());
@@ -293,8 +298,8 @@ impl NodeCore {
     }
 
     /// Progress of the journal replay; `None` without a data directory.
-    pub fn replaying(&self) -> Option<Replaying> {
-        self.0.replaying.borrow().clone()
+    pub fn replay_progress(&self) -> Option<ReplayProgress> {
+        self.0.replay_progress.borrow().clone()
     }
 
     /// Statistics of the journal; `None` without a data directory, or during replay.
@@ -304,17 +309,17 @@ impl NodeCore {
 
     /// The journal position that must be synced before sending any output that reveals a change, whichever input caused
     /// that change. `None` if there is no need to wait.
-    pub fn owed_for_changes(&self) -> Option<Position> {
-        self.0.journal.get().and_then(|journal| journal.borrow().owes(true))
+    pub fn required_sync_for_changes(&self) -> Option<Position> {
+        self.0.journal.get().and_then(|journal| journal.borrow().required_sync(true))
     }
 
     /// Waits until everything executed so far is on the disk.
     ///
     /// # Errors
     /// Fails if the journal can no longer be written.
-    pub async fn all_settled(&self) -> Result<(), JournalFailed> {
+    pub async fn wait_all_synced(&self) -> Result<(), JournalFailed> {
         match self.0.journal.get().map(|journal| journal.borrow().end()) {
-            Some(end) => self.settled(end).await,
+            Some(end) => self.wait_synced(end).await,
             None => Ok(()),
         }
     }
@@ -322,8 +327,8 @@ impl NodeCore {
     /// The journal position that must be synced before replies to the last input may be sent. `None` if there is no
     /// need to wait.
     #[inline]
-    pub fn owed(&self) -> Option<Position> {
-        self.0.owed.get()
+    pub fn required_sync(&self) -> Option<Position> {
+        self.0.required_sync.get()
     }
 
     /// Writes the journal, so that replies to inputs submitted with [`Journaling::BeforeOutput`] may be sent. If
@@ -343,41 +348,44 @@ impl NodeCore {
                 self.with(|_, _| ());
             }
         }
-        let owed = journal.borrow().owes(has_changed);
-        match owed {
-            Some(owed) => self.settled_if_owed(owed).await,
+        let required_sync = journal.borrow().required_sync(has_changed);
+        match required_sync {
+            Some(required_sync) => self.wait_synced_if_required(required_sync).await,
             None => Ok(()),
         }
     }
 
-    /// Waits until the journal is synced up to `owed`. Returns early if waiting is no longer required, because the
+    /// Waits until the journal is synced up to `required_sync`. Returns early if waiting is no longer required, because the
     /// disks of other nodes are keeping up.
     ///
     /// # Errors
     /// Fails if the journal can no longer be written.
-    pub(super) async fn settled_if_owed(&self, owed: Position) -> Result<(), JournalFailed> {
+    pub(super) async fn wait_synced_if_required(&self, required_sync: Position) -> Result<(), JournalFailed> {
         loop {
-            if let Ok(settled) = tokio::time::timeout(LOOK_AGAIN, self.settled(owed)).await {
-                return settled;
+            if let Ok(wait_synced) =
+                tokio::time::timeout(RECHECK_PERIOD, self.wait_synced(required_sync)).await
+            {
+                return wait_synced;
             }
-            if self.owed_for_changes().is_none() {
+            if self.required_sync_for_changes().is_none() {
                 return Ok(());
             }
         }
     }
 
-    /// Waits until the journal is synced up to `owed`.
+    /// Waits until the journal is synced up to `required_sync`.
     ///
     /// # Errors
     /// Fails if the journal can no longer be written. Replies that depend on the position must not be sent in that
     /// case.
-    pub async fn settled(&self, owed: Position) -> Result<(), JournalFailed> {
+    pub async fn wait_synced(&self, required_sync: Position) -> Result<(), JournalFailed> {
         let Some(journal) = self.0.journal.get() else { return Ok(()) };
         self.check_journal()?;
         let mut progress = journal.borrow().progress();
         journal.borrow_mut().sync();
-        let reached =
-            progress.wait_for(|progress| progress.failure.is_some() || progress.synced >= owed).await;
+        let reached = progress
+            .wait_for(|progress| progress.failure.is_some() || progress.synced >= required_sync)
+            .await;
         drop(reached);
         self.check_journal()
     }
@@ -393,11 +401,11 @@ impl NodeCore {
         let deadline = Instant::now() + CLOSING_MAX;
         while Instant::now() < deadline && self.step_while(Journal::finish_partition).await {}
         self.written_by(deadline).await?;
-        self.all_settled().await?;
+        self.wait_all_synced().await?;
         // The frame that holds the end marker records that everything before it is on disk.
         self.with(|engine, _| engine.end_journal());
         self.written_by(deadline).await?;
-        self.all_settled().await?;
+        self.wait_all_synced().await?;
         let is_removed = self.0.journal.get().is_some_and(|journal| journal.borrow().is_removed());
         if is_removed { Err(JournalFailed) } else { Ok(()) }
     }
@@ -405,7 +413,7 @@ impl NodeCore {
     /// Waits until no journal item is waiting for disk space, or fails at `deadline`. The writes in such items have not
     /// been acknowledged.
     async fn written_by(&self, deadline: Instant) -> Result<(), JournalFailed> {
-        while self.with_both(|journal, _, _| journal.is_stalled()) {
+        while self.with_journal_and_engine(|journal, _, _| journal.is_stalled()) {
             if Instant::now() >= deadline {
                 return Err(JournalFailed);
             }

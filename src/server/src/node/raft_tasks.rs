@@ -11,23 +11,23 @@ use tokio::sync::{mpsc, watch};
 
 /// Maximum wait for other nodes to receive a partition table. The limit is needed because a node may have failed
 /// without being detected yet.
-const PATIENCE: Duration = Duration::from_secs(3);
+const TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Waits up to `PATIENCE` until all connected members have the partition table changes that this node requested.
-pub async fn everywhere(core: &NodeCore) {
+/// Waits up to `TIMEOUT` until all connected members have the partition table changes that this node requested.
+pub async fn wait_for_all_members(core: &NodeCore) {
     let waiting = async {
         while !core.with(|engine, _| engine.is_agreed_everywhere()) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    let _in_time = tokio::time::timeout(PATIENCE, waiting).await;
+    let _in_time = tokio::time::timeout(TIMEOUT, waiting).await;
 }
 
 /// Swaps two databases for `SWAPDB`, and returns the RESP reply. Waits for earlier swaps requested on this node.
 pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const TIMEOUT: Duration = Duration::from_secs(10);
     let mut tables = core.tables();
-    let deadline = tokio::time::Instant::now() + PATIENCE;
+    let deadline = tokio::time::Instant::now() + TIMEOUT;
     let number = loop {
         match core.with(|engine, _| engine.swap(databases)) {
             Ok(number) => break number,
@@ -42,7 +42,7 @@ pub async fn swap(core: &NodeCore, databases: [u8; 2]) -> &'static str {
             }
         }
     };
-    let me = core.look(|engine, _| engine.me());
+    let me = core.inspect(|engine, _| engine.me());
     let swapped = tables.wait_for(|table| table.swaps.get(&me).is_some_and(|&last| last >= number));
     match tokio::time::timeout_at(deadline, swapped).await {
         Ok(Ok(_)) => "+OK\r\n",
@@ -73,7 +73,7 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
                 });
             }
             LogOrder::Voters(voters) => {
-                let table = core.look(|engine, _| engine.table().clone());
+                let table = core.inspect(|engine, _| engine.table().clone());
                 let voters: BTreeMap<_, _> = voters
                     .into_iter()
                     .filter_map(|voter| Some((voter, table.member_of(voter)?.quic)))
@@ -88,11 +88,11 @@ pub async fn run(core: NodeCore, log: RaftLog, mut orders: mpsc::UnboundedReceiv
             },
             LogOrder::Keep(loaded) => {
                 tokio::task::spawn_local(watch_disk(core.clone(), loaded.disk().synced()));
-                log.keep_on(*loaded).await;
+                log.persist_to(*loaded).await;
             }
             LogOrder::Join(voter, incarnation) => {
                 // The journal must name the cluster and the voter id before a vote is cast under it.
-                if core.all_settled().await.is_ok()
+                if core.wait_all_synced().await.is_ok()
                     && let Err(error) = log.join(voter, incarnation).await
                 {
                     core.end(format!(
@@ -154,13 +154,13 @@ pub async fn watch(core: NodeCore, log: RaftLog) {
 }
 
 /// Sends Raft's requests over the mesh.
-pub async fn carry(core: NodeCore, mut requests: mpsc::Receiver<OutgoingRpc>) {
+pub async fn send_rpcs(core: NodeCore, mut requests: mpsc::Receiver<OutgoingRpc>) {
     while let Some(OutgoingRpc { route, body, timeout, reply }) = requests.recv().await {
         let Some(mesh) = core.mesh() else {
             let _ = reply.send(Err(RpcFailure::Unreachable));
             continue;
         };
-        let (me, to) = core.look(|engine, _| (engine.me(), engine.process_of(route.to)));
+        let (me, to) = core.inspect(|engine, _| (engine.me(), engine.process_of(route.to)));
         let answer = mesh.request(to, route.seal(me, to, body), timeout);
         tokio::task::spawn_local(async move {
             let result = answer.await.map_err(|error| match error {

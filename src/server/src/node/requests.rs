@@ -14,11 +14,11 @@ use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
 /// Maximum bytes of unread replies and queued requests, across all clients of a node. Beyond this limit, clients that
 /// read nothing are disconnected.
-pub const UNTAKEN_BYTES_MAX: usize = 128 << 20;
+pub const UNREAD_BYTES_MAX: usize = 128 << 20;
 /// Read-ahead stops at this total, so that clients that only send can't cause other clients to be disconnected.
-const AHEAD_BYTES_MAX: usize = UNTAKEN_BYTES_MAX / 2;
+const AHEAD_BYTES_MAX: usize = UNREAD_BYTES_MAX / 2;
 /// Minimum and maximum size of a read-ahead buffer. Within these bounds, each new buffer doubles the total size.
-const PIECE_BYTES: (usize, usize) = (4 << 10, 64 << 10);
+const CHUNK_BYTES: (usize, usize) = (4 << 10, 64 << 10);
 
 /// One connection's contribution to a node-wide counter. Dropping it subtracts the contribution.
 pub struct Share<'a> {
@@ -54,9 +54,9 @@ pub struct Requests<'a, R> {
 }
 
 impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
-    /// The requests that arrive at a socket. `untaken_bytes` counts the waiting bytes of all clients.
-    pub fn new(socket: R, untaken_bytes: &'a Cell<usize>) -> Requests<'a, R> {
-        let ahead_bytes = Share::new(untaken_bytes, 0);
+    /// The requests that arrive at a socket. `unread_bytes` counts the waiting bytes of all clients.
+    pub fn new(socket: R, unread_bytes: &'a Cell<usize>) -> Requests<'a, R> {
+        let ahead_bytes = Share::new(unread_bytes, 0);
         Requests { socket, ahead: VecDeque::new(), ahead_bytes, has_ended: false }
     }
 
@@ -67,13 +67,13 @@ impl<'a, R: AsyncRead + Unpin> Requests<'a, R> {
             return self.has_ended;
         }
         let so_far = self.ahead_bytes.own;
-        if self.ahead.back().is_none_or(|piece| piece.len() == piece.capacity()) {
-            let (least, most) = PIECE_BYTES;
+        if self.ahead.back().is_none_or(|chunk| chunk.len() == chunk.capacity()) {
+            let (least, most) = CHUNK_BYTES;
             self.ahead.push_back(BytesMut::with_capacity(so_far.clamp(least, most)));
         }
-        let Some(piece) = self.ahead.back_mut() else { return false };
-        let room = piece.capacity() - piece.len();
-        match pin!(self.socket.read_buf(&mut piece.limit(room))).poll(context) {
+        let Some(chunk) = self.ahead.back_mut() else { return false };
+        let free_bytes = chunk.capacity() - chunk.len();
+        match pin!(self.socket.read_buf(&mut chunk.limit(free_bytes))).poll(context) {
             Poll::Pending => {}
             Poll::Ready(Ok(count)) if count > 0 => {
                 self.ahead_bytes.set(so_far + count);
@@ -94,12 +94,12 @@ impl<R: AsyncRead + Unpin> AsyncRead for Requests<'_, R> {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<Result<()>> {
         let Requests { socket, ahead, ahead_bytes, .. } = self.get_mut();
-        while let Some(piece) = ahead.front_mut() {
-            let count = piece.len().min(buffer.remaining());
-            buffer.put_slice(&piece[..count]);
-            piece.advance(count);
+        while let Some(chunk) = ahead.front_mut() {
+            let count = chunk.len().min(buffer.remaining());
+            buffer.put_slice(&chunk[..count]);
+            chunk.advance(count);
             ahead_bytes.set(ahead_bytes.own - count);
-            if piece.is_empty() {
+            if chunk.is_empty() {
                 ahead.pop_front();
             }
             if count > 0 {
@@ -119,9 +119,9 @@ mod tests {
 
     #[test]
     fn requests_read_ahead_come_first_and_in_order() {
-        let untaken_bytes = Cell::new(0);
+        let unread_bytes = Cell::new(0);
         let (ours, mut theirs) = duplex(1 << 20);
-        let mut requests = Requests::new(ours, &untaken_bytes);
+        let mut requests = Requests::new(ours, &unread_bytes);
         let sent: Vec<u8> = (0..200_000u32).map(|number| (number % 251) as u8).collect();
         let (early, late) = sent.split_at(150_000);
         let mut context = Context::from_waker(Waker::noop());
@@ -129,23 +129,23 @@ mod tests {
         for _ in 0..100 {
             requests.read_ahead(&mut context);
         }
-        assert_eq!(untaken_bytes.get(), early.len());
+        assert_eq!(unread_bytes.get(), early.len());
         theirs.write_all(late).now_or_never().expect("room").expect("a pipe");
         drop(theirs);
         let mut got = Vec::new();
         requests.read_to_end(&mut got).now_or_never().expect("all is there").expect("a pipe");
         assert!(got == sent);
-        assert_eq!(untaken_bytes.get(), 0);
+        assert_eq!(unread_bytes.get(), 0);
     }
 
     #[test]
-    fn nothing_is_read_ahead_without_room() {
-        let untaken_bytes = Cell::new(AHEAD_BYTES_MAX);
+    fn read_ahead_stops_at_the_memory_limit() {
+        let unread_bytes = Cell::new(AHEAD_BYTES_MAX);
         let (ours, mut theirs) = duplex(16);
-        let mut requests = Requests::new(ours, &untaken_bytes);
+        let mut requests = Requests::new(ours, &unread_bytes);
         theirs.write_all(b"request").now_or_never().expect("room").expect("a pipe");
         requests.read_ahead(&mut Context::from_waker(Waker::noop()));
-        assert_eq!(untaken_bytes.get(), AHEAD_BYTES_MAX);
+        assert_eq!(unread_bytes.get(), AHEAD_BYTES_MAX);
         // The client's request can still be read.
         let mut got = [0; 7];
         requests.read_exact(&mut got).now_or_never().expect("it is there").expect("a pipe");

@@ -8,11 +8,11 @@ mod metrics;
 
 use super::handshakes::Handshakes;
 use super::messages::Messages;
-use super::requests::{Requests, Share, UNTAKEN_BYTES_MAX};
+use super::requests::{Requests, Share, UNREAD_BYTES_MAX};
 use super::{Journaling, NodeCore, ReplySink};
 use crate::buffers::SpareBuffer;
 use crate::config::{NodeConfig, Password};
-use crate::log_throttle::Tally;
+use crate::log_throttle::LogThrottle;
 use crate::process;
 use crate::wake::Wake;
 use bytes::BufMut;
@@ -54,7 +54,7 @@ const KEEPALIVE: Duration = Duration::from_secs(300);
 /// Period of the checks on a client that doesn't read its replies.
 const STALL: Duration = Duration::from_secs(1);
 /// A client that reads none of its replies for this many [`STALL`] periods is disconnected. If [too many
-/// bytes](UNTAKEN_BYTES_MAX) are pending on the node, one period is enough.
+/// bytes](UNREAD_BYTES_MAX) are pending on the node, one period is enough.
 const STALLS_MAX: u32 = 60;
 /// Maximum time to deliver the remaining replies after a client has ended its input, or when the node stops. A
 /// half-closed connection looks the same as a closed one, so the client may already be gone.
@@ -63,7 +63,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 const OUTPUT_HELD_MAX: Duration = Duration::from_millis(1);
 
 /// The state that all RESP connections of a node share.
-pub struct RespFront {
+pub struct RespServer {
     core: NodeCore,
     /// The configuration, including changes by `CONFIG SET` and by the password file.
     config: RefCell<NodeConfig>,
@@ -96,14 +96,14 @@ struct Counters {
     /// Connections, including those that haven't completed their TLS handshake.
     connections: Cell<usize>,
     /// Bytes that are held until clients read their replies.
-    untaken_bytes: Cell<usize>,
+    unread_bytes: Cell<usize>,
     /// Bytes of messages queued for subscribers that aren't reading. A shared message counts once per subscriber.
-    unheard_bytes: Cell<usize>,
+    queued_messages_bytes: Cell<usize>,
     /// The number of clients that were disconnected because they did not read their replies.
     slow_closed: Cell<u64>,
-    slow: Tally,
-    http: Tally,
-    unaccepted: Tally,
+    slow: LogThrottle,
+    http: LogThrottle,
+    unaccepted: LogThrottle,
     /// The engine's counters at the last `CONFIG RESETSTAT`.
     hits_at_reset: Cell<u64>,
     misses_at_reset: Cell<u64>,
@@ -146,14 +146,14 @@ impl ReplySink for RespSink {
 
 impl RespSink {
     /// Whether replies or messages have arrived that the connection hasn't processed yet.
-    fn has_news(&self) -> bool {
+    fn has_pending(&self) -> bool {
         !self.replies.borrow().is_empty() || self.messages.bytes() > 0
     }
 }
 
-impl RespFront {
+impl RespServer {
     /// A RESP listener at `local`.
-    pub fn new(core: NodeCore, config: NodeConfig, local: SocketAddr) -> Rc<RespFront> {
+    pub fn new(core: NodeCore, config: NodeConfig, local: SocketAddr) -> Rc<RespServer> {
         let clients_max = process::clients_max(config.limits.clients_max);
         if clients_max < config.limits.clients_max {
             tracing::warn!(
@@ -166,7 +166,7 @@ impl RespFront {
         let password = RefCell::new(config.require_pass.clone().map(Rc::new));
         let redirect = Cell::new(config.resp_redirect);
         let splits_transactions = Cell::new(config.split_transactions);
-        Rc::new(RespFront {
+        Rc::new(RespServer {
             core,
             config: RefCell::new(config),
             clients_max,
@@ -228,7 +228,7 @@ impl RespFront {
             }
             connections.set(connections.get() + 1);
             let tls = self.tls.borrow().clone();
-            tokio::task::spawn_local(ConnectionPermit(self.clone()).welcome(stream, remote, tls));
+            tokio::task::spawn_local(ConnectionPermit(self.clone()).serve(stream, remote, tls));
         }
     }
 
@@ -261,10 +261,10 @@ impl RespFront {
         });
         let Some(sink) = opened else { return };
         self.sinks.borrow_mut().insert(number, sink.clone());
-        let served = self.converse(read, write, &sink).await;
+        let served = self.run_connection(read, write, &sink).await;
         // The client may have disconnected while it still had commands waiting for their turn. Run them anyway.
         while sink.connection.borrow().turn_is_over() && !sink.killed.get() {
-            self.go_on(&sink).await;
+            self.yield_and_resume(&sink).await;
         }
         self.cancel_waiting(&sink);
         self.sinks.borrow_mut().remove(&number);
@@ -283,13 +283,13 @@ impl RespFront {
         }
     }
 
-    async fn converse(
+    async fn run_connection(
         &self,
         read: impl AsyncRead + Unpin,
         mut write: impl AsyncWrite + Unpin,
         sink: &RespSink,
     ) -> std::io::Result<()> {
-        let mut read = Requests::new(read, &self.counters.untaken_bytes);
+        let mut read = Requests::new(read, &self.counters.unread_bytes);
         // Since when output has been held back.
         let mut held_since: Option<Instant> = None;
         // Set when the client has ended its input: replies are still delivered, until this time.
@@ -300,7 +300,7 @@ impl RespFront {
             } else if sink.connection.borrow().output_may_wait()
                 && held_since.get_or_insert_with(Instant::now).elapsed() < OUTPUT_HELD_MAX
             {
-                self.go_on(sink).await;
+                self.yield_and_resume(sink).await;
                 continue;
             }
             // Write the output that is due before reading more input.
@@ -311,12 +311,12 @@ impl RespFront {
                     break;
                 }
                 // Usually there is nothing to do: no command was waiting for output space, and nothing has arrived.
-                if sink.connection.borrow().has_input() || sink.has_news() {
+                if sink.connection.borrow().has_input() || sink.has_pending() {
                     self.advance(sink);
                 }
             }
             if sink.connection.borrow().turn_is_over() && !sink.killed.get() {
-                self.go_on(sink).await;
+                self.yield_and_resume(sink).await;
                 continue;
             }
             let ends = ends_at.or(self.ends_at.get());
@@ -382,7 +382,7 @@ impl RespFront {
     }
 
     /// Lets other clients run, then continues with the commands that have been read.
-    async fn go_on(&self, sink: &RespSink) {
+    async fn yield_and_resume(&self, sink: &RespSink) {
         tokio::task::yield_now().await;
         sink.connection.borrow_mut().begin_turn();
         self.advance(sink);
@@ -459,8 +459,8 @@ impl RespFront {
         let mut turn_ends = turn_bytes;
         let mut stalls = 0;
         // Usually the socket accepts everything at once.
-        let mut untaken = None;
-        let mut unheard = Share::new(&self.counters.unheard_bytes, 0);
+        let mut unread = None;
+        let mut queued_messages = Share::new(&self.counters.queued_messages_bytes, 0);
         loop {
             let mut step = pin!(poll_fn(|context| {
                 let connection = sink.connection.borrow();
@@ -472,11 +472,11 @@ impl RespFront {
                 }
                 delivered
             }));
-            let done = match untaken {
+            let done = match unread {
                 None => match poll_fn(|context| Poll::Ready(step.as_mut().poll(context))).await {
                     Poll::Ready(done) => Ok(done),
                     Poll::Pending => {
-                        untaken = Some(Share::new(&self.counters.untaken_bytes, whole - written));
+                        unread = Some(Share::new(&self.counters.unread_bytes, whole - written));
                         continue;
                     }
                 },
@@ -488,9 +488,9 @@ impl RespFront {
                 Ok(Ok(Some(count))) => {
                     written += count;
                     stalls = 0;
-                    if let Some(untaken) = &mut untaken {
-                        untaken.set(whole - written);
-                        unheard.set(sink.messages.bytes());
+                    if let Some(unread) = &mut unread {
+                        unread.set(whole - written);
+                        queued_messages.set(sink.messages.bytes());
                     }
                     if written >= turn_ends && written < whole {
                         turn_ends = written + turn_bytes;
@@ -503,13 +503,13 @@ impl RespFront {
                         return Err(ErrorKind::ConnectionAborted.into());
                     }
                     stalls += 1;
-                    if let Some(untaken) = &mut untaken {
-                        untaken.set(whole - written);
-                        unheard.set(sink.messages.bytes());
+                    if let Some(unread) = &mut unread {
+                        unread.set(whole - written);
+                        queued_messages.set(sink.messages.bytes());
                     }
-                    let is_too_much = self.counters.untaken_bytes.get() > UNTAKEN_BYTES_MAX
+                    let is_too_much = self.counters.unread_bytes.get() > UNREAD_BYTES_MAX
                         || (sink.messages.bytes() > 0
-                            && self.counters.unheard_bytes.get() > UNTAKEN_BYTES_MAX);
+                            && self.counters.queued_messages_bytes.get() > UNREAD_BYTES_MAX);
                     if stalls >= STALLS_MAX || is_too_much {
                         self.note_slow(whole - written);
                         return Err(ErrorKind::TimedOut.into());
@@ -524,11 +524,11 @@ impl RespFront {
         let counters = &self.counters;
         add(&counters.slow_closed, 1);
         if let Some(closed) = counters.slow.note(self.core.now().mono_us) {
-            let untaken_bytes = counters.untaken_bytes.get();
+            let unread_bytes = counters.unread_bytes.get();
             tracing::warn!(
                 closed,
                 left_bytes,
-                untaken_bytes,
+                unread_bytes,
                 "closed Redis clients that don't read their replies"
             );
         }
@@ -588,7 +588,7 @@ impl RespFront {
 }
 
 /// A permit that counts one connection against the connection limit. Dropping it releases the permit.
-struct ConnectionPermit(Rc<RespFront>);
+struct ConnectionPermit(Rc<RespServer>);
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
@@ -598,7 +598,7 @@ impl Drop for ConnectionPermit {
 }
 
 impl ConnectionPermit {
-    async fn welcome(self, mut stream: TcpStream, remote: SocketAddr, tls: Option<TlsAcceptor>) {
+    async fn serve(self, mut stream: TcpStream, remote: SocketAddr, tls: Option<TlsAcceptor>) {
         // Disable Nagle's algorithm: replies are written whole, so waiting for more data would only delay them.
         let _best_effort = stream.set_nodelay(true);
         let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 3).with_retries(3);
@@ -652,7 +652,7 @@ mod tests {
 
     /// Without a flush, the end of a large reply would stay in the TLS buffer if the socket was full at that moment.
     #[test]
-    fn what_is_delivered_lies_in_no_buffer() {
+    fn delivery_flushes_the_write_buffer() {
         let reply = [b'v'; 5_000];
         let (ours, mut theirs) = duplex(1 << 16);
         let mut write = BufWriter::with_capacity(1 << 16, ours);

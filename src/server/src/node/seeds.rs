@@ -17,7 +17,7 @@ use tokio::time::Instant;
 /// How often seeds are dialled until the node is a member.
 const SEED_PERIOD: Duration = Duration::from_millis(500);
 /// How often a member that has no link to another node dials the seeds again.
-const LONELY_PERIOD: Duration = Duration::from_secs(5);
+const ISOLATED_PERIOD: Duration = Duration::from_secs(5);
 /// How often a member checks that it is still a member.
 const MEMBER_PERIOD: Duration = Duration::from_secs(1);
 /// How often to check whether the journal replay has finished.
@@ -47,17 +47,17 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
     let mut reported = None;
     let mut joined = false;
     loop {
-        if core.look(|engine, _| engine.is_reading()) {
+        if core.inspect(|engine, _| engine.is_reading()) {
             tokio::time::sleep(LOADING_PERIOD).await;
             continue;
         }
-        let (leaving, listed, linked) = core.look(|engine, _| {
+        let (leaving, listed, linked) = core.inspect(|engine, _| {
             let table = engine.table();
             let listed = table.incarnation.0 != 0 && table.members.contains_key(&engine.me());
             (engine.is_leaving(), listed, engine.peers().iter().any(|(_, peer)| peer.linked))
         });
         if listed && !joined {
-            welcome(&core, &config);
+            log_joined(&core, &config);
         }
         joined = listed;
         if leaving || (listed && (linked || config.seeds.is_empty())) {
@@ -66,7 +66,7 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
         }
         let round = dial_all(&mesh, &config).await;
         if listed {
-            tokio::time::sleep(LONELY_PERIOD).await;
+            tokio::time::sleep(ISOLATED_PERIOD).await;
             continue;
         }
         let is_linked = round.seeds.found.iter().any(|(_, dialled)| matches!(dialled, DialResult::Linked(_)));
@@ -84,7 +84,7 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
                     && reported.is_none_or(|at: Instant| at.elapsed() >= REPORT_PERIOD) =>
             {
                 reported = Some(Instant::now());
-                report(reason, &round, &core.look(|engine, _| engine.missing_members()));
+                report(reason, &round, &core.inspect(|engine, _| engine.missing_members()));
             }
             Outlook::Wait(_) => {}
         }
@@ -92,8 +92,9 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
     }
 }
 
-fn welcome(core: &NodeCore, config: &NodeConfig) {
-    let (settings, members) = core.look(|engine, _| (engine.table().settings, engine.table().members.len()));
+fn log_joined(core: &NodeCore, config: &NodeConfig) {
+    let (settings, members) =
+        core.inspect(|engine, _| (engine.table().settings, engine.table().members.len()));
     tracing::info!(members, "joined the cluster");
     if settings != config.cluster {
         tracing::warn!(

@@ -3,7 +3,7 @@
 use super::certificates::Certificates;
 use super::links::NodeLinks;
 use super::persistence::LoadOptions;
-use super::resp::RespFront;
+use super::resp::RespServer;
 use super::{NodeCore, admin, advertise, clients, leave_waiter, raft_tasks, seeds};
 use crate::admin_http;
 use crate::clock::Clock;
@@ -88,7 +88,7 @@ pub struct RunningNode {
     log: RaftLog,
     addresses: Addresses,
     drain_timeout: Duration,
-    front: Rc<RespFront>,
+    front: Rc<RespServer>,
     certificates: Rc<Certificates>,
     accepting: JoinHandle<()>,
     tasks: Vec<JoinHandle<()>>,
@@ -105,7 +105,7 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
     let me = NodeId(rand::random::<u64>() | 1);
     let (rpc, requests) = raft::channel();
     // With a data directory, the voter id is only known after the directory has been read.
-    let voter = if directory.is_some() { RaftLog::NOBODY } else { me.as_voter() };
+    let voter = if directory.is_some() { RaftLog::NO_VOTER } else { me.as_voter() };
     let log = RaftLog::start(voter, LogConfig::default(), rpc)
         .await
         .map_err(|error| StartError::Log(error.to_string()))?;
@@ -169,9 +169,9 @@ pub async fn start(config: NodeConfig) -> Result<RunningNode, StartError> {
         tokio::task::spawn_local(core.clone().run_chunks()),
         tokio::task::spawn_local(raft_tasks::run(core.clone(), log.clone(), orders)),
         tokio::task::spawn_local(raft_tasks::watch(core.clone(), log.clone())),
-        tokio::task::spawn_local(raft_tasks::carry(core.clone(), requests)),
+        tokio::task::spawn_local(raft_tasks::send_rpcs(core.clone(), requests)),
     ];
-    let front = RespFront::new(core.clone(), config.clone(), resp);
+    let front = RespServer::new(core.clone(), config.clone(), resp);
     let certificates = Rc::new(Certificates::start(config.clone(), mesh.clone(), front.clone())?);
     tasks.push(tokio::task::spawn_local(certificates.clone().run()));
     let accepting = tokio::task::spawn_local(front.clone().accept(resp_listener));
@@ -276,9 +276,9 @@ impl RunningNode {
             if *left.borrow_and_update() {
                 break;
             }
-            progress(self.core.look(|engine, _| engine.held()));
+            progress(self.core.inspect(|engine, _| engine.held()));
             if Instant::now() >= deadline {
-                let only = self.core.look(|engine, _| engine.unreplicated());
+                let only = self.core.inspect(|engine, _| engine.unreplicated());
                 if only.keys > 0 {
                     let UnreplicatedData { partitions, keys } = only;
                     tracing::error!(
@@ -299,7 +299,7 @@ impl RunningNode {
     async fn hand_over_primaries(&self) {
         /// Give up after this long without progress: either the other nodes are stopping too, or there is no leader
         /// that supports planned stops.
-        const PATIENCE: Duration = Duration::from_millis(1_500);
+        const STALL_TIMEOUT: Duration = Duration::from_millis(1_500);
         // Resign as Raft leader first, because the next leader would not know about orders that this node gave.
         self.log.resign().await;
         let deadline = deadline_after(self.drain_timeout);
@@ -309,7 +309,7 @@ impl RunningNode {
             if left != left_before {
                 (left_before, progress) = (left, Instant::now());
             }
-            if left == 0 || Instant::now() >= deadline.min(progress + PATIENCE) {
+            if left == 0 || Instant::now() >= deadline.min(progress + STALL_TIMEOUT) {
                 break;
             }
             tokio::time::sleep(Duration::from_millis(5)).await;

@@ -32,11 +32,12 @@ pub(super) async fn run(shared: Rc<Shared>) {
 /// Decides whether to begin the handshake.
 fn admit(shared: &Shared, incoming: Incoming) -> Option<Incoming> {
     let addr = incoming.remote_address();
-    let dialler = Dialler { proved: incoming.remote_address_validated(), known: shared.maintains_at(addr) };
+    let dialler =
+        Dialler { is_validated: incoming.remote_address_validated(), known: shared.maintains_at(addr) };
     let now_us = shared.now_us();
     match shared.admission.borrow_mut().admit(now_us, shared.handshakes.get(), dialler) {
         Verdict::Accept => Some(incoming),
-        Verdict::Prove => {
+        Verdict::Retry => {
             // `retry` fails only if the address is already validated, and this address is not.
             let _ = incoming.retry();
             None
@@ -52,9 +53,9 @@ fn admit(shared: &Shared, incoming: Incoming) -> Option<Incoming> {
 async fn accept(shared: Rc<Shared>, incoming: Incoming) {
     let addr = incoming.remote_address();
     let opened = {
-        let _under_way = Counted::one_of(&shared.handshakes);
-        let shaken = shake(&shared, incoming);
-        match tokio::time::timeout(shared.config.dial_timeout, shaken).await {
+        let _in_progress = Counted::one_of(&shared.handshakes);
+        let handshake_result = run_handshake(&shared, incoming);
+        match tokio::time::timeout(shared.config.dial_timeout, handshake_result).await {
             Ok(Ok(opened)) => opened,
             Ok(Err(DownReason::Untrusted)) => {
                 shared.note_refusal(RefusalKind::UntrustedInbound, addr, &DownReason::Untrusted);
@@ -85,7 +86,7 @@ async fn accept(shared: Rc<Shared>, incoming: Incoming) {
 }
 
 /// Performs the handshake, up to reading and checking the dialler's hello.
-async fn shake(shared: &Shared, incoming: Incoming) -> Result<Opened, DownReason> {
+async fn run_handshake(shared: &Shared, incoming: Incoming) -> Result<Opened, DownReason> {
     let connection = incoming.accept()?.await?;
     let Some((opened, _role)) = handshake::read_dialler(&connection).await else {
         return Err(why_closed(&connection));

@@ -37,7 +37,7 @@ pub(super) struct Link {
     /// Of the links to one peer, the one with the highest rank is used for sending.
     pub(super) rank: (bool, u64),
     /// When anything was last received, on the boot-time clock.
-    pub(super) heard_us: Cell<u64>,
+    pub(super) received_us: Cell<u64>,
     outboxes: [Outbox; 3],
     retiring: Cell<bool>,
     finishing: Cell<bool>,
@@ -66,7 +66,7 @@ impl Link {
             hello,
             dialled_by_us,
             rank,
-            heard_us: Cell::new(0),
+            received_us: Cell::new(0),
             outboxes: Default::default(),
             retiring: Cell::new(false),
             finishing: Cell::new(false),
@@ -165,7 +165,7 @@ pub(super) async fn watch(shared: Rc<Shared>) {
         ticks.tick().await;
         for link in shared.links() {
             if count_bytes(&shared, &link) {
-                link.heard_us.set(shared.now_us());
+                link.received_us.set(shared.now_us());
             }
         }
     }
@@ -257,7 +257,7 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
                 break;
             }
         }
-        link.heard_us.set(shared.now_us());
+        link.received_us.set(shared.now_us());
         while !frames.is_empty()
             && link.is_up.get()
             && let Some(handler) = shared.handler()
@@ -278,7 +278,7 @@ async fn read_frames(shared: &Shared, link: &Link, mut stream: RecvStream) -> Re
 
 async fn read_datagrams(shared: Rc<Shared>, link: Rc<Link>) {
     while let Ok(bytes) = link.connection.read_datagram().await {
-        link.heard_us.set(shared.now_us());
+        link.received_us.set(shared.now_us());
         if link.is_up.get()
             && let Some(handler) = shared.handler()
         {
@@ -302,7 +302,7 @@ async fn serve_request(shared: Rc<Shared>, link: Rc<Link>, mut send: SendStream,
     let Some(handler) = shared.handler() else {
         return;
     };
-    link.heard_us.set(shared.now_us());
+    link.received_us.set(shared.now_us());
     let answer = handler.request(link.hello.node, body.into()).await;
     let (status, body) = match answer {
         Ok(body) if body.len() <= bound => (ANSWERED, body),

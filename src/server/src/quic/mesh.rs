@@ -44,7 +44,7 @@ pub struct MeshConfig {
     /// The name of the cluster, at most 64 bytes. Nodes with different cluster names refuse to connect to each other.
     /// An empty name matches any name.
     pub cluster: String,
-    /// The clock that [`Mesh::last_heard_us`] reads.
+    /// The clock that [`Mesh::last_received_us`] reads.
     pub clock: Clock,
     /// A link on which nothing is received for this long is lost.
     pub idle_timeout: Duration,
@@ -382,9 +382,9 @@ impl Mesh {
 
     /// When anything was last received from `peer`, on the boot-time clock in microseconds; `None` without a link.
     /// Keep-alives count too, with an accuracy of half their interval.
-    pub fn last_heard_us(&self, peer: NodeId) -> Option<u64> {
+    pub fn last_received_us(&self, peer: NodeId) -> Option<u64> {
         let peers = self.0.peers.borrow();
-        peers.get(&peer)?.iter().map(|link| link.heard_us.get()).max()
+        peers.get(&peer)?.iter().map(|link| link.received_us.get()).max()
     }
 
     /// The estimated round-trip time to `peer`; `None` without a link.
@@ -396,7 +396,7 @@ impl Mesh {
     pub fn live(&self, peer: NodeId) -> bool {
         let silence_max_us = 3 * self.0.config.keep_alive.as_micros() as u64;
         let now_us = self.0.now_us();
-        self.last_heard_us(peer).is_some_and(|at_us| now_us.saturating_sub(at_us) <= silence_max_us)
+        self.last_received_us(peer).is_some_and(|at_us| now_us.saturating_sub(at_us) <= silence_max_us)
     }
 
     /// All peers with a link, in order.
@@ -486,7 +486,7 @@ impl Shared {
             quic: self.advertise,
             name: self.config.name.clone(),
             expects,
-            wall_ms: self.config.clock.leading_ms(),
+            wall_ms: self.config.clock.cluster_time_ms(),
         };
         Introduction { cluster: self.config.cluster.clone(), ..Introduction::of(hello) }
     }
@@ -593,17 +593,17 @@ impl Shared {
         let serial = if serial == 0 { self.next_serial() } else { serial };
         let preferred = dialled_by_us == (self.config.node < peer);
         let link = Rc::new(Link::new(connection, hello, dialled_by_us, (preferred, serial)));
-        link.heard_us.set(self.now_us());
-        let (is_first, outdone) = {
+        link.received_us.set(self.now_us());
+        let (is_first, redundant) = {
             let mut peers = self.peers.borrow_mut();
             let links = peers.entry(peer).or_default();
             links.push(link.clone());
             links.sort_by_key(|link| std::cmp::Reverse(link.rank));
-            let outdone: Vec<_> = links[1..].iter().filter(|l| l.dialled_by_us).cloned().collect();
-            (links.len() == 1, outdone)
+            let redundant: Vec<_> = links[1..].iter().filter(|l| l.dialled_by_us).cloned().collect();
+            (links.len() == 1, redundant)
         };
-        for outdone in outdone {
-            link::retire(self, outdone);
+        for redundant in redundant {
+            link::retire(self, redundant);
         }
         if is_first {
             tracing::info!(%peer, addr = %link.addr(), name = %link.hello.name, "link up");
@@ -628,10 +628,10 @@ impl Shared {
             }
             is_last
         };
-        let unwished = !matches!(reason, DownReason::Local | DownReason::Closed(..));
+        let is_unexpected = !matches!(reason, DownReason::Local | DownReason::Closed(..));
         self.counters.count(|c| {
             c.links_ended += 1;
-            c.links_lost += u64::from(is_last && unwished);
+            c.links_lost += u64::from(is_last && is_unexpected);
         });
         if is_last && let Some(handler) = self.handler() {
             tracing::info!(%peer, %reason, "link down");

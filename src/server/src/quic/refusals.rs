@@ -1,6 +1,6 @@
 //! Logs refused connections. Each kind of refusal is logged at most once a minute, with a count.
 
-use crate::log_throttle::Tally;
+use crate::log_throttle::LogThrottle;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
@@ -39,7 +39,7 @@ impl RefusalKind {
 
 /// Counts refusals between log lines.
 #[derive(Default)]
-pub(super) struct Refusals([Tally; RefusalKind::COUNT]);
+pub(super) struct Refusals([LogThrottle; RefusalKind::COUNT]);
 
 impl Refusals {
     /// Counts one refusal; logs if the last line of its kind is long enough ago.

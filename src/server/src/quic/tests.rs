@@ -205,7 +205,7 @@ fn a_link_comes_up_on_both_sides_and_goes_down_on_both() {
         let (a, b) = linked().await;
         assert_eq!(a.mesh.peers(), [B]);
         assert!(a.mesh.live(B) && b.mesh.live(A));
-        assert!(a.mesh.rtt(B).is_some() && a.mesh.last_heard_us(B).is_some());
+        assert!(a.mesh.rtt(B).is_some() && a.mesh.last_received_us(B).is_some());
         assert_eq!(b.mesh.hello_of(A).unwrap().quic, a.addr);
         assert_eq!(a.mesh.dial(b.addr).await, Ok(B), "the link that is there is used");
         assert_eq!(a.mesh.connections(B), 1);
@@ -346,7 +346,7 @@ fn impatient(config: &mut MeshConfig) {
 }
 
 #[test]
-fn a_peer_killed_without_a_word_is_noticed_by_silence() {
+fn a_killed_peer_is_detected_by_the_idle_timeout() {
     run(async {
         let a = TestNode::with(A, impatient);
         let (addr, die) = doomed_node(B, any_port());
@@ -359,7 +359,7 @@ fn a_peer_killed_without_a_word_is_noticed_by_silence() {
 }
 
 #[test]
-fn a_process_that_reads_its_data_does_not_show_that_it_is_a_new_one() {
+fn a_loading_node_does_not_reveal_its_new_id() {
     run(async {
         let a = TestNode::start(A);
         let (addr, die) = doomed_node(B, any_port());
@@ -492,14 +492,14 @@ fn three_nodes_mesh() {
 fn another_secret_is_refused_on_both_sides() {
     run(async {
         let a = TestNode::start(A);
-        let stranger = TestNode::with(B, |config| config.trust = trust("quite another secret"));
-        assert_eq!(stranger.mesh.dial(a.addr).await, Err(DialError::Untrusted));
-        assert_eq!(a.mesh.dial(stranger.addr).await, Err(DialError::Untrusted));
+        let unknown_peer = TestNode::with(B, |config| config.trust = trust("quite another secret"));
+        assert_eq!(unknown_peer.mesh.dial(a.addr).await, Err(DialError::Untrusted));
+        assert_eq!(a.mesh.dial(unknown_peer.addr).await, Err(DialError::Untrusted));
         until(|| a.mesh.counters().refused_untrusted == 2).await;
-        until(|| stranger.mesh.counters().refused_untrusted == 2).await;
+        until(|| unknown_peer.mesh.counters().refused_untrusted == 2).await;
         let client = connect_client(a.addr, &trust("quite another secret")).await;
         assert!(matches!(client, Err(DialError::Untrusted)));
-        assert!(a.has_event().is_none() && stranger.has_event().is_none());
+        assert!(a.has_event().is_none() && unknown_peer.has_event().is_none());
     });
 }
 
@@ -581,7 +581,7 @@ fn a_clients_certificate_cannot_act_as_a_node() {
 }
 
 #[test]
-fn versions_identities_and_wishes_are_checked() {
+fn hellos_are_checked_for_version_identity_and_acceptance() {
     run(async {
         let a = TestNode::refusing(A, Some(C), |_| {});
         assert_eq!(a.mesh.dial(a.addr).await, Err(DialError::Itself));

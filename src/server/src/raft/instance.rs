@@ -28,7 +28,7 @@ pub(super) struct Resources {
 }
 
 /// This node's membership in one Raft group.
-pub(super) struct Seat {
+pub(super) struct RaftInstance {
     pub me: VoterId,
     pub raft: Raft,
     pub machine: TableMachine,
@@ -39,23 +39,23 @@ pub(super) struct Seat {
     leadership_task: JoinHandle<()>,
 }
 
-impl Seat {
+impl RaftInstance {
     /// Starts openraft from `saved`, which must match the contents of the Raft log file, if there is one.
-    pub async fn open(me: VoterId, saved: Saved, around: &Resources) -> Result<Seat, StartError> {
+    pub async fn open(me: VoterId, saved: Saved, resources: &Resources) -> Result<RaftInstance, StartError> {
         let Saved { group, left, log, snapshot, .. } = saved;
-        let config = around.config.to_openraft().map_err(|error| StartError::Config(error.to_string()))?;
+        let config = resources.config.to_openraft().map_err(|error| StartError::Config(error.to_string()))?;
         let group = Arc::new(group.map_or_else(OnceLock::new, OnceLock::from));
-        let disk = around.disk.get().cloned();
-        let machine = TableMachine::new(around.tables.clone(), snapshot, disk.clone());
-        let rpc_timeout = Duration::from_millis(around.config.rpc_ms);
-        let network = Network { me, group: group.clone(), rpc: around.rpc.clone(), rpc_timeout };
+        let disk = resources.disk.get().cloned();
+        let machine = TableMachine::new(resources.tables.clone(), snapshot, disk.clone());
+        let rpc_timeout = Duration::from_millis(resources.config.rpc_ms);
+        let network = Network { me, group: group.clone(), rpc: resources.rpc.clone(), rpc_timeout };
         let raft =
             Raft::new(me, Arc::new(config), network, LogStore::new(log, disk.clone()), machine.clone())
                 .await
                 .map_err(|error| StartError::Stopped(error.to_string()))?;
         let leadership_task =
-            tokio::spawn(publish_leadership(raft.clone(), group.clone(), around.leadership.clone()));
-        Ok(Seat { me, raft, machine, group, left, disk, leadership_task })
+            tokio::spawn(publish_leadership(raft.clone(), group.clone(), resources.leadership.clone()));
+        Ok(RaftInstance { me, raft, machine, group, left, disk, leadership_task })
     }
 
     /// The Raft group, once this instance has joined one.

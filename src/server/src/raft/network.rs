@@ -148,7 +148,7 @@ impl Peer {
             request.entries.truncate(request.entries.len() / 2);
             sent_up_to = request.entries.last().map(|entry| entry.log_id);
             if sent_up_to.is_none() {
-                return Err(garbled("entry too large"));
+                return Err(network_error("entry too large"));
             }
         }
     }
@@ -159,7 +159,7 @@ impl Peer {
         request: &Request,
         timeout: Duration,
     ) -> Result<T, RPCError<LogTypes>> {
-        let body = request.encode(self.group()?).ok_or_else(|| garbled("request too large"))?;
+        let body = request.encode(self.group()?).ok_or_else(|| network_error("request too large"))?;
         self.exchange_encoded(action, body, timeout).await
     }
 
@@ -178,9 +178,9 @@ impl Peer {
             RpcFailure::Unreachable | RpcFailure::Refused => unreachable(failure),
         })?;
         if response.len() > RPC_BODY_BYTES_MAX {
-            return Err(garbled("response too large"));
+            return Err(network_error("response too large"));
         }
-        decode_response(&response).ok_or_else(|| garbled("malformed response"))
+        decode_response(&response).ok_or_else(|| network_error("malformed response"))
     }
 }
 
@@ -188,7 +188,7 @@ fn unreachable(reason: impl ToString) -> RPCError<LogTypes> {
     RPCError::Unreachable(Unreachable::from_string(reason))
 }
 
-fn garbled(reason: &str) -> RPCError<LogTypes> {
+fn network_error(reason: &str) -> RPCError<LogTypes> {
     RPCError::Network(NetworkError::from_string(reason))
 }
 

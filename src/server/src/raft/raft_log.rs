@@ -3,7 +3,7 @@
 use super::command::{Address, LogCommand, LogTypes, Reply};
 use super::config::{ENTRY_BYTES_MAX, LogConfig, TABLE_BYTES_MAX};
 use super::disk::{Change, Saved};
-use super::instance::{Resources, Seat};
+use super::instance::{RaftInstance, Resources};
 use super::loader::Loaded;
 use super::network::RpcSender;
 use super::voters::{self, DesiredVoters};
@@ -36,11 +36,11 @@ pub struct RaftLog {
 const LEFT_MAX: usize = 64;
 
 struct Shared {
-    around: Resources,
-    seat: Mutex<Arc<Seat>>,
+    resources: Resources,
+    instance: Mutex<Arc<RaftInstance>>,
     /// Held while the instance is being replaced. It contains the Raft log that was loaded from the data directory,
     /// until an instance resumes or discards that log.
-    exchanging: tokio::sync::Mutex<Option<Saved>>,
+    replacing: tokio::sync::Mutex<Option<Saved>>,
     desired: watch::Sender<Option<DesiredVoters>>,
     voters_task: Mutex<Option<JoinHandle<()>>>,
 }
@@ -159,7 +159,7 @@ pub enum StartError {
 impl RaftLog {
     /// The voter id of a node that must not take part in Raft until it [joins](RaftLog::join). The node refuses all
     /// requests while it has this id.
-    pub const NOBODY: VoterId = VoterId(0);
+    pub const NO_VOTER: VoterId = VoterId(0);
 
     /// Starts an instance that belongs to no group yet. Must be called inside a Tokio runtime with timers.
     ///
@@ -174,12 +174,12 @@ impl RaftLog {
         let (tables, _) = watch::channel(None);
         let (leadership, _) = watch::channel(Leadership::default());
         let (desired, _) = watch::channel(None);
-        let around = Resources { config, rpc, tables, leadership, disk: OnceLock::new() };
-        let seat = Seat::open(me, Saved::default(), &around).await?;
+        let resources = Resources { config, rpc, tables, leadership, disk: OnceLock::new() };
+        let instance = RaftInstance::open(me, Saved::default(), &resources).await?;
         let shared = Shared {
-            around,
-            seat: Mutex::new(Arc::new(seat)),
-            exchanging: tokio::sync::Mutex::new(None),
+            resources,
+            instance: Mutex::new(Arc::new(instance)),
+            replacing: tokio::sync::Mutex::new(None),
             desired,
             voters_task: Mutex::new(None),
         };
@@ -205,45 +205,48 @@ impl RaftLog {
         }
         let mut started = table.clone();
         started.apply(&first);
-        let mut saved = self.shared.exchanging.lock().await;
-        let mut seat = self.seat();
-        let group = GroupId { incarnation: started.incarnation, founder: seat.me };
-        let address = started.member_of(seat.me).map_or_else(Address::default, |member| Address(member.quic));
-        let known = seat.left.iter().copied().chain(seat.group()).map(|group| group.incarnation);
+        let mut saved = self.shared.replacing.lock().await;
+        let mut instance = self.instance();
+        let group = GroupId { incarnation: started.incarnation, founder: instance.me };
+        let address =
+            started.member_of(instance.me).map_or_else(Address::default, |member| Address(member.quic));
+        let known = instance.left.iter().copied().chain(instance.group()).map(|group| group.incarnation);
         // Incarnations of another cluster, which this node left to join this one, can't be
         // compared.
         let newest = known.filter(|known| known.same_lineage(group.incarnation)).max();
         if let Some(newest) = newest.filter(|&newest| newest >= group.incarnation) {
             return Err(FormError::NotNewer(newest));
         }
-        if seat.group().is_some() {
-            seat = self.exchange_seat(seat.me, group.incarnation, &mut saved).await?;
+        if instance.group().is_some() {
+            instance = self.replace_instance(instance.me, group.incarnation, &mut saved).await?;
         }
         // In the meantime, the new instance may have joined the group of a leader that sent it a message.
-        let joined = seat.join(group);
+        let joined = instance.join(group);
         if joined != group {
             return Err(FormError::NotNewer(joined.incarnation));
         }
         let stopped = FormError::First(ProposeError::Stopped);
-        seat.raft
+        instance
+            .raft
             .initialize(BTreeMap::from([(group.founder, address)]))
             .await
             .map_err(|_| stopped.clone())?;
         let timeout = Some(self.propose_timeout());
-        seat.raft
+        instance
+            .raft
             .wait(timeout)
             .state(ServerState::Leader, "the only voter leads")
             .await
             .map_err(|_| stopped)?;
         let begin = LogCommand::Begin { table: Box::new(table), first };
-        self.write(&seat, begin).await.map_err(FormError::First)
+        self.write(&instance, begin).await.map_err(FormError::First)
     }
 
     /// Makes all later instances persist their state in the data directory. The next [`join`](RaftLog::join) resumes or
     /// discards the contents of `loaded`.
-    pub async fn keep_on(&self, loaded: Loaded) {
-        let mut saved = self.shared.exchanging.lock().await;
-        if self.shared.around.disk.set(loaded.disk).is_ok() {
+    pub async fn persist_to(&self, loaded: Loaded) {
+        let mut saved = self.shared.replacing.lock().await;
+        if self.shared.resources.disk.set(loaded.disk).is_ok() {
             *saved = Some(loaded.saved);
         }
     }
@@ -258,13 +261,13 @@ impl RaftLog {
     ///
     /// [`StartError`] if openraft could not be restarted, which leaves the Raft log stopped.
     pub async fn join(&self, voter: VoterId, incarnation: Incarnation) -> Result<(), StartError> {
-        let mut saved = self.shared.exchanging.lock().await;
-        let seat = self.seat();
+        let mut saved = self.shared.replacing.lock().await;
+        let instance = self.instance();
         if saved.is_some()
-            || seat.me != voter
-            || seat.group().is_some_and(|group| group.incarnation != incarnation)
+            || instance.me != voter
+            || instance.group().is_some_and(|group| group.incarnation != incarnation)
         {
-            self.exchange_seat(voter, incarnation, &mut saved).await?;
+            self.replace_instance(voter, incarnation, &mut saved).await?;
         }
         Ok(())
     }
@@ -278,24 +281,24 @@ impl RaftLog {
     /// [`RpcError`]; the request had no effect.
     pub async fn handle(&self, route: Route, body: Bytes) -> Result<Bytes, RpcError> {
         let (group, request) = Request::decode(route.from, &body)?;
-        let seat = self.seat();
-        if route.to != seat.me || seat.me == RaftLog::NOBODY {
+        let instance = self.instance();
+        if route.to != instance.me || instance.me == RaftLog::NO_VOTER {
             return Err(RpcError::OtherVoter);
         }
-        if !seat.is_running() {
+        if !instance.is_running() {
             return Err(RpcError::Stopped);
         }
-        if seat.left.contains(&group) || seat.join(group) != group {
+        if instance.left.contains(&group) || instance.join(group) != group {
             return Err(RpcError::Foreign { theirs: group });
         }
         let response = match request {
-            Request::Append(request) => encoded(seat.raft.append_entries(request).await),
-            Request::Vote(request) => encoded(seat.raft.vote(request).await),
-            Request::PreVote(request) => encoded(seat.raft.pre_vote(request).await),
+            Request::Append(request) => encoded(instance.raft.append_entries(request).await),
+            Request::Vote(request) => encoded(instance.raft.vote(request).await),
+            Request::PreVote(request) => encoded(instance.raft.pre_vote(request).await),
             Request::InstallSnapshot(vote, snapshot) => {
-                encoded(seat.raft.install_full_snapshot(vote, snapshot).await)
+                encoded(instance.raft.install_full_snapshot(vote, snapshot).await)
             }
-            Request::TransferLeader(request) => encoded(seat.raft.handle_transfer_leader(request).await),
+            Request::TransferLeader(request) => encoded(instance.raft.handle_transfer_leader(request).await),
         };
         response.ok_or(RpcError::Stopped)
     }
@@ -310,17 +313,17 @@ impl RaftLog {
         if !fits(&entry, ENTRY_BYTES_MAX) {
             return Err(ProposeError::TooLarge);
         }
-        self.write(&self.seat(), LogCommand::Change(entry)).await
+        self.write(&self.instance(), LogCommand::Change(entry)).await
     }
 
-    async fn write(&self, seat: &Seat, command: LogCommand) -> Result<Proposed, ProposeError> {
-        if !seat.is_running() {
+    async fn write(&self, instance: &RaftInstance, command: LogCommand) -> Result<Proposed, ProposeError> {
+        if !instance.is_running() {
             return Err(ProposeError::Stopped);
         }
-        let write = tokio::time::timeout(self.propose_timeout(), seat.raft.client_write(command));
+        let write = tokio::time::timeout(self.propose_timeout(), instance.raft.client_write(command));
         let response = write.await.map_err(|_| ProposeError::InDoubt)?.map_err(|error| match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(forward)) => {
-                self.not_leader(seat, &forward)
+                self.not_leader(instance, &forward)
             }
             RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => ProposeError::InDoubt,
             // Only changes of the voters can fail like this, and only conditional ones.
@@ -335,11 +338,11 @@ impl RaftLog {
         applied.map(|applied| Proposed { table_version: version, applied }).ok_or(ProposeError::Unavailable)
     }
 
-    fn not_leader(&self, seat: &Seat, forward: &ForwardToLeader<LogTypes>) -> ProposeError {
+    fn not_leader(&self, instance: &RaftInstance, forward: &ForwardToLeader<LogTypes>) -> ProposeError {
         match forward.leader_id {
             Some(leader) => ProposeError::NotLeader(Some(leader)),
             // A leader that can't reach its voters returns this error without the id of a leader.
-            None if seat.raft.is_leader() => ProposeError::Unavailable,
+            None if instance.raft.is_leader() => ProposeError::Unavailable,
             None => ProposeError::NotLeader(None),
         }
     }
@@ -350,13 +353,13 @@ impl RaftLog {
     ///
     /// [`ReadError`]. Waits at most [`LogConfig::propose_ms`].
     pub async fn read_table(&self) -> Result<Arc<Table>, ReadError> {
-        let seat = self.seat();
-        if !seat.is_running() {
+        let instance = self.instance();
+        if !instance.is_running() {
             return Err(ReadError::Stopped);
         }
         let read = tokio::time::timeout(
             self.propose_timeout(),
-            seat.raft.ensure_linearizable(ReadPolicy::ReadIndex),
+            instance.raft.ensure_linearizable(ReadPolicy::ReadIndex),
         );
         read.await.map_err(|_| ReadError::Unavailable)?.map_err(|error| match error {
             RaftError::APIError(LinearizableReadError::ForwardToLeader(forward)) => {
@@ -365,18 +368,18 @@ impl RaftLog {
             RaftError::APIError(LinearizableReadError::QuorumNotEnough(_)) => ReadError::Unavailable,
             RaftError::Fatal(_) => ReadError::Stopped,
         })?;
-        seat.machine.table().ok_or(ReadError::Unavailable)
+        instance.machine.table().ok_or(ReadError::Unavailable)
     }
 
     /// Watches the partition table as applied here; `None` until there is one. A node that is
     /// neither voter nor learner gets none.
     pub fn tables(&self) -> watch::Receiver<Option<Arc<Table>>> {
-        self.shared.around.tables.subscribe()
+        self.shared.resources.tables.subscribe()
     }
 
     /// Watches the leader, the term and the voters.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
-        self.shared.around.leadership.subscribe()
+        self.shared.resources.leadership.subscribe()
     }
 
     /// Sets the voters, with their QUIC addresses. Returns at once; the change is made in the
@@ -394,8 +397,8 @@ impl RaftLog {
         if voters.is_empty() {
             return Err(ProposeError::Unavailable);
         }
-        let Leadership { term, leader, .. } = *self.shared.around.leadership.borrow();
-        if leader != Some(self.seat().me) {
+        let Leadership { term, leader, .. } = *self.shared.resources.leadership.borrow();
+        if leader != Some(self.instance().me) {
             return Err(ProposeError::NotLeader(leader));
         }
         let voters = voters.into_iter().map(|(voter, address)| (voter, Address(address))).collect();
@@ -412,11 +415,11 @@ impl RaftLog {
 
     /// The state of the Raft log on this node.
     pub fn status(&self) -> LogStatus {
-        let seat = self.seat();
-        let metrics = seat.raft.metrics().borrow_watched().clone();
+        let instance = self.instance();
+        let metrics = instance.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
         LogStatus {
-            group: seat.group(),
+            group: instance.group(),
             role: match metrics.state {
                 _ if metrics.running_state.is_err() => Role::Stopped,
                 ServerState::Learner => Role::Learner,
@@ -439,48 +442,49 @@ impl RaftLog {
     /// If this node is the leader, transfers leadership to another voter, so that the others needn't wait for an
     /// election timeout. Waits at most `election_ms_max`.
     pub async fn resign(&self) {
-        let (seat, timeout) = (self.seat(), Duration::from_millis(self.config().election_ms_max));
-        let metrics = seat.raft.metrics().borrow_watched().clone();
-        let heir = voters::heir(&metrics, |voter| voter != seat.me);
-        if let Some(heir) = heir.filter(|_| metrics.state == ServerState::Leader)
-            && seat.raft.trigger().transfer_leader(heir).await.is_ok()
+        let (instance, timeout) = (self.instance(), Duration::from_millis(self.config().election_ms_max));
+        let metrics = instance.raft.metrics().borrow_watched().clone();
+        let successor = voters::successor(&metrics, |voter| voter != instance.me);
+        if let Some(successor) = successor.filter(|_| metrics.state == ServerState::Leader)
+            && instance.raft.trigger().transfer_leader(successor).await.is_ok()
         {
-            let is_over =
-                |metrics: &voters::Metrics| metrics.current_leader.is_some_and(|leader| leader != seat.me);
+            let is_over = |metrics: &voters::Metrics| {
+                metrics.current_leader.is_some_and(|leader| leader != instance.me)
+            };
             // If the transfer fails, the other voters elect a leader after their election timeout.
-            let _in_time = seat.raft.wait(Some(timeout)).metrics(is_over, "another voter leads").await;
+            let _in_time = instance.raft.wait(Some(timeout)).metrics(is_over, "another voter leads").await;
         }
     }
 
     /// Stops the Raft log permanently. The other voters see this as a failure of the node, unless it was first removed
     /// with [`set_voters`](RaftLog::set_voters).
     pub async fn shutdown(&self) {
-        let _exchanging = self.shared.exchanging.lock().await;
+        let _replacing = self.shared.replacing.lock().await;
         if let Some(task) = self.shared.voters_task.lock().unwrap_or_else(PoisonError::into_inner).take() {
             task.abort();
         }
-        self.seat().close().await;
-        if let Some(disk) = self.shared.around.disk.get() {
+        self.instance().close().await;
+        if let Some(disk) = self.shared.resources.disk.get() {
             disk.close().await;
         }
-        self.shared.around.leadership.send_replace(Leadership::default());
+        self.shared.resources.leadership.send_replace(Leadership::default());
     }
 
     /// Replaces the instance with a new one for `voter`. The new instance resumes the saved log if that log belongs to
     /// `voter` and `incarnation`, and otherwise starts without a group. The caller must hold `replacing`.
-    async fn exchange_seat(
+    async fn replace_instance(
         &self,
         voter: VoterId,
         incarnation: Incarnation,
         saved: &mut Option<Saved>,
-    ) -> Result<Arc<Seat>, StartError> {
-        let (shared, old) = (&self.shared, self.seat());
+    ) -> Result<Arc<RaftInstance>, StartError> {
+        let (shared, old) = (&self.shared, self.instance());
         if !old.is_running() {
             return Err(StartError::Stopped("shutdown was called".to_owned()));
         }
         old.close().await;
-        shared.around.leadership.send_replace(Leadership::default());
-        shared.around.tables.send_replace(None);
+        shared.resources.leadership.send_replace(Leadership::default());
+        shared.resources.tables.send_replace(None);
         shared.desired.send_replace(None);
         let is_saved = saved.is_some();
         let present =
@@ -491,22 +495,22 @@ impl RaftLog {
             let mut left: Vec<GroupId> =
                 next.left.iter().copied().chain(next.group).filter(|_| is_own).collect();
             left.drain(..left.len().saturating_sub(LEFT_MAX));
-            if let Some(disk) = shared.around.disk.get() {
+            if let Some(disk) = shared.resources.disk.get() {
                 let reset = disk.write(Change::Reset { voter, left: left.clone() }).await;
                 reset.map_err(|error| StartError::Stopped(error.to_string()))?;
             }
             next = Saved { left, ..Saved::default() };
         }
-        let seat = Arc::new(Seat::open(voter, next, &shared.around).await?);
-        *self.seat_slot() = seat.clone();
-        Ok(seat)
+        let instance = Arc::new(RaftInstance::open(voter, next, &shared.resources).await?);
+        *self.instance_slot() = instance.clone();
+        Ok(instance)
     }
 
     /// Waits until exactly these nodes vote and this membership is committed, as far as this node
     /// knows.
     #[cfg(test)]
     pub(super) async fn voters_settled(&self, voters: &[VoterId]) {
-        let mut metrics = self.seat().raft.server_metrics();
+        let mut metrics = self.instance().raft.server_metrics();
         let settled = |membership: &super::command::StoredMembership| {
             membership.membership().get_joint_config().len() == 1
                 && membership.voter_ids().eq(voters.iter().copied())
@@ -516,21 +520,21 @@ impl RaftLog {
         }
     }
 
-    pub(super) fn seat(&self) -> Arc<Seat> {
-        self.seat_slot().clone()
+    pub(super) fn instance(&self) -> Arc<RaftInstance> {
+        self.instance_slot().clone()
     }
 
-    fn seat_slot(&self) -> MutexGuard<'_, Arc<Seat>> {
+    fn instance_slot(&self) -> MutexGuard<'_, Arc<RaftInstance>> {
         // Poisoning is harmless, because the value is only ever replaced as a whole.
-        self.shared.seat.lock().unwrap_or_else(PoisonError::into_inner)
+        self.shared.instance.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn propose_timeout(&self) -> Duration {
-        Duration::from_millis(self.shared.around.config.propose_ms)
+        Duration::from_millis(self.shared.resources.config.propose_ms)
     }
 
     pub(super) fn config(&self) -> &LogConfig {
-        &self.shared.around.config
+        &self.shared.resources.config
     }
 }
 

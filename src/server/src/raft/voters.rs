@@ -39,15 +39,15 @@ pub(super) async fn follow(log: RaftLog, mut desired: watch::Receiver<Option<Des
     let retry = Duration::from_millis(log.config().heartbeat_ms * 2);
     let timeout = Duration::from_millis(log.config().membership_ms);
     loop {
-        let wish = desired.borrow_and_update().clone();
+        let target = desired.borrow_and_update().clone();
         let mut settled = true;
-        if let Some(wish) = wish {
-            let raft = log.seat().raft.clone();
-            if leads(&raft, wish.term) {
+        if let Some(target) = target {
+            let raft = log.instance().raft.clone();
+            if leads(&raft, target.term) {
                 // Newer desired voters interrupt this change. The next one starts from the membership that this one
                 // has reached.
                 tokio::select! {
-                    result = change(&raft, &wish.voters, timeout) => if let Err(error) = result {
+                    result = change(&raft, &target.voters, timeout) => if let Err(error) = result {
                         tracing::info!(%error, "cannot change the Raft voters yet; trying again");
                         settled = false;
                     },
@@ -85,11 +85,11 @@ async fn change(
     let membership = metrics.membership_config.membership().clone();
     let known: BTreeSet<VoterId> = membership.nodes().map(|(id, _)| *id).collect();
 
-    let heir = heir(&metrics, |id| wanted.contains(&id));
+    let successor = successor(&metrics, |id| wanted.contains(&id));
     if !wanted.contains(&metrics.id)
-        && let Some(heir) = heir
+        && let Some(successor) = successor
     {
-        raft.trigger().transfer_leader(heir).await?;
+        raft.trigger().transfer_leader(successor).await?;
         raft.wait(Some(timeout))
             .metrics(|metrics| !metrics.state.is_leader(), "the lead is handed over")
             .await?;
@@ -102,9 +102,10 @@ async fn change(
         submit(raft, ChangeMembers::AddNodes(newcomers), true, timeout).await?;
     }
     // Remove learners that were meant to become voters but are no longer wanted.
-    let strays: BTreeSet<VoterId> = membership.learner_ids().filter(|id| !wanted.contains(id)).collect();
-    if !strays.is_empty() {
-        submit(raft, ChangeMembers::RemoveNodes(strays), false, timeout).await?;
+    let unwanted_learners: BTreeSet<VoterId> =
+        membership.learner_ids().filter(|id| !wanted.contains(id)).collect();
+    if !unwanted_learners.is_empty() {
+        submit(raft, ChangeMembers::RemoveNodes(unwanted_learners), false, timeout).await?;
     }
 
     let is_joint = membership.get_joint_config().len() > 1;
@@ -120,7 +121,7 @@ async fn change(
 }
 
 /// Picks the next leader: the voter with the longest log among those that `may_lead` accepts.
-pub(super) fn heir(metrics: &Metrics, may_lead: impl Fn(VoterId) -> bool) -> Option<VoterId> {
+pub(super) fn successor(metrics: &Metrics, may_lead: impl Fn(VoterId) -> bool) -> Option<VoterId> {
     let matched = |id: &VoterId| metrics.replication.as_ref().and_then(|matched| *matched.get(id)?);
     metrics.membership_config.membership().voter_ids().filter(|&id| may_lead(id)).max_by_key(matched)
 }

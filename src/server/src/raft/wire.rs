@@ -212,7 +212,7 @@ impl Request {
             }
             Request::InstallSnapshot(vote, Snapshot { meta, snapshot }) => {
                 check_membership(meta.last_membership.membership())?;
-                if snapshot.as_deref().is_some_and(|table| !is_sound(table)) {
+                if snapshot.as_deref().is_some_and(|table| !is_valid(table)) {
                     return Err(RpcError::Malformed("table"));
                 }
                 (vote, true)
@@ -297,7 +297,7 @@ fn check_entries(request: &AppendEntriesRequest<LogTypes>) -> Result<(), RpcErro
             return Err(RpcError::Malformed("entries out of order"));
         }
         match payload {
-            EntryPayload::Normal(LogCommand::Begin { table, .. }) if !is_sound(table) => {
+            EntryPayload::Normal(LogCommand::Begin { table, .. }) if !is_valid(table) => {
                 return Err(RpcError::Malformed("table"));
             }
             EntryPayload::Membership(membership) => check_membership(membership)?,
@@ -315,6 +315,6 @@ fn check_membership(membership: &Membership<VoterId, Address>) -> Result<(), Rpc
 }
 
 /// Whether the table is valid.
-fn is_sound(table: &Table) -> bool {
+fn is_valid(table: &Table) -> bool {
     table.settings.partitions.is_power_of_two() && table.checks().is_ok()
 }

@@ -51,7 +51,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
 async fn memory(comparison: &mut Comparison, servers: &Servers, kind: Kind, len: u64) -> Result<(), Failure> {
     let what = format!("element of a {} of {len}", kind.name());
     let sides = [(&servers.node.server, servers.node.resp), (&servers.redis.server, servers.redis.at)];
-    let grown = comparison.by_turns(&what, 1, async |side| {
+    let grown = comparison.run_alternately(&what, 1, async |side| {
         let (server, at) = sides[side];
         let before = server.resident_bytes();
         tokio::task::spawn_blocking(move || fill(at, kind, len)).await.map_err(io::Error::other)??;

@@ -22,7 +22,7 @@ pub struct Cost {
 
 impl Side<'_> {
     /// Sends a load and measures its cost.
-    pub async fn cost(&self, load: &impl Costly) -> Result<Cost, Failure> {
+    pub async fn cost(&self, load: &impl Workload) -> Result<Cost, Failure> {
         let cpu = || cpu_us_of(self.servers.iter().copied());
         let before = cpu();
         let per_second = load.send(self.at).await?;
@@ -31,7 +31,7 @@ impl Side<'_> {
 }
 
 /// A load that a separate process sends.
-pub trait Costly {
+pub trait Workload {
     /// Number of commands.
     fn requests(&self) -> u64;
 
@@ -39,7 +39,7 @@ pub trait Costly {
     async fn send(&self, at: SocketAddr) -> Result<f64, Failure>;
 }
 
-impl Costly for RedisBenchmark {
+impl Workload for RedisBenchmark {
     fn requests(&self) -> u64 {
         self.requests
     }
@@ -49,7 +49,7 @@ impl Costly for RedisBenchmark {
     }
 }
 
-impl Costly for Load {
+impl Workload for Load {
     fn requests(&self) -> u64 {
         self.requests
     }

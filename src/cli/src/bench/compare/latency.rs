@@ -44,8 +44,9 @@ async fn rows(
     bar: f64,
 ) -> Result<(), Failure> {
     let load = Load { keys: KEYS, ..Load::new(ratio, 1, 1, comparison.requests(REQUESTS)) };
-    let runs =
-        comparison.by_turns(name, comparison.runs, async |side| Ok(load.run(addresses[side]).await?)).await?;
+    let runs = comparison
+        .run_alternately(name, comparison.runs, async |side| Ok(load.run(addresses[side]).await?))
+        .await?;
     let latency = |run: &Measured| if ratio == "1:0" { run.gets } else { run.sets };
     for quantile in ["p50", "p99"] {
         let of = |Latency { p50_us, p99_us }: Latency| if quantile == "p50" { p50_us } else { p99_us };

@@ -1,6 +1,6 @@
 //! Measures the rows of the table by running both sides alternately. Each row is printed as soon as it is complete.
 
-use super::cost::{Cost, Costly, Side};
+use super::cost::{Cost, Side, Workload};
 use super::redis::TempDirectory;
 use super::rows::{Bar, Pair, Row, Samples, Section, Unit};
 use super::{Failure, table};
@@ -63,7 +63,7 @@ impl Comparison {
 
     /// Runs both sides, 0 (ringdove's) and 1, alternately, so that other work on the machine affects
     /// both.
-    pub async fn by_turns<T>(
+    pub async fn run_alternately<T>(
         &self,
         what: &str,
         rounds: usize,
@@ -89,9 +89,9 @@ impl Comparison {
     pub async fn costs(
         &self,
         what: &str,
-        sides: &Pair<(Side<'_>, impl Costly)>,
+        sides: &Pair<(Side<'_>, impl Workload)>,
     ) -> Result<Pair<Vec<Cost>>, Failure> {
-        self.by_turns(what, self.runs, async |side| {
+        self.run_alternately(what, self.runs, async |side| {
             let (side, load) = &sides[side];
             side.cost(load).await
         })
@@ -104,7 +104,7 @@ impl Comparison {
         what: String,
         beside: Option<&'static str>,
         bar: f64,
-        sides: &Pair<(Side<'_>, impl Costly)>,
+        sides: &Pair<(Side<'_>, impl Workload)>,
     ) -> Result<(), Failure> {
         let costs = self.costs(&what, sides).await?;
         let of = |figure: fn(&Cost) -> f64| costs.each_ref().map(|runs| Samples::of(runs.iter().map(figure)));

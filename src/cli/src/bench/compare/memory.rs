@@ -29,7 +29,7 @@ pub async fn measure(comparison: &mut Comparison) -> Result<(), Failure> {
         comparison.progress.step(&format!("memory: {entry}"));
         let fill = Load { keys, ttl_s, ..Load::new("0:1", CLIENTS, 64, 0) };
         let runs = comparison
-            .by_turns(entry, comparison.runs, async |side| {
+            .run_alternately(entry, comparison.runs, async |side| {
                 if side == 0 {
                     let node = Node::start(&[]).await?;
                     filled(fill, &node.server, node.resp).await

@@ -178,7 +178,8 @@ async fn equal_load(comparison: &mut Comparison, servers: &Servers) -> Result<()
     let addresses = [servers.node.resp, servers.redis.at];
     let what = format!("p99 at {:.0} k/s (60 % of Redis)", rate / 1e3);
     let turns = comparison.runs * EQUAL_LOAD_TURNS;
-    let runs = comparison.by_turns(&what, turns, async |side| Ok(load.run(addresses[side]).await?)).await?;
+    let runs =
+        comparison.run_alternately(&what, turns, async |side| Ok(load.run(addresses[side]).await?)).await?;
     for name in ["SET", "GET"] {
         // The mean of a run's turns, so that occasional stalls count.
         let samples = |figure: &dyn Fn(&Measured) -> f64| {

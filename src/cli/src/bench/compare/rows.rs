@@ -219,7 +219,7 @@ pub mod tests {
     }
 
     #[test]
-    fn programs_can_read_it() {
+    fn the_json_report_has_all_fields() {
         let report = sample();
         let json: Value = serde_json::from_str(&report.json()).unwrap();
         let row = &json["sections"][0]["rows"][0];

@@ -102,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_say_all_of_a_row() {
+    fn a_line_shows_all_columns() {
         let report = sample();
         let rows = &report.sections[0].rows;
         let words = |text: String| text.split_whitespace().map(str::to_owned).collect::<Vec<_>>().join(" ");

@@ -1,7 +1,7 @@
 //! Implements the `Host` and `NodeInfo` traits, through which a Redis connection accesses the engine, the node's
 //! configuration and statistics, and other connections.
 
-use super::{RespFront, RespSink};
+use super::{RespServer, RespSink};
 use crate::config::Password;
 use crate::node::{ReplySink, data_directory, maps, parameters, raft_tasks};
 use crate::process;
@@ -26,7 +26,7 @@ use std::time::Duration;
 
 /// The host that one connection's commands run against.
 pub(super) struct RespHost<'a> {
-    pub(super) front: &'a RespFront,
+    pub(super) front: &'a RespServer,
     pub(super) sink: EngineSink<'a>,
     pub(super) password: Option<Rc<Password>>,
 }
@@ -209,9 +209,10 @@ impl NodeInfo for RespHost<'_> {
 
     fn holdings(&self, visit: &mut dyn FnMut(&LocalReplica<'_>)) {
         for partition in self.sink.engine.partitions().iter() {
-            let Some(copy) = &partition.replica else { continue };
-            let maps: Vec<_> = copy.shard.named_maps().map(|map| (map, copy.shard.len_of(map))).collect();
-            let (keys, is_primary) = (copy.shard.len(), partition.is_primary());
+            let Some(replica) = &partition.replica else { continue };
+            let maps: Vec<_> =
+                replica.shard.named_maps().map(|map| (map, replica.shard.len_of(map))).collect();
+            let (keys, is_primary) = (replica.shard.len(), partition.is_primary());
             visit(&LocalReplica { partition: partition.id, is_primary, keys, maps: &maps });
         }
     }
@@ -322,7 +323,7 @@ impl Host for RespHost<'_> {
         let Some(sink) = self.front.sinks.borrow().get(&self.sink.sink).cloned() else { return };
         let core = self.front.core.clone();
         tokio::task::spawn_local(async move {
-            raft_tasks::everywhere(&core).await;
+            raft_tasks::wait_for_all_members(&core).await;
             sink.complete(request_id.0, ReplyBytes::from_slice(b"+OK\r\n"));
         });
     }

@@ -1,9 +1,9 @@
 //! Metrics of Redis clients for Prometheus.
 
-use super::RespFront;
+use super::RespServer;
 use crate::admin_http::Metrics;
 
-impl RespFront {
+impl RespServer {
     /// Writes the counters of this listener. `CONFIG RESETSTAT` resets the command and error counters to zero, which
     /// Prometheus interprets as a restart of the node.
     pub fn describe(&self, metrics: &mut Metrics) {

@@ -19,7 +19,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 /// The timeout of all waits: far longer than any of them takes, even on a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// State that all links share.
 #[derive(Default)]
@@ -113,10 +113,10 @@ impl Cluster {
     pub async fn restart(&self, node: u64, directory: &Path) -> Option<StoredLog> {
         self.log(node).shutdown().await;
         let link = Arc::new(Link { links: self.links.clone() });
-        let log = RaftLog::start(RaftLog::NOBODY, self.config.clone(), link).await.unwrap();
+        let log = RaftLog::start(RaftLog::NO_VOTER, self.config.clone(), link).await.unwrap();
         let loaded = Loaded::read(directory).await.unwrap().unwrap();
         let stored = loaded.summary();
-        log.keep_on(loaded).await;
+        log.persist_to(loaded).await;
         log.join(VoterId(node), Incarnation(1)).await.unwrap();
         self.links.logs.lock().unwrap().insert(VoterId(node), log);
         stored
@@ -212,7 +212,7 @@ impl Cluster {
 }
 
 async fn patiently<T>(what: &str, wait: impl Future<Output = T>) -> T {
-    match tokio::time::timeout(PATIENCE, wait).await {
+    match tokio::time::timeout(TIMEOUT, wait).await {
         Ok(value) => value,
         Err(_) => panic!("waited in vain: {what}"),
     }

@@ -1,13 +1,13 @@
 //! Groups of several voters in one process, over a network whose links can be cut.
 //!
-//! Every wait is for an event; `PATIENCE` only bounds a failing test.
+//! Every wait is for an event; `TIMEOUT` only bounds a failing test.
 
 mod cluster;
 mod durability;
 
 use super::*;
 use bytes::Bytes;
-use cluster::{Cluster, PATIENCE, entry, member, table};
+use cluster::{Cluster, TIMEOUT, entry, member, table};
 use ringdove_core::ids::{Incarnation, NodeId, TableVersion, VoterId};
 use ringdove_core::table::TableChange;
 use std::time::Duration;
@@ -69,7 +69,7 @@ async fn grows_from_one_to_three_to_five() {
 }
 
 #[tokio::test]
-async fn another_leader_goes_on_when_the_leader_dies() {
+async fn a_new_leader_is_elected_when_the_leader_dies() {
     let cluster = Cluster::new(3).await;
     cluster.form(1).await;
     cluster.grow(1, &[1, 2, 3]).await;
@@ -332,7 +332,7 @@ async fn entries_beyond_one_request_are_sent_in_several() {
 #[tokio::test]
 async fn the_channel_bridges_to_one_thread() {
     let (sender, mut outgoing) = channel();
-    let call = tokio::spawn(sender.call(ROUTE, Bytes::from_static(b"ping"), PATIENCE));
+    let call = tokio::spawn(sender.call(ROUTE, Bytes::from_static(b"ping"), TIMEOUT));
     let rpc = outgoing.recv().await.unwrap();
     assert_eq!((rpc.route, &rpc.body[..]), (ROUTE, &b"ping"[..]));
     rpc.reply.send(Ok(Bytes::from_static(b"pong"))).unwrap();
@@ -342,7 +342,7 @@ async fn the_channel_bridges_to_one_thread() {
     let kept = outgoing.recv().await;
     assert_eq!(unanswered.await.unwrap(), Err(RpcFailure::Timeout));
     drop((kept, outgoing));
-    assert_eq!(sender.call(ROUTE, Bytes::new(), PATIENCE).await, Err(RpcFailure::Unreachable));
+    assert_eq!(sender.call(ROUTE, Bytes::new(), TIMEOUT).await, Err(RpcFailure::Unreachable));
 }
 
 #[test]
