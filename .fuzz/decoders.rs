@@ -1,7 +1,7 @@
-//! What is done with hostile bytes, one function a decoder: decode, and assert what must hold of
-//! the outcome. The fuzz targets call these, and so does `tests/it/fuzz_smoke.rs`.
+//! One fuzz function for each decoder. Each function decodes arbitrary bytes and asserts invariants of the
+//! result. The fuzz targets and `tests/it/fuzz_smoke.rs` call these functions.
 
-// Each target uses one of them.
+// Each fuzz target uses only one of the functions.
 #![allow(dead_code)]
 
 use bytes::Bytes;
@@ -36,7 +36,7 @@ use std::sync::Arc;
 const LIMITS: DecoderLimits =
     DecoderLimits { args_max: 64, bulk_bytes_max: 4_096, command_bytes_max: 16_384 };
 
-/// Commands of Redis clients: the same commands however the bytes are cut.
+/// Checks that the RESP decoder finds the same commands however the input is split into chunks.
 pub fn resp(input: &[u8]) {
     pipeline(input);
     for trust in [Trust::Authenticated, Trust::Stranger] {
@@ -47,7 +47,7 @@ pub fn resp(input: &[u8]) {
     }
 }
 
-/// The commands in `input` as it arrives in pieces, and the breach that ended them.
+/// Decodes `input` in chunks of `piece` bytes. Returns the commands, and the protocol error if there is one.
 fn commands(input: &[u8], trust: Trust, piece: usize) -> (Vec<Vec<Vec<u8>>>, Option<String>) {
     let mut decoder = Decoder::new(LIMITS);
     let (mut buffer, mut found) = (Vec::new(), Vec::new());
@@ -80,7 +80,7 @@ fn commands(input: &[u8], trust: Trust, piece: usize) -> (Vec<Vec<Vec<u8>>>, Opt
     (found, None)
 }
 
-/// The command at the front, if it is a common one: the same as when decoded step by step.
+/// Tries to decode the first command on the fast path, and checks that the general decoder agrees.
 fn common<'a>(
     decoder: &mut Decoder,
     buffer: &'a [u8],
@@ -94,8 +94,8 @@ fn common<'a>(
     Some((args, consumed))
 }
 
-/// Common commands one after the other, as long as there are: what is known of the one before changes nothing but that
-/// it is the same again.
+/// Decodes consecutive commands on the fast path. When the decoder reports a repeat of the previous command,
+/// the name and the number of arguments must match.
 fn pipeline(mut input: &[u8]) {
     let (mut decoder, mut front, mut before) = (Decoder::new(LIMITS), Front::none(), CommonArgs::new());
     while let Some((args, consumed)) = common(&mut decoder, input, &mut front) {
@@ -106,7 +106,7 @@ fn pipeline(mut input: &[u8]) {
     }
 }
 
-/// Replies, as clients read them: a prefix is never a different reply.
+/// Checks that the reply parser treats a truncated reply as incomplete, and never as a different reply.
 pub fn reply(input: &[u8]) {
     let limits = ReplyLimits { bulk_bytes_max: 4_096, entries_max: 1_024 };
     if let Ok(Some((whole, taken))) = Reply::parse(input, &limits) {
@@ -120,8 +120,8 @@ pub fn reply(input: &[u8]) {
     }
 }
 
-/// Values in Redis's format: they take no more memory than they may. Unless the first byte is 0, they get a footer that
-/// fits.
+/// Checks that decoding a `DUMP` payload respects the memory limit. Unless the first input byte is 0, the
+/// payload gets a valid footer, so that it passes the checksum test.
 pub fn dump(input: &[u8]) {
     const BYTES_MAX: usize = 1 << 20;
     let Some((&first, value)) = input.split_first() else { return };
@@ -132,13 +132,13 @@ pub fn dump(input: &[u8]) {
     }
 }
 
-/// Frames between nodes, and the messages in them.
+/// Decodes frames between nodes, and the messages in those frames.
 pub fn peer(input: &[u8]) {
     let Some((&tag, stream)) = input.split_first() else { return };
     let class = Class::from_tag(tag % 4).unwrap_or(Class::Hot);
     let mut frames = Vec::new();
     let mut decoder = FrameDecoder::new(class.frame_bytes_max());
-    // Every other byte count is as good as any to cut at.
+    // The chunk size is arbitrary, so let the input choose it.
     for piece in stream.chunks(usize::from(tag) + 1) {
         if decoder.push(Bytes::copy_from_slice(piece), &mut frames).is_err() {
             break;
@@ -160,7 +160,7 @@ pub fn peer(input: &[u8]) {
     }
 }
 
-/// Records: what decodes encodes to something that decodes to the same.
+/// Checks that every decoded record survives a round trip through the encoder and the decoder.
 pub fn record(input: &[u8]) {
     let mut rest = input;
     while !rest.is_empty() {
@@ -178,7 +178,8 @@ pub fn record(input: &[u8]) {
     }
 }
 
-/// Frames of QUIC clients, both ways, and the table that nodes send them.
+/// Decodes the frames of the QUIC client protocol in both directions, and the cluster view that clients
+/// receive.
 pub fn client_wire(input: &[u8]) {
     let mut rest = input;
     while let Ok(Some((found, taken))) = frame::split(rest, 64 << 10) {
@@ -193,8 +194,8 @@ pub fn client_wire(input: &[u8]) {
     }
 }
 
-/// What travels inside requests and messages: a hello, a forwarded operation, exactly-once state, and
-/// what the voters of the agreed log say.
+/// Decodes the payloads of requests and messages: hellos, forwarded operations, deduplication state and Raft
+/// requests.
 pub fn control(input: &[u8]) {
     if let Ok(hello) = Hello::decode(input) {
         assert_eq!(Hello::decode(&hello.encode()[2..]), Ok(hello));
@@ -220,7 +221,7 @@ pub fn control(input: &[u8]) {
         table.record(&update);
         assert!(table.bytes() <= limits.bytes_max);
     }
-    // The votes of requests name their sender.
+    // The vote in a Raft request must match the sender, so try more than one sender.
     for from in [NodeId(1), NodeId(2)] {
         if let Ok(Some(encoded)) = raft::recode(from, input) {
             assert!(!encoded.is_empty());
@@ -237,10 +238,11 @@ fn member_of(id: u64) -> Member {
     Member::up(NodeId(id), format!("n{id}"), address)
 }
 
-/// The incarnation of what is under test.
+/// The incarnation of the cluster under test.
 pub const INCARNATION: Incarnation = Incarnation(1 << 16);
 
-/// Three members, four partitions: node 1 is primary, backup and learner of one each.
+/// Returns a table with three members and four partitions. Node 1 is the primary of one partition, a backup
+/// of another, and a learner of a third.
 pub fn small_table() -> Table {
     let settings = ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut table = Table::new(INCARNATION, settings);
@@ -257,7 +259,8 @@ pub fn small_table() -> Table {
     table
 }
 
-/// Entries of the agreed log: whatever they say, the table stays one, and steps lead where it went.
+/// Applies arbitrary Raft entries to a partition table. The table must stay valid, and the incremental
+/// updates for other members must produce the same table.
 pub fn table(input: &[u8]) {
     let mut table = small_table();
     let mut rest = input;
@@ -282,7 +285,7 @@ pub fn table(input: &[u8]) {
     let encoded = postcard::to_stdvec(&table).expect("plain fields");
     assert!(postcard::from_bytes::<Table>(&encoded).as_ref() == Ok(&table));
     assert!(ClusterView::decode(&ClusterView::of(&table).encode()).is_ok());
-    // And a table that somebody else made.
+    // Also decode the input as a whole table, as if another node had sent it.
     if let Ok((other, _)) = postcard::take_from_bytes::<Table>(input)
         && other.checks().is_ok()
     {
@@ -291,7 +294,7 @@ pub fn table(input: &[u8]) {
     }
 }
 
-/// What is left of the input, as choices.
+/// The unread input, from which the fuzz function draws its decisions.
 struct Choices<'a>(&'a [u8]);
 
 impl<'a> Choices<'a> {
@@ -308,7 +311,8 @@ impl<'a> Choices<'a> {
     }
 }
 
-/// Three nodes gossip; their datagrams are lost, doubled, changed and made up, and time passes.
+/// Runs gossip among three nodes. The input advances the time, and drops, duplicates, corrupts or forges
+/// datagrams.
 pub fn gossip(input: &[u8]) {
     const MEMBERS_MAX: usize = 8;
     const WAITING_MAX: usize = 32;
@@ -352,7 +356,7 @@ pub fn gossip(input: &[u8]) {
                 nodes.iter_mut().for_each(|membership| membership.tick(now));
                 continue;
             }
-            // Made up.
+            // Forge a datagram.
             1 => {
                 let from = NodeId(u64::from(choice >> 3) % 4);
                 let count = choices.byte().unwrap_or_default();
@@ -368,10 +372,10 @@ pub fn gossip(input: &[u8]) {
         };
         let (from, to, bytes) = &mut datagram;
         match choice % 8 {
-            // Lost.
+            // Drop the datagram.
             2 => continue,
             3 => waiting.push_back((*from, *to, bytes.clone())),
-            // Changed, within the same length or not.
+            // Corrupt the datagram, which may change its length.
             4 | 5 => {
                 let at = usize::from(choices.byte().unwrap_or_default()) % bytes.len().max(1);
                 let with = choices.byte().unwrap_or_default();
@@ -390,8 +394,8 @@ pub fn gossip(input: &[u8]) {
     }
 }
 
-/// A member of a cluster of three gets whatever the other two may send: it neither panics nor sends
-/// much more than it got, and what it holds stays consistent.
+/// Sends arbitrary messages to one member of a three-node cluster. The member must not panic or send much
+/// more than it received, and its state must stay consistent.
 pub fn member(input: &[u8]) {
     let me = NodeId(1);
     let config = EngineConfig {
@@ -462,7 +466,7 @@ pub fn member(input: &[u8]) {
     assert!(sent_bytes <= bytes_max, "{sent_bytes} bytes sent for {} bytes", input.len());
 }
 
-/// Configuration files.
+/// Checks that a configuration file yields either a valid configuration or an error message.
 pub fn config(input: &[u8]) {
     let mut file = tempfile();
     file.1.write_all(input).expect("a temporary file");

@@ -1,9 +1,10 @@
-//! The cost of asking the wrong node: GETs that the node answers itself, and GETs that it forwards
+//! Measures the cost of forwarding, by comparing GETs that a node answers itself with GETs that it forwards
 //! to the primary.
 //!
-//! Two nodes in separate processes; the first is primary of nearly all partitions. It answers its
-//! clients itself, and the second forwards the commands of its clients. `cargo bench --bench
-//! forwarding`
+//! Two nodes run in separate processes. The first is the primary of nearly all partitions, so the second
+//! forwards nearly all commands.
+//!
+//! Run with `cargo bench --bench forwarding`.
 
 mod rig;
 

@@ -1,9 +1,10 @@
-//! The resources that a node uses while it is idle, while it is filled, and after it was emptied; and how the cost of
-//! an operation grows with connections, keys, nodes and concurrent large values. Each figure has a target. `ringdove
-//! bench compare --redis --only memory` compares the memory with Redis.
+//! Measures the resources that a node uses when it is idle, full and emptied again. Also measures how the
+//! cost of an operation grows with the number of connections, keys and nodes, and with concurrent large
+//! values. Each result is compared with a target. To compare memory use with Redis, run
+//! `ringdove bench compare --redis --only memory`.
 //!
-//! `cargo bench --bench growth`; `-- large` adds ten million keys (4 GB of memory); `-- nodes` or other names of
-//! parts run only those (`keys` uses ten million keys, too).
+//! Run with `cargo bench --bench growth`. `-- large` adds a run with ten million keys, which needs 4 GB of
+//! memory. To run only some parts, name them, as in `-- nodes`. The part `keys` also uses ten million keys.
 
 mod rig;
 
@@ -26,7 +27,7 @@ const IDLE_FOR: Duration = Duration::from_secs(20);
 const STARTS: usize = 5;
 const RUNS: usize = 5;
 const PARTS: [&str; 8] = ["start", "idle", "memory", "connections", "keys", "nodes", "values", "expiry"];
-/// Far away, so that nothing expires meanwhile.
+/// A TTL so long that no key expires during the benchmark.
 const TTL_S: u64 = 1_000_000;
 
 fn main() {
@@ -90,7 +91,7 @@ impl Client {
         Ok(Client { replies: BufReader::new(stream.try_clone()?), stream })
     }
 
-    /// Runs `count` commands, the n-th as `command` appends it.
+    /// Runs `count` commands. `command(n, buffer)` must append the nth command to the buffer.
     fn run(&mut self, count: u64, mut command: impl FnMut(u64, &mut Vec<u8>)) -> Result<(), Failure> {
         let (mut batch, mut line) = (Vec::new(), String::new());
         for first in (0..count).step_by(BATCH as usize) {
@@ -137,7 +138,7 @@ fn key(number: u64) -> Vec<u8> {
     format!("key:{number:012}").into_bytes()
 }
 
-/// Sets keys of 16 bytes to 64 bytes each.
+/// Writes `keys` keys of 16 bytes, each with a value of 64 bytes.
 fn fill(client: &mut Client, keys: u64, expiry: Option<(&[u8], u64)>) -> Result<(), Failure> {
     let value = [b'v'; 64];
     client.run(keys, |number, batch| match expiry {
@@ -181,8 +182,8 @@ fn processor_percent(server: &Server) -> f64 {
     (server.cpu_us() - before) / IDLE_FOR.as_micros() as f64 * 100.0
 }
 
-/// Compares the counted memory of entries with the resident memory, and measures the processor time of a filled, idle
-/// node.
+/// Compares the memory use that the node reports with its resident memory, and measures the CPU time of a
+/// full but idle node.
 async fn filled(keys: u64) -> Result<(), Failure> {
     for (name, expiry) in [("no TTL", None), ("TTL", Some((&b"EX"[..], TTL_S)))] {
         let node = Node::start(&[]).await?;
@@ -203,7 +204,7 @@ async fn filled(keys: u64) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Memory after values of random sizes were overwritten and four in five deleted.
+/// Measures memory use after overwriting values of random sizes and deleting 80% of the keys.
 async fn emptied() -> Result<(), Failure> {
     const KEYS: u64 = 200_000;
     let node = Node::start(&[]).await?;
@@ -235,7 +236,7 @@ async fn emptied() -> Result<(), Failure> {
     )
 }
 
-/// Processor time of the servers per operation, the median of some runs.
+/// Returns the servers' CPU time per operation, as the median of several runs.
 async fn cost(
     servers: &[Node],
     operations: u64,
@@ -251,11 +252,11 @@ async fn cost(
     Ok(median(runs))
 }
 
-/// The cost of an operation with many connections, relative to few.
+/// Compares the cost of an operation with many connections and with few.
 async fn connections() -> Result<(), Failure> {
     const FEW: u32 = 50;
     const MANY: u32 = 5_000;
-    // Enough that the cost of connecting is a small part.
+    // Enough operations to amortize the cost of connecting.
     const OPERATIONS: u64 = 800_000;
     let node = [Node::start(&[]).await?];
     let load = |clients| Load::new("1:0", clients, 1, OPERATIONS);
@@ -283,8 +284,8 @@ async fn keys() -> Result<(), Failure> {
     report("GET among 10,000,000 keys to 1,000,000", costs[1] / costs[0], "", 1.1)
 }
 
-/// The cost of an operation over QUIC for all nodes together, with many nodes relative to few: under the same load,
-/// of which each node has a smaller part, and under a load that grows with the cluster.
+/// Compares the total CPU cost of a QUIC operation in a large and a small cluster, first with the same total
+/// load and then with the same load per node.
 async fn nodes() -> Result<(), Failure> {
     const FEW: usize = 3;
     const MANY: usize = 9;
@@ -316,8 +317,8 @@ async fn cost_over_quic(count: usize, clients: &[usize]) -> Result<Vec<f64>, Fai
     Ok(costs)
 }
 
-/// Latency of small reads while another client sets, or gets, values of 64 MiB in a loop. With two cores the
-/// three processes compete for them, too.
+/// Measures the latency of small reads while another client repeatedly writes or reads values of 64 MiB. On a
+/// machine with two cores, the node and the two clients also compete for the CPU.
 async fn beside_large_values() -> Result<(), Failure> {
     const FOR: Duration = Duration::from_secs(5);
     let node = Node::start(&[]).await?;
@@ -365,7 +366,7 @@ struct Latency {
     max_us: f64,
 }
 
-/// Reads one small value after the other.
+/// Reads a small value repeatedly for `duration`, and returns the latencies.
 fn read_latency(client: &mut Client, duration: Duration) -> Result<Latency, Failure> {
     let (start, mut taken_us) = (Instant::now(), Vec::new());
     let (mut command, mut line) = (Vec::new(), String::new());

@@ -1,12 +1,14 @@
-//! The p99 of small GETs while a collection of 10 million elements grows, is copied, migrates, shrinks and goes.
+//! Measures the p99 latency of small GETs while a collection of 10 million elements is filled, copied,
+//! migrated, shrunk and deleted.
 //!
-//! They go to its primary, to the node that it migrates to, and to a node of another cluster, whose figures are the usual ones
-//! for a machine that is as busy. GETs are due at even distances, and those that a slow reply has delayed count with their delay.
+//! The GETs go to three nodes: the collection's primary, the migration target, and a node of another cluster,
+//! which gives the baseline for an equally busy machine. GETs are scheduled at fixed intervals, and their
+//! latencies are corrected for coordinated omission.
 //!
-//! The node that it migrates to is busy all the time, and has a core of its own. Otherwise the figures are the kernel's time
-//! slices: a client or a node that shares this core waits for milliseconds.
+//! The migration target is always busy, so it gets its own core. A process that shared this core would wait
+//! for milliseconds, and the benchmark would measure the kernel's time slices.
 //!
-//! `cargo bench --bench large_collections`; `-- hash`, `list`, `set` or `zset` for one kind.
+//! Run with `cargo bench --bench large_collections`. Add `-- hash`, `list`, `set` or `zset` to select a type.
 
 mod rig;
 
@@ -28,10 +30,10 @@ const ELEMENTS: u64 = 10_000_000;
 const PER_COMMAND: u64 = 10;
 const PIPELINE: u64 = 100;
 const GET_EVERY: Duration = Duration::from_micros(500);
-/// The least time for which a phase is watched: memory is freed after the reply.
+/// The minimum time for which a phase is measured, because a node still frees memory after it has replied.
 const PHASE: Duration = Duration::from_secs(2);
 
-/// Sets a key of which this node is the primary: it redirects others.
+/// Writes and returns a key whose primary is the client's node. The node redirects writes of other keys.
 fn own_key(client: &mut Client) -> io::Result<String> {
     let mut keys = (0..100).map(|number| format!("{{{number}}}"));
     let key = keys.find(|key| client.push(&format!("SET {key} value")).send().is_ok());
@@ -52,7 +54,7 @@ fn probe(at: SocketAddr, is_over: &AtomicBool) -> io::Result<Histogram<u64>> {
     Ok(us)
 }
 
-/// Does some work, and prints the latencies at the nodes meanwhile.
+/// Runs `work`, and prints the GET latencies of the nodes during that time.
 async fn watch<T>(
     phase: &str,
     nodes: [SocketAddr; 3],
@@ -97,7 +99,7 @@ fn removal(kind: Kind, key: &str, numbers: Range<u64>) -> String {
     }
 }
 
-/// Another command than COPY that copies all elements, if the kind has one.
+/// Returns a command other than COPY that copies all elements, if the type has such a command.
 fn store(kind: Kind, key: &str, copy: &str) -> Option<String> {
     match kind {
         Kind::Hash | Kind::List => None,
@@ -106,7 +108,7 @@ fn store(kind: Kind, key: &str, copy: &str) -> Option<String> {
     }
 }
 
-/// One command that removes half of the elements, if the kind has one that doesn't name them.
+/// Returns a range delete that removes half of the elements, if the type has such a command.
 fn cut(kind: Kind, key: &str) -> Option<String> {
     match kind {
         Kind::Hash | Kind::Set => None,

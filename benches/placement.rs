@@ -1,4 +1,4 @@
-//! Placement: a fresh cluster, a join and a death, at several sizes.
+//! Measures the placement algorithm for a new cluster, a join and a node failure, at several cluster sizes.
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use ringdove_core::ids::NodeId;

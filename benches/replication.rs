@@ -1,7 +1,9 @@
-//! Replicated writes per second, and processor time per write.
+//! Measures the throughput of replicated writes, and the CPU time per write.
 //!
-//! Two nodes in separate processes, over QUIC. The first is primary of nearly all partitions, so
-//! that nothing is forwarded. `cargo bench --bench replication`
+//! Two nodes run in separate processes. The first is the primary of nearly all partitions, so it rarely
+//! forwards a write.
+//!
+//! Run with `cargo bench --bench replication`.
 
 mod rig;
 

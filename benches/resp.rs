@@ -1,7 +1,9 @@
-//! The front end without a socket: nanoseconds per command of decoding alone, of a connection's
-//! pipeline over a node that does nothing, and over the engine of a single node.
+//! Measures the RESP front end without sockets, in nanoseconds per command. The three cases are decoding
+//! alone, a connection to a stub node, and a connection to the engine of a single node.
 //!
-//! Commands arrive in batches, as from one read of a socket. `cargo bench --bench resp`
+//! Commands arrive in batches, as if each batch came from one socket read.
+//!
+//! Run with `cargo bench --bench resp`.
 
 #[path = "../tests/support/lone_node.rs"]
 #[expect(dead_code, reason = "the counting test needs more of it")]

@@ -1,6 +1,7 @@
-//! One of three nodes with data directories is killed under load, and returns: how long until it has all its copies again.
+//! Kills and restarts one of three nodes with data directories under load, and measures the time until all
+//! its replicas are in sync again.
 //!
-//! `cargo bench --bench returning`; takes 5 GB of memory, and 10 GB on disk.
+//! Run with `cargo bench --bench returning`. It needs 5 GB of memory and 10 GB of disk space.
 
 mod rig;
 
@@ -13,7 +14,7 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// Each node has two thirds of them: 1 GB.
+/// Each node stores two thirds of the keys, which is 1 GB.
 const KEYS: u64 = 1_500_000;
 const VALUE_BYTES: u32 = 1_000;
 const WRITES_PER_S: u32 = 10_000;
@@ -41,8 +42,8 @@ fn write(at: SocketAddr) -> std::io::Result<()> {
     }
 }
 
-/// Waits until no partition lacks a copy, and this node has more than half of them and receives none. Returns the bytes of
-/// snapshots that it has received.
+/// Waits until all partitions are fully replicated, and `node` has no learners and holds more than half of
+/// the partitions. Returns the number of snapshot bytes that the node has received.
 async fn back(node: &Node) -> Result<f64, Failure> {
     loop {
         let status = node.status().await?;

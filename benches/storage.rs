@@ -1,5 +1,5 @@
-//! The storage engine alone: nanoseconds per get and set by size of value, and bytes per entry with
-//! one million entries in 256 partitions, both counted and resident.
+//! Measures the store alone, with one million entries in 256 partitions. Reports the time per get and set for
+//! each value size, and the accounted and resident memory per entry.
 //!
 //! `cargo bench --bench storage`
 
@@ -209,8 +209,7 @@ fn fill(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// The entries that one tick of a node expires while a million keys are due: requests wait for that
-/// time.
+/// Measures the expiry work of one tick when a million keys have expired. Requests must wait for this work.
 fn sweep(criterion: &mut Criterion) {
     const PARTITIONS_A_TICK: u16 = 7;
     const BUDGET: usize = 714;

@@ -1,5 +1,5 @@
-//! Partition streaming: a node joins a full one, and receives a copy of all partitions. For
-//! comparison, a stream of bytes over bare QUIC with the same settings, between two processes.
+//! Measures snapshot throughput: an empty node joins a full node and receives a replica of every partition.
+//! The baseline is a plain QUIC stream between two processes, with the same transport settings.
 //!
 //! `cargo bench --bench streaming`
 
@@ -20,9 +20,9 @@ use tokio::process::Command;
 const FILLS: [(u32, u64); 2] = [(64, 1_500_000), (4_096, 60_000)];
 const RAW_BYTES: u64 = 256 << 20;
 const ROUNDS: usize = 3;
-/// More than a copy takes, in bytes.
+/// The amount of memory that `warm` touches. It exceeds what the new replicas need.
 const WARM_BYTES: usize = 512 << 20;
-/// The first argument of this program as the receiver of bare QUIC.
+/// The argument that makes this program act as the receiver of the plain QUIC stream.
 const RECEIVER: &str = "receive-bare-quic";
 
 struct Run {
@@ -41,8 +41,8 @@ impl Run {
     }
 }
 
-/// Makes sure that the system has free memory. In a virtual machine whose host takes back free memory,
-/// the first access to a page costs several times as much after a second or two.
+/// Touches and frees memory just before a measurement. The host of a virtual machine may reclaim pages that
+/// have been free for a second or two, which makes the next access several times slower.
 fn warm() -> Result<(), Failure> {
     let mut memory = memmap2::MmapMut::map_anon(WARM_BYTES)?;
     #[cfg(target_os = "linux")]
@@ -51,7 +51,7 @@ fn warm() -> Result<(), Failure> {
     Ok(())
 }
 
-/// Measures from the first byte of the snapshots sent until every copy is complete.
+/// Measures the time from the first snapshot byte until every replica is complete.
 async fn join(value_bytes: u32, keys: u64) -> Result<Run, Failure> {
     let first = Node::start(&["--weight", "10000"]).await?;
     let mut load = Load::new("0:1", 50, 16, 0);
@@ -89,7 +89,7 @@ fn endpoint() -> Result<quinn::Endpoint, Failure> {
     Ok(raw::endpoint(SocketAddr::from(([127, 0, 0, 1], 0)), &trust)?)
 }
 
-/// The receiving process: prints its address, then, when a stream has ended, its own processor time.
+/// Runs the receiving process. It prints its address, reads one stream, and then prints its CPU time.
 async fn receive() -> Result<(), Failure> {
     let endpoint = endpoint()?;
     println!("{}", endpoint.local_addr()?);
@@ -102,7 +102,7 @@ async fn receive() -> Result<(), Failure> {
     Ok(())
 }
 
-/// One stream of bytes between this process and another.
+/// Measures a plain QUIC stream from this process to a child process.
 async fn bare_quic() -> Result<Run, Failure> {
     let mut receiver = Command::new(std::env::current_exe()?);
     let mut receiver = Server::spawn(receiver.arg(RECEIVER))?;
@@ -112,7 +112,7 @@ async fn bare_quic() -> Result<Run, Failure> {
     let connection = endpoint.connect(addr, NODE_NAME)?.await?;
     let chunk = vec![7; 64 << 10];
     let mut stream = connection.open_uni().await?;
-    // The path's MTU is found by then, as on a link that has been up for a while.
+    // Give path MTU discovery time to finish, as it would have on an established link.
     stream.write_all(&chunk).await?;
     tokio::time::sleep(Duration::from_millis(300)).await;
     warm()?;

@@ -1,7 +1,7 @@
 //! Draws the last results of the other benchmarks as `docs/img/bench.svg`.
 //!
-//! Its name makes it run last: `cargo bench` runs in alphabetical order. `cargo bench --bench
-//! zz_chart`
+//! `cargo bench` runs benchmarks in alphabetical order, so the name makes this one run last. To run it alone,
+//! use `cargo bench --bench zz_chart`.
 
 mod rig;
 

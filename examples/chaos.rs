@@ -1,24 +1,25 @@
-//! Breaks a cluster of real processes in every way that the table of faults knows, and checks what
-//! its clients saw.
+//! Injects faults into a cluster of real processes, and checks the replies that its clients received.
 //!
 //! ```text
-//! cargo run --release --example chaos -- --all                      # every row once
-//! cargo run --release --example chaos -- --fault kill --runs 20
-//! cargo run --release --example chaos -- --random --minutes 10
-//! cargo run --release --example chaos -- --operations --runs 20     # what operators do, 20 times each
-//! cargo run --release --example chaos -- --scenario restart-each-1s
-//! cargo run --release --example chaos -- --list
+//! cargo run --release --features chaos --example chaos -- --all                      # each fault once
+//! cargo run --release --features chaos --example chaos -- --fault kill --runs 20
+//! cargo run --release --features chaos --example chaos -- --random --minutes 10
+//! cargo run --release --features chaos --example chaos -- --operations --runs 20     # each scenario
+//! cargo run --release --features chaos --example chaos -- --scenario restart-each-1s
+//! cargo run --release --features chaos --example chaos -- --list
 //! ```
 //!
-//! The operations scenarios have a file of results, `target/chaos/operations/results.tsv`. Runs that are in it with the
-//! same build are not repeated, so an invocation continues where the last one ended.
+//! Operations scenarios test what operators do, such as starting, restarting and replacing nodes. Their
+//! results are saved in `target/chaos/operations/results.tsv`. A run that already has a result for the same
+//! build is skipped, so an interrupted invocation can be resumed.
 //!
-//! A summary goes to `target/chaos/summary.md`, and for each run its history, what every node wrote
-//! and a drawing (`timeline.svg`) to a directory beside it. As root it makes a network namespace for
-//! every node; otherwise the nodes are on loopback, with relays of UDP packets between them. The
-//! clocks need libfaketime (Debian: `faketime`).
+//! A summary of the fault runs is written to `target/chaos/summary.md`. Each run also gets a directory there,
+//! with the history of requests, the nodes' logs and a chart (`timeline.svg`).
+//!
+//! When run as root, this program creates a network namespace for each node. Otherwise the nodes use loopback
+//! addresses, and UDP relays inject the network faults. Clock faults need libfaketime (Debian: `faketime`).
 
-// Shared with the tests, which use more of it.
+// The integration tests share this module. This example uses only a part of it.
 #[allow(dead_code)]
 #[path = "../tests/it/harness/mod.rs"]
 mod harness;
@@ -38,49 +39,49 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
-/// Break a cluster of real processes, and check what its clients saw.
+/// Inject faults into a cluster of real processes, and check the replies that its clients received.
 #[derive(Parser)]
 struct Arguments {
-    /// A fault, by its name in --list; may be given several times
+    /// Inject the fault with this name (see --list); may be given several times
     #[arg(long, value_name = "NAME")]
     fault: Vec<String>,
-    /// Every fault but the random ones
+    /// Inject every fault except the random ones
     #[arg(long)]
     all: bool,
-    /// Random faults, one after the other
+    /// Inject a sequence of random faults
     #[arg(long)]
     random: bool,
-    /// How long random faults go on
+    /// Duration of the random faults
     #[arg(long, default_value_t = 10)]
     minutes: u64,
-    /// Every operations scenario
+    /// Run every operations scenario
     #[arg(long)]
     operations: bool,
-    /// An operations scenario, by its name in --list; may be given several times
+    /// Run the operations scenario with this name (see --list); may be given several times
     #[arg(long, value_name = "NAME")]
     scenario: Vec<String>,
-    /// Operations scenarios at once
+    /// Number of operations scenarios to run concurrently
     #[arg(long, default_value_t = 3)]
     at_once: usize,
-    /// The program that operations scenarios start, instead of one built from this source; needs --build
+    /// Run operations scenarios against this program instead of building one; needs --build
     #[arg(long, requires = "build")]
     program: Option<PathBuf>,
-    /// The name of its build in the results
+    /// The build name under which results are recorded
     #[arg(long, value_name = "COMMIT")]
     build: Option<String>,
-    /// How often each
+    /// Number of runs of each fault or scenario
     #[arg(long, default_value_t = 1)]
     runs: u32,
-    /// The number of the first run, which decides which node it happens to
+    /// Number of the first run; a run's number selects the node that fails
     #[arg(long, default_value_t = 0)]
     first: u32,
-    /// Shorter, as in CI
+    /// Run the short variants, as CI does
     #[arg(long)]
     smoke: bool,
-    /// Say which faults there are
+    /// List the faults and scenarios
     #[arg(long)]
     list: bool,
-    /// Where everything is written
+    /// Output directory
     #[arg(long, default_value = "target/chaos")]
     folder: PathBuf,
 }
@@ -125,7 +126,7 @@ fn main() -> ExitCode {
             let report = run(row, number, &settings);
             println!("{}", report.line());
             reports.push(report);
-            // After each, as many runs take long.
+            // Update the summary after each run, because the whole series may take a long time.
             if let Err(error) = std::fs::write(arguments.folder.join("summary.md"), table(&reports)) {
                 eprintln!("{}: {error}", arguments.folder.display());
             }
@@ -167,7 +168,7 @@ fn operate(arguments: &Arguments) -> ExitCode {
             return ExitCode::FAILURE;
         }
     };
-    // Each scenario once before any is run again.
+    // Run every scenario once before repeating any of them.
     let numbers = arguments.first..arguments.first + arguments.runs;
     let runs = numbers.flat_map(|number| chosen.iter().map(move |&scenario| (scenario, number)));
     let runs: Vec<_> =
@@ -190,7 +191,7 @@ fn operate(arguments: &Arguments) -> ExitCode {
     }
 }
 
-/// Builds the program under test as this one was built. Cargo doesn't for an example.
+/// Builds `ringdove` with the same profile as this example, because `cargo run --example` does not build it.
 fn build() -> bool {
     let Some(cargo) = std::env::var_os("CARGO") else { return true };
     let mut command = Command::new(cargo);

@@ -1,11 +1,11 @@
-//! A node inside this program: typed maps, a counter, a lock with a fencing token.
+//! Runs a node inside this program, and uses typed maps, a counter and a lock with a fencing token.
 //!
 //! ```text
 //! cargo run --release --example embedded
 //! ```
 //!
-//! With `-- --seed HOST:PORT` the node joins the cluster that has a member there, and hands its
-//! partitions back to it at the end.
+//! With `-- --seed HOST:PORT`, the node joins the cluster at that address. Before the program exits, the node
+//! hands its partitions over to the other members.
 
 use ringdove::Node;
 use ringdove::map::{MapOptions, SetOptions};
@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let node = builder.start().await?;
     println!("a node that Redis clients reach at {}", node.addresses().resp);
 
-    // A map has its own defaults: these profiles live for a day unless said otherwise.
+    // Each map has its own defaults. These profiles expire after a day, unless a write sets another TTL.
     let day = MapOptions { ttl: Some(Duration::from_secs(86_400)), ..MapOptions::default() };
     let profiles = node.map_with::<str, Profile>("profiles", day).await?;
     profiles.set("ada", &Profile { name: "Ada".to_owned(), visits: 1 }).await?;
@@ -52,8 +52,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("time to live: {:?}", numbers.ttl("short").await?);
     println!("counted: {}", node.unnamed::<str, u64>().increment("hits", 3).await?);
 
-    // A lock's token only grows: a resource that refuses lower tokens can't be fooled by a holder
-    // that was away for too long.
+    // Each holder of a lock gets a higher fencing token than the previous holder. A resource that rejects
+    // older tokens is therefore safe from a holder whose lease has expired.
     let locks = node.map::<str, u64>("locks").await?;
     if let Some(lock) = locks.try_lock("printer", Duration::from_secs(10)).await? {
         println!("holding the lock with token {}", lock.token());

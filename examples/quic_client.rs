@@ -4,8 +4,8 @@
 //! cargo run --release --example quic_client
 //! ```
 //!
-//! This starts a node of its own. With `-- --seed HOST:PORT` it uses the cluster that has a member
-//! there; one with a secret needs `RINGDOVE_SECRET`.
+//! By default, the example starts its own node. With `-- --seed HOST:PORT`, it connects to the cluster at
+//! that address instead. Set `RINGDOVE_SECRET` if that cluster has a secret.
 
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
@@ -28,7 +28,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let view = client.view().await?;
     println!("{} members, {} partitions", view.members().len(), view.partition_count());
 
-    // A named map is a namespace of its own, with keys and values of any type that serde knows.
+    // A named map is a separate namespace. Its keys and values can have any type that serde supports.
     let cities: Map<str, City, Client> = client.map("cities").await?;
     cities.clear().await?;
     cities.set("fr/paris", &City { name: "Paris".into(), people: 2_100_000 }).await?;
@@ -37,7 +37,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     println!("Lyon is new: {}", cities.set_with("fr/lyon", &lyon, first).await?.written);
     println!("Lyon lives: {:?}", cities.ttl("fr/lyon").await?);
 
-    // Compare and swap: writes only if nobody else has in between.
+    // Compare-and-swap writes the value only if the key has not changed since it was read.
     if let Some(mut paris) = cities.get_versioned("fr/paris").await? {
         paris.value.people += 1;
         let swapped = cities.compare_and_swap("fr/paris", Some(paris.version), &paris.value, None);
@@ -51,7 +51,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         keys.iter().for_each(|key| println!("scanned {key}"));
     }
 
-    // A lock has a lease, and a token that only grows: show it to what the lock protects.
+    // A lock has a lease and a fencing token, which increases with each holder. Pass the token to the
+    // protected resource, so that the resource can reject earlier holders.
     if let Some(lock) = cities.try_lock("census", Duration::from_secs(5)).await? {
         println!("locked with token {}", lock.token());
         lock.unlock().await?;
@@ -67,7 +68,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// How to reach the seed of the command line, or else a node that is started here.
+/// Returns the client configuration for `--seed`. Without that option, starts a node and returns it too.
 async fn config() -> Result<(ClientConfig, Option<Node>), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let seed = match (args.next().as_deref(), args.next(), args.next()) {

@@ -1,12 +1,12 @@
-//! A session cache as a web server would have it: sessions that live while they are used, logins
-//! that don't overwrite each other, and requests of one session counted on any number of servers.
+//! A session cache for web servers. Idle sessions expire, concurrent logins do not overwrite each other, and
+//! any number of servers can count the requests of the same session.
 //!
 //! ```text
 //! cargo run --release --example session_cache
 //! ```
 //!
-//! This starts a node of its own. With `-- --seed HOST:PORT` it uses the cluster that has a member
-//! there; one with a secret needs `RINGDOVE_SECRET`.
+//! By default, the example starts its own node. With `-- --seed HOST:PORT`, it connects to the cluster at
+//! that address instead. Set `RINGDOVE_SECRET` if that cluster has a secret.
 
 use ringdove::Node;
 use ringdove::client::{Client, ClientConfig};
@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use std::error::Error;
 use std::time::{Duration, Instant};
 
-/// A session that isn't used for so long is gone.
+/// A session expires after it has been idle for this long.
 const SESSION_LIFE: Duration = Duration::from_secs(30 * 60);
 const USERS: u32 = 200;
 const REQUESTS_PER_USER: u32 = 20;
@@ -27,15 +27,15 @@ struct Session {
     requests: u32,
 }
 
-/// The cache. It works the same over a client and inside a node: both are callers.
+/// The session cache. It is generic over `Caller`, so it works with a client or with an embedded node.
 #[derive(Clone)]
 struct SessionCache<C> {
     sessions: Map<str, Session, C>,
 }
 
 impl<C: Caller> SessionCache<C> {
-    /// The session of a user who logs in. Of two logins at once, on any two servers, the second
-    /// finds the session of the first.
+    /// Creates a session for the user unless one exists, and returns its id. Concurrent logins of the same
+    /// user share one session, even on different servers.
     async fn log_in(&self, user: u32) -> Result<String, ringdove::Error> {
         let id = format!("session:{user}");
         let session = Session { user, requests: 0 };
@@ -43,7 +43,7 @@ impl<C: Caller> SessionCache<C> {
         Ok(id)
     }
 
-    /// Counts a request of a session and lets it live on; `None` if it is gone.
+    /// Counts a request and renews the session's TTL. Returns `None` if the session no longer exists.
     async fn request(&self, id: &str) -> Result<Option<Session>, ringdove::Error> {
         loop {
             let Some(found) = self.sessions.get_versioned(id).await? else { return Ok(None) };
@@ -52,7 +52,7 @@ impl<C: Caller> SessionCache<C> {
             if self.sessions.compare_and_swap(id, version, &session, life).await?.is_some() {
                 return Ok(Some(session));
             }
-            // Another request of the same session was faster.
+            // A concurrent request changed the session first, so try again.
         }
     }
 }
@@ -91,7 +91,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// How to reach the seed of the command line, or else a node that is started here.
+/// Returns the client configuration for `--seed`. Without that option, starts a node and returns it too.
 async fn config() -> Result<(ClientConfig, Option<Node>), Box<dyn Error>> {
     let mut args = std::env::args().skip(1);
     let seed = match (args.next().as_deref(), args.next(), args.next()) {

@@ -1,23 +1,31 @@
-//! Runs simulated clusters of the production engine, each decided by its seed.
+//! Simulates clusters that run the production engine. The same seed always produces the same run.
 //!
 //! ```text
 //! cargo run --release --example simulate -- --seeds 1000
 //! cargo run --example simulate -- --seed 42 --trace
 //! ```
 //!
-//! `--members N` forms a fleet of so many nodes without data instead, kills one and tells how fast it
-//! converged. Options: `--seeds N` how many, `--start S` the first; `--seed S` just one; `--seconds T` of faults in
-//! each (60); `--operations` only restarts nodes and the like, without clients; `--outages` skips the seeds
-//! without outages of nodes with data folders; `--mutant NAME` puts a bug in, with the feature `mutants`;
-//! `--threads N` (all cores); `--trace` prints what happens (with `--seed`). Exits with 1 if
-//! a promise was broken, after printing the line that replays the run and writing its trace to a file.
+//! Options:
+//!
+//! - `--seeds N` runs N seeds, and `--start S` sets the first of them.
+//! - `--seed S` runs a single seed. Add `--trace` to print its events.
+//! - `--seconds T` injects faults for T simulated seconds in each run (default: 60).
+//! - `--operations` simulates only operator actions such as restarts, without clients.
+//! - `--outages` runs only the seeds that include outages of nodes with data directories.
+//! - `--mutant NAME` injects a deliberate bug. It needs the feature `mutants`.
+//! - `--threads N` sets the number of threads (default: one per core).
+//! - `--members N` runs a different experiment: it forms an empty cluster of N nodes, kills one node, and
+//!   reports how fast the cluster converges.
+//!
+//! If a run violates a guarantee, the program prints the command that replays the run, writes the trace to a
+//! file, and exits with status 1.
 
 use ringdove_sim::campaign::{self, Campaign};
 use ringdove_sim::scenario::Scenario;
 use ringdove_sim::{fleet, operations};
 use std::process::ExitCode;
 
-/// A tenth of the time would go into the system's allocator.
+/// With the system allocator, the simulation would spend a tenth of its time on allocation.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

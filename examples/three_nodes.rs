@@ -1,5 +1,5 @@
-//! Three nodes in one program: they form a cluster from one seed address, one of them goes, and
-//! nothing is lost.
+//! Runs three nodes in one program. They form a cluster from one seed address. One node then leaves, and all
+//! keys remain readable.
 //!
 //! ```text
 //! cargo run --release --example three_nodes
@@ -45,7 +45,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// Waits until the cluster has so many members and every partition is assigned.
+/// Waits until the cluster has at least `members` members.
 async fn wait_for_members(node: &Node, members: usize) -> Result<(), Box<dyn Error>> {
     let deadline = Instant::now() + Duration::from_secs(60);
     loop {

@@ -1,10 +1,9 @@
-//! Code that the benchmarks of running servers share.
+//! Shared code for the benchmarks that start servers.
 //!
-//! - [`servers`]: servers as child processes, their processor time and memory;
-//! - [`load`]: `ringdove bench` as the load; [`client`], [`kinds`]: other commands;
-//! - [`redis`], [`redis_benchmark`]: Redis as a server and as the load;
-//! - [`results`]: figures, printed and stored for the chart;
-//! - [`chart`]: drawing of the chart.
+//! - [`servers`] starts servers as child processes, and reads their CPU time and memory use.
+//! - [`load`] generates load with `ringdove bench`. [`client`] and [`kinds`] send other commands.
+//! - [`redis`] and [`redis_benchmark`] run Redis's server and its load generator.
+//! - [`results`] stores results for the chart, which [`chart`] draws.
 //!
 //! `ringdove bench compare` uses the same code, except for the results.
 #![allow(dead_code, unused_imports, reason = "each benchmark uses its part, and none the tests of it")]
@@ -44,7 +43,7 @@ pub fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(future)
 }
 
-/// The median; of an even number of values the lower middle. NaN if there is none.
+/// Returns the median, or NaN if there are no values. For an even count, returns the lower middle value.
 pub fn median(values: impl IntoIterator<Item = f64>) -> f64 {
     let mut values: Vec<f64> = values.into_iter().collect();
     values.sort_by(f64::total_cmp);

@@ -1,11 +1,11 @@
-//! Figures: printed, and stored as JSON under `target/bench-results` for the chart.
+//! Stores benchmark results as JSON under `target/bench-results`, where the chart reads them.
 
 use super::Failure;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 
 fn directory() -> PathBuf {
-    // cargo names no other path in the target directory than `target/tmp`.
+    // Cargo has no variable for the target directory, so derive it from `target/tmp`.
     let tmp = Path::new(env!("CARGO_TARGET_TMPDIR"));
     tmp.parent().unwrap_or(tmp).join("bench-results")
 }

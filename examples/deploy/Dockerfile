@@ -6,10 +6,11 @@ RUN cargo build --release --locked --bin ringdove
 
 FROM debian:trixie-slim
 COPY --from=build /src/target/release/ringdove /usr/local/bin/ringdove
-# For volumes with the data: --data /var/lib/ringdove.
+# The mount point for a data volume. Use it with --data /var/lib/ringdove.
 RUN install --directory --owner 7379 --group 7379 --mode 700 /var/lib/ringdove
 USER 7379:7379
-# Redis clients; other nodes and QUIC clients; metrics, health and the admin page.
+# 6379 serves Redis clients, and 7379 serves other nodes and QUIC clients. 9379 serves metrics, health checks
+# and the admin page.
 EXPOSE 6379/tcp 7379/udp 9379/tcp
 ENV RINGDOVE_RESP=0.0.0.0:6379 RINGDOVE_QUIC=0.0.0.0:7379 RINGDOVE_ADMIN=0.0.0.0:9379
 ENTRYPOINT ["ringdove"]

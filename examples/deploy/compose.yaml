@@ -40,7 +40,8 @@ services:
     environment: { <<: *environment, RINGDOVE_ADVERTISE: "node3:7379" }
     volumes: ["data3:/var/lib/ringdove"]
 
-# They remain after "docker compose down", and the nodes return with their data. "down --volumes" deletes them.
+# The volumes survive "docker compose down", so the nodes restart with their data.
+# "docker compose down --volumes" deletes the volumes.
 volumes:
   data1:
   data2:

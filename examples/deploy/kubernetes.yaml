@@ -1,12 +1,13 @@
-# Three nodes, one to a machine:
+# Runs three nodes, on separate machines if possible:
 #
 #   kubectl create secret generic ringdove --from-literal=secret="$(head -c 32 /dev/urandom | base64)"
 #   kubectl apply -f kubernetes.yaml
 #
-# Redis clients connect to ringdove:6379. Replace the image by one of your own registry.
+# Redis clients connect to ringdove:6379. Change the image name to point to your own registry.
 #
-# To remove nodes, scale down by one, and wait until "ringdove status" at another pod says that all copies are there: after a
-# minute (--rebuild-after). The volume can then be deleted.
+# Remove nodes one at a time. Scale down by one, and run "ringdove status" in another pod until it reports
+# that all partitions are fully replicated. Rebuilding starts after a minute (--rebuild-after). You can then
+# delete the volume of the removed pod.
 apiVersion: v1
 kind: Service
 metadata:
@@ -17,7 +18,7 @@ spec:
   ports:
     - { name: redis, port: 6379 }
 ---
-# The seed of all nodes.
+# All nodes use the DNS name of this headless service as their seed.
 apiVersion: v1
 kind: Service
 metadata:
@@ -25,7 +26,7 @@ metadata:
   labels: { app: ringdove }
 spec:
   clusterIP: None
-  # A node is ready only in a cluster: without this, the name would lead to no node before the first one is ready.
+  # A node becomes ready only after it has joined a cluster, so DNS must also list pods that are not ready.
   publishNotReadyAddresses: true
   selector: { app: ringdove }
   ports:
@@ -48,7 +49,8 @@ metadata:
 spec:
   serviceName: ringdove-nodes
   replicas: 3
-  # The first node is ready only with others. Updates still replace one pod after the other.
+  # Start all pods together, because the first node cannot become ready alone. Updates still replace one pod
+  # at a time.
   podManagementPolicy: Parallel
   selector:
     matchLabels: { app: ringdove }
@@ -57,7 +59,8 @@ spec:
       labels: { app: ringdove }
       annotations: { prometheus.io/scrape: "true", prometheus.io/port: "9379" }
     spec:
-      # A node with a volume stops within a moment. One without it hands its partitions over, for up to --drain-timeout.
+      # A node with a volume stops quickly. A node without a volume first hands its partitions over, which can
+      # take up to --drain-timeout.
       terminationGracePeriodSeconds: 70
       affinity:
         podAntiAffinity:
@@ -75,21 +78,21 @@ spec:
             - name: POD_IP
               valueFrom: { fieldRef: { fieldPath: status.podIP } }
             - { name: RINGDOVE_ADVERTISE, value: "$(POD_IP):7379" }
-            # Two copies never share a machine.
+            # Treat each machine as a zone, so that the replicas of a partition go to different machines.
             - name: RINGDOVE_ZONE
               valueFrom: { fieldRef: { fieldPath: spec.nodeName } }
             - { name: RINGDOVE_SEED, value: "ringdove-nodes:7379" }
-            # The name lists only the pods that have started so far.
+            # DNS lists only the pods that have started so far, so tell the nodes how many to expect.
             - { name: RINGDOVE_EXPECT_NODES, value: "3" }
             - { name: RINGDOVE_SECRET_FILE, value: /etc/ringdove/secret }
             - { name: RINGDOVE_MAX_MEMORY, value: 1gb }
-            # Not the volume itself, which may hold a directory "lost+found".
+            # Use a subdirectory, because the root of the volume may contain "lost+found".
             - { name: RINGDOVE_DATA, value: /var/lib/ringdove/node }
           ports:
             - { name: redis, containerPort: 6379 }
             - { name: quic, containerPort: 7379, protocol: UDP }
             - { name: admin, containerPort: 9379 }
-          # The next pod is replaced once all partitions have all their copies.
+          # This probe makes a rolling update wait until all partitions are fully replicated.
           startupProbe:
             httpGet: { path: "/readyz?cluster=1", port: admin }
             periodSeconds: 2
@@ -100,7 +103,7 @@ spec:
           livenessProbe:
             httpGet: { path: /healthz, port: admin }
           resources:
-            # RINGDOVE_MAX_MEMORY, and room for connections and copies on their way.
+            # Allow for RINGDOVE_MAX_MEMORY, plus the buffers for connections and replication.
             requests: { cpu: "1", memory: 1536Mi }
             limits: { memory: 1536Mi }
           securityContext:
@@ -113,11 +116,11 @@ spec:
       volumes:
         - name: secret
           secret: { secretName: ringdove }
-  # Volumes remain when pods are deleted: the nodes return with their data.
+  # The volumes survive the deletion of pods, so the nodes restart with their data.
   volumeClaimTemplates:
     - metadata: { name: data }
       spec:
         accessModes: [ReadWriteOnce]
         resources:
-          # Twice RINGDOVE_MAX_MEMORY, and 2 GB.
+          # Allow for twice RINGDOVE_MAX_MEMORY, plus 2 GB.
           requests: { storage: 4Gi }

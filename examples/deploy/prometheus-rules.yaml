@@ -1,4 +1,5 @@
-# Alerts for a cluster. `severity: page` is for what clients notice now, or what may lose data with the next fault.
+# Alerts for a cluster. `severity: page` means that clients are already affected, or that one more failure
+# could lose data.
 groups:
   - name: ringdove
     rules:
@@ -90,7 +91,8 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has been reading its data directory for {{ $value | humanizeDuration }}, and serves nothing yet"
           action: "`ringdove status` shows the progress; a restart begins again. Give the node a faster disk, or add nodes."
-      # A journal has about twice the live data; while copies are being built, up to three times and 1 GiB.
+      # A journal is normally about twice the size of the live data. While replicas are being built, it can
+      # reach three times that size plus 1 GiB.
       - alert: RingdoveCompactionBehind
         expr: ringdove_journal_bytes > 3 * ringdove_memory_bytes + 2^30 and ringdove_journal_replay_left_bytes == 0
         for: 30m

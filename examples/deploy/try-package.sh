@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
-# Builds the Debian package, installs it, runs what its unit runs, as the unit's user, and removes it. Needs root and
-# `cargo install --locked cargo-deb`. It leaves the machine as it was, so it refuses one on which ringdove is installed.
+# Builds and installs the Debian package, runs the systemd unit's command as the unit's user, and purges the
+# package again. Needs root and `cargo install --locked cargo-deb`. The script refuses to run if ringdove is
+# already installed, because the cleanup would remove that installation.
 set -euo pipefail
 cd "$(dirname "$0")/../.."
 
@@ -24,7 +25,7 @@ unit=/lib/systemd/system/ringdove.service
 systemd-analyze verify "$unit"
 command=$(sed -n 's/^ExecStart=//p' "$unit")
 user=$(sed -n 's/^User=//p' "$unit")
-# Free ports, as the usual ones may be taken here.
+# Let the system choose the ports, because the default ports may be in use.
 export RINGDOVE_RESP=127.0.0.1:0 RINGDOVE_QUIC=127.0.0.1:0 RINGDOVE_ADMIN=127.0.0.1:0
 setpriv --reuid "$user" --regid "$user" --clear-groups $command >"$log" 2>&1 &
 node=$!

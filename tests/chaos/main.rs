@@ -1,14 +1,14 @@
-//! Clusters of real processes that are killed, paused, cut apart and slowed down, each kind of
-//! fault once and short. The long form is `cargo run --release --example chaos -- --help`.
+//! Kills, pauses, partitions and slows down clusters of real processes, with one short run for each fault.
+//! For longer runs, see `cargo run --release --features chaos --example chaos -- --help`.
 //!
-//! Promises must hold; goals in time are reported and not asserted, as a machine that builds and
-//! tests at the same time misses them for reasons of its own.
+//! A violated guarantee fails the test. Missed timing targets are only reported, because a busy machine can
+//! miss them even when ringdove works correctly.
 
-// Shared with the tests in `tests/it`, which use more of it.
+// The tests in `tests/it` share this module. The tests here use only a part of it.
 #[allow(dead_code)]
 #[path = "../it/harness/mod.rs"]
 mod harness;
-// Shared with the example, which keeps results in a file.
+// `examples/chaos.rs` shares this module. Only the example saves results to a file.
 #[allow(dead_code)]
 mod operations;
 mod rig;
@@ -17,7 +17,7 @@ use operations::{scenarios, side_by_side, trial};
 use rig::stage::{Effort, Settings, run};
 use std::time::Duration;
 
-/// Runs a row once.
+/// Runs the short variant of a fault test once.
 #[track_caller]
 fn smoke(name: &str) {
     if name.starts_with("upgrade") && rig::upgrade::released().is_none() {
@@ -29,7 +29,7 @@ fn smoke(name: &str) {
     if name.starts_with("upgrade-") && !rig::upgrade::release_has_directories() {
         return eprintln!("SKIPPED: the released program has no data directories");
     }
-    // They would slow each other down.
+    // Run one test at a time, because concurrent clusters would slow each other down.
     let _turn = harness::cluster::turn();
     let row = rig::rows::ROWS.iter().find(|row| row.name == name).expect("a row");
     let settings = Settings {
@@ -46,7 +46,8 @@ fn smoke(name: &str) {
     assert!(report.breaches.is_empty(), "{:#?}", report.breaches);
 }
 
-/// The operations scenarios that end within seconds, several side by side, as they mostly wait.
+/// Runs the short operations scenarios. Several run concurrently, because they spend most of their time
+/// waiting.
 #[test]
 fn operations_scenarios() {
     let _turn = harness::cluster::turn();

@@ -1,11 +1,11 @@
-//! Time limits on a machine that also does other work.
+//! Extends time limits when the machine is busy.
 
 use std::time::Duration;
 
-/// The maximum factor: taking this many times longer than promised is always a fault.
+/// The largest factor by which a time limit is extended, however busy the machine is.
 pub const FACTOR_MAX: f64 = 4.0;
 
-/// The promised time, multiplied by the number of tasks that share a core at present.
+/// Multiplies a time limit by the load average per core, clamped between 1 and `FACTOR_MAX`.
 pub fn allowance(promised: Duration) -> Duration {
     promised.mul_f64(tasks_per_core().clamp(1.0, FACTOR_MAX))
 }

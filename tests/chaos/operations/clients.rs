@@ -13,13 +13,13 @@ use std::time::{Duration, Instant};
 /// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// The value that the key has, or an acknowledged write.
+    /// A read returned the correct value, or a write was acknowledged.
     Served,
-    /// A read of a key that has a value returned none, or another.
+    /// A read of an existing key returned no value or a wrong value.
     Missing,
     /// An error reply.
     Refused(String),
-    /// No connection, or it broke.
+    /// The client could not connect, or lost its connection.
     Broken,
 }
 
@@ -30,7 +30,7 @@ pub struct Request {
     pub host: usize,
     pub key: String,
     pub is_write: bool,
-    /// When it was sent, and how long the reply took.
+    /// When the request was sent.
     pub sent: Instant,
     pub took: Duration,
     pub outcome: Outcome,
@@ -44,8 +44,8 @@ pub struct Clients {
 }
 
 impl Clients {
-    /// One client for each entry of `nodes`, a host and the address of its node. Each sends a request after `every`,
-    /// a read of one of the keys and a write of a new key in turn.
+    /// Starts one client for each `(host, address)` in `nodes`. Each client alternates between reading one of
+    /// `keys` and writing a new key, and pauses for `every` between requests.
     pub fn start(nodes: &[(usize, SocketAddr)], every: Duration, keys: Keys) -> Clients {
         let stop = Arc::new(AtomicBool::new(false));
         let requests = Arc::new(Mutex::new(Vec::new()));
@@ -108,7 +108,7 @@ impl Client {
         }
     }
 
-    /// Writes a key that no other client writes, once. Its value is its name.
+    /// Writes a new, unique key, with the key's name as the value.
     fn write(&mut self, count: usize) -> (String, Outcome) {
         let key = format!("new:{}:{count}", self.number);
         let outcome = match self.call(&["SET", &key, &key]) {
@@ -149,8 +149,8 @@ pub fn acknowledged(requests: &[Request]) -> Vec<String> {
     written.map(|request| request.key.clone()).collect()
 }
 
-/// The keys that a node doesn't return, of keys whose values are their names. Keys that it refuses to read are not
-/// included.
+/// Returns the keys that are missing or wrong on a node. Each key should have its own name as its value. A
+/// key whose read returns an error does not count as missing.
 ///
 /// # Errors
 /// If the connection breaks.

@@ -16,7 +16,7 @@ pub const SERVICE: &str = "ringdove.svc";
 /// A node's process, which is killed when this is dropped.
 struct Running {
     child: Child,
-    /// Held open: the node ends when its input does.
+    /// Kept open, because the node exits when its standard input is closed.
     _input: Option<ChildStdin>,
 }
 
@@ -28,10 +28,11 @@ impl Drop for Running {
     }
 }
 
-/// How the supervisor of a host starts its node, besides the addresses. May be changed between two starts.
+/// The arguments and environment of a host's node, except for its addresses. A scenario may change them
+/// between starts.
 #[derive(Clone, Default)]
 pub struct CommandLine {
-    /// The name of the node, if it isn't that of the host.
+    /// The name of the node. It defaults to the name of the host.
     pub name: Option<String>,
     pub flags: Vec<String>,
     pub environment: Vec<(String, String)>,
@@ -39,18 +40,18 @@ pub struct CommandLine {
 
 /// Several hosts, each with its address and at most one node.
 pub struct Hosts {
-    // Before the network, so that they end first.
+    // Declared before `network`, so that the processes are dropped first.
     nodes: Vec<Option<Running>>,
     pub network: Network,
     pub command_lines: Vec<CommandLine>,
     /// The output of the nodes of each host, one entry for each start.
     output: Vec<Vec<Lines>>,
-    /// The program under test, if it isn't the one that was built with this.
+    /// The program under test. `None` selects the current build.
     program: Option<PathBuf>,
 }
 
 impl Hosts {
-    /// `count` hosts without nodes.
+    /// Creates `count` hosts without starting any nodes.
     pub fn new(count: usize, need: Need, program: Option<&Path>) -> Hosts {
         let network = Network::make(need, count);
         Hosts {
@@ -78,7 +79,7 @@ impl Hosts {
     /// Starts the node of a host, and doesn't wait for it.
     ///
     /// # Errors
-    /// If it can't be started.
+    /// If the process cannot be started.
     pub fn start(&mut self, host: usize) -> Result<(), String> {
         self.start_with_output(host, None)
     }
@@ -86,7 +87,7 @@ impl Hosts {
     /// Starts a node that writes its output and its log to a pipe, if one is given.
     ///
     /// # Errors
-    /// If it can't be started.
+    /// If the process cannot be started.
     pub fn start_with_output(
         &mut self,
         host: usize,
@@ -134,7 +135,7 @@ impl Hosts {
     /// Runs a command such as `accept-loss` against the node of a host, and returns its output.
     ///
     /// # Errors
-    /// Its output, if it fails.
+    /// If the command fails. The error contains its output.
     pub fn command(&self, host: usize, words: &[&str]) -> Result<String, String> {
         let mut command = self.program();
         command.args(words).args(["--quic", &self.quic(host).to_string()]).env("RINGDOVE_SECRET", SECRET);
@@ -152,7 +153,7 @@ impl Hosts {
     /// Sends a signal to a node.
     ///
     /// # Errors
-    /// If there is none.
+    /// If the host has no node.
     pub fn signal(&self, host: usize, signal: Signal) -> Result<(), String> {
         let node = self.nodes[host].as_ref().ok_or("no node at that host")?;
         let pid = Pid::from_raw(node.child.id() as i32).ok_or("no process")?;
@@ -162,7 +163,7 @@ impl Hosts {
     /// Waits until the node of a host has ended.
     ///
     /// # Errors
-    /// If it doesn't end in time; it then continues to run.
+    /// If the node does not exit in time. It is left running.
     pub fn wait_for_end(&mut self, host: usize, deadline: Duration) -> Result<ExitStatus, String> {
         let node = self.nodes[host].as_mut().ok_or("no node at that host")?;
         let start = Instant::now();
@@ -198,10 +199,10 @@ impl Hosts {
         self.network.socket(host, ADMIN_PORT)
     }
 
-    /// Checks that the node of a host has printed that it listens.
+    /// Checks that the node of a host has printed `ringdove listening`.
     ///
     /// # Errors
-    /// If it hasn't.
+    /// If the line has not appeared yet.
     pub fn listens(&self, host: usize) -> Result<(), String> {
         let listens = self.log(host).iter().any(|line| line.starts_with("ringdove listening"));
         listens.then_some(()).ok_or(format!("p{} doesn't listen yet", host + 1))
@@ -210,7 +211,7 @@ impl Hosts {
     /// The status of the cluster that a node reports.
     ///
     /// # Errors
-    /// If it doesn't answer.
+    /// If the node does not answer.
     pub fn status(&self, host: usize) -> Result<ClusterStatus, String> {
         http::cluster(self.admin(host))
     }
@@ -218,15 +219,15 @@ impl Hosts {
     /// The partition table that a node holds.
     ///
     /// # Errors
-    /// If it doesn't answer.
+    /// If the node does not answer.
     pub fn partitions(&self, host: usize) -> Result<PartitionsStatus, String> {
         http::partitions(self.admin(host))
     }
 
-    /// Checks that a node is ready, by its `/readyz`.
+    /// Checks that `/readyz` succeeds on a node.
     ///
     /// # Errors
-    /// Its answer, if it isn't.
+    /// If the node is not ready. The error contains the response body.
     pub fn is_ready(&self, host: usize) -> Result<(), String> {
         let answer = http::get(self.admin(host), "/readyz")?;
         match answer.status {
@@ -239,7 +240,7 @@ impl Hosts {
     /// members.
     ///
     /// # Errors
-    /// What is missing.
+    /// If a node is not ready, or reports a different cluster or number of members.
     pub fn are_one_cluster(&self, hosts: &[usize]) -> Result<(), String> {
         let mut clusters = Vec::new();
         for &host in hosts {
@@ -260,7 +261,7 @@ impl Hosts {
         }
     }
 
-    /// The output of all nodes: the host, the number of the start, the lines.
+    /// Returns the output of every process as `(host, index of the start, lines)`.
     pub fn output(&self) -> impl Iterator<Item = (usize, usize, Vec<String>)> {
         let of = |(host, starts): (usize, &Vec<Lines>)| {
             let all: Vec<_> =

@@ -28,9 +28,9 @@ pub struct Keys {
 pub struct Found {
     /// The number of keys whose value is right.
     pub right: usize,
-    /// Numbers of keys that the node says don't exist, or that have another value.
+    /// The indexes of the keys that are missing or have a wrong value.
     pub missing: Vec<usize>,
-    /// Numbers of keys that the node refused to read, and the last reason.
+    /// The indexes of the keys whose read failed. `reason` holds the last error.
     pub refused: Vec<usize>,
     pub reason: String,
 }
@@ -46,11 +46,11 @@ impl Keys {
         format!("{number:0width$}", width = self.value_bytes)
     }
 
-    /// Writes all keys, with more arguments after the value. Refused writes are repeated: on a busy machine, nodes
-    /// may lose contact with each other.
+    /// Writes all keys, appending `options` to each `SET`. Refused writes are retried, because nodes on a
+    /// busy machine may lose contact with each other.
     ///
     /// # Errors
-    /// If one is still not acknowledged.
+    /// If a write is still not acknowledged after the last attempt.
     pub fn write(&self, node: SocketAddr, options: &[&str]) -> Result<(), String> {
         let command = |number: usize| {
             let mut command = vec![b"SET".to_vec(), Keys::name(number).into_bytes()];
@@ -117,7 +117,7 @@ impl Keys {
     }
 }
 
-/// Which partitions have had a complete copy on a live node all the time.
+/// The partitions that have always had a complete replica on a live node, and so must not lose data.
 #[derive(Clone, Debug)]
 pub struct Kept(Vec<bool>);
 
@@ -128,7 +128,7 @@ impl Default for Kept {
 }
 
 impl Kept {
-    /// Removes the partitions that have, by this partition table, no complete copy on a node in `alive`.
+    /// Removes the partitions for which `table` lists no complete replica on a node in `alive`.
     pub fn strike(&mut self, table: &PartitionsStatus, alive: &[String]) {
         for (kept, partition) in self.0.iter_mut().zip(&table.partitions) {
             let mut holders = partition.primary.iter().chain(&partition.backups);
@@ -136,7 +136,7 @@ impl Kept {
         }
     }
 
-    /// Removes all partitions: no member is left.
+    /// Removes all partitions. Used when no member has survived.
     pub fn strike_all(&mut self) {
         self.0.fill(false);
     }

@@ -1,10 +1,9 @@
-//! Actions of operators and their supervisors on a cluster: starts, restarts, stops, and faults with the command
-//! lines of real installations.
+//! Tests what operators and service managers do to a cluster, such as starting, restarting and stopping
+//! nodes. The nodes use the same command lines as in real installations.
 //!
-//! A *scenario* (`scenarios`) is one such sequence with the result that is expected of it. A [`Trial`](trial::Trial)
-//! runs it once: `hosts` start nodes with fixed command lines, `keys` are written before the faults, `clients` send
-//! requests during them. `results` keeps the results of all runs in a file, from which the next invocation
-//! continues.
+//! A *scenario* (`scenarios`) is a sequence of such actions with an expected result. A
+//! [`Trial`](trial::Trial) runs a scenario once: `hosts` starts the nodes, `keys` writes data before the
+//! faults, and `clients` sends requests during the faults. `results` saves the outcome of each run to a file.
 
 pub mod allowance;
 pub mod clients;

@@ -1,5 +1,5 @@
-//! The file of results: one line for each run of a scenario with one build. Runs that are in it are not repeated, so
-//! that an invocation continues where the last one ended.
+//! The results file, which has one line for each run of a scenario with a given build. Recorded runs are
+//! skipped, so an interrupted invocation can be resumed.
 
 use super::trial::Verdict;
 use std::collections::BTreeMap;
@@ -71,10 +71,10 @@ pub struct Results {
 }
 
 impl Results {
-    /// Reads the file, or begins one.
+    /// Reads the results file, and creates it if it does not exist.
     ///
     /// # Errors
-    /// Errors of the file system.
+    /// If a file operation fails.
     pub fn open(path: &Path) -> std::io::Result<Results> {
         if let Some(folder) = path.parent() {
             std::fs::create_dir_all(folder)?;
@@ -95,14 +95,14 @@ impl Results {
     /// Adds a result.
     ///
     /// # Errors
-    /// Errors of the file system.
+    /// If a file operation fails.
     pub fn add(&mut self, line: Line) -> std::io::Result<()> {
         self.file.write_all(line.write().as_bytes())?;
         self.lines.push(line);
         Ok(())
     }
 
-    /// All runs with a build, by scenario in the order of `names`, in Markdown.
+    /// Summarizes the runs of a build as a Markdown table, with one row for each scenario in `names`.
     pub fn table(&self, build: &str, names: &[&str]) -> String {
         let mut text = format!("| scenario | runs | failed | figures, build {build} |\n|---|---|---|---|\n");
         for name in names {

@@ -1,4 +1,4 @@
-//! One run of a scenario: its hosts, its steps, and the faults that were found.
+//! Runs a scenario once, and records its steps and its failed expectations.
 
 use super::allowance::{FACTOR_MAX, allowance};
 use super::clients::{self, Clients, Outcome, Request};
@@ -20,11 +20,11 @@ const LOOK_EVERY: Duration = Duration::from_millis(50);
 /// Settings of all runs.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// The program under test, if it isn't the one that was built with this.
+    /// The program under test. `None` selects the current build.
     pub program: Option<PathBuf>,
     /// The directory for steps and logs, if any.
     pub folder: Option<PathBuf>,
-    /// Short variants, as in CI.
+    /// Whether to run the short variants, as CI does.
     pub short: bool,
 }
 
@@ -40,7 +40,7 @@ pub struct Verdict {
 }
 
 impl Verdict {
-    /// One line for the terminal, and one for each fault.
+    /// Formats the verdict as a summary line, followed by one line for each failed expectation.
     pub fn line(&self) -> String {
         let result = if self.faults.is_empty() { "passed" } else { "FAILED" };
         let figures: Vec<String> =
@@ -65,7 +65,7 @@ pub struct Trial {
     /// The number of the run, for scenarios that vary.
     pub run: u32,
     pub options: Options,
-    /// Written before the faults.
+    /// The keys that were written before the faults.
     pub keys: Keys,
     /// Which keys must still have their values.
     pub kept: Kept,
@@ -75,7 +75,7 @@ pub struct Trial {
     started: Instant,
 }
 
-/// Runs a scenario once. A panic within it is one of its faults.
+/// Runs a scenario once. A panic is reported as a failed expectation.
 pub fn run(scenario: &'static Scenario, run: u32, options: &Options) -> Verdict {
     let started = Instant::now();
     let perform = std::panic::AssertUnwindSafe(|| {
@@ -108,7 +108,7 @@ impl Trial {
         }
     }
 
-    /// One of two values, by whether this is the short variant.
+    /// Returns `short` in the short variant of a scenario, and `long` otherwise.
     pub fn either<T>(&self, short: T, long: T) -> T {
         if self.options.short { short } else { long }
     }
@@ -134,17 +134,17 @@ impl Trial {
         *highest = highest.max(value);
     }
 
-    /// Waits for a time that is part of the scenario.
+    /// Sleeps for a delay that the scenario prescribes.
     pub fn pause(&self, time: Duration) {
         std::thread::sleep(time);
     }
 
-    /// Calls `look` until it succeeds, for as long as [`allowance`] grants, and returns the time it took. The reasons
-    /// of failed attempts are recorded as steps. Short variants always have the longest allowance, as other tests run
-    /// at the same time.
+    /// Calls `look` until it succeeds, and returns the elapsed time. Its errors are recorded as steps. The
+    /// time limit is `promised`, extended by [`allowance`]. Short variants always get the largest extension,
+    /// because other tests run at the same time.
     ///
     /// # Errors
-    /// The reason of the last attempt.
+    /// If the time limit passes. The error includes that of the last attempt.
     pub fn wait(
         &mut self,
         what: &str,
@@ -167,17 +167,17 @@ impl Trial {
         }
     }
 
-    /// Starts `at_each` clients at each of these hosts, which each send a request after `every`.
+    /// Starts `at_each` clients for each host. Each client pauses for `every` between requests.
     pub fn clients(&self, hosts: &[usize], at_each: usize, every: Duration) -> Clients {
         let nodes = hosts.iter().map(|&host| (host, self.hosts.resp(host)));
         let nodes: Vec<_> = nodes.flat_map(|node| std::iter::repeat_n(node, at_each)).collect();
         Clients::start(&nodes, every, self.keys)
     }
 
-    /// Starts the nodes of these hosts one after the other, `apart`.
+    /// Starts the nodes of these hosts in order, with a delay of `apart` between them.
     ///
     /// # Errors
-    /// If one can't be started.
+    /// If a node cannot be started.
     pub fn start(&mut self, hosts: impl IntoIterator<Item = usize>, apart: Duration) -> Done {
         for (number, host) in hosts.into_iter().enumerate() {
             if number > 0 {
@@ -189,11 +189,11 @@ impl Trial {
         Ok(())
     }
 
-    /// Starts `count` nodes together that all have all of them as seeds, in the same order, and waits until they
-    /// are one cluster whose copies are complete.
+    /// Starts `count` nodes with the same seed list, which names all of them. Waits until they form one fully
+    /// replicated cluster.
     ///
     /// # Errors
-    /// If they aren't in time.
+    /// If the cluster does not form in time.
     pub fn form(&mut self, count: usize) -> Done {
         let all: Vec<usize> = (0..count).collect();
         for host in 0..count {
@@ -203,10 +203,10 @@ impl Trial {
         self.settle()
     }
 
-    /// Waits until the nodes that run are one cluster with all copies.
+    /// Waits until the running nodes form one fully replicated cluster.
     ///
     /// # Errors
-    /// If they aren't in time. This is preparation, so the time is not a promise.
+    /// If that takes too long. The limit is generous, because this step only prepares a scenario.
     pub fn settle(&mut self) -> Done {
         let look = |hosts: &Hosts| {
             let running = hosts.running();
@@ -225,7 +225,7 @@ impl Trial {
     /// Writes keys through the first node that runs.
     ///
     /// # Errors
-    /// If one is not acknowledged.
+    /// If a write is not acknowledged.
     pub fn write_keys(&mut self, count: usize, value_bytes: usize) -> Done {
         self.keys = Keys { count, value_bytes };
         let first = *self.hosts.running().first().ok_or("no node")?;
@@ -234,7 +234,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Kills nodes at the same moment, and records which keys have no complete copy any more.
+    /// Kills several nodes at once, and records which partitions lose their last complete replica.
     pub fn kill(&mut self, victims: &[usize]) {
         let running = self.hosts.running();
         let mut alive = Vec::new();
@@ -243,7 +243,8 @@ impl Trial {
             let (Ok(status), Ok(partitions)) = (self.hosts.status(host), self.hosts.partitions(host)) else {
                 continue;
             };
-            // A node that isn't listed in its own partition table may hold that of a cluster that has ended.
+            // Ignore a table that does not list its own node, because it may belong to a cluster that no
+            // longer exists.
             let is_newer = table.as_ref().is_none_or(|(version, _)| status.table_version > *version);
             if status.member(&status.node).is_some() && is_newer {
                 table = Some((status.table_version, partitions));
@@ -264,11 +265,10 @@ impl Trial {
         self.step(format_args!("killed {}; {kept} partitions still have a complete copy", names.join(", ")));
     }
 
-    /// Waits until all nodes that run are ready and one cluster, within the promised time, and records the time it
-    /// took as a figure.
+    /// Waits until all running nodes are ready and form one cluster, and records how long that took.
     ///
     /// # Errors
-    /// If they aren't.
+    /// If recovery takes longer than [`RECOVERY`], extended for the load on the machine.
     pub fn recover(&mut self) -> Done {
         let look = |hosts: &Hosts| hosts.are_one_cluster(&hosts.running());
         let took = self.wait("one cluster, every node ready", RECOVERY, look)?.as_secs_f64();
@@ -277,7 +277,7 @@ impl Trial {
         Ok(())
     }
 
-    /// Checks that no kill so far has taken the last complete copy of a key.
+    /// Checks that no key has lost its last complete replica so far.
     pub fn check_all_kept(&mut self) {
         let lost = (0..self.keys.count).filter(|&number| !self.kept.has(&Keys::name(number))).count();
         if lost > 0 {
@@ -285,7 +285,7 @@ impl Trial {
         }
     }
 
-    /// Reads the keys that still have a complete copy at every node that runs: all must be there.
+    /// Checks that every running node can read all keys that still have a complete replica.
     ///
     /// # Errors
     /// If a connection breaks.
@@ -308,8 +308,8 @@ impl Trial {
         Ok(())
     }
 
-    /// Checks the replies to clients: every existing key had its value, and every acknowledged write is there at
-    /// every node.
+    /// Checks that reads of existing keys returned their values, and that every node can read every
+    /// acknowledged write.
     ///
     /// # Errors
     /// If a connection breaks.

@@ -1,4 +1,4 @@
-//! Enough data for re-replication to take time.
+//! Fills a cluster with enough data that rebuilding a replica takes measurable time.
 
 use crate::harness::resp::Resp;
 use ringdove_core::resp::Reply;
@@ -18,7 +18,7 @@ impl Bulk {
     /// Writes `bytes` bytes of values, through all of `listeners` at once.
     ///
     /// # Errors
-    /// If one is not acknowledged.
+    /// If a write is not acknowledged.
     pub fn write(bytes: usize, listeners: &[SocketAddr]) -> Result<Bulk, String> {
         let bulk = Bulk { keys: bytes / VALUE_BYTES };
         let value = vec![b'v'; VALUE_BYTES];

@@ -1,22 +1,22 @@
-//! Checks that must hold for a history, whatever happened to the cluster. They are pure: each check
-//! takes records, including the reads after the end, and describes the breaches.
+//! Consistency checks that a history must pass under any fault. Each check is a pure function that takes the
+//! recorded requests, including the final reads, and describes the violations.
 
 use super::history::{Action, Load, Outcome, Record};
 use bytes::Bytes;
 use ringdove_sim::linearizability::{self, Op, Operation};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum number of steps to explain the history of one key.
+/// The step limit of the linearizability search for one key.
 const STEPS_MAX: u64 = 3_000_000;
-/// Readings of clocks are rounded to milliseconds at several places.
+/// A tolerance for clock readings, which are rounded to milliseconds several times.
 const ROUNDING_US: u64 = 5_000;
-/// Maximum number of breaches of one kind that are described.
+/// The maximum number of violations of one kind that a report describes.
 const TOLD_MAX: usize = 5;
 
 /// The results of all checks.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// Promises broken.
+    /// Descriptions of the violated guarantees.
     pub breaches: Vec<String>,
     pub acknowledged: usize,
     pub lost: usize,
@@ -26,7 +26,7 @@ pub struct Findings {
     /// Reads of deleted or expired values, and reads that missed an existing one.
     pub stale: usize,
     pub two_holders: usize,
-    /// The largest error of an expiry, in milliseconds.
+    /// The longest time by which a key expired early or late, in milliseconds.
     pub expiry_error_ms: f64,
     pub in_doubt: usize,
     pub refused: usize,
@@ -35,14 +35,14 @@ pub struct Findings {
 /// Tolerances of the checks.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Maximum error of an expiry, for nodes whose clocks disagree.
+    /// How early or late a key may expire when the nodes' clocks disagree.
     pub expiry_us: u64,
-    /// The time during which the cluster had a fault: writes in doubt must have been in flight then.
+    /// The start and end of the fault. Only writes that overlap this interval may have an unknown outcome.
     pub trouble_us: (u64, u64),
 }
 
 impl Findings {
-    /// Adds the first of these breaches, which are of one kind, and returns the number of all.
+    /// Records up to `TOLD_MAX` violations of one kind, and returns their total number.
     fn tell(&mut self, breaches: Vec<String>) -> usize {
         let count = breaches.len();
         self.breaches.extend(breaches.into_iter().take(TOLD_MAX));
@@ -100,7 +100,7 @@ fn by_key<'r>(records: impl Iterator<Item = &'r Record>) -> BTreeMap<&'r str, Ve
     keys
 }
 
-/// Every later read must return an acknowledged write.
+/// Checks keys that are written once. After the write is acknowledged, every read must return its value.
 fn unique<'r>(records: impl Iterator<Item = &'r Record>) -> Vec<String> {
     let mut breaches = Vec::new();
     for (key, records) in by_key(records) {
@@ -125,8 +125,8 @@ fn unique<'r>(records: impl Iterator<Item = &'r Record>) -> Vec<String> {
     breaches
 }
 
-/// For keys that one client writes repeatedly: the last read must return the last acknowledged
-/// write, or a later one in doubt.
+/// Checks keys that one client writes repeatedly. The final read must return the last acknowledged write, or
+/// a later write whose outcome is unknown.
 fn unique_last<'r>(records: impl Iterator<Item = &'r Record>) -> Vec<String> {
     let mut breaches = Vec::new();
     for (key, records) in by_key(records) {
@@ -148,7 +148,8 @@ fn unique_last<'r>(records: impl Iterator<Item = &'r Record>) -> Vec<String> {
     breaches
 }
 
-/// Acknowledged ≤ value ≤ acknowledged + in doubt, and no two increments led to the same sum.
+/// Checks that a counter includes all acknowledged increments, plus at most those whose outcome is unknown.
+/// No two increments may return the same value.
 fn counter(key: &str, records: &[&Record]) -> Vec<String> {
     let (mut acknowledged, mut in_doubt) = (0, 0);
     let mut sums = BTreeSet::new();
@@ -233,7 +234,7 @@ fn lock(key: &str, records: &[&Record], allowed_us: u64) -> Vec<String> {
     struct Held<'r> {
         record: &'r Record,
         token: [u64; 3],
-        /// The lock is certainly held from the answer until this time.
+        /// The client certainly holds the lock from the reply until this time.
         surely_until_us: u64,
     }
     let mut held: Vec<Held<'_>> = Vec::new();
@@ -282,7 +283,7 @@ fn lock(key: &str, records: &[&Record], allowed_us: u64) -> Vec<String> {
     breaches
 }
 
-/// The replies for a register must be linearizable: a single copy could have given them.
+/// Checks that the history of a register is linearizable.
 fn register(key: &str, records: &[&Record]) -> Option<String> {
     let bytes = |text: &String| Bytes::from(text.clone());
     let operation = |record: &&Record| {
@@ -319,8 +320,8 @@ fn doubt(record: &Record, bounds: &Bounds) -> Option<String> {
         .then(|| format!("{} in doubt at {} µs, while all was well: {why}", record.key, record.return_us))
 }
 
-/// The time, in seconds, for which each of these partitions wasn't served within `window_us`: the
-/// longest time between two answers to its probes, without the pause between probes.
+/// Returns how many seconds each partition was unavailable within `window_us`. This is the longest gap
+/// between two successful probes, minus the regular pause between probes.
 pub fn unavailable_s(
     records: &[Record],
     partitions: &BTreeSet<u16>,
@@ -357,7 +358,7 @@ pub fn probe_ms(records: &[Record], within_us: (u64, u64), wanted: impl Fn(u16) 
         .collect()
 }
 
-/// The quantile: the value that this share of all values doesn't exceed; 0 without values.
+/// Returns the quantile `share` (from 0 to 1) of `values`, or 0 if there are no values.
 pub fn quantile(values: &[f64], share: f64) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);

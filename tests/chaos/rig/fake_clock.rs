@@ -1,4 +1,4 @@
-//! A wrong wall clock for one process: libfaketime (Debian: `faketime`).
+//! Shifts the wall clock of one process with libfaketime (Debian: `faketime`).
 
 /// The path of the library, if it is installed.
 pub fn library() -> Option<String> {
@@ -8,8 +8,8 @@ pub fn library() -> Option<String> {
     library.into_iter().find(|library| std::path::Path::new(library).exists())
 }
 
-/// The environment of a process whose wall clock is changed by `source`, a variable of libfaketime and its value. Its
-/// monotonic clock stays right.
+/// Returns environment variables that shift a process's wall clock, but not its monotonic clock. `source` is
+/// the name and value of the libfaketime variable that provides the offset.
 pub fn environment(library: String, source: (&str, String)) -> Vec<(String, String)> {
     let variables = [
         ("LD_PRELOAD", library),

@@ -12,19 +12,19 @@ use std::time::Instant;
 pub enum Load {
     /// Writes every key once.
     Unique,
-    /// Increments without request ids: an increment in doubt may have been done.
+    /// Increments counters without request ids, so an unanswered increment may or may not have been applied.
     Counter,
-    /// Increments with request ids: each is done once.
+    /// Increments counters with request ids, so each increment is applied only once.
     NumberedCounter,
     /// Reads, writes, and compare-and-swaps, with several clients per key.
     Register,
-    /// Writes with a time to live, and reads around its end.
+    /// Writes keys with a TTL, and reads them before and after they expire.
     Expiry,
-    /// Writes, deletes, reads.
+    /// Writes keys, deletes them, and reads them back.
     Delete,
     /// Takes locks, and writes to the resources that they guard.
     Lock,
-    /// Writes to one partition over and over, to see when it is served.
+    /// Writes to one partition repeatedly, to measure its availability.
     Probe,
 }
 
@@ -62,14 +62,14 @@ pub enum Outcome {
     /// Whether a conditional action did something.
     Flag(bool),
     Token([u64; 3]),
-    /// It was not done, and won't be; with the reason.
+    /// The request was not applied and never will be. Contains the error.
     Refused(String),
-    /// It may have been done, or may still be; with the reason for the doubt.
+    /// The request may have been applied, or may still be applied. Contains the error.
     Doubt(String),
 }
 
 impl Outcome {
-    /// Whether it was done, or not done because of its condition.
+    /// Whether the request got a reply other than an error. An unmet condition is not an error.
     pub fn is_answer(&self) -> bool {
         !matches!(self, Outcome::Refused(_) | Outcome::Doubt(_))
     }
@@ -80,11 +80,12 @@ impl Outcome {
 pub struct Record {
     pub load: Load,
     pub client: u16,
-    /// The node that was asked, by its place; none for the QUIC client, which chooses itself.
+    /// The index of the host that received the request. `None` for the QUIC client, which does its own
+    /// routing.
     pub node: Option<usize>,
     pub key: String,
     pub action: Action,
-    /// Microseconds of the [`Recorder`].
+    /// When the request was sent, in microseconds since the [`Recorder`] was created.
     pub invoke_us: u64,
     pub return_us: u64,
     pub outcome: Outcome,
@@ -104,7 +105,7 @@ impl Default for Recorder {
 }
 
 impl Recorder {
-    /// Microseconds since the beginning.
+    /// Returns the microseconds since the recorder was created.
     pub fn now_us(&self) -> u64 {
         self.start.elapsed().as_micros() as u64
     }
@@ -119,7 +120,7 @@ impl Recorder {
         records.iter().filter(|record| record.outcome.is_answer()).count()
     }
 
-    /// Everything so far.
+    /// Returns all records collected so far.
     pub fn all(&self) -> Vec<Record> {
         self.records.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -128,7 +129,7 @@ impl Recorder {
 /// Writes records to a file, one per line.
 ///
 /// # Errors
-/// Errors of the file system.
+/// If a file operation fails.
 pub fn save(records: &[Record], file: &Path) -> std::io::Result<()> {
     let mut out = BufWriter::new(std::fs::File::create(file)?);
     for record in records {

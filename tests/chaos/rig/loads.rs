@@ -1,7 +1,7 @@
 //! The clients of a run.
 //!
-//! Redis clients are threads, each with one connection to its home node, and to the next one when
-//! that is gone. There is one QUIC client, with many tasks, as it is meant to be used.
+//! Each Redis client is a thread with one connection. It connects to its assigned node, and moves to the next
+//! node if that one fails. A single QUIC client is shared by many tasks, as in a real application.
 
 use super::history::{Action, Load, Outcome, Record, Recorder};
 use super::network::SECRET;
@@ -20,14 +20,14 @@ use std::time::Duration;
 
 use rand::RngExt;
 
-/// Clients that share registers; more make the check of a history slow.
+/// The number of clients that share the registers. More clients would slow down the linearizability check.
 const REGISTER_CLIENTS: usize = 5;
-/// Number of registers in use at once, and the time for which each is used: a history of one key
-/// should stay short.
+/// The number of registers in use at once. They are replaced after `REGISTER_LIFE_US`, which keeps the
+/// history of each key short.
 const REGISTERS: usize = 16;
 const REGISTER_LIFE_US: u64 = 3_000_000;
 const COUNTERS: usize = 4;
-/// Shorter than a failover, so that locks also expire by themselves.
+/// The lease is shorter than a failover, so that the test also covers locks that expire.
 const LEASE: Duration = Duration::from_millis(1_500);
 const LOCKS: usize = 2;
 const LOCK_CLIENTS: usize = 3;
@@ -37,7 +37,7 @@ const LOCK_CLIENTS: usize = 3;
 pub struct Pace {
     /// Pause between two actions of one Redis client.
     pub every: Duration,
-    /// Partitions that are probed, spread over all.
+    /// The number of partitions to probe, spread over the whole range.
     pub probed: u16,
     /// Pause between two probes of a partition.
     pub probe_every: Duration,
@@ -58,7 +58,7 @@ impl Shared {
     }
 }
 
-/// Clients at work, until stopped.
+/// The running clients.
 pub struct Loads {
     shared: Shared,
     threads: Vec<JoinHandle<()>>,
@@ -73,7 +73,7 @@ struct RedisClient {
     connection: Option<(usize, Resp)>,
 }
 
-/// The outcome of a request with this reply.
+/// Converts a reply to an outcome.
 fn outcome(reply: Reply) -> Outcome {
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
     match reply {
@@ -261,8 +261,8 @@ fn registers(mut redis: RedisClient) {
     }
 }
 
-/// Reads a register with its version and writes it if the version is still the same. As every
-/// value is written once only, the same version is the same value.
+/// Reads a register and its version, and writes it if the version is unchanged. Each value is written only
+/// once, so comparing versions is equivalent to comparing values.
 fn swap(redis: &mut RedisClient, key: &str, value: String) {
     let read = |reply: &Reply| match reply {
         Reply::Array(parts) => match parts.first() {
@@ -458,7 +458,7 @@ pub fn probe_key(partition: u16, partitions: u16) -> String {
     here.next().expect("a key for every partition")
 }
 
-/// The client's number of a probe is its partition.
+/// Writes to one partition repeatedly. The records use the partition number as their client number.
 async fn probe(shared: Shared, client: Client, partition: u16, partitions: u16) {
     let key = probe_key(partition, partitions);
     let pause = rand::rng().random_range(0.0..1.0);

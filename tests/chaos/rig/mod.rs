@@ -1,12 +1,11 @@
-//! A cluster of real processes, faults, and clients that observe it.
+//! Injects faults into a cluster of real processes while clients use it.
 //!
-//! A *row* (`rows`) is one kind of fault. To run it, a [`Stage`](stage::Stage) starts five nodes on
-//! a `network`, lets `loads` work on them, applies the fault, waits until the cluster has healed,
-//! and passes the requests and replies of the clients (`history`) to the `checks`. The outcome is a
-//! [`Report`](report::Report); `timeline` draws it.
+//! `rows` is the table of fault tests. To run a test, a [`Stage`](stage::Stage) starts the nodes on a
+//! `network`, starts the clients (`loads`), injects the fault, and waits until the cluster has recovered. It
+//! then passes the clients' requests and replies (`history`) to the `checks`. The result is a
+//! [`Report`](report::Report), which `timeline` draws as a chart.
 //!
-//! Everything that is started (processes, namespaces, relays) ends when its value is dropped, also
-//! by a panic.
+//! Processes, namespaces and relays are cleaned up when their owners are dropped, even after a panic.
 
 pub mod bulk;
 pub mod checks;

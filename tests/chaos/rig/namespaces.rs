@@ -1,7 +1,7 @@
 //! A network namespace for each node, joined by a bridge. Needs root and `ip` (iproute2).
 //!
-//! A cut is a wrong link-layer address: packets are sent but reach no node, in one direction,
-//! without an error for the sender. Real networks fail like this, and it needs no packet filter.
+//! To cut a link, the sender is given a wrong MAC address for the receiver. Packets in that direction then
+//! vanish without an error, as they do in real network failures. This method needs no packet filter.
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr};
@@ -103,15 +103,16 @@ impl Namespaces {
         format!("{}.{place}", self.bridge)
     }
 
-    /// Writes the host names that a node resolves; also while it runs. The first time must be before
-    /// it starts.
+    /// Writes the hosts file of a node. The first call must precede the node's start. Later calls also affect
+    /// a running node.
     ///
     /// # Errors
-    /// Errors of the file system.
+    /// If a file operation fails.
     pub fn set_names(&self, place: usize, names: &[(&str, IpAddr)]) -> Result<(), String> {
         let folder = names_folder(&self.namespace(place));
         let lines: String = names.iter().map(|(name, address)| format!("{address} {name}\n")).collect();
-        // `ip netns exec` mounts both over the files in /etc. No name server is asked.
+        // `ip netns exec` mounts these two files over their counterparts in /etc, so no DNS server is
+        // queried.
         std::fs::create_dir_all(&folder)
             .and_then(|()| std::fs::write(folder.join("nsswitch.conf"), "hosts: files\n"))
             .and_then(|()| std::fs::write(folder.join("hosts"), format!("127.0.0.1 localhost\n{lines}")))
@@ -138,7 +139,7 @@ impl Namespaces {
         *command = wrapped;
     }
 
-    /// Cuts or joins directed pairs of nodes.
+    /// Cuts the links for which `is_cut(from, to)` is true, and restores all other links.
     ///
     /// # Errors
     /// The error of `ip`.
@@ -157,7 +158,7 @@ impl Namespaces {
 
 impl Drop for Namespaces {
     fn drop(&mut self) {
-        // One by one, as a namespace that could not be made can't be removed.
+        // Remove the namespaces separately, because a batch would fail at a namespace that was never created.
         for place in 0..self.count {
             remove(&self.namespace(place));
         }
@@ -165,7 +166,7 @@ impl Drop for Namespaces {
     }
 }
 
-/// The directory with the files of a namespace that `ip netns exec` puts in place of those in /etc.
+/// Returns the directory whose files `ip netns exec` mounts over those in /etc.
 fn names_folder(namespace: &str) -> PathBuf {
     Path::new("/etc/netns").join(namespace)
 }

@@ -14,20 +14,20 @@ const RELAY_PORT: u16 = 7380;
 /// The secret of nodes that aren't on loopback. No other host can reach them.
 pub const SECRET: &str = "a secret of a network that is gone in a minute";
 
-/// What kind of network a row needs.
+/// The kind of network that a test needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Any; nothing is done to it.
+    /// The test injects no network faults.
     Any,
-    /// Cuts: namespaces if we may make them, else relays.
+    /// The test cuts links. It uses network namespaces if permitted, and relays otherwise.
     Cuts,
-    /// Loss, delay and doubling: relays.
+    /// The test drops, delays or duplicates packets, which requires relays.
     Relays,
 }
 
 /// The network of one cluster.
 pub enum Network {
-    /// Addresses of loopback, with relays between them or without.
+    /// Loopback addresses, optionally with relays between the nodes.
     Loopback { subnet: [u8; 3], relays: Option<Relays> },
     /// A namespace for each node.
     Namespaces(Namespaces),
@@ -42,7 +42,7 @@ impl Network {
                 Err(reason) => eprintln!("no network namespaces ({reason}); on loopback then"),
             }
         }
-        // Random, as two runs at the same time must not share addresses.
+        // Choose a random subnet, so that concurrent runs do not share addresses.
         let [_, a, b, _] = rand::random::<[u8; 4]>();
         let mut network = Network::Loopback { subnet: [127, a | 1, b], relays: None };
         if need != Need::Any {
@@ -76,17 +76,17 @@ impl Network {
         SocketAddr::new(self.address(place), port)
     }
 
-    /// Lets a node resolve a host name to the addresses of these places.
+    /// Makes `name` resolve to the addresses of the hosts in `to`, for one node only.
     ///
     /// # Errors
-    /// Errors of the system; on loopback there are no separate host names.
+    /// If the hosts file cannot be written, or if the network does not use namespaces.
     pub fn resolve(&self, node: usize, name: &str, to: &[usize]) -> Result<(), String> {
         let Network::Namespaces(namespaces) = self else { return Err("no names on loopback".to_owned()) };
         let names: Vec<_> = to.iter().map(|&place| (name, namespaces.address(place))).collect();
         namespaces.set_names(node, &names)
     }
 
-    /// The flags that put a node at its place.
+    /// Returns the flags that make a node use the addresses of host `place`.
     pub fn flags(&self, place: usize) -> Vec<String> {
         let mut flags = Vec::new();
         for (listener, port) in [("--resp", RESP_PORT), ("--quic", QUIC_PORT), ("--admin", ADMIN_PORT)] {
@@ -104,7 +104,7 @@ impl Network {
         self.socket(place, if relayed { RELAY_PORT } else { QUIC_PORT }).to_string()
     }
 
-    /// Makes a node's command run at its place.
+    /// Gives a command the cluster secret, and makes it run in the host's namespace if there is one.
     pub fn enter(&self, place: usize, command: &mut Command) {
         command.env("RINGDOVE_SECRET", SECRET);
         if let Network::Namespaces(namespaces) = self {
@@ -112,10 +112,11 @@ impl Network {
         }
     }
 
-    /// Cuts exactly these directed pairs.
+    /// Drops all packets in the directions for which `is_cut(from, to)` is true, and restores all other
+    /// links.
     ///
     /// # Errors
-    /// Errors of the system.
+    /// If `ip` fails.
     ///
     /// # Panics
     /// If the network was made without relays.
@@ -131,7 +132,7 @@ impl Network {
         }
     }
 
-    /// Changes the rules for packets.
+    /// Changes how the relays treat packets.
     ///
     /// # Panics
     /// If the network was made without relays.

@@ -1,4 +1,6 @@
-//! The nodes of a cluster, each at its place, and the operations on them.
+//! Starts, stops and queries the nodes of a test cluster.
+//!
+//! A *place* is the index of a host in the test network. It has fixed addresses and runs at most one node.
 
 use super::history::Recorder;
 use super::network::Network;
@@ -17,32 +19,33 @@ use std::time::{Duration, Instant};
 /// Pause between two checks of the cluster.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// The nodes that clients may use, by place.
+/// The RESP address of each host, or `None` if clients should not use that host.
 pub type Listeners = Arc<Mutex<Vec<Option<SocketAddr>>>>;
 
-/// The nodes.
+/// The node processes of a test cluster, and their network.
 pub struct Nodes {
-    // Before the network, so that they end first.
+    // Declared before `network`, so that the processes are dropped first.
     places: Vec<Option<Process>>,
-    /// The output of nodes that have ended: place and lines.
+    /// The host index and the output of each node that has exited.
     past: Vec<(usize, Vec<String>)>,
     pub network: Network,
     pub listeners: Listeners,
     flags: Vec<String>,
     /// The program that nodes are started with, if it isn't this build.
     pub program: Option<PathBuf>,
-    /// Whether nodes of this build keep the cluster at its level.
+    /// Whether nodes of this build are told not to raise the cluster's feature level.
     pub holds_level: bool,
-    /// The parent of the nodes' data directories, if they have any. After the nodes, so that it is removed last.
+    /// The parent of the nodes' data directories, if any. Declared after `places`, so that it outlives the
+    /// processes.
     pub directories: Option<tempfile::TempDir>,
-    /// Additional environment variables for the nodes of a place.
+    /// Additional environment variables for each host.
     environment: Vec<Vec<(String, String)>>,
-    /// The clock for the times of kills.
+    /// Provides the timestamps that `kill` returns.
     recorder: Recorder,
 }
 
 impl Nodes {
-    /// Places for nodes; none is started yet.
+    /// Prepares `places` hosts without starting any nodes.
     pub fn new(network: Network, places: usize, flags: &[&str], recorder: Recorder) -> Nodes {
         Nodes {
             places: (0..places).map(|_| None).collect(),
@@ -58,12 +61,13 @@ impl Nodes {
         }
     }
 
-    /// Sets additional environment variables for the node at a place.
+    /// Sets additional environment variables for the nodes that start on a host.
     pub fn set_environment(&mut self, place: usize, variables: Vec<(String, String)>) {
         self.environment[place] = variables;
     }
 
-    /// Starts a node. Its seeds are the running nodes and, if nodes have data directories, all places that had a node.
+    /// Starts a node with the running nodes as its seeds. With data directories, the hosts of all earlier
+    /// nodes are seeds too.
     pub fn start(&mut self, place: usize) {
         let mut flags = self.network.flags(place);
         flags.extend(["--name".to_owned(), format!("dove-{}", place + 1)]);
@@ -82,7 +86,7 @@ impl Nodes {
         let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
         let (network, environment, program) = (&self.network, &self.environment[place], &self.program);
         let process = process::start_with(&flags, |command: &mut Command| {
-            // With the time of each line.
+            // Switch to the log format that has timestamps.
             let own = command.get_program().to_owned();
             let mut timed = Command::new(program.as_deref().map_or(own.as_os_str(), Path::as_os_str));
             timed.args(
@@ -104,21 +108,20 @@ impl Nodes {
         self.places[place] = Some(process);
     }
 
-    /// Sets the address at which clients reach the node at a place; with `None` they use other
-    /// nodes.
+    /// Sets the address at which clients reach a host. With `None`, clients connect to other hosts.
     pub fn set_listener(&self, place: usize, listener: Option<SocketAddr>) {
         self.listeners.lock().unwrap_or_else(PoisonError::into_inner)[place] = listener;
     }
 
-    /// The places with a node, in order.
+    /// Returns the indexes of the hosts that run a node, in ascending order.
     pub fn running(&self) -> Vec<usize> {
         (0..self.places.len()).filter(|&place| self.places[place].is_some()).collect()
     }
 
-    /// The node at a place.
+    /// Returns the node on a host.
     ///
     /// # Panics
-    /// If there is none.
+    /// If the host has no node.
     pub fn at(&self, place: usize) -> &Process {
         self.places[place].as_ref().expect("a node at that place")
     }
@@ -137,10 +140,10 @@ impl Nodes {
         at_us
     }
 
-    /// Asks a node to leave, and waits until it did.
+    /// Sends SIGTERM to a node, and waits for it to exit.
     ///
     /// # Errors
-    /// If it left with an error.
+    /// If the node exits with an error.
     pub fn stop(&mut self, place: usize, deadline: Duration) -> Result<(), String> {
         let mut node = self.take(place);
         node.signal(Signal::TERM);
@@ -149,12 +152,12 @@ impl Nodes {
         if status.success() { Ok(()) } else { Err(format!("node {} left with {status}", place + 1)) }
     }
 
-    /// Removes a node from its place without ending it. It may be paused.
+    /// Stops tracking a node without killing it, and returns its process, which may be paused.
     pub fn set_aside(&mut self, place: usize) -> Process {
         self.take(place)
     }
 
-    /// Pauses a node with SIGSTOP, which it doesn't notice.
+    /// Pauses a node with SIGSTOP.
     pub fn pause(&self, place: usize) {
         self.at(place).signal(Signal::STOP);
     }
@@ -173,7 +176,7 @@ impl Nodes {
     /// The status of the cluster that a node reports.
     ///
     /// # Errors
-    /// If it doesn't answer.
+    /// If the node does not answer.
     pub fn status(&self, place: usize) -> Result<ClusterStatus, String> {
         self.at(place).status()
     }
@@ -181,20 +184,20 @@ impl Nodes {
     /// The partition table that a node reports.
     ///
     /// # Errors
-    /// If it doesn't answer.
+    /// If the node does not answer.
     pub fn partitions(&self, place: usize) -> Result<PartitionsStatus, String> {
         http::partitions(self.at(place).admin)
     }
 
-    /// The place of the node with this id.
+    /// Returns the host index of the node with this id.
     pub fn place_of(&self, node: &str) -> Option<usize> {
         self.places.iter().position(|here| here.as_ref().is_some_and(|process| process.node == node))
     }
 
-    /// The place of the Raft leader.
+    /// Returns the host index of the Raft leader.
     ///
     /// # Errors
-    /// If none is known in time.
+    /// If no leader is known in time.
     pub fn leader(&self) -> Result<usize, String> {
         let find = || {
             let first = *self.running().first().ok_or("no node")?;
@@ -204,11 +207,11 @@ impl Nodes {
         Ok(wait("a leader", Duration::from_secs(20), find)?.0)
     }
 
-    /// Waits until every node reports exactly the running ones as members, and all copies as
-    /// complete. Returns the time it took.
+    /// Waits until every node reports that exactly the running nodes are up and that all replicas are
+    /// complete. Returns the time that this took.
     ///
     /// # Errors
-    /// The last reason why they don't.
+    /// If the deadline passes. The error describes the last status.
     pub fn settle(&self, deadline: Duration) -> Result<Duration, String> {
         let running = self.running();
         let look = |&place: &usize| {
@@ -232,7 +235,7 @@ impl Nodes {
         self.counters(name).values().sum()
     }
 
-    /// A counter of all running nodes, by their ids.
+    /// Returns the value of a counter on each running node, by node id.
     pub fn counters(&self, name: &str) -> BTreeMap<String, u64> {
         let of = |place: usize| {
             let count = self.status(place).ok()?.counters.get(name).copied()?;
@@ -241,7 +244,7 @@ impl Nodes {
         self.running().into_iter().filter_map(of).collect()
     }
 
-    /// Log lines that no node should write (panics, alarms), and nodes that ended by themselves.
+    /// Reports panics and invariant alarms in the logs, and nodes that exited unexpectedly.
     pub fn complaints(&mut self) -> Vec<String> {
         let mut found = Vec::new();
         let ended = |process: &mut Process| !process.is_running();
@@ -266,7 +269,7 @@ impl Nodes {
     /// Writes the output of every node into a directory.
     ///
     /// # Errors
-    /// Errors of the file system.
+    /// If a file operation fails.
     pub fn save_output(&self, folder: &Path) -> std::io::Result<()> {
         for (number, (place, lines)) in self.output().into_iter().enumerate() {
             std::fs::write(folder.join(format!("node-{}-{number}.log", place + 1)), lines.join("\n") + "\n")?;
@@ -275,10 +278,10 @@ impl Nodes {
     }
 }
 
-/// Calls `look` until it has a result, and returns that with the time it took.
+/// Calls `look` until it succeeds, and returns its value and the elapsed time.
 ///
 /// # Errors
-/// At the deadline, with the reason of the last attempt.
+/// If the deadline passes. The error includes that of the last attempt.
 pub fn wait<T>(
     what: &str,
     deadline: Duration,

@@ -1,9 +1,8 @@
-//! A relay of UDP packets in front of every node, which loses, delays, doubles or swallows them.
+//! A UDP relay in front of each node, which can drop, delay and duplicate packets.
 //!
-//! Nodes know each other only by their relays' addresses. A node's packets come from the very
-//! address that it listens on, so a relay knows the sender of each packet and the receiver of each
-//! answer, and can treat every directed pair of nodes differently. Packets of clients pass
-//! unchanged.
+//! Nodes know each other only by the addresses of their relays. A node sends from the address that it listens
+//! on, so a relay can identify the sender and treat each direction of each link differently. Packets of
+//! clients pass unchanged.
 
 use rand::RngExt;
 use std::collections::{HashMap, HashSet};
@@ -26,14 +25,14 @@ pub struct Rules {
     pub loss: f64,
     /// Share of packets sent twice, 0 to 1.
     pub doubled: f64,
-    /// Each packet is held up for a random time up to this, so that they overtake each other.
+    /// The maximum random delay of a packet. The delays also reorder packets.
     pub delay_max: Duration,
-    /// Directed pairs of nodes between which nothing passes.
+    /// The `(from, to)` pairs of nodes whose packets are all dropped.
     pub cuts: HashSet<(usize, usize)>,
 }
 
 impl Rules {
-    /// The delays of the copies of a packet that pass.
+    /// Returns one delay for each delivery of a packet: none if it is dropped, and two if it is duplicated.
     fn copies(&self, pair: Option<(usize, usize)>) -> Vec<Duration> {
         let Some(pair) = pair else { return vec![Duration::ZERO] };
         let mut rng = rand::rng();
@@ -102,7 +101,7 @@ impl Drop for Relays {
 fn bind(address: SocketAddr) -> UdpSocket {
     let socket = std::net::UdpSocket::bind(address).expect("the relay's address is free");
     let sized = socket2::SockRef::from(&socket);
-    // The system may grant less.
+    // The kernel may grant smaller buffers.
     let _granted = sized.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
     let _granted = sized.set_send_buffer_size(SOCKET_BUFFER_BYTES);
     socket.set_nonblocking(true).expect("a socket");
@@ -110,7 +109,7 @@ fn bind(address: SocketAddr) -> UdpSocket {
 }
 
 struct Relay {
-    /// The node behind it.
+    /// The index of the node behind this relay.
     to: usize,
     node: SocketAddr,
     /// The addresses of all nodes.
@@ -167,7 +166,7 @@ async fn pass(
     let copies = rules.lock().unwrap_or_else(PoisonError::into_inner).copies(pair);
     for delay in copies {
         if delay.is_zero() {
-            // A packet that can't be sent is a packet lost.
+            // Treat a failed send as packet loss.
             let _sent = socket.send_to(packet, to).await;
         } else {
             let (packet, socket) = (packet.to_vec(), socket.clone());

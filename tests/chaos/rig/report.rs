@@ -1,23 +1,23 @@
-//! The report of a run, and a table of many.
+//! The report of a single run, and the summary table of many runs.
 
 use super::checks::{Findings, quantile};
 use super::rows::Row;
 use std::collections::BTreeMap;
 
-/// The results of one run of a row.
+/// The results of one run of a fault test.
 pub struct Report {
     pub row: &'static Row,
     pub run: u32,
     pub network: &'static str,
-    /// Promises broken: none may be.
+    /// Violated guarantees. Any entry fails the run.
     pub breaches: Vec<String>,
-    /// Goals in time or number that were missed. A busy machine can be the reason.
+    /// Performance targets that were missed, possibly because the machine was busy.
     pub misses: Vec<String>,
     pub findings: Findings,
-    /// How long partitions with a copy on a node in trouble weren't served.
+    /// How long each partition with a replica on a faulty node was unavailable.
     pub unavailable_s: Vec<f64>,
-    /// The 99th percentile of probes before the fault, and during it for partitions without a copy
-    /// on a node in trouble.
+    /// The p99 latency of probes before the fault. `others_p99_ms` is the p99 during the fault, for
+    /// partitions that have no replica on a faulty node.
     pub p99_before_ms: f64,
     pub others_p99_ms: f64,
     /// Median, 99th percentile and maximum of all probes during the fault.
@@ -25,7 +25,7 @@ pub struct Report {
     pub healed_s: f64,
     pub promotions: u64,
     pub digests_equal: u64,
-    /// Other figures that a row measures.
+    /// Measurements that are specific to this fault test.
     pub figures: BTreeMap<&'static str, f64>,
     /// Events with their times, in microseconds.
     pub marks: Vec<(u64, String)>,
@@ -70,7 +70,7 @@ impl Report {
         }
     }
 
-    /// One line for the terminal.
+    /// Formats the report for the terminal.
     pub fn line(&self) -> String {
         let verdict = match (self.breaches.len(), self.misses.len()) {
             (0, 0) => "ok".to_owned(),
@@ -106,7 +106,7 @@ impl Report {
     }
 }
 
-/// All runs by row, in Markdown.
+/// Summarizes the runs as a Markdown table, with one row for each fault.
 pub fn table(reports: &[Report]) -> String {
     let mut rows: BTreeMap<usize, Vec<&Report>> = BTreeMap::new();
     for report in reports {

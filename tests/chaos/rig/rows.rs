@@ -1,4 +1,5 @@
-//! The table of faults. Each row has a fault, and goals in addition to the checks that always apply.
+//! The table of fault tests. Each row defines a fault and its performance targets. The consistency checks are
+//! the same for all rows.
 
 use super::bulk::Bulk;
 use super::checks::quantile;
@@ -20,12 +21,12 @@ type Done = Result<(), String>;
 
 /// One kind of fault.
 pub struct Row {
-    /// For the command line.
+    /// The name that selects this fault on the command line.
     pub name: &'static str,
-    /// For the table.
+    /// The description in the summary table.
     pub title: &'static str,
     pub network: Need,
-    /// Nodes at the start, and places for more.
+    /// The number of nodes at the start. `places` is the number of hosts, including spare hosts.
     pub nodes: usize,
     pub places: usize,
     pub flags: &'static [&'static str],
@@ -251,7 +252,8 @@ fn flicker(stage: &mut Stage) -> Done {
     stage.heal()
 }
 
-/// All partitions of a node change their primary at once, so one failover counts as many promotions.
+/// A failover promotes a replica for each partition that the node led, so the limit is a number of
+/// partitions.
 fn flicker_goals(report: &mut Report) {
     report.at_most(
         "partitions promoted",
@@ -282,8 +284,8 @@ fn cut_off(stage: &mut Stage, minority: &[usize], time: Duration) -> Done {
     stage.report.at_most("healed s", healed, 10.0);
     let last_read_us = readers.last_us(join_us);
     stage.report.at_most("minority read for s", last_read_us.saturating_sub(cut_us) as f64 / 1e6, 2.0);
-    // Writes that the minority acknowledged by itself. Partitions with all their copies in the minority
-    // continue until it notices that it is one.
+    // Count the writes that the minority acknowledged while it was isolated. A partition whose replicas are
+    // all in the minority may accept writes until those nodes notice that they have lost the quorum.
     const NOTICED_US: u64 = 2_000_000;
     let records = stage.recorder.all();
     let inside = |record: &&Record| record.node.is_some_and(is_inside);
@@ -299,11 +301,11 @@ fn cut_off(stage: &mut Stage, minority: &[usize], time: Duration) -> Done {
     Ok(())
 }
 
-/// Clients that read at some nodes, with a new connection for every read, as a read may have to wait.
+/// Clients that read from selected nodes. Each read uses a new connection, because an earlier read may block.
 struct Readers(Vec<std::thread::JoinHandle<Vec<u64>>>);
 
 impl Readers {
-    /// Reads keys of all kinds of partitions, for 6 s.
+    /// Reads keys from a sample of the partitions for 6 s.
     fn start(stage: &Stage, places: &[usize]) -> Readers {
         let keys = (0..PARTITION_COUNT_DEFAULT)
             .step_by(4)
@@ -350,7 +352,7 @@ fn one_way(stage: &mut Stage, what: &str, place: usize, is_cut: impl Fn(usize, u
     partial_cut(stage, &format!("node {} {what}", place + 1), &[place], time, is_cut)
 }
 
-/// A cut that leaves a direct or indirect path between all nodes, or affects only some nodes.
+/// Cuts some links for `time`, and checks that no node outside `troubled` is declared dead.
 fn partial_cut(
     stage: &mut Stage,
     what: &str,
@@ -364,7 +366,7 @@ fn partial_cut(
         stage.trouble(what, troubled)?;
     }
     stage.nodes.network.cut(is_cut)?;
-    // Only nodes in trouble may be declared dead.
+    // Only the nodes in `troubled` may be declared dead.
     let healthy: Vec<usize> =
         stage.nodes.running().into_iter().filter(|place| !troubled.contains(place)).collect();
     let start = Instant::now();
@@ -491,7 +493,7 @@ fn clock(stage: &mut Stage) -> Done {
         stage.pause_for(stage.either(Duration::from_millis(700), Duration::from_secs(5)));
     }
     stage.calm("jumped enough");
-    // After the kill, its keys expire by other nodes' clocks.
+    // After the skewed node is killed, the clocks of the other nodes decide when its keys expire.
     let promotions = stage.promotions() as f64;
     stage.report.at_most("promotions by clock", promotions, 0.0);
     kill(stage, SKEWED)?;
@@ -537,7 +539,7 @@ fn rolling_goals(report: &mut Report) {
     report.at_most("probe max ms", max_ms, 200.0);
 }
 
-/// The share of copies on nodes that didn't hold them before.
+/// Returns the fraction of replicas that have moved to another node.
 fn moved(before: &PartitionsStatus, after: &PartitionsStatus) -> f64 {
     let (mut copies, mut new) = (0.0, 0.0);
     for (before, after) in before.partitions.iter().zip(&after.partitions) {
@@ -617,7 +619,7 @@ fn second_kill(stage: &mut Stage) -> Done {
     kill(stage, (first + 2) % 5)
 }
 
-/// The copies of a killed node are rebuilt, while no client uses most of that data.
+/// Kills a node that holds a lot of mostly idle data, and measures how its replicas are rebuilt.
 fn refill(stage: &mut Stage) -> Done {
     let per_node: usize = stage.either(16 << 20, 1 << 30);
     stage.mark("filling");
@@ -640,8 +642,8 @@ fn refill_goals(report: &mut Report) {
     report.at_most("copies full again s", healed_s, 60.0);
 }
 
-/// Four nodes are killed, and one is paused. When it continues, there is a new cluster at its peers'
-/// addresses.
+/// Kills four nodes and pauses the fifth. When the fifth node resumes, a new cluster runs at the addresses of
+/// its former peers.
 fn all_killed(stage: &mut Stage) -> Done {
     let old = stage.nodes.status(0)?.incarnation;
     let old_id = stage.nodes.at(4).node.clone();
@@ -664,7 +666,7 @@ fn all_killed(stage: &mut Stage) -> Done {
     stage.report.figures.insert("keys written since", keys as f64);
     sleeper.signal(rustix::process::Signal::CONT);
     stage.mark("SIGCONT of the old node 5");
-    // Long enough for it to find its old peers' addresses.
+    // Give the resumed node time to contact the addresses of its former peers.
     let start = Instant::now();
     while start.elapsed() < Duration::from_secs(5) {
         for place in 0..4 {

@@ -1,4 +1,4 @@
-//! One run of a row: a cluster, its clients, and its faults.
+//! Runs one fault test: starts a cluster and its clients, injects the fault, and checks the results.
 
 use super::checks::{self, Bounds, Findings};
 use super::history::{self, Action, Load, Outcome, Record, Recorder};
@@ -16,17 +16,17 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Number of keys that are read at once after the end.
+/// The number of keys in each pipeline of the final reads.
 const READ_BATCH: usize = 500;
-/// Time limit for two comparisons of all digests, which are compared every 30 s.
+/// Allows for two rounds of digest comparison, which nodes run every 30 s.
 const DIGESTS_DEADLINE: Duration = Duration::from_secs(75);
 
-/// The extent of a run.
+/// How long and thorough a run is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Effort {
     /// The shortest run that is still meaningful: for CI.
     Smoke,
-    /// The full run, for the table of faults.
+    /// The full run, whose results appear in `docs/faults.md`.
     Full,
 }
 
@@ -42,39 +42,39 @@ pub struct Settings {
 
 /// A cluster with clients, during one run.
 pub struct Stage {
-    // Before the nodes, so that clients end first.
+    // Declared before `nodes`, so that the clients stop first.
     loads: Option<Loads>,
     pub nodes: Nodes,
     pub recorder: Recorder,
     pub settings: Settings,
     pub report: Report,
     pace: Pace,
-    /// Partitions with a copy on a node in trouble and another elsewhere.
+    /// Partitions with replicas on both faulty and healthy nodes.
     affected: BTreeSet<u16>,
-    /// Partitions all of whose copies are on nodes in trouble.
+    /// Partitions whose replicas are all on faulty nodes.
     swallowed: BTreeSet<u16>,
     /// From the first fault to the end of the last, in microseconds.
     trouble_us: Option<(u64, u64)>,
     healed_us: Option<u64>,
-    /// Maximum error of an expiry.
+    /// How early or late a key may expire.
     pub expiry_allowed: Duration,
     /// Promotions of each node before the first fault.
     promotions_before: BTreeMap<String, u64>,
     /// The time at which the clients had warmed up.
     warm_us: u64,
-    /// Held while there is load. See [`take_turn`].
+    /// The lock file that is held while the clients run. See [`take_turn`].
     turn: Option<File>,
 }
 
-/// Waits until no other cluster of these tests is under load on this machine, as that would distort the
-/// figures. The wait for digests disturbs no other run, so several programs at the same time finish sooner
-/// than one after the other. `None` if there is no place for the lock file.
+/// Takes a machine-wide lock, so that only one test cluster is under load at a time. Concurrent loads would
+/// distort the measurements. A run releases the lock before it waits for digests, so several test programs
+/// can still overlap. Returns `None` if the lock file cannot be used.
 fn take_turn() -> Option<File> {
     let file = File::create(std::env::temp_dir().join("ringdove-chaos.lock")).ok()?;
     file.lock().is_ok().then_some(file)
 }
 
-/// Runs a row once. Panics within it count as breaches.
+/// Runs a fault test once. A panic is reported as a violation.
 pub fn run(row: &'static Row, number: u32, settings: &Settings) -> Report {
     let run = std::panic::AssertUnwindSafe(|| run_unguarded(row, number, settings));
     std::panic::catch_unwind(run).unwrap_or_else(|panic| {
@@ -168,7 +168,7 @@ impl Stage {
         wait("fair shares", Duration::from_secs(60), shares).map(drop)
     }
 
-    /// One of two values, by the effort of this run.
+    /// Returns `smoke` in a smoke run, and `full` in a full run.
     pub fn either<T>(&self, smoke: T, full: T) -> T {
         match self.settings.effort {
             Effort::Smoke => smoke,
@@ -181,10 +181,10 @@ impl Stage {
         std::thread::sleep(time);
     }
 
-    /// Waits until clients got `count` more answers.
+    /// Waits until the clients have received `count` more replies.
     ///
     /// # Errors
-    /// If they don't in time.
+    /// If the replies do not arrive in time.
     pub fn work(&self, count: usize) -> Result<(), String> {
         let until = self.recorder.answered() + count;
         let look = || match self.recorder.answered() {
@@ -200,7 +200,7 @@ impl Stage {
         self.report.marks.push((at_us, what.to_owned()));
     }
 
-    /// Records that a fault begins now, for partitions with a copy on these nodes.
+    /// Records the start of a fault that affects the partitions with a replica on these hosts.
     ///
     /// # Errors
     /// If no node returns the partition table.
@@ -232,7 +232,7 @@ impl Stage {
         self.trouble_us.get_or_insert((now_us, now_us));
     }
 
-    /// Whether all copies of a key are on nodes in trouble.
+    /// Whether all replicas of a key are on faulty nodes.
     pub fn is_swallowed(&self, key: &str) -> bool {
         self.swallowed.contains(&Slot::of(key.as_bytes()).partition(PARTITION_COUNT_DEFAULT).0)
     }
@@ -246,13 +246,13 @@ impl Stage {
         }
     }
 
-    /// Promotions since the first fault, of nodes that still run.
+    /// Returns the number of promotions on the running nodes since the first fault.
     pub fn promotions(&self) -> u64 {
         let before = |node| self.promotions_before.get(node).copied().unwrap_or(0);
         self.nodes.counters("promotions").iter().map(|(node, count)| count - before(node)).sum()
     }
 
-    /// Waits until all members that run have their copies again.
+    /// Waits until the running members have fully replicated all partitions again.
     ///
     /// # Errors
     /// If that takes too long.
@@ -368,7 +368,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Waits until every copy has been compared with its primary, from now on.
+    /// Waits until the digest of every replica has been compared with its primary's digest once more.
     fn compare_digests(&self) -> Result<(), String> {
         let begin = self.nodes.counter("digests_equal");
         let status = self.nodes.status(*self.nodes.running().first().ok_or("no node")?)?;

@@ -1,4 +1,4 @@
-//! A process that gets only a small share of a processor: stopped and continued in turn.
+//! Limits the CPU time of a process by alternating SIGSTOP and SIGCONT.
 
 use rustix::process::{Pid, Signal, kill_process};
 use std::sync::Arc;
@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// One period of running and being stopped.
+/// The length of one cycle of stopping and resuming the process.
 const TURN: Duration = Duration::from_millis(100);
 
-/// A process that is being held back, until dropped.
+/// Throttles a process until this value is dropped.
 pub struct Throttle {
     pid: Pid,
     stop: Arc<AtomicBool>,
@@ -28,7 +28,7 @@ impl Throttle {
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) && kill_process(pid, Signal::STOP).is_ok() {
                 std::thread::sleep(TURN.mul_f64(1.0 - share));
-                // Its id is still valid: the owner of this value waits for the process.
+                // The process id is still valid, because only the owner of the throttle reaps the process.
                 let _continued = kill_process(pid, Signal::CONT);
                 std::thread::sleep(TURN.mul_f64(share));
             }

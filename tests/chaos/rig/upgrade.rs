@@ -1,6 +1,7 @@
-//! Upgrades from a released build under load: node by node and back, all nodes at once, and with outages in between.
+//! Tests upgrades from a released build under load: a rolling upgrade with a rollback, an upgrade of all
+//! nodes at once, and an upgrade that is interrupted by outages.
 //!
-//! The variable `RINGDOVE_RELEASED` names the released program. After each row, the stage reads back every
+//! `RINGDOVE_RELEASED` holds the path of the released program. Each test ends by reading back every
 //! acknowledged write.
 
 use super::nodes::wait;
@@ -53,21 +54,21 @@ pub fn release_has_directories() -> bool {
     released_level() > Level::FIRST
 }
 
-/// The nodes begin as the released build. Nodes of this build will hold the level.
+/// Makes the cluster start with the released build. Upgraded nodes will not raise the feature level yet.
 pub fn begin_released(stage: &mut Stage) {
     stage.nodes.holds_level = true;
     stage.nodes.program = Some(released_program());
 }
 
-/// The nodes begin as the released build, each with a data directory.
+/// Like `begin_released`, but gives each node a data directory.
 pub fn begin_released_with_directories(stage: &mut Stage) {
     assert!(release_has_directories(), "{VARIABLE} names a program without data directories");
     begin_released(stage);
     stage.nodes.directories = Some(tempfile::tempdir().expect("a directory"));
 }
 
-/// Replaces the nodes one after the other by this build, by the released one, and by this one again. Then lets the
-/// level rise. Nodes with data directories are all killed as soon as it has risen.
+/// Performs a rolling upgrade, a rollback and a second upgrade, and then lets the feature level rise. If the
+/// nodes have data directories, they are all killed and restarted as soon as the level has risen.
 pub fn there_and_back(stage: &mut Stage) -> Result<(), String> {
     let has_directories = stage.nodes.directories.is_some();
     stage.trouble_everywhere("upgrade");
@@ -118,7 +119,7 @@ fn start(stage: &mut Stage, place: usize, build: Build) {
     stage.nodes.start(place);
 }
 
-/// Starts a node at each place, and waits until the cluster serves its clients again.
+/// Starts the given build on each host, and waits until the cluster serves its clients again.
 fn start_all(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
     for (place, &build) in builds.iter().enumerate() {
         start(stage, place, build);
@@ -127,7 +128,7 @@ fn start_all(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
     stage.work(200)
 }
 
-/// Kills all nodes, and starts these builds in their places.
+/// Kills all nodes, and restarts them with the given builds.
 fn outage(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
     stage.mark("SIGKILL of all nodes");
     for place in stage.nodes.running() {
@@ -136,7 +137,7 @@ fn outage(stage: &mut Stage, builds: &[Build]) -> Result<(), String> {
     start_all(stage, builds)
 }
 
-/// Waits for what the manual tells operators to wait for before they stop the next node.
+/// Waits until `/readyz?cluster=1` succeeds on all nodes, as operators must before they stop the next node.
 fn await_readiness(stage: &Stage) -> Result<(), String> {
     stage.nodes.settle(DEADLINE)?;
     let is_ready = |place: usize| match http::get(stage.nodes.at(place).admin, "/readyz?cluster=1")? {
@@ -167,7 +168,7 @@ fn raise_level(stage: &mut Stage) -> Result<(), String> {
     }
 }
 
-/// The released build can't join any more, and reports the reason.
+/// Checks that a node of the released build can no longer join, and that it logs the reason.
 fn expect_refusal(stage: &mut Stage) -> Result<(), String> {
     const PLACE: usize = 3;
     start(stage, PLACE, Build::Released);
@@ -214,7 +215,7 @@ fn replace(stage: &mut Stage, places: &[usize], build: Build) -> Result<(), Stri
     Ok(())
 }
 
-/// Messages that are published at the first of some nodes, and a subscriber at the last one.
+/// A publisher on one node and a subscriber on another.
 struct Messages {
     subscriber: Resp,
     stop: Arc<AtomicBool>,

@@ -74,7 +74,7 @@ fn join_then_kill(trial: &mut Trial) -> Done {
     trial.write_keys(trial.either(20_000, 60_000), 100)?;
     trial.start([1], Duration::ZERO)?;
     let took = trial.wait("the second node is ready", secs(15), |hosts| hosts.is_ready(1))?;
-    // Not with `Trial::kill`, which permits lost keys: here every key must be kept.
+    // `Trial::kill` would permit lost keys, but this scenario must keep every key.
     trial.hosts.kill(0);
     trial.step(format_args!("p2 was ready after {:.2} s; killed p1", took.as_secs_f64()));
     trial.recover()?;
@@ -93,7 +93,7 @@ fn grow_then_kill(trial: &mut Trial) -> Done {
     trial.settle()?;
     trial.start([2], Duration::ZERO)?;
     trial.pause(ms(400));
-    // Two members had all copies before the third started.
+    // The first two members held all replicas before the third node started.
     trial.hosts.kill(0);
     trial.step("killed p1");
     trial.pause(secs(12));
@@ -101,8 +101,8 @@ fn grow_then_kill(trial: &mut Trial) -> Done {
     trial.start([0], Duration::ZERO)?;
     trial.recover()?;
     let mut requests = clients.stop();
-    // A node without seeds is meant to serve alone, and does so until the others find it. The third, whose only seed
-    // it is, may join it in the meantime.
+    // The restarted node has no seeds, so by design it serves alone until the others find it. The third node
+    // uses it as its only seed, and may join it in the meantime. Ignore requests to both after the restart.
     requests.retain(|request| request.host == 1 || request.sent < restarted);
     trial.check_requests(&requests)?;
     trial.check_keys()
@@ -135,7 +135,7 @@ fn more_copies(trial: &mut Trial) -> Done {
         other => Err(format!("{other} copies")),
     })?;
     trial.settle()?;
-    // Not with `Trial::kill`, which permits lost keys: here every key must be kept.
+    // `Trial::kill` would permit lost keys, but this scenario must keep every key.
     trial.hosts.kill(2);
     trial.step("killed p3");
     trial.recover()?;
@@ -171,7 +171,7 @@ fn new_secret(trial: &mut Trial, by_name: bool) -> Done {
     if !trial.hosts.log(0).iter().any(names_the_reason) {
         trial.fault("the log of the node with another secret doesn't name the reason");
     }
-    // It holds no data, and the others are one cluster without it.
+    // The first node holds no data, and the other nodes form a cluster without it.
     trial.hosts.kill(0);
     trial.recover()?;
     trial.check_keys()
@@ -208,7 +208,8 @@ fn stop_soon(trial: &mut Trial, host: usize, what: &str) -> Done {
     Ok(())
 }
 
-/// Starts a node and waits until it listens: before that, a signal ends it like any other program.
+/// Starts a node and waits until it listens. Before then, the node may not have installed its signal
+/// handlers.
 fn start_listening(trial: &mut Trial, host: usize) -> Done {
     trial.start([host], Duration::ZERO)?;
     trial.wait("a node listens", secs(10), |hosts| hosts.listens(host)).map(drop)
@@ -223,7 +224,7 @@ fn early_stop(trial: &mut Trial) -> Done {
     for host in 0..3 {
         trial.hosts.add_seeds(host, &[0, 1, 2]);
     }
-    // While the cluster forms.
+    // Stop a node while the cluster is forming.
     trial.start(0..3, Duration::ZERO)?;
     trial.pause(secs(1));
     stop_soon(trial, 2, "while the cluster forms")?;

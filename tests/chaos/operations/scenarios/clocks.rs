@@ -1,4 +1,4 @@
-//! Wall clocks that are an hour apart. Keys must still expire to the second.
+//! Scenarios in which the wall clocks are an hour apart. Expiry must still be accurate to one second.
 
 use super::{Needs, PLAIN, Scenario, secs};
 use crate::harness::resp::Resp;
@@ -55,7 +55,7 @@ enum End {
 /// Maximum error of a time to live.
 const ERROR_MAX: Duration = secs(1);
 
-/// Three nodes that start together, one with another wall clock.
+/// Forms a cluster of three nodes, with a shifted wall clock on host `skewed`.
 fn form_skewed(trial: &mut Trial, skewed: usize, by_seconds: &str) -> Done {
     let library = fake_clock::library().ok_or("libfaketime is not installed")?;
     trial.hosts.command_lines[skewed].environment =
@@ -63,7 +63,7 @@ fn form_skewed(trial: &mut Trial, skewed: usize, by_seconds: &str) -> Done {
     trial.form(3)
 }
 
-/// Keys that live for ten minutes, while the node with the other clock ends.
+/// Checks that TTLs of ten minutes stay correct when the node with the shifted clock exits.
 fn long_lived(trial: &mut Trial, skewed: usize, by_seconds: &str, end: End) -> Done {
     const LIVE: Duration = secs(600);
     form_skewed(trial, skewed, by_seconds)?;
@@ -110,7 +110,7 @@ fn check_lives(trial: &mut Trial, from: Instant, to: Instant, live: Duration) ->
     Ok(())
 }
 
-/// Keys that live for 5 s, and outlive the node with the other clock.
+/// Checks that keys with a TTL of 5 s expire on time after the node with the shifted clock is killed.
 fn short_lived(trial: &mut Trial, skewed: usize, by_seconds: &str) -> Done {
     form_skewed(trial, skewed, by_seconds)?;
     trial.keys = Keys { count: 3_000, value_bytes: 10 };
@@ -132,7 +132,7 @@ fn short_lived(trial: &mut Trial, skewed: usize, by_seconds: &str) -> Done {
     Ok(())
 }
 
-/// A client takes the time from a node, and sets keys that live until an absolute time.
+/// Checks absolute expiry times that a client computes from a node's reply to `TIME`.
 fn first_ahead(trial: &mut Trial) -> Done {
     form_skewed(trial, 0, "+3600")?;
     trial.keys = Keys { count: 1_000, value_bytes: 10 };

@@ -66,8 +66,8 @@ fn isolated_restart(trial: &mut Trial) -> Done {
     trial.check_keys()
 }
 
-/// The first node has the given seeds. The others have the same, or only the first node if there
-/// are none.
+/// Restarts the first node. All nodes use `seeds`. If `seeds` is empty, the other nodes use the first node as
+/// their seed.
 fn first_restart(trial: &mut Trial, seeds: &[usize]) -> Done {
     trial.hosts.add_seeds(0, seeds);
     for host in [1, 2] {
@@ -84,7 +84,7 @@ fn first_restart(trial: &mut Trial, seeds: &[usize]) -> Done {
     trial.recover()?;
     let requests = clients.stop();
     if seeds.is_empty() {
-        // A node without seeds is meant to serve alone, so only the data of the others is promised.
+        // By design, a node without seeds serves alone, so only the data on the other nodes is guaranteed.
         let missing = requests.iter().filter(|request| request.outcome == Outcome::Missing).count();
         trial.figure("reads while alone", missing as f64);
     } else {

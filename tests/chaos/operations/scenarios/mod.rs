@@ -22,9 +22,9 @@ pub enum Needs {
     Nothing,
     /// Links that can be cut.
     Cuts,
-    /// Host names of its own, which only network namespaces have.
+    /// A separate hosts file for each node, which requires network namespaces.
     Names,
-    /// Wrong wall clocks: libfaketime.
+    /// Shifted wall clocks, which require libfaketime.
     Clocks,
 }
 
@@ -53,12 +53,12 @@ impl Needs {
 
 /// A sequence of steps and the result that is expected of it.
 pub struct Scenario {
-    /// For the command line.
+    /// The name that selects this scenario on the command line.
     pub name: &'static str,
     pub title: &'static str,
     pub hosts: usize,
     pub needs: Needs,
-    /// Whether it is part of `cargo test`.
+    /// Whether `cargo test` runs this scenario.
     pub is_tested: bool,
     pub act: fn(&mut Trial) -> Done,
 }

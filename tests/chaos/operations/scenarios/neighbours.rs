@@ -1,4 +1,4 @@
-//! Two clusters with one secret, whose nodes use the same addresses one after the other.
+//! Scenarios in which two clusters share a secret, and one cluster reuses an address of the other.
 
 use super::{PLAIN, Scenario, secs};
 use crate::operations::allowance::allowance;
@@ -48,7 +48,7 @@ fn reused_address(trial: &mut Trial, named: bool) -> Done {
         trial.kill(&[SHARED]);
         trial.pause(secs(8));
         trial.hosts.command_lines[SHARED] = trial.hosts.command_lines[SECOND[0]].clone();
-        // Its seeds may answer late.
+        // In every second round, pause the new node's seeds, so that they answer late.
         let is_late = round % 2 == 1;
         if is_late {
             SECOND.iter().try_for_each(|&host| trial.hosts.signal(host, Signal::STOP))?;
@@ -68,7 +68,8 @@ fn reused_address(trial: &mut Trial, named: bool) -> Done {
     Ok(())
 }
 
-/// Waits until the node at the shared address is ready, and checks in which cluster.
+/// Waits until the node at the shared address is ready. It must have joined the cluster of host `its`, and
+/// not the cluster of host `other`.
 fn joins(trial: &mut Trial, what: &str, its: usize, other: usize) -> Done {
     let mut incarnation = 0;
     trial.wait(what, RECOVERY, |hosts| {

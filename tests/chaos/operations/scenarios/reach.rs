@@ -31,7 +31,7 @@ const EVERY: Duration = ms(40);
 /// `--op-timeout`: the time that a request may wait for a partition that has just lost its primary.
 const PATIENCE: Duration = secs(8);
 
-/// Requests that were sent after `from` and, with their reply, ended before `to`.
+/// Returns the requests that were sent after `from` and completed before `to`.
 fn between(requests: &[Request], from: Instant, to: Instant) -> Vec<&Request> {
     requests.iter().filter(|request| request.sent > from && request.sent + request.took < to).collect()
 }
@@ -44,7 +44,7 @@ fn rate(requests: &[&Request], time: Duration) -> f64 {
 fn one_link_cut(trial: &mut Trial) -> Done {
     trial.form(3)?;
     trial.write_keys(2_000, 100)?;
-    // A different link in each run, first that between p2 and p3.
+    // Each run cuts a different link, starting with the link between p2 and p3.
     let apart = [(1, 2), (0, 2), (0, 1)][trial.run as usize % 3];
     let clients = trial.clients(&[0, 1, 2], 2, EVERY);
     trial.pause(secs(3));
@@ -78,7 +78,8 @@ fn one_link_cut(trial: &mut Trial) -> Done {
     trial.check_requests(&requests)
 }
 
-/// Clients have one request in flight, so a few slow replies take most of their rate.
+/// Checks that the reply rate did not fall by more than half. Each client has only one request in flight, so
+/// a few slow replies reduce the rate sharply.
 fn check_rate(trial: &mut Trial, before: &[&Request], during: &[&Request], time: Duration) {
     let answered = during.iter().filter(|request| request.outcome != Outcome::Broken).count();
     let (before, during) = (rate(before, secs(2)), answered as f64 / time.as_secs_f64());
@@ -122,7 +123,7 @@ fn partitions_lost(trial: &mut Trial) -> Done {
     trial.check_requests(&requests)
 }
 
-/// Reads a key of a lost partition alone, and among others.
+/// Reads a key of a lost partition, both alone and together with keys of healthy partitions.
 fn replies_of_lost(trial: &mut Trial, host: usize) -> Done {
     let names: Vec<String> = (0..trial.keys.count).map(Keys::name).collect();
     let (kept, lost): (Vec<_>, Vec<_>) = names.iter().partition(|name| trial.kept.has(name));

@@ -75,7 +75,7 @@ pub static SCENARIOS: &[Scenario] = &[
     },
 ];
 
-/// Each node is killed and restarted at once with its command line, and then the next.
+/// Kills each node in turn, and restarts it immediately with the same command line.
 fn restart_each(trial: &mut Trial, apart: Duration) -> Done {
     trial.form(3)?;
     trial.write_keys(2_000, 100)?;
@@ -91,8 +91,8 @@ fn restart_each(trial: &mut Trial, apart: Duration) -> Done {
     trial.check_keys()
 }
 
-/// A survivor continues without an operator only if the others were restarted within this time of their death. Later
-/// it can't know whether they had continued without it.
+/// A surviving node continues without an operator only if the killed nodes restart within this time. After a
+/// longer gap, the survivor cannot know whether they continued without it.
 const IN_SYNC: Duration = secs(1);
 
 /// Two of three nodes are killed together and restarted later.
@@ -116,12 +116,12 @@ fn two_killed(trial: &mut Trial, down: Duration) -> Done {
     trial.check_keys()
 }
 
-/// Runs one command at one node, a different one in each run, until it is accepted.
+/// Repeats `accept-loss` until it succeeds. Each run sends the command to a different node.
 fn accept_loss(trial: &mut Trial) -> Done {
     let running = trial.hosts.running();
     let asked = running[trial.run as usize % running.len()];
     let mut reply = String::new();
-    // Refused until it is certain that the others are gone.
+    // The node refuses the command until it is certain that the other members are gone.
     let took = trial.wait("accept-loss", RECOVERY, |hosts| {
         reply = hosts.command(asked, &["accept-loss", "--of-members", "--yes"])?;
         Ok(())
@@ -131,7 +131,7 @@ fn accept_loss(trial: &mut Trial) -> Done {
     Ok(())
 }
 
-/// Three of the five voters of seven members are killed: four members are left, and no majority of the voters.
+/// Kills three of the five voters in a cluster of seven. Most members survive, but Raft loses its quorum.
 fn voters_killed(trial: &mut Trial) -> Done {
     trial.form(7)?;
     trial.write_keys(7_000, 100)?;

@@ -1,4 +1,4 @@
-//! Memory that is nearly full, and a log that is not read.
+//! Scenarios in which memory is nearly full, or nothing reads a node's log output.
 
 use super::{PLAIN, Scenario, ms, secs};
 use crate::harness::resp::Resp;
@@ -57,7 +57,7 @@ fn full(trial: &mut Trial, keys_max: usize, end: End) -> Done {
             trial.step(format_args!("p3 ended: {status}"));
         }
     }
-    // Copies are made within some seconds; after that, nothing changes any more.
+    // Replicas are rebuilt within seconds, and memory use is stable after that.
     let since = Instant::now();
     let mut most: f64 = 0.0;
     while since.elapsed() < trial.either(secs(8), secs(20)) {

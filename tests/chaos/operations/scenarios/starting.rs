@@ -1,4 +1,4 @@
-//! Nodes that start where there is no cluster yet.
+//! Scenarios that bootstrap a new cluster.
 
 use super::{Needs, PLAIN, Scenario, ms, secs};
 use crate::operations::clients::Clients;
@@ -66,8 +66,8 @@ fn static_seeds(trial: &mut Trial, seeds: fn(usize) -> Vec<usize>, apart: Durati
     starts(trial, apart)
 }
 
-/// One host name is the seed of all nodes. At first it resolves to the nodes of `first`, and `late` after the last
-/// start to all nodes.
+/// All nodes use one host name as their seed. On each host, the name initially resolves to `first(host)`.
+/// Once all nodes have run for `late`, it resolves to all of them.
 fn one_name(trial: &mut Trial, first: fn(usize) -> Vec<usize>, late: Duration) -> Done {
     for host in 0..3 {
         trial.hosts.network.resolve(host, SERVICE, &first(host))?;
@@ -76,7 +76,7 @@ fn one_name(trial: &mut Trial, first: fn(usize) -> Vec<usize>, late: Duration) -
     if late.is_zero() {
         return starts(trial, ms(200));
     }
-    // Started before the nodes: a cluster that may still be abandoned must not accept their writes.
+    // Start the clients first, to check that a cluster accepts no writes while it may still be abandoned.
     let clients = trial.clients(&[0, 1, 2], 1, ms(20));
     trial.start(0..3, ms(200))?;
     trial.pause(late);
@@ -88,7 +88,7 @@ fn one_name(trial: &mut Trial, first: fn(usize) -> Vec<usize>, late: Duration) -
 }
 
 fn starts(trial: &mut Trial, apart: Duration) -> Done {
-    // Started before the nodes: a cluster that may still be abandoned must not accept their writes.
+    // Start the clients first, to check that a cluster accepts no writes while it may still be abandoned.
     let clients = trial.clients(&[0, 1, 2], 1, ms(20));
     trial.start(0..3, apart)?;
     finish(trial, clients)

@@ -1,4 +1,4 @@
-//! Nodes that are asked to stop, and others that take their place.
+//! Scenarios in which nodes are stopped gracefully and replaced.
 
 use super::{Needs, PLAIN, Scenario, ms, secs};
 use crate::operations::allowance::allowance;
@@ -7,7 +7,7 @@ use crate::operations::trial::{Done, Trial};
 use rustix::process::Signal;
 use std::time::{Duration, Instant};
 
-/// `--drain-timeout`.
+/// The nodes' `--drain-timeout`.
 const DRAIN: Duration = secs(60);
 
 pub static SCENARIOS: &[Scenario] = &[
@@ -45,7 +45,8 @@ enum Order {
     StartFirst(Duration),
 }
 
-/// Three new nodes at new addresses replace all nodes at once. One host name is the seed of all.
+/// Replaces all nodes at once with three nodes at new addresses. All nodes use the same host name as their
+/// seed.
 fn replace_all(trial: &mut Trial, order: Order) -> Done {
     for host in 0..6 {
         trial.hosts.network.resolve(host, SERVICE, &[0, 1, 2])?;
