@@ -1,4 +1,5 @@
-//! The simulator notices each bug that is put into the engine on purpose.
+//! Checks that the simulator detects each mutant, which is a bug that is deliberately injected into the
+//! engine.
 //!
 //! `cargo test --features mutants --test mutants -- --nocapture --include-ignored` prints which seed and which check
 //! caught each.
@@ -20,7 +21,7 @@ fn random_outages_catch_their_mutants() {
     );
 }
 
-/// Checks that each mutant breaks a promise within the seeds of the campaign.
+/// Checks that each mutant violates a guarantee in at least one seed of the campaign.
 fn all_are_caught(mutants: &[Mutant], campaign: &Campaign) {
     println!("{:<18} {:>5}  caught by", "mutant", "seed");
     let mut missed = Vec::new();

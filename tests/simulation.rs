@@ -1,4 +1,4 @@
-//! Simulated clusters keep every promise, whatever fails.
+//! Checks that simulated clusters keep their guarantees under random faults.
 //!
 //! A failure prints the seed and the command that replays it.
 
@@ -23,8 +23,11 @@ fn every_seed_keeps_every_promise() {
     assert_eq!(report.totals.undecided, 0, "histories must be decidable: {report}");
 }
 
-/// Regressions: an overlay that stalled kept its window for ever; a learner of a single copy attached behind the commit; the
-/// last replies of a node that started over counted for its next incarnation.
+/// Replays seeds that once found bugs, including these:
+///
+/// - A stalled delta transfer never released its send window.
+/// - A learner of a partition with a single replica attached at a position before the commit point.
+/// - The last replies of a node that had been reset were attributed to its next incarnation.
 #[test]
 fn seeds_that_found_faults_pass() {
     for seed in [
@@ -37,7 +40,7 @@ fn seeds_that_found_faults_pass() {
 }
 
 #[test]
-fn a_seed_decides_everything() {
+fn the_same_seed_gives_the_same_run() {
     for seed in [3, 50] {
         let scenario = Scenario { fault_s: 10, ..Scenario::new(seed) };
         assert_eq!(scenario.run(), scenario.run(), "seed {seed}");

@@ -1,4 +1,4 @@
-// ioredis against ringdove: the plain client, then Cluster.
+// Tests ringdove with ioredis, first with the plain client and then with the Cluster client.
 "use strict";
 
 const assert = require("node:assert/strict");
@@ -28,7 +28,7 @@ async function strings(client, prefix) {
 }
 
 async function pipelined(client, prefix) {
-  // A pipeline of ioredis's Cluster stays in one node's slots: one hash tag.
+  // The Cluster client sends a pipeline to a single node, so all keys share a hash tag.
   const pipeline = client.pipeline();
   for (let i = 0; i < 100; i++) pipeline.set(`{${prefix}}${i}`, i);
   for (let i = 0; i < 100; i++) pipeline.get(`{${prefix}}${i}`);
@@ -57,7 +57,7 @@ async function plain() {
   }
 }
 
-// Subscribers at every node hear what is published at any.
+// Subscribers on every node receive the messages that are published on any node.
 async function messages(connect) {
   const listeners = await Promise.all(
     addresses.map(async (address) => {
@@ -73,7 +73,7 @@ async function messages(connect) {
   const publisher = connect(addresses[0]);
   for (let i = 0; i < 10; i++) assert.equal(await publisher.publish("news", i), 2 * addresses.length);
   for (const { client, heard } of listeners) {
-    // Replies come behind the messages.
+    // The replies to these commands arrive after all earlier messages.
     await client.unsubscribe("news");
     await client.punsubscribe("n?ws");
     const expected = Array.from({ length: 10 }, (_, i) => [["news", `${i}`], ["n?ws", "news", `${i}`]]).flat();

@@ -1,4 +1,4 @@
-"""redis-py against ringdove: the plain client in both protocol versions, then RedisCluster."""
+"""Tests ringdove with redis-py: the plain client with RESP2 and RESP3, and then RedisCluster."""
 
 import sys
 import threading
@@ -54,7 +54,7 @@ def many(client, prefix):
         for name in names:
             pipe.set(name, name)
         equal(pipe.execute(), [True] * len(names))
-    # A set, as RedisCluster asks every node, and each knows all keys.
+    # Remove duplicates, because RedisCluster scans every node and each node returns all keys.
     equal(set(client.scan_iter(match=prefix + "many:*", count=50)), {n.encode() for n in names})
     return names
 
@@ -77,7 +77,7 @@ def transactions(client, prefix):
         pipe.set(tag + "a", "x").incr(tag + "a")
         replies = pipe.execute(raise_on_error=False)
         equal([replies[0], type(replies[1])], [True, redis.ResponseError])
-    # Keys of several slots: together only if they need not be.
+    # A transaction on several slots fails unless split-transactions is enabled.
     with client.pipeline() as pipe:
         pipe.set(prefix + "a", 1).set(prefix + "b", 2)
         try:
@@ -95,7 +95,7 @@ def transactions(client, prefix):
 
 
 def counted_by_watching(prefix):
-    """What redis-py's documentation does without INCR, by clients of all nodes at once."""
+    """Increments a counter with WATCH, as in the redis-py documentation, through all nodes concurrently."""
     key, rounds, conflicts = prefix + "sequence", 50, []
 
     def count(host, port):
@@ -123,7 +123,7 @@ def counted_by_watching(prefix):
 
 
 def messages(protocol):
-    """Subscribers at every node hear what is published at any."""
+    """Subscribers on every node receive the messages that are published on any node."""
     clients = [redis.Redis(host=host, port=port, protocol=protocol) for host, port in addresses]
     listeners = [client.pubsub(ignore_subscribe_messages=True) for client in clients]
     for listener in listeners:
@@ -168,7 +168,7 @@ def plain(protocol):
             assert str(error).startswith("unknown command 'NOSUCH'"), error
         else:
             raise AssertionError("an unknown command succeeded")
-        # What one node took, every other has.
+        # A key that was written through one node can be read through every other node.
         for other_host, other_port in addresses:
             equal(redis.Redis(host=other_host, port=other_port).get(prefix + "m2"), b"2")
         client.close()

@@ -1,4 +1,4 @@
-//! `ringdove backup` and `ringdove restore`, also with files of a Redis server.
+//! Tests `ringdove backup` and `ringdove restore`, including the exchange of RDB files with Redis.
 
 use crate::data_directory::serve;
 use crate::differential::RedisServer;
@@ -20,7 +20,7 @@ use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-/// Reads with the same replies wherever the keys are. Each is in the database of its number.
+/// Pairs of a database number and a read whose reply must be the same before and after a restore.
 const READS: [(u16, &str); 14] = [
     (0, "DBSIZE"),
     (0, "GET text"),
@@ -69,7 +69,7 @@ fn replies(address: SocketAddr) -> Vec<Reply> {
     READS.iter().map(&mut read).collect()
 }
 
-/// Runs a subcommand on a file, and returns whether it succeeded, and what it said.
+/// Runs a subcommand on a file, and returns whether it succeeded, along with its standard error.
 fn run(command: &str, file: &Path, node: &Process, flags: &[&str]) -> (bool, String) {
     let mut program = ringdove();
     program.arg(command).arg(file).args(["--quic", &node.quic.to_string()]).args(flags);
@@ -93,7 +93,7 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
 
     let directory = tempfile::tempdir().expect("a directory");
     let file = directory.path().join("all.rdb");
-    // A large collection is read in pieces, also while it changes.
+    // The backup reads a large collection in several batches. Keep writing to the collection meanwhile.
     let is_over = AtomicBool::new(false);
     let (saved, said) = std::thread::scope(|scope| {
         scope.spawn(|| {
@@ -121,7 +121,7 @@ async fn a_backup_is_loaded_into_a_cluster_of_another_size() {
     assert_eq!(visits.get("page").await, Ok(Some(17)));
     assert!(visits.ttl("soon").await.expect("a reply") != visits.ttl("page").await.expect("a reply"));
 
-    // A second time only if that is meant.
+    // Restoring into a cluster that already has data requires `--over`.
     Resp::connect(target.resp).expect("it accepts").words("SET text new").expect("a reply");
     let (restored, said) = run("restore", &file, &target, &[]);
     assert!(!restored && said.contains("--over"), "{said}");
@@ -163,7 +163,7 @@ fn files_are_moved_to_and_from_a_redis_server() {
 }
 
 #[test]
-fn a_file_that_is_damaged_or_something_else_changes_nothing() {
+fn restoring_an_invalid_file_changes_nothing() {
     let cluster = Cluster::start(1);
     let node = &cluster.nodes[0];
     let directory = tempfile::tempdir().expect("a directory");
@@ -250,7 +250,7 @@ fn a_dumb_terminal_gets_no_escape_sequences() {
     }
 }
 
-/// Runs `backup --from`, and returns whether it succeeded, and what it said.
+/// Runs `backup --from`, and returns whether it succeeded, along with its standard error.
 pub fn back_up_directory(directory: &Path, file: &Path, flags: &[&str]) -> (bool, String) {
     let output = ringdove().args(["backup", "--from"]).args([directory, file]).args(flags).output();
     let output = output.expect("the program runs");

@@ -12,7 +12,7 @@ use std::io::ErrorKind;
 use std::net::UdpSocket;
 use std::time::Duration;
 
-/// A single node, which must be unharmed at the end.
+/// A single node that receives bad input, and must still work at the end of the test.
 struct Patient(Cluster);
 
 impl Patient {
@@ -52,7 +52,7 @@ fn is_closed(error: &std::io::Error) -> bool {
 }
 
 #[test]
-fn resp_breaches_get_the_error_of_redis_and_a_closed_connection() {
+fn protocol_errors_match_redis_and_close_the_connection() {
     let patient = Patient::start();
     let breaches: [(&[u8], &str); 7] = [
         (b"*x\r\n", "ERR Protocol error: invalid multibulk length"),
@@ -65,7 +65,7 @@ fn resp_breaches_get_the_error_of_redis_and_a_closed_connection() {
     ];
     for (bytes, expected) in breaches {
         let mut resp = patient.0.connect(0);
-        // Commands before the breach are still answered.
+        // Commands that precede the protocol error are still answered.
         resp.send(&encode(&["PING"])).unwrap();
         resp.send(bytes).unwrap();
         assert_eq!(resp.reply().unwrap(), Reply::Simple("PONG".to_owned()));
@@ -80,7 +80,7 @@ fn resp_breaches_get_the_error_of_redis_and_a_closed_connection() {
 }
 
 #[test]
-fn what_a_web_page_sends_runs_nothing() {
+fn http_requests_to_the_resp_port_run_no_commands() {
     let patient = Patient::start();
     let ends = "Protocol error: this is not an HTTP server";
     for head in ["POST / HTTP/1.1", "PUT / HTTP/1.1\r\nHost: localhost:6379", "post /", "FETCH /\r\nhOST: x"]
@@ -131,7 +131,7 @@ fn resp_errors_leave_the_connection_open() {
     patient.check();
 }
 
-/// The connection used to be closed, and clients reported a broken pipe instead of the reason.
+/// The node must keep the connection open, or clients would report a broken pipe instead of the limit.
 #[test]
 fn commands_beyond_a_limit_are_refused_with_the_limit() {
     let patient = Patient::start();
@@ -159,11 +159,11 @@ fn random_bytes_on_the_resp_port() {
         let mut bytes = vec![0; random.random_range(1..4_000)];
         random.fill_bytes(&mut bytes);
         if round % 2 == 0 {
-            // So that it gets past the first byte.
+            // Start with a valid header, so that the decoder gets past the first byte.
             let start = format!("*{}\r\n$", random.random_range(1..5));
             bytes.splice(0..0, start.into_bytes());
         }
-        // The node may close before it has everything.
+        // The node may close the connection before it has read all bytes.
         let _ = resp.send(&bytes);
         drop(resp);
     }
@@ -171,7 +171,7 @@ fn random_bytes_on_the_resp_port() {
 }
 
 #[test]
-fn half_commands_of_many_connections_hold_nobody_up() {
+fn incomplete_commands_do_not_block_other_clients() {
     let patient = Patient::start();
     let half: Vec<Resp> = (0..200)
         .map(|_| {
@@ -197,7 +197,7 @@ fn random_datagrams_on_the_quic_port() {
         let mut bytes = vec![0; random.random_range(1..1_400)];
         random.fill_bytes(&mut bytes);
         if round % 3 == 0 {
-            // The shape of a QUIC v1 initial packet.
+            // Make the datagram look like a QUIC v1 Initial packet.
             bytes[0] = 0xC0 | (bytes[0] & 0x3F);
             bytes.splice(1..1.min(bytes.len()), [0, 0, 0, 1, 8]);
             bytes.resize(1_200, 0);
@@ -221,7 +221,7 @@ fn garbage_on_the_admin_port() {
         let mut bytes = vec![0; random.random_range(1..3_000)];
         random.fill_bytes(&mut bytes);
         bytes.extend_from_slice(b"\r\n\r\n");
-        // Refused or closed; the server must still answer afterwards.
+        // The server may send an error or close the connection, but it must answer later requests.
         let _ = http::send(admin, &bytes);
     }
     for (method, path, status) in [

@@ -18,13 +18,13 @@ struct Ended(Child);
 
 impl Drop for Ended {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _gone = self.0.kill();
         let _status = self.0.wait();
     }
 }
 
-/// A pipe without room for a byte, to be held open.
+/// Returns both ends of a full pipe. Writes block as long as the caller keeps the reader open.
 fn full_pipe() -> (OwnedFd, PipeReader) {
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     rustix::io::ioctl_fionbio(&writer, true).expect("a pipe can do so");
@@ -36,7 +36,7 @@ fn full_pipe() -> (OwnedFd, PipeReader) {
 }
 
 #[test]
-fn a_node_serves_and_leaves_whatever_becomes_of_its_output() {
+fn a_node_serves_and_leaves_when_its_output_is_unwritable() {
     let cluster = Cluster::start(1);
     let seed = cluster.nodes[0].quic.to_string();
     let (unread, _reader) = full_pipe();
@@ -49,7 +49,7 @@ fn a_node_serves_and_leaves_whatever_becomes_of_its_output() {
         command.args(["--resp", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
         command.stdin(Stdio::piped()).stdout(output.try_clone().expect("a descriptor")).stderr(output);
         let mut node = Ended(command.spawn().expect("the program starts"));
-        // It can't print its addresses.
+        // The node cannot print its addresses, so get them from the cluster status.
         let (resp, _): (SocketAddr, _) = eventually(&format!("{name} joins"), START_DEADLINE, || {
             let status = cluster.nodes[0].status()?;
             let member = status.members.iter().find(|member| member.name == name);

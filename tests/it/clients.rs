@@ -1,4 +1,4 @@
-//! Clients that users have: Redis clients, and the Rust client.
+//! Tests with third-party Redis clients and with ringdove's Rust client.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::tools;
@@ -35,7 +35,7 @@ fn redis_cli() {
     };
     assert_eq!(ask(&[], &["PING"]), "PONG\n");
     assert_eq!(ask(&[], &["SET", "greeting", "hello"]), "OK\n");
-    // With RESP3, and with redirects followed, though no node sends any.
+    // Try RESP3 and cluster mode. Cluster mode would follow redirects, but the nodes send none.
     assert_eq!(ask(&["-3"], &["GET", "greeting"]), "hello\n");
     assert_eq!(ask(&["-c"], &["GET", "greeting"]), "hello\n");
     for number in 0..20 {
@@ -125,8 +125,8 @@ fn ioredis() {
     assert!(said.contains("content"), "{said}");
 }
 
-/// More replies than a node buffers at a time. The rest used to wait for the client's next request, which in turn
-/// waited for the replies.
+/// The replies exceed the node's output buffer. The node must send the remainder without waiting for another
+/// request, because the client is waiting for those replies.
 #[test]
 fn the_rust_client_gets_many_large_values_at_once() {
     const VALUE: &[u8] = &[b'v'; 1 << 20];
@@ -158,7 +158,7 @@ fn the_rust_client_waits_for_items_longer_than_its_deadline() {
         let wait = Duration::from_secs(60);
         let push = async {
             tokio::time::sleep(DEADLINE * 3 / 2).await;
-            // More writes to the partition than it remembers of one client.
+            // Send more writes than the partition's deduplication table keeps for one client.
             for number in 0..1_100u32 {
                 client.command(&[b"SET", b"{j}other", &number.to_le_bytes()]).await.expect("stored");
             }
@@ -171,7 +171,7 @@ fn the_rust_client_waits_for_items_longer_than_its_deadline() {
     });
 }
 
-/// The client used to lose one connection after the other, and then returned an in-doubt error.
+/// An oversized request must fail with `TooLarge`, without breaking the connection or other requests.
 #[test]
 fn the_rust_client_is_told_what_is_too_large() {
     let cluster = Cluster::with_flags(1, &["--max-value-size", "1mib"]);
@@ -179,7 +179,7 @@ fn the_rust_client_is_told_what_is_too_large() {
     runtime.block_on(async {
         let client =
             Client::connect(ClientConfig::new([cluster.nodes[0].quic.to_string()])).await.expect("up");
-        // Larger than a value may be, and larger than a request may be.
+        // The first size exceeds the limit for values, and the second also exceeds the limit for requests.
         for bytes in [(1 << 20) + 1, 70 << 20] {
             let value = vec![b'v'; bytes];
             let (large, small): ([&[u8]; 3], [&[u8]; 3]) = ([b"SET", b"k", &value], [b"SET", b"other", b"v"]);
@@ -190,7 +190,7 @@ fn the_rust_client_is_told_what_is_too_large() {
     });
 }
 
-/// The node joins another, so that some collections are its own and some are not.
+/// The embedded node joins another node, so that the test covers both local and remote collections.
 #[test]
 fn an_embedded_node_has_typed_collections() {
     let cluster = Cluster::start(1);

@@ -22,7 +22,7 @@ fn fake_clock() -> Option<String> {
     found
 }
 
-/// Checks at every node that each key has the rest of its time to live.
+/// Checks that every node reports the correct remaining TTL for each key.
 fn check(cluster: &Cluster, stored: Instant) {
     for index in 0..cluster.nodes.len() {
         let mut resp = cluster.connect(index);

@@ -1,4 +1,4 @@
-//! The other subcommands, as users run them at a terminal.
+//! Tests the subcommands, exit codes and messages of the `ringdove` program.
 
 use crate::harness::cluster::{Cluster, turn};
 use crate::harness::process::{Lines, ringdove};
@@ -15,7 +15,7 @@ fn run(cluster: &Cluster, words: &[&str]) -> Output {
         "status" => ["--admin".to_owned(), cluster.nodes[1].admin.to_string()],
         _ => ["--quic".to_owned(), cluster.nodes[1].quic.to_string()],
     };
-    // Before the words, as `call` takes everything after it.
+    // The address must come first, because `call` treats all trailing arguments as the command to send.
     let mut command = ringdove();
     command.arg(words[0]).args(&listener).args(&words[1..]);
     command.stdin(Stdio::null()).output().expect("the program runs")
@@ -62,7 +62,7 @@ fn data_commands_over_quic() {
 }
 
 #[test]
-fn a_load_on_all_primaries_is_nowhere_redirected() {
+fn bench_in_cluster_mode_gets_no_redirects() {
     let cluster = Cluster::with_flags(3, &["--resp-redirect"]);
     let resp = cluster.nodes[0].resp.to_string();
     let load = |keys: &str, clients: &str, flags: &[&str]| {
@@ -187,7 +187,7 @@ fn a_second_signal_ends_a_node_at_once() {
 }
 
 #[test]
-fn a_value_that_is_no_line_leaves_as_it_came() {
+fn get_prints_binary_and_multiline_values_unchanged() {
     let cluster = Cluster::start(1);
     let quic = cluster.nodes[0].quic.to_string();
     let mut resp = cluster.connect(0);

@@ -1,4 +1,4 @@
-//! `ringdove bench compare --redis`: its output, and that no process or file remains.
+//! Tests the output of `ringdove bench compare --redis`, and that it leaves no processes or files behind.
 
 use crate::harness::cluster::turn;
 use crate::harness::process::ringdove;
@@ -9,7 +9,7 @@ use std::fs;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// The shortest comparison.
+/// Returns the command for the quickest comparison.
 fn compare() -> Command {
     let mut command = ringdove();
     command.args(["bench", "compare", "--redis", "--quick", "--only", "latency"]).stdin(Stdio::null());
@@ -41,7 +41,7 @@ fn children(parent: u32) -> Vec<u32> {
 }
 
 #[test]
-fn figures_are_shown_and_kept() {
+fn results_are_printed_and_saved() {
     if !is_installed() {
         return;
     }
@@ -85,7 +85,7 @@ fn an_interrupted_comparison_leaves_nothing_behind() {
     let is_redis = |id: &u32| {
         fs::read_to_string(format!("/proc/{id}/comm")).is_ok_and(|name| name.trim_end() == "redis-server")
     };
-    // A node, a Redis and the load.
+    // Wait for three child processes: a node, a Redis server and the load generator.
     let (started, _) = eventually("servers and a load", Duration::from_secs(60), || {
         let started = children(comparison.id());
         if started.len() >= 3 && started.iter().any(is_redis) {
@@ -96,7 +96,7 @@ fn an_interrupted_comparison_leaves_nothing_behind() {
     });
     kill_process(Pid::from_raw(comparison.id() as i32).unwrap(), Signal::INT).unwrap();
     assert_eq!(comparison.wait().unwrap().code(), Some(1));
-    // They are killed, but the process that inherits them may take a moment to reap them.
+    // The children have been killed, but their new parent may take a moment to reap them.
     eventually("all of them are gone", Duration::from_secs(10), || {
         let left: Vec<_> = started.iter().filter(|id| is_running(**id)).collect();
         if left.is_empty() { Ok(()) } else { Err(format!("{left:?}")) }
@@ -105,7 +105,7 @@ fn an_interrupted_comparison_leaves_nothing_behind() {
 }
 
 #[test]
-fn what_is_missing_is_said_before_anything_starts() {
+fn missing_prerequisites_are_reported_before_anything_starts() {
     let refused = |command: &mut Command| {
         let output = command.output().unwrap();
         assert_eq!(output.status.code(), Some(1));

@@ -65,7 +65,7 @@ fn kept_alive(port: u16) -> usize {
 #[test]
 fn idle_and_slow_connections_hurt_nobody() {
     let files = files_max().saturating_sub(SPARE_FILES);
-    // On machines that allow fewer files, fewer connections in the same proportion.
+    // Scale down both numbers of connections if the limit on open files is too low.
     let scaled = |count: usize| count.min(files * count / (IDLE_COUNT + SLOW_COUNT));
     let (idle_count, slow_count) = (scaled(IDLE_COUNT), scaled(SLOW_COUNT));
     println!("{idle_count} idle and {slow_count} slow connections");
@@ -96,20 +96,20 @@ fn idle_and_slow_connections_hurt_nobody() {
         kept => Err(format!("{kept} of {idle_count}")),
     });
 
-    // Four megabytes of replies each, some of which fit into the sockets.
+    // Each slow client requests 4 MiB of replies. Only a part of that fits into the socket buffers.
     let greed: Vec<u8> = (0..64).flat_map(|_| encode(&["GET", "big"])).collect();
     let mut slow = Vec::with_capacity(slow_count);
     for number in 0..slow_count {
         let mut socket = narrow(node);
-        // Less than 2 KB: it fits into the socket, whatever the node does.
+        // The requests take less than 2 KB, so this write cannot block even if the node stops reading.
         socket.write_all(&greed).expect("the node takes commands");
         slow.push(socket);
         if number % 100 == 0 {
             check(number);
         }
     }
-    // The node holds up to one megabyte of unread replies per client, and 128 for all together: some clients are
-    // closed. Their number depends on the buffers of the kernel.
+    // The node buffers up to 1 MiB of unread replies per client and 128 MiB in total, so it must disconnect
+    // some clients. Their number depends on the kernel's socket buffers.
     let some = slow_count as u64 / 10;
     eventually("slow readers are closed", DEADLINE, || {
         check(slow_count);
@@ -128,11 +128,11 @@ fn idle_and_slow_connections_hurt_nobody() {
     drop((idle, slow));
 }
 
-/// Redis clients with pipelines do so. The node used to stop reading while replies waited, and both sides were
-/// blocked.
+/// Redis clients send a whole pipeline before they read. If the node stopped reading while replies were
+/// pending, both sides would block forever.
 #[test]
 fn a_client_may_send_all_requests_before_it_reads_a_reply() {
-    // More than sockets hold, of requests and of replies.
+    // Both the requests and the replies must exceed the socket buffers.
     const COUNT: usize = 40_000;
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
@@ -144,7 +144,7 @@ fn a_client_may_send_all_requests_before_it_reads_a_reply() {
     }
 }
 
-/// The counter of this kind in the metrics of the mesh.
+/// Returns the value of `ringdove_mesh_total` for this kind of event.
 fn mesh(node: &Process, kind: &str) -> Result<u64, String> {
     let metrics = http::get(node.admin, "/metrics")?.body;
     let found = metrics
@@ -155,7 +155,7 @@ fn mesh(node: &Process, kind: &str) -> Result<u64, String> {
     value.map(|value| value as u64).ok_or(found.to_owned())
 }
 
-/// Dials both nodes from many sockets, with another secret, until `stop` is set.
+/// Connects to the nodes from many sockets with a wrong secret, until `stop` is set.
 fn flood(nodes: &[SocketAddr], stop: &AtomicBool, dialled: &AtomicU64) {
     const AT_ONCE: usize = 300;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
@@ -183,7 +183,7 @@ fn flood(nodes: &[SocketAddr], stop: &AtomicBool, dialled: &AtomicU64) {
 }
 
 #[test]
-fn a_crowd_leaves_files_to_the_rest_of_the_node() {
+fn clients_cannot_exhaust_the_file_descriptors() {
     const FILES_MAX: u64 = 300;
     let Some(prlimit) = tools::find(&["prlimit"]) else { return };
     let _turn = turn();
@@ -202,7 +202,7 @@ fn a_crowd_leaves_files_to_the_rest_of_the_node() {
         match resp.words("PING") {
             Ok(Reply::Simple(_)) => welcome += 1,
             Ok(Reply::Error(text)) => assert_eq!(text, "ERR max number of clients reached"),
-            // Closed before it could ask.
+            // The node closed the connection before the client could send its request.
             Err(_) => {}
             other => panic!("{other:?}"),
         }
@@ -212,7 +212,7 @@ fn a_crowd_leaves_files_to_the_rest_of_the_node() {
 }
 
 #[test]
-fn who_never_begins_to_speak_tls_takes_a_place_too() {
+fn connections_without_a_tls_handshake_count_towards_max_clients() {
     let cluster = Cluster::with_flags(1, &["--resp-tls", "--max-clients", "3"]);
     let _silent: Vec<Resp> = (0..3).map(|_| cluster.connect(0)).collect();
     let refused = cluster.connect(0).reply().expect("an answer at once");
@@ -255,7 +255,7 @@ fn a_flood_of_handshakes_with_another_secret_starves_no_member() {
         assert_eq!(mesh(node, "links_lost"), Ok(0), "the members stay linked");
         let told = node.lines.all().into_iter().filter(|line| line.contains("refused connections"));
         let told: Vec<String> = told.collect();
-        // One line a minute for each of the kinds.
+        // The node logs each kind of refusal at most once a minute.
         assert!((1..=3).contains(&told.len()), "{told:#?}");
     }
     let status = cluster.status();

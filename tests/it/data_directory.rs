@@ -1,4 +1,4 @@
-//! A node with a data directory: killed, stopped, started again, and given directories that it can't use.
+//! Tests how a single node restarts from its data directory, and how it reports unusable directories.
 
 use crate::harness::cluster::turn;
 use crate::harness::process::{Process, ringdove, start, start_from};
@@ -72,7 +72,7 @@ fn a_node_returns_with_all_kinds_of_data() {
     std::thread::sleep(Duration::from_millis(5));
     let before = replies(&node);
     assert_eq!(before[0], Reply::Bulk(b"grey".to_vec()));
-    // Once gracefully, once not.
+    // Restart once after a graceful stop, and once after SIGKILL.
     for kills in [false, true] {
         match kills {
             true => drop(node.kill()),
@@ -88,12 +88,13 @@ fn a_node_returns_with_all_kinds_of_data() {
     assert!(status.bytes > 0 && status.fault.is_none(), "{status:?}");
 }
 
-/// Runs the program with an empty disk of its own at `at`, which ends with it; `None` if this system allows that not.
+/// Returns a command that runs ringdove with a private tmpfs mounted at `at`. The tmpfs disappears when the
+/// process exits. Returns `None` if the system does not permit the mount.
 fn with_disk(at: &Path, options: &str) -> Option<Command> {
     mounted(at, options, ringdove().get_program())
 }
 
-/// The same for any program.
+/// Like `with_disk`, but for any program.
 pub fn mounted(at: &Path, options: &str, program: &OsStr) -> Option<Command> {
     let unshare = tools::find(&["unshare"])?;
     let run = |program: &OsStr| {
@@ -119,7 +120,7 @@ fn a_disk_that_is_mounted_for_reading_only_is_named_with_the_remedy() {
 }
 
 #[test]
-fn a_full_disk_refuses_what_needs_room_until_there_is_some() {
+fn a_full_disk_refuses_writes_until_space_is_freed() {
     let _turn = turn();
     let root = tempfile::tempdir().expect("a directory");
     let Some(command) = with_disk(root.path(), "size=100m") else { return };
@@ -148,7 +149,8 @@ fn a_full_disk_refuses_what_needs_room_until_there_is_some() {
     });
 }
 
-/// A directory from the first commit that had the format, and from each that added to it, all with the same data.
+/// `tests/it/folders` holds a data directory from each commit that introduced or extended the disk format.
+/// All of these directories contain the same data.
 #[test]
 fn directories_of_earlier_builds_are_opened() {
     let _turn = turn();
@@ -201,7 +203,7 @@ fn missing_files_of_the_journal_are_noticed() {
     let data = root.path().join("data");
     let mut node = serve(&data, &[]);
     let mut client = Resp::connect(node.resp).expect("it accepts");
-    // More than a segment.
+    // Write more data than fits into one segment.
     let value = "x".repeat(1_000_000);
     for number in 0..40 {
         assert!(client.words(&format!("SET key{number} {value}")).unwrap().error().is_none());
@@ -214,7 +216,7 @@ fn missing_files_of_the_journal_are_noticed() {
     fs::rename(&kept, segment(&data)).expect("the first segment");
     let mut node = serve(&data, &[]);
     assert_eq!(number(Resp::connect(node.resp).unwrap().words("DBSIZE").unwrap()), 40);
-    // The last one that was used, which no later one tells of.
+    // Delete the last segment that was used. This leaves no gap in the sequence of segments.
     node.stop(STOP_DEADLINE);
     let mut used: Vec<PathBuf> =
         fs::read_dir(data.join("journal")).unwrap().map(|file| file.unwrap().path()).collect();
@@ -222,7 +224,7 @@ fn missing_files_of_the_journal_are_noticed() {
     fs::remove_file(used.iter().max().expect("a segment")).expect("it was there");
     let said = refusal(&data, &[]);
     assert!(said.contains("bytes that were on the disk are missing"), "{said}");
-    // All of them.
+    // Remove all segments.
     fs::rename(data.join("journal"), root.path().join("kept")).expect("the journal");
     let said = refusal(&data, &[]);
     assert!(said.contains("the files of the journal are missing"), "{said}");
@@ -231,7 +233,7 @@ fn missing_files_of_the_journal_are_noticed() {
 #[test]
 fn overwritten_data_does_not_fill_the_disk() {
     const LIVE_BYTES: u64 = 100_000_000;
-    // Compaction begins at a surplus of 128 MiB, and segments are made whole and removed whole.
+    // Compaction starts at 128 MiB of obsolete data, and disk space is allocated and freed in whole segments.
     const BYTES_MAX: u64 = 2 * LIVE_BYTES + (224 << 20);
     let _turn = turn();
     let root = tempfile::tempdir().expect("a directory");
@@ -269,7 +271,7 @@ fn a_node_whose_directory_is_deleted_goes_on_and_says_so() {
     assert!(!node.wait(Duration::from_secs(20)).success(), "the data is gone");
 }
 
-/// What a node says that can't start.
+/// Starts a node that is expected to fail, and returns its output.
 pub fn refusal(directory: &Path, flags: &[&str]) -> String {
     let mut command = ringdove();
     command.args(["node", "--resp", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
@@ -296,7 +298,7 @@ fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
     }
     node.stop(STOP_DEADLINE);
 
-    // A part of the last write is missing, or garbage follows: as after a power cut.
+    // Simulate a power cut, which can truncate the last write or leave garbage after it.
     let sound = fs::read(segment(&data)).expect("a segment");
     fs::write(segment(&data), [&sound[..], &[7; 500]].concat()).expect("a segment");
     let mut node = serve(&data, &[]);
@@ -317,7 +319,7 @@ fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
             .ok_or("not yet".to_owned())
     });
     node.stop(STOP_DEADLINE);
-    // The flag may stay: there is no damage any more.
+    // The damage has been removed, so leaving the flag set has no effect.
     let mut node = serve(&data, &["--data-damaged"]);
     assert_eq!(number(Resp::connect(node.resp).unwrap().words("DBSIZE").unwrap()), left);
     assert!(!node.lines.all().iter().any(|line| line.contains("damaged parts")));
@@ -327,7 +329,7 @@ fn a_directory_that_cannot_be_used_is_named_with_the_remedy() {
     let text = fs::read_to_string(&store).expect("a file");
     fs::write(&store, text.replace("format = 1", "format = 9")).expect("a file");
     assert!(refusal(&data, &[]).contains("install the version that wrote it"));
-    // As an editor on Windows saves it.
+    // Add a byte order mark and CRLF line endings, as an editor on Windows would.
     fs::write(&store, format!("\u{feff}{}", text.replace('\n', "\r\n"))).expect("a file");
     serve(&data, &[]).stop(STOP_DEADLINE);
 
@@ -362,7 +364,7 @@ fn a_journal_of_a_later_version_is_refused_with_the_remedy() {
     let level = Level(Level::NEWEST.0 + 1);
     refuses(&SegmentHead { level, ..head }.encode(), &format!("a cluster at level {level}"));
 
-    // The first item gets another kind, and its frame the checksum for that.
+    // Give the first item an unknown kind, and update the checksum of its frame.
     let (frames, at) = (&sound[SEGMENT_HEAD_BYTES..], head.base.after(SEGMENT_HEAD_BYTES));
     let mut frame = frames[..Frame::read(frames, head.store, at).expect("a frame").len()].to_vec();
     frame[FRAME_HEAD_BYTES] = 255;

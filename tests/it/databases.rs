@@ -1,4 +1,4 @@
-//! Databases of Redis clients in a real cluster.
+//! Tests numbered databases (`SELECT`, `SWAPDB`) in a real cluster.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::resp::Resp;
@@ -59,7 +59,7 @@ fn databases_are_swapped_under_load() {
 }
 
 #[test]
-fn who_waits_for_a_key_waits_in_the_database_that_was_swapped_in() {
+fn a_blocked_client_sees_the_database_that_was_swapped_in() {
     let cluster = Cluster::start(2);
     let mut waiting = in_database(&cluster, 0, 1);
     waiting.send(b"BLPOP queue 15\r\n").unwrap();
@@ -72,7 +72,7 @@ fn who_waits_for_a_key_waits_in_the_database_that_was_swapped_in() {
     assert_eq!(other.words("DBSIZE").unwrap(), Reply::Integer(0));
 }
 
-/// Regression: only database 0 had `expires`, with those of all databases. Here all three share a partition.
+/// `INFO` must count `expires` separately for each database, even if the databases share a partition.
 #[test]
 fn info_has_the_expiring_keys_of_each_database() {
     let cluster = Cluster::with_flags(1, &["--together", "0"]);

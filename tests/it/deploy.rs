@@ -1,5 +1,4 @@
-//! The files in `examples/deploy`: they name existing settings and metrics, and fit the formats of the programs that
-//! read them.
+//! Checks that the files in `examples/deploy` are valid, and refer only to settings and metrics that exist.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::process::{self, Process};
@@ -41,13 +40,13 @@ fn variables_are_settings() {
 }
 
 #[test]
-fn alerts_and_panels_are_about_figures_that_there_are() {
+fn alerts_and_panels_use_existing_metrics() {
     let cluster = Cluster::start(2);
     let mut client = cluster.connect(0);
     for command in ["GET a", "GET a b"] {
         client.words(command).expect("a reply, and an error");
     }
-    // Some figures are only about data directories.
+    // Some metrics exist only on nodes with a data directory.
     let data = tempfile::tempdir().expect("a directory");
     let storing = process::start(&["--data", data.path().to_str().expect("UTF-8")]);
     storing.serve();
@@ -57,7 +56,7 @@ fn alerts_and_panels_are_about_figures_that_there_are() {
         let text = std::fs::read_to_string(directory().join(file)).expect("a file");
         let names = words(&text, "ringdove_", |letter| letter == '_' || letter.is_ascii_lowercase());
         assert!(names.len() >= 8, "{file}: {names:?}");
-        // Shown only by nodes that have certificates in files.
+        // The certificate metrics exist only on nodes that load certificates from files.
         for name in names.iter().filter(|name| !name.starts_with("ringdove_certificate_")) {
             assert!(metrics.contains(&format!("# TYPE {name} ")), "{file}: there is no {name}");
         }

@@ -1,4 +1,4 @@
-//! The same commands to ringdove and to a real Redis server: the same replies, byte for byte.
+//! Sends the same commands to ringdove and to a real Redis server, and compares the replies byte for byte.
 
 #[path = "../support/command_stream.rs"]
 pub mod command_stream;
@@ -26,13 +26,14 @@ impl RedisServer {
         RedisServer::in_directory(program, &std::env::temp_dir(), "1")
     }
 
-    /// A server with so many databases, which loads the `dump.rdb` in this directory if there is one.
+    /// Starts a server with the given number of databases. It loads `dump.rdb` from `directory` if that file
+    /// exists.
     pub fn in_directory(
         program: &std::path::Path,
         directory: &std::path::Path,
         databases: &str,
     ) -> RedisServer {
-        // A free port: bound, read, and released.
+        // Find a free port by binding to port 0 and closing the socket.
         let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
         let port = address.port().to_string();
         let child = Command::new(program)
@@ -69,7 +70,7 @@ impl Drop for RedisServer {
     }
 }
 
-/// The reply with its lists of strings sorted: the members of sets have no order.
+/// Sorts the lists of strings in a reply, because the members of a set have no defined order.
 fn sorted(reply: Reply) -> Reply {
     let sort = |replies: Vec<Reply>| {
         let mut replies: Vec<Reply> = replies.into_iter().map(sorted).collect();
@@ -124,7 +125,7 @@ struct Both {
 }
 
 impl Both {
-    /// Both servers are emptied.
+    /// Selects the protocol version on both connections, and empties both servers.
     fn new(redis: &RedisServer, ours: Resp, proto: &'static str, seed: u64) -> Both {
         let mut connections = [Resp::connect(redis.1).unwrap(), ours];
         for resp in &mut connections {
@@ -167,12 +168,12 @@ impl Both {
     }
 }
 
-/// Redis with as many databases as ringdove.
+/// Starts a Redis server with as many databases as ringdove has.
 fn redis_server() -> Option<RedisServer> {
     Some(RedisServer::in_directory(&tools::find(&["redis-server"])?, &std::env::temp_dir(), "16"))
 }
 
-/// Whether a command names database 0, which is another than the selected one.
+/// Whether a command could access a database other than the selected one.
 fn leaves_the_database(command: &[&str]) -> bool {
     command[0] == "SELECT" || (command[0] == "COPY" && command.contains(&"DB"))
 }
@@ -193,9 +194,9 @@ fn replies_equal_those_of_a_redis_server() {
     }
 }
 
-/// A HyperLogLog of either server is one of the other, whatever its encoding.
+/// Each server accepts the HyperLogLog values of the other server, in every encoding.
 #[test]
-fn sketches_are_moved_to_and_from_a_redis_server() {
+fn hyperloglogs_are_moved_to_and_from_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
     let cluster = Cluster::start(1);
     let redis = RedisServer::start(&program);
@@ -219,7 +220,7 @@ fn sketches_are_moved_to_and_from_a_redis_server() {
     }
 }
 
-/// A dump of either server is restored by the other: values of all types, in the encodings that both have for them.
+/// Each server can `RESTORE` the other server's `DUMP` payloads, for all types and encodings.
 #[test]
 fn dumps_are_moved_to_and_from_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };
@@ -251,7 +252,7 @@ fn dumps_are_moved_to_and_from_a_redis_server() {
             let expected = theirs.words(read).unwrap();
             let in_order = |reply| if write == "SADD" || write == "HSET" { sorted(reply) } else { reply };
             let expected = in_order(expected);
-            // There, and back.
+            // Move the value to the other server, and then back.
             for _ in 0..2 {
                 let (from, to) = (&mut theirs, &mut ours);
                 let Reply::Bulk(dump) = from.words("DUMP k").unwrap() else { panic!("no dump") };
@@ -266,7 +267,7 @@ fn dumps_are_moved_to_and_from_a_redis_server() {
     }
 }
 
-/// Transactions of the same commands, some on watched keys.
+/// Compares transactions of random commands, some of them with watched keys.
 #[test]
 fn transactions_are_those_of_a_redis_server() {
     let Some(redis) = redis_server() else { return };
@@ -290,7 +291,8 @@ fn transactions_are_those_of_a_redis_server() {
             match (number * 7 + number / 13) % 29 {
                 0 | 3 => say(&["MULTI"]),
                 9 | 14 | 20 => say(&["EXEC"]),
-                // The key must exist: a missing one may be created and deleted unnoticed.
+                // Create the key first. `WATCH` may not notice when a missing key is created and deleted
+                // again.
                 21 => {
                     say(&["SET", "{t}a", "1"]);
                     say(&["WATCH", "{t}a"]);
@@ -305,7 +307,7 @@ fn transactions_are_those_of_a_redis_server() {
     }
 }
 
-/// Reads of keys in several slots. Each key is written alone: a write of several needs one slot.
+/// Compares reads that span several slots. Writes use one key each, because they must stay within a slot.
 #[test]
 fn reads_of_several_slots_are_those_of_a_redis_server() {
     let Some(program) = tools::find(&["redis-server"]) else { return };

@@ -1,4 +1,4 @@
-//! The examples, run as their first lines say.
+//! Runs the examples as their documentation describes.
 
 use crate::harness::cluster::Cluster;
 use crate::harness::process::ringdove;
@@ -63,7 +63,7 @@ fn every_example_says_how_to_run_it_and_is_run_here() {
             text.starts_with("//!") && text.contains(&format!("--example {name}")),
             "{name} doesn't say how"
         );
-        // Test binaries of their own cover these.
+        // `tests/simulation.rs` and `tests/chaos` cover the code behind these two examples.
         assert!(
             ["simulate", "chaos"].contains(&name) || here.contains(&format!("\"{name}\"")),
             "{name} isn't run by a test"

@@ -1,4 +1,4 @@
-//! Fields of hashes that expire: the same commands to ringdove and to a Redis server that has them, with the same replies.
+//! Compares the expiry of hash fields in ringdove and in Redis 8, by sending both the same commands.
 
 use crate::differential::RedisServer;
 use crate::harness::cluster::Cluster;
@@ -38,7 +38,7 @@ impl Stream {
         words
     }
 
-    /// An option with a time. The relative ones are never 0: whether that has passed depends on the clock.
+    /// Returns an expiry option. Relative times are never 0, because the result would depend on timing.
     fn expiry(&mut self) -> Vec<String> {
         match self.below(9) {
             0..2 => vec!["EX".into(), self.pick("100000 200000 x -1 9223372036854775807")],
@@ -51,9 +51,9 @@ impl Stream {
         }
     }
 
-    /// The words in some order.
+    /// Concatenates groups of arguments, and occasionally changes their order.
     fn in_any_order(&mut self, mut parts: Vec<Vec<String>>) -> Vec<String> {
-        // Mostly as documented: the fields come last.
+        // Usually keep the documented order, in which the fields come last.
         if self.below(5) == 0 {
             let at = self.below(parts.len());
             parts.swap(0, at);
@@ -77,7 +77,7 @@ impl Stream {
                 .map(str::to_owned)
                 .collect(),
             8..14 => {
-                // Conditions compare expiries to the millisecond: they go with absolute ones.
+                // GT and LT compare expiry times to the millisecond, so use them only with absolute times.
                 let (name, amounts) = match self.below(5) {
                     0 => ("HEXPIRE", "100000 200000 0 -1 x 9223372036854775807"),
                     1 => ("HPEXPIRE", "100000000 200000000 0 -1 x 9223372036854775807"),
@@ -131,7 +131,7 @@ fn are_alike(ours: &Reply, theirs: &Reply) -> bool {
     }
 }
 
-/// The reply to HGETALL of RESP2 as a map.
+/// Converts a RESP2 reply to HGETALL into a map.
 fn in_pairs(reply: Reply) -> Reply {
     match reply {
         Reply::Array(fields) => {
@@ -142,8 +142,8 @@ fn in_pairs(reply: Reply) -> Reply {
 }
 
 #[test]
-fn replies_equal_those_of_a_redis_server_that_has_them() {
-    // The other comparisons are with version 7, which may be installed beside this one.
+fn replies_equal_those_of_redis_8() {
+    // The other tests compare with Redis 7, so Redis 8 may be installed under a different name.
     let Some(program) = tools::find(&["redis-server-8", "redis-server"]) else { return };
     let redis = RedisServer::start(&program);
     let mut theirs = Resp::connect(redis.1).unwrap();

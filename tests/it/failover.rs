@@ -11,7 +11,7 @@ use ringdove_core::resp::Reply;
 use ringdove_server::admin_http::{ClusterStatus, MemberView};
 use std::time::Duration;
 
-/// Partitions are served again within 6 s; a busy machine that runs unoptimised nodes gets more.
+/// The target for a failover is 6 s. This limit adds a margin for unoptimised builds on a busy machine.
 const SERVED_AGAIN: Duration = Duration::from_secs(10);
 
 /// Kills one of the nodes under load, and checks that the others have every acknowledged write.
@@ -26,7 +26,7 @@ fn survive(cluster: &mut Cluster, label: &str, victim: usize) {
     let written = load.finish();
     written.check(cluster.nodes[0].resp);
     written.check(cluster.nodes[1].resp);
-    // Copies are rebuilt without further writes, too.
+    // Replicas must be rebuilt even when no more writes arrive.
     let healed = cluster.settle();
     println!("{label}: copies full again {healed:?} later");
     assert!(served < SERVED_AGAIN, "served again after {served:?}");
@@ -35,10 +35,10 @@ fn survive(cluster: &mut Cluster, label: &str, victim: usize) {
     }
 }
 
-/// Two of five nodes are left: no majority. The data that either of them holds is served again after an operator
-/// declares the others lost.
+/// Only two of five nodes survive, so the cluster has no quorum. Their data becomes available again after an
+/// operator runs `accept-loss`.
 #[test]
-fn what_survives_the_loss_of_most_members_is_served_again_at_an_operators_word() {
+fn surviving_data_is_served_after_accept_loss() {
     const KEYS: usize = 500;
     let mut cluster = Cluster::start(5);
     let keys = |verb: &str, value: &str| -> Vec<Vec<Vec<u8>>> {
@@ -62,7 +62,7 @@ fn what_survives_the_loss_of_most_members_is_served_again_at_an_operators_word()
         node.kill();
     });
 
-    // One node decides for all.
+    // It is enough to run the command on one survivor.
     let decides = cluster.nodes.iter().min_by_key(|node| node.node.clone()).expect("two are left");
     let connection = ["--quic", &decides.quic.to_string()].map(str::to_owned);
     let accept = |what: &[&str]| {
@@ -105,10 +105,10 @@ fn killing_the_leader_then_another_voter_loses_nothing() {
     survive(&mut cluster, "voter", voter);
 }
 
-/// Databases from 1 on are each in one partition. Every command takes any of their keys, also after their node died. Who
-/// waits for an item still gets it, or loses the connection and waits again.
+/// Each database other than 0 is stored in one partition, so a command can combine any of its keys, even
+/// after a failover. A blocked client either still receives its item, or is disconnected and blocks again.
 #[test]
-fn databases_and_those_who_wait_in_them_outlive_a_node() {
+fn databases_and_blocked_clients_survive_a_node_failure() {
     let mut cluster = Cluster::start(3);
     let mut client = cluster.connect(0);
     let mut waiting = Vec::new();

@@ -1,4 +1,4 @@
-//! Nodes that may open few files.
+//! Tests a node that has a low limit on open files.
 
 use crate::harness::cluster::{HEAL_DEADLINE, turn};
 use crate::harness::process::{start, start_with};
@@ -25,10 +25,10 @@ fn a_node_with_few_files_keeps_links_and_the_admin_server() {
     assert!(node.lines.find(|line| line.contains("files_max=64").then_some(())).is_some());
     let mut served = Resp::connect(node.resp).expect("it accepts");
     assert!(served.words("SET dove grey").unwrap().error().is_none());
-    // More connections than it has files for, at both ports.
+    // Connect to both ports, with more connections in total than the node has file descriptors.
     let _clients: Vec<TcpStream> = (0..150).filter_map(|_| TcpStream::connect(node.resp).ok()).collect();
     let _guests: Vec<TcpStream> = (0..10).filter_map(|_| TcpStream::connect(node.admin).ok()).collect();
-    // The second node needs a link to join and to receive copies.
+    // The first node must still accept a link, so that a second node can join and receive replicas.
     let other = start(&["--seed", &node.quic.to_string()]);
     other.serve();
     eventually("both have all copies", HEAL_DEADLINE, || {

@@ -1,4 +1,4 @@
-//! Clusters of one, two and three.
+//! Tests how clusters of one, two and three nodes form.
 
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::http;
@@ -29,7 +29,7 @@ fn three_nodes_form_from_one_seed_and_each_answers_every_key() {
     let status = cluster.status();
     assert_eq!(status.health, Health::Healthy);
     assert_eq!(status.voters.len(), 3);
-    // Copies are completed first; then primaries are moved.
+    // The controller balances the primaries only after the replicas are complete.
     eventually("fair shares", HEAL_DEADLINE, || {
         let shares: Vec<u32> =
             cluster.nodes[0].status()?.members.iter().map(|member| member.primaries).collect();
@@ -40,7 +40,7 @@ fn three_nodes_form_from_one_seed_and_each_answers_every_key() {
     for node in &cluster.nodes {
         assert_eq!(http::get(node.admin, "/readyz").unwrap().status, 200);
     }
-    // Written anywhere, read everywhere.
+    // Keys that are written through one node can be read through another.
     for (at, node) in cluster.nodes.iter().enumerate() {
         touch_everything(&format!("at{at}"), node.resp);
     }
@@ -54,7 +54,7 @@ fn three_nodes_form_from_one_seed_and_each_answers_every_key() {
         assert!(values.len() == 3_000 && values.iter().all(|value| *value == Reply::Bulk(b"1".to_vec())));
         assert_eq!(resp.words("DBSIZE").unwrap(), Reply::Integer(9_000));
     }
-    // 256 primaries and 256 backups, never both on the same node.
+    // Each partition has one backup, which is on a different node than its primary.
     let table = http::partitions(cluster.nodes[0].admin).unwrap();
     for partition in &table.partitions {
         assert_eq!(partition.backups.len(), 1);
@@ -63,7 +63,7 @@ fn three_nodes_form_from_one_seed_and_each_answers_every_key() {
 }
 
 #[test]
-fn of_two_nodes_either_survivor_goes_on() {
+fn either_node_of_a_pair_can_continue_alone() {
     for victim in [0, 1] {
         let mut cluster = Cluster::start(2);
         touch_everything("before", cluster.nodes[0].resp);
@@ -84,7 +84,7 @@ fn of_two_nodes_either_survivor_goes_on() {
 #[test]
 fn a_node_without_its_seed_waits_and_then_joins() {
     let mut cluster = Cluster::start(1);
-    // A free port: bound, read, and released.
+    // Find a free port by binding to port 0 and closing the socket.
     let nobody = std::net::UdpSocket::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let seed = cluster.nodes[0].quic.to_string();
     let node = crate::harness::process::start(&["--seed", &nobody.to_string(), "--seed", &seed]);
@@ -115,7 +115,7 @@ fn nodes_started_at_once_form_one_cluster_whatever_seeds_they_name() {
 }
 
 #[test]
-fn the_first_node_restarted_as_it_was_first_started_is_found_by_the_others() {
+fn the_first_node_rejoins_after_a_restart_without_seeds() {
     let mut cluster = Cluster::start(3);
     touch_everything("kept", cluster.nodes[0].resp);
     let mut first = cluster.nodes.remove(0);

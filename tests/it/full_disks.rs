@@ -1,4 +1,5 @@
-//! Nodes on small disks: of the size that the manual prescribes, full of their own data, or filled by another program.
+//! Tests nodes on small disks: disks of the size that the manual prescribes, disks that the node fills, and
+//! disks that another program fills.
 
 use crate::data_directory::{mounted, serve};
 use crate::harness::cluster::turn;
@@ -37,7 +38,7 @@ impl Disk {
         Some(Disk { holder, path, _mount_point: mount_point })
     }
 
-    /// The data directory on it.
+    /// Returns the path of the data directory on this disk.
     pub fn data(&self) -> PathBuf {
         self.path.join("data")
     }
@@ -49,7 +50,7 @@ impl Disk {
         while file.write_all(&[1; 4_096]).is_ok() {}
     }
 
-    /// Gives that space back.
+    /// Frees the space that `fill` took.
     fn free(&self) {
         fs::remove_file(self.path.join("other")).expect("it was filled");
     }
@@ -57,7 +58,7 @@ impl Disk {
 
 impl Drop for Disk {
     fn drop(&mut self) {
-        // This closes its input first, which ends it.
+        // `wait` closes the standard input of the process, which makes the process exit.
         let _status = self.holder.wait();
     }
 }
@@ -175,7 +176,7 @@ fn primaries_refuse_writes_for_which_a_replica_has_no_room() {
     let (mut client, value) = (connect(&nodes[0]), "x".repeat(100_000));
     disk.fill();
     write_until_refused(&mut client, &value);
-    // A node that took all of these would have no room left for deletes.
+    // If the replica accepted all of these writes, it would have no disk space left to record deletes.
     let refusals =
         (0..1_000).filter_map(|key| run(&mut client, &["SET", &format!("more{key}"), &value]).err());
     let refusals: Vec<String> = refusals.collect();
@@ -221,7 +222,7 @@ fn a_write_that_finds_no_space_is_acknowledged_only_when_it_is_written() {
     let mut watcher = connect(&node);
     let (acknowledged, has_waited) = (AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|scope| {
-        // The node's reserved space and its compaction may be enough for several of them.
+        // Reserved space and compaction may let several renames succeed before one has to wait.
         let renames = scope.spawn(|| {
             let (mut from, mut to) = ("long", "{long}a");
             let began = Instant::now();
@@ -234,7 +235,7 @@ fn a_write_that_finds_no_space_is_acknowledged_only_when_it_is_written() {
             Ok::<(), String>(())
         });
         eventually("the node says that its disk is full, and a write waits", DEADLINE, || {
-            // Compaction may have freed space since the last look.
+            // Compaction may have freed space since the last attempt.
             disk.fill();
             node.status()?.data_folder.and_then(|directory| directory.fault).ok_or(String::new())?;
             let before = acknowledged.load(Ordering::SeqCst);
@@ -281,7 +282,7 @@ fn a_value_that_is_longer_than_the_free_space_is_refused() {
     accepts_writes(&mut client);
 }
 
-/// The most memory that a process has had, in KiB.
+/// Returns the peak resident memory of a process, in KiB.
 fn peak_kib(node: &Process) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{}/status", node.pid())).ok()?;
     status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB")?.parse().ok())

@@ -1,5 +1,5 @@
-//! Malformed bytes for every decoder: seeded mutations of valid inputs, for some seconds in total.
-//! The targets in `.fuzz/` run for as long as you like.
+//! A short, deterministic fuzz test that feeds mutations of valid inputs to every decoder. Use the targets in
+//! `.fuzz/` for longer runs.
 
 #[path = "../../.fuzz/decoders.rs"]
 mod decoders;
@@ -31,7 +31,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 const ROUNDS: usize = 20_000;
 
-/// Bytes that have a meaning for decoders.
+/// Byte sequences that the decoders treat specially.
 const TELLING: [&[u8]; 12] = [
     b"\r\n",
     b"*",
@@ -74,11 +74,10 @@ fn mutate(seeds: &[Vec<u8>], random: &mut StdRng) -> Vec<u8> {
     bytes
 }
 
-/// Runs `decode`, the fuzz target of this name, on mutations of `seeds`; a panic names the bytes.
+/// Runs `decode` on `rounds` mutations of `seeds`. If it panics, the failing input is reported.
 ///
-/// `RINGDOVE_FUZZ_CORPUS` names a directory of inputs, one directory per target, as fuzzers keep it: these
-/// inputs are mutated too, and the seeds are added to them. `RINGDOVE_FUZZ_ROUNDS` replaces
-/// `rounds`, the number of mutations.
+/// `RINGDOVE_FUZZ_CORPUS` may name a fuzzer's corpus, with one subdirectory for each `target`. The inputs in
+/// the corpus are then mutated too, and `seeds` are added to it. `RINGDOVE_FUZZ_ROUNDS` overrides `rounds`.
 fn smoke(target: &str, seed: u64, rounds: usize, seeds: &[Vec<u8>], decode: fn(&[u8])) {
     let mut seeds = seeds.to_vec();
     if let Some(corpus) = std::env::var_os("RINGDOVE_FUZZ_CORPUS") {
@@ -144,7 +143,7 @@ fn replies_to_clients() {
 }
 
 #[test]
-fn values_of_redis() {
+fn dump_payloads() {
     // A string, a compressed one, a list in listpacks, hashes in a ziplist and a zipmap, a set of integers, a sorted set.
     let values = [
         "00026869",
@@ -239,7 +238,7 @@ fn frames_between_nodes() {
         // The tag and the body, without the length.
         seeds.push([&[tag][..], &body].concat());
     }
-    // Fewer rounds: a partition table is long, and the others are quick.
+    // Use fewer rounds, because the input that contains a partition table is slow to decode.
     smoke("peer", 4, ROUNDS / 4, &seeds, decoders::peer);
 }
 
@@ -359,7 +358,7 @@ fn operation() -> Vec<u8> {
     OwnedOp::new(&op, &DatabaseMaps::UNMOVED).encoded().0.to_vec()
 }
 
-/// Exactly-once state: one update, and a table that has it.
+/// Returns an encoded deduplication update, and an encoded deduplication table that contains the update.
 fn exactly_once() -> [Vec<u8>; 2] {
     let update =
         DedupUpdate { client: ClientId(5), request: 2, acknowledged_below: 1, at_ms: 9, reply: b"+OK\r\n" };
@@ -372,12 +371,13 @@ fn exactly_once() -> [Vec<u8>; 2] {
 }
 
 #[test]
-fn a_member_and_whatever_the_others_say() {
+fn arbitrary_messages_to_a_member() {
     let (records, op, [_, dedup]) = (records(), operation(), exactly_once());
     let seeds: Vec<Vec<u8>> = messages(&records, &op, &dedup)
         .into_iter()
         .map(|message| {
-            // From node 2, which is the primary where this one isn't; then time passes.
+            // Deliver the message from node 2, the primary of the partitions that node 1 follows. Then
+            // advance the time.
             let mut input = vec![1, message.len() as u8];
             input.extend(message);
             input.extend([248, 8]);
@@ -399,7 +399,7 @@ fn gossip_between_members() {
 }
 
 #[test]
-fn entries_of_the_agreed_log() {
+fn entries_of_the_raft_log() {
     let (partition, epoch, node) = (PartitionId(2), Epoch(1), NodeId(1));
     let changes = [
         TableChange::PutMember(decoders::small_table().members[&NodeId(2)].clone()),
@@ -432,7 +432,7 @@ fn entries_of_the_agreed_log() {
 }
 
 #[test]
-fn what_requests_and_messages_carry() {
+fn payloads_of_requests_and_messages() {
     let hello = Hello {
         protocol_min: 1,
         protocol_max: 1,

@@ -1,4 +1,4 @@
-//! Connections that are closed in good order: all commands that were read are answered first.
+//! Tests that a node executes all commands that it has read before it closes a connection.
 
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
 use crate::harness::resp::encode;
@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 #[test]
-fn a_client_that_has_said_everything_still_gets_its_replies() {
+fn a_half_closed_connection_still_gets_its_replies() {
     const COMMANDS: usize = 3_000;
     let cluster = Cluster::start(2);
     let commands: String = (0..COMMANDS).map(|n| format!("SET key{n} {n}\r\n")).collect();
@@ -26,7 +26,7 @@ fn a_client_that_has_said_everything_still_gets_its_replies() {
     }
 }
 
-/// They take longer than a connection may run at a time, so that the node notices that the client is gone.
+/// The commands take more than one time slice, so the node notices the disconnect before it has run them all.
 #[test]
 fn commands_run_although_their_client_is_gone() {
     let cluster = Cluster::start(1);
@@ -48,7 +48,7 @@ fn a_node_that_leaves_answers_what_it_has_read() {
     let clients: Vec<_> = (0..CLIENTS)
         .map(|number| {
             let (mut resp, answered) = (cluster.connect(1), answered.clone());
-            // Both arrive together: a reply to the first means that the second was read.
+            // Both commands arrive together, so a reply to PING proves that the node has also read INCR.
             let both = [encode(&["PING"]), encode(&["INCR", &format!("counter{number}")])].concat();
             std::thread::spawn(move || {
                 let mut counted = 0;

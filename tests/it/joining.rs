@@ -33,7 +33,7 @@ fn a_rolling_restart_costs_no_client_an_error_and_no_key() {
     let mut cluster = Cluster::start(3);
     let mut all = Vec::new();
     for round in 0..3 {
-        // Clients of the nodes that stay in this round.
+        // The clients use only the nodes that keep running in this round.
         let load = Load::start(&format!("round{round}"), &cluster.resp()[1..]);
         load.run(300);
         cluster.nodes[0].stop(HEAL_DEADLINE);

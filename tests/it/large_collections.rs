@@ -1,5 +1,5 @@
-//! Commands that need a small part of a large collection, or many small collections: the replies are those of Redis, and
-//! the work doesn't grow with what they don't need. Pipelines on large collections have the replies of Redis, too.
+//! Tests commands that access a small part of a large collection, or many small collections. Their cost must
+//! depend only on the elements that they need. Their replies must match those of Redis, also in pipelines.
 
 use crate::differential::{RedisServer, in_order};
 use crate::harness::cluster::Cluster;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 const LARGE: usize = 100_000;
 const SETS: usize = 300;
 
-/// Fills a set, a sorted set and a list, `s`, `z` and `l` before `suffix`.
+/// Fills the set `s{suffix}`, the sorted set `z{suffix}` and the list `l{suffix}`.
 fn fill(resp: &mut Resp, suffix: &str, numbers: std::ops::Range<usize>) {
     for part in numbers.collect::<Vec<_>>().chunks(1_000) {
         let members: String = part.iter().map(|number| format!(" e{number}")).collect();
@@ -29,7 +29,8 @@ fn fill(resp: &mut Resp, suffix: &str, numbers: std::ops::Range<usize>) {
     }
 }
 
-/// Fills a database with collections: `large` ones, `tiny` ones, and many of 60 elements. Returns the keys of the many sets.
+/// Fills a database with large and tiny collections, and with `SETS` collections of each type that have 60
+/// elements. Returns the keys of the 60-element sets.
 fn fill_all(resp: &mut Resp, large: usize) -> String {
     resp.words("SELECT 1").unwrap();
     fill(resp, "large", 0..large);
@@ -43,7 +44,7 @@ fn reply_to(resp: &mut Resp, command: &str) -> Vec<u8> {
     resp.reply_bytes().unwrap()
 }
 
-/// The shortest time of some runs: noise makes only others longer.
+/// Returns the shortest time of several runs, because noise can only make a run slower.
 fn shortest(resp: &mut Resp, command: &str, runs: usize) -> Duration {
     let run = |_| {
         let start = Instant::now();
@@ -54,7 +55,7 @@ fn shortest(resp: &mut Resp, command: &str, runs: usize) -> Duration {
 }
 
 #[test]
-fn the_work_is_that_of_the_elements_that_are_needed() {
+fn cost_depends_only_on_the_accessed_elements() {
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
     let sets = fill_all(&mut resp, LARGE);
@@ -148,13 +149,13 @@ fn replies_equal_those_of_a_redis_server() {
     }
 }
 
-/// A pipeline of random commands, most of which are like the one before.
+/// Generates a random pipeline, in which the same command often occurs many times in a row.
 fn pipeline(random: &mut StdRng) -> Vec<String> {
     let mut commands = Vec::new();
     for _ in 0..random.random_range(1..6) {
         let choice = random.random_range(0..24);
         let count = if choice < 16 { random.random_range(1..40) } else { 1 };
-        // Few names, so that they repeat.
+        // Choose element names from a narrow range, so that they repeat.
         let (near, first) = (random.random_range(0..9_000), random.random_range(-3_000..3_000));
         commands.extend((0..count).map(|at| {
             let (name, last) = (format!("e{}", near + random.random_range(0..30)), first + 600 + near / 9);
@@ -218,7 +219,7 @@ fn pipelines_have_the_replies_of_a_redis_server() {
 }
 
 #[test]
-fn half_of_a_collection_is_removed_in_less_time_than_it_is_read_and_its_memory_returns() {
+fn a_range_delete_is_faster_than_a_read_and_frees_memory() {
     let cluster = Cluster::start(2);
     let mut resp = cluster.connect(0);
     fill(&mut resp, "{k}", 0..2 * LARGE);

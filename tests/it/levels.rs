@@ -30,9 +30,10 @@ fn a_new_cluster_is_at_the_newest_level_and_tells_each_members_version() {
     assert!(format!("{held:?}").contains("yes") || format!("{held:?}").contains("121, 101, 115"), "{held:?}");
 }
 
-/// A parameter that kept its value used to be ignored, and `min-copies` was derived from `replicas` instead.
+/// An explicit `min-copies` must override the value derived from `replicas`, even if it equals the current
+/// value.
 #[test]
-fn numbers_of_copies_that_are_given_are_taken() {
+fn explicit_replica_counts_are_applied() {
     let cluster = Cluster::start(1);
     let mut redis = cluster.connect(0);
     for (parameters, min_copies) in [
@@ -72,7 +73,7 @@ impl Links for Later {
 }
 
 #[test]
-fn a_program_that_the_cluster_has_outgrown_says_so_and_ends() {
+fn a_build_too_old_for_the_cluster_exits_with_an_error() {
     let (told, address) = mpsc::channel();
     let (end, ended) = tokio::sync::oneshot::channel::<()>();
     let later = std::thread::spawn(move || {

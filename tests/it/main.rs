@@ -1,11 +1,10 @@
-//! Whole nodes as processes of their own, used as people and programs use them: started, joined,
-//! loaded, killed, stopped, misused.
+//! Integration tests that run nodes as separate processes, and use them as operators and clients would.
 //!
-//! One binary, as linking it takes longer than most of its tests. Tests that start nodes take
-//! turns (see [`harness::cluster`]): what they time would otherwise measure each other.
+//! All tests share one binary, because linking takes longer than most tests. Tests that start nodes run one
+//! at a time (see [`harness::cluster`]), so that they do not disturb each other's timing.
 //!
-//! A test that needs a program which isn't installed says that it skips; with
-//! `RINGDOVE_REQUIRE_CLIENTS=1` it fails.
+//! A test is skipped, with a message, if it needs a program that is not installed. With
+//! `RINGDOVE_REQUIRE_CLIENTS=1`, the test fails instead.
 
 mod harness;
 

@@ -1,4 +1,4 @@
-//! Monitoring of running nodes, compared with the data itself and with a Redis server.
+//! Checks the statistics of running nodes against their actual data, and against the replies of Redis.
 
 use crate::differential::RedisServer;
 use crate::harness::cluster::Cluster;
@@ -17,9 +17,9 @@ fn text(resp: &mut Resp, command: &str) -> String {
     }
 }
 
-/// INFO and the metrics used to repeat figures that were up to 0.2 s old.
+/// `INFO` and the metrics must report current values, and not cached ones.
 #[test]
-fn figures_are_those_of_the_moment() {
+fn statistics_are_current() {
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
     let metric = |name: &str| {
@@ -68,7 +68,7 @@ fn figures_are_those_of_the_moment() {
     }
 }
 
-/// A name unchanged, any other key by its type.
+/// Describes a map key: a string by its text, and any other reply by its shape.
 fn named(key: &Reply) -> String {
     match key {
         Reply::Bulk(name) => String::from_utf8_lossy(name).into_owned(),
@@ -76,7 +76,7 @@ fn named(key: &Reply) -> String {
     }
 }
 
-/// Types and lengths, without the values.
+/// Describes the types and lengths in a reply, but not its values.
 fn shape(reply: &Reply) -> String {
     let all = |entries: &[Reply]| entries.iter().map(shape).collect::<Vec<_>>().join(" ");
     match reply {
@@ -171,9 +171,10 @@ fn tools_get_the_replies_of_a_redis_server() {
     }
 }
 
-/// A replacement used to report that it was ready while other nodes still restored copies.
+/// A replacement node must not report that the cluster is ready while other nodes are still rebuilding
+/// replicas.
 #[test]
-fn the_next_node_is_stopped_when_all_copies_are_complete() {
+fn cluster_readiness_waits_for_all_replicas() {
     let mut cluster = Cluster::start(3);
     let ready = |node: &Process| http::get(node.admin, "/readyz?cluster=1").unwrap();
     assert!(cluster.nodes.iter().all(|node| ready(node).status == 200));
@@ -201,7 +202,7 @@ fn the_next_node_is_stopped_when_all_copies_are_complete() {
 }
 
 #[test]
-fn the_peak_of_memory_counts_although_nobody_looked() {
+fn peak_memory_is_tracked_between_queries() {
     let cluster = Cluster::start(1);
     let mut resp = cluster.connect(0);
     for command in ["SETRANGE large 8000000 x", "PEXPIRE large 2000"] {

@@ -1,4 +1,4 @@
-//! Keyspace notifications: those of a real Redis server, from the whole cluster to subscribers at any node.
+//! Tests that keyspace notifications match those of Redis, and reach subscribers on every node.
 
 use crate::differential::RedisServer;
 use crate::differential::command_stream::{CommandStream, encode};
@@ -10,7 +10,7 @@ use ringdove::types::Reply;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// The key whose events end those of a command.
+/// A sentinel key that is written after each command. Its event marks the end of the command's events.
 const MARK: &str = "{t}mark";
 
 fn subscribe(mut subscriber: Resp, pattern: &str) -> Resp {
@@ -33,7 +33,7 @@ fn next(subscriber: &mut Resp) -> String {
 fn events_of(client: &mut Resp, subscriber: &mut Resp, command: &[&str]) -> Vec<String> {
     client.send(&encode(command)).unwrap();
     let reply = client.reply().unwrap();
-    // Redis looks some keys up before it finds the error.
+    // Redis may look up keys before it rejects a command, which causes additional `keymiss` events.
     let is_refused = reply.error().is_some_and(|error| !error.starts_with("WRONGTYPE"));
     client.call(&["INCR", MARK]).unwrap();
     let mut events = Vec::new();
@@ -42,12 +42,12 @@ fn events_of(client: &mut Resp, subscriber: &mut Resp, command: &[&str]) -> Vec<
         if event == format!("__keyevent@0__:incrby {MARK}") {
             return events;
         }
-        // Patterns of SORT name keys that have no events here if they are missing.
+        // Unlike Redis, ringdove sends no `keymiss` event for the keys that the patterns of SORT refer to.
         let is_sort = command[0].to_uppercase().starts_with("SORT");
         if (is_refused || is_sort) && event.contains("keymiss") {
             continue;
         }
-        // It comes when the key is used next, or later.
+        // Ignore `expired` events, because their timing is unpredictable.
         if !event.contains("__:expired")
             && !event.ends_with(" expired")
             && event != "__keyspace@0__:{t}mark incrby"
@@ -72,7 +72,7 @@ fn events_are_those_of_a_redis_server() {
             client.words("FLUSHALL").unwrap();
             client.words("INCR {t}probe").unwrap();
             let mut subscriber = subscribe(connect(1), "__key*");
-            // Those of the commands before may still arrive.
+            // Discard any remaining events of earlier commands.
             events_of(&mut client, &mut subscriber, &["PING"]);
             (client, subscriber)
         });
@@ -97,7 +97,7 @@ fn events_are_those_of_a_redis_server() {
     }
 }
 
-/// The events are those of Redis 8, which isn't installed everywhere.
+/// The expected events are those of Redis 8. They are listed here because that version may not be installed.
 #[test]
 fn events_of_fields_that_expire() {
     let cluster = Cluster::start(1);

@@ -55,7 +55,7 @@ fn commands_wait_for_a_node_that_returns_with_its_data_directory() {
     group.nodes[2].kill();
     let key = offline_key(group.client(0));
     let set = spawn(&["set", &key, "v"], &group.nodes[0].quic.to_string());
-    // Longer than a partition without a data directory is waited for.
+    // Sleep longer than the client would wait for an offline partition if the node had no data directory.
     std::thread::sleep(Duration::from_secs(6));
     group.restart(2);
     let output = set.wait_with_output().expect("it ends");

@@ -1,4 +1,4 @@
-//! Programs written for Olric, against real nodes.
+//! Tests compatibility with Olric's clients, using real nodes.
 
 mod client;
 mod expected;

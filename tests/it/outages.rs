@@ -1,4 +1,5 @@
-//! All nodes are killed, or lose power, while clients write: acknowledged writes return as `--sync` promises.
+//! Kills all nodes, or simulates a power cut, while clients write. Acknowledged writes must survive as the
+//! `--sync` setting promises.
 
 use crate::returning::{Fault, Group};
 use ringdove_core::resp::Reply;
@@ -16,7 +17,7 @@ pub fn number(reply: Reply) -> u64 {
     }
 }
 
-/// Outages of all nodes, one after the other.
+/// The parameters of a series of outages that each hit all nodes.
 #[derive(Clone, Copy)]
 struct Outages {
     nodes: usize,
@@ -57,18 +58,19 @@ impl fmt::Display for Seen {
     }
 }
 
-/// The increments of a counter that were acknowledged, each with its time.
+/// The time and the result of each acknowledged increment of a counter.
 type Acknowledged = Mutex<Vec<(Instant, u64)>>;
 
 impl Outages {
-    /// Checks after each outage that every counter has all increments that have to survive, and none that nobody made.
+    /// Runs the outages. After each one, every counter must include all durable increments, and must not
+    /// exceed the number of increments that were sent.
     fn run(self) -> Seen {
         let mut group = Group::start(self.nodes, &["--sync", self.sync], self.fault);
         let counters: Vec<Acknowledged> = (0..8).map(|_| Mutex::default()).collect();
         let mut seen = Seen::default();
         for round in 0..self.rounds {
             let killed = self.kill_under_load(&mut group, &counters);
-            // In another order each time.
+            // Restart the nodes in a different order in each round.
             (0..self.nodes).for_each(|index| group.restart((index + round) % self.nodes));
             group.serves();
             seen.away_max = seen.away_max.max(killed.elapsed());
@@ -91,7 +93,7 @@ impl Outages {
         seen
     }
 
-    /// Kills all nodes while clients write. Returns when the first one was.
+    /// Kills all nodes while clients write, and returns the time of the first kill.
     fn kill_under_load(self, group: &mut Group, counters: &[Acknowledged]) -> Instant {
         let began = Instant::now();
         std::thread::scope(|scope| {
@@ -127,7 +129,7 @@ fn a_killed_node_returns_with_every_acknowledged_write() {
 }
 
 #[test]
-fn a_power_cut_takes_what_the_settings_say() {
+fn a_power_cut_loses_no_more_than_the_sync_setting_allows() {
     Outages { sync: "always", lost_max: Duration::ZERO, ..POWER_CUT }.run();
     POWER_CUT.run();
 }

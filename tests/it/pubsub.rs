@@ -30,7 +30,7 @@ fn subscribed(cluster: &Cluster, node: usize) -> Resp {
 }
 
 #[test]
-fn who_subscribes_anywhere_hears_what_is_published_anywhere() {
+fn messages_reach_subscribers_on_every_node() {
     let mut cluster = Cluster::start(3);
     let mut subscribers: Vec<Resp> = (0..3).map(|node| subscribed(&cluster, node)).collect();
     let mut publishers: Vec<Resp> = (0..3).map(|node| cluster.connect(node)).collect();
@@ -119,10 +119,10 @@ async fn heard(subscription: &mut Subscription) -> String {
     }
 }
 
-/// The node of the subscription is killed: the subscription continues at another node, reports that, and misses
-/// nothing afterwards.
+/// When its node is killed, a subscription moves to another node and reports the interruption. It must
+/// receive all later messages.
 #[test]
-fn the_rust_client_goes_on_at_another_node() {
+fn the_rust_client_resubscribes_on_another_node() {
     let mut cluster = Cluster::start(3);
     runtime().block_on(async {
         let seeds = cluster.nodes.iter().map(|node| node.quic.to_string());
@@ -165,7 +165,8 @@ fn an_embedded_node_publishes_and_subscribes() {
         let node = builder.start().await.expect("it starts");
         let mut news = node.subscribe(["news"]).await.expect("subscribed");
         let mut publisher = cluster.connect(0);
-        // Other nodes count its subscription only when it has joined, though it may receive messages earlier.
+        // Other nodes count the embedded node's subscription only after that node has joined. The
+        // subscription may receive messages earlier.
         eventually("the node is a member", HEAL_DEADLINE, || match publisher.words("PUBLISH news hello") {
             Ok(Reply::Integer(1)) => Ok(()),
             other => Err(format!("{other:?}")),

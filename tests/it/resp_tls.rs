@@ -1,4 +1,4 @@
-//! TLS of Redis clients: the versions that Redis accepts, and handshakes that fail.
+//! Tests TLS for Redis clients: the supported protocol versions, and the reporting of failed handshakes.
 
 use crate::harness::cluster::turn;
 use crate::harness::process::start_with;
@@ -9,9 +9,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// Clients with TLS 1.2 used to be refused without a message.
+/// Like Redis, a node must accept TLS 1.2 as well as TLS 1.3.
 #[test]
-fn both_versions_are_spoken_and_failed_handshakes_are_told() {
+fn both_tls_versions_work_and_failed_handshakes_are_reported() {
     let _turn = turn();
     let directory = tempfile::tempdir().expect("a directory");
     let [ours, foreign] = ["ours", "foreign"].map(|name| directory.path().join(name));

@@ -1,4 +1,5 @@
-//! Nodes that return with their data directories: killed under load, stopped, without one of them, and with a copied directory.
+//! Tests clusters whose nodes restart from their data directories, including cases in which a member stays
+//! down or a directory is damaged or copied.
 
 use crate::data_directory::refusal;
 use crate::harness::cluster::turn;
@@ -37,7 +38,7 @@ pub struct Group {
     flags: Vec<String>,
     fault: Fault,
     pub nodes: Vec<Process>,
-    // Last, so that it is dropped when the nodes are gone.
+    // Declared last, so that the lock is released after the nodes have been killed.
     _turn: MutexGuard<'static, ()>,
 }
 
@@ -56,11 +57,11 @@ impl Group {
     }
 
     pub fn directory(&self, index: usize) -> PathBuf {
-        // It is made by the node.
+        // The node creates this directory itself.
         self.root.path().join(format!("new/{index}"))
     }
 
-    /// Starts a node, at these addresses if it had some before.
+    /// Starts a node. For a restart, `at` holds the node's previous addresses.
     fn node(&self, index: usize, at: Option<[SocketAddr; 3]>) -> Process {
         let mut flags = self.flags.clone();
         let name = format!("dove-{index}");
@@ -112,7 +113,7 @@ impl Group {
         }
     }
 
-    /// Waits until each running node knows that every partition has all its copies.
+    /// Waits until each node reports that all partitions are fully replicated.
     pub fn has_all_copies(&self) {
         for node in &self.nodes {
             eventually("all copies are there", RETURN_DEADLINE, || {
@@ -142,14 +143,14 @@ fn one_of_two_nodes_continues_alone_once_an_operator_says_so() {
     assert!(group.client(1).words("SET dove grey").unwrap().error().is_none());
     group.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
     group.restart(0);
-    // The other one may have continued alone.
+    // The node must not serve yet, because its peer may have continued alone.
     let reply = group.client(0).words("GET dove").unwrap();
     assert!(reply.error().is_some_and(|error| error.to_string().starts_with("LOADING")), "{reply:?}");
     let quic = group.nodes[0].quic.to_string();
     run("accept-loss", &["--of-members", "--yes", "--quic", &quic]);
     group.serves();
     assert_eq!(group.client(0).words("GET dove").unwrap(), Reply::Bulk(b"grey".to_vec()));
-    // It returns after all, and takes over what was written since.
+    // The peer returns after all, and receives the writes that it missed.
     assert!(group.client(0).words("SET dove white").unwrap().error().is_none());
     group.restart(1);
     group.serves();
@@ -157,7 +158,7 @@ fn one_of_two_nodes_continues_alone_once_an_operator_says_so() {
 }
 
 impl Group {
-    /// Writes a number to each of 300 keys, and waits until all have their copies.
+    /// Writes a number to each of 300 keys, and waits until all partitions are fully replicated.
     pub fn write_numbers(&self) {
         for key in 0..300 {
             let reply = self.client(key % self.nodes.len()).words(&format!("SET key{key} {key}"));
@@ -186,7 +187,7 @@ fn a_node_that_kept_running_lets_the_others_in_again() {
 }
 
 #[test]
-fn who_accepts_the_loss_of_members_keeps_what_running_and_returned_nodes_have() {
+fn accept_loss_keeps_the_data_of_running_and_restarted_nodes() {
     let mut group = Group::start(4, &[], Fault::Kill);
     group.write_numbers();
     eventually("copies stay where they are", RETURN_DEADLINE, || {
@@ -206,7 +207,7 @@ fn who_accepts_the_loss_of_members_keeps_what_running_and_returned_nodes_have() 
     let remaining = [stopped[0], running].map(|index| group.nodes[index].node.clone());
     stopped.iter().for_each(|&index| group.nodes[index].stop(STOP_DEADLINE));
     group.restart(stopped[0]);
-    // The other two may have continued together.
+    // The two absent voters may have continued together, so an operator has to accept their loss.
     let quic = group.nodes[stopped[0]].quic.to_string();
     eventually("an operator decides", RETURN_DEADLINE, || {
         let args = ["accept-loss", "--of-members", "--yes", "--quic", &quic];
@@ -224,7 +225,8 @@ fn who_accepts_the_loss_of_members_keeps_what_running_and_returned_nodes_have() 
         let name = format!("key{key}");
         let slot = usize::from(Slot::of(name.as_bytes()).0);
         let held = &partitions[slot * partitions.len() / 16_384];
-        // The others may have been given up before their holders returned.
+        // Check only partitions with a replica on the remaining nodes. Other partitions may have been reset
+        // before their nodes returned.
         if held.primary.iter().chain(&held.backups).any(|holder| remaining.contains(holder)) {
             let reply = group.client(key % 4).words(&format!("GET {name}")).unwrap();
             assert_eq!(number(reply), key as u64, "{held:?}");
@@ -274,7 +276,8 @@ fn a_node_leaves_for_good_and_a_copied_directory_is_noticed() {
     for key in 0..50 {
         assert!(group.client(key % 3).words(&format!("SET key{key} {key}")).unwrap().error().is_none());
     }
-    // A second node with the data of the first. Usually its data counts only as far as others have the same.
+    // Start another node on a copy of the first node's directory. `--data-moved` claims that the original is
+    // gone, but the cluster must notice that it is still in use.
     let copied = group.root.path().join("copied");
     copy(&group.directory(0), &copied);
     let (seed, directory) = (group.nodes[1].quic.to_string(), copied.to_str().expect("UTF-8"));
@@ -292,13 +295,13 @@ fn a_node_leaves_for_good_and_a_copied_directory_is_noticed() {
     for key in 0..50 {
         assert_eq!(number(group.client(key % 2).words(&format!("GET key{key}")).unwrap()), key as u64);
     }
-    // With its directory, it is a new node.
+    // A node that has left joins as a new member when it restarts with its old directory.
     group.restart(2);
     group.serves();
 }
 
 #[test]
-fn of_a_directory_and_its_copy_the_original_counts() {
+fn an_original_directory_takes_precedence_over_its_copy() {
     let mut group = Group::start(3, &[], Fault::Kill);
     assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
     group.nodes.iter_mut().for_each(|node| node.stop(STOP_DEADLINE));
@@ -314,12 +317,12 @@ fn of_a_directory_and_its_copy_the_original_counts() {
 }
 
 #[test]
-fn moved_directories_count_with_data_moved() {
+fn moved_directories_are_trusted_with_data_moved() {
     let mut group = Group::start(2, &[], Fault::Kill);
     group.has_all_copies();
     assert!(group.client(0).words("SET dove grey").unwrap().error().is_none());
     group.kill_all();
-    // As to another disk: the files are new ones, and the originals are gone.
+    // Simulate a move to another disk, by copying the files and deleting the originals.
     let elsewhere = tempfile::tempdir().expect("a directory");
     copy(&group.root.path().join("new"), &elsewhere.path().join("new"));
     std::mem::replace(&mut group.root, elsewhere).close().expect("it is removed");
@@ -355,7 +358,7 @@ fn a_restored_directory_stays_a_copy_until_the_node_is_back() {
     group.kill_all();
     std::fs::remove_dir_all(group.directory(0)).expect("it was there");
     copy(&backup, &group.directory(0));
-    // A service manager may start it several times until the other one is there.
+    // A service manager may restart the node several times before its peer returns.
     for start in 0..3 {
         group.restart(0);
         eventually("it knows that its data may be old", RETURN_DEADLINE, || {
@@ -394,7 +397,7 @@ fn a_directory_serves_clusters_with_different_numbers_of_partitions() {
 
 #[test]
 fn clients_see_no_error_while_nodes_restart_one_after_the_other() {
-    // Of two nodes, one is the only voter.
+    // In a pair, only one node is a voter. Restart both the voter and the other node.
     let mut group = Group::start(2, &[], Fault::Kill);
     let mut acknowledged = 0;
     for index in [0, 1, 0] {

@@ -53,7 +53,7 @@ fn the_wrong_secret_joins_nothing_and_is_mentioned_once() {
             _ => Ok(()),
         }
     });
-    // Both nodes retry, and the counters show it.
+    // Both outsiders keep trying to join, which the refusal counters show.
     let attempts = || {
         let metrics = http::get(cluster.nodes[0].admin, "/metrics")?.body;
         let refused: f64 = metrics
@@ -64,7 +64,8 @@ fn the_wrong_secret_joins_nothing_and_is_mentioned_once() {
         if refused >= 4.0 { Ok(refused) } else { Err(format!("{refused} refusals counted")) }
     };
     eventually("several attempts are counted", Duration::from_secs(40), attempts);
-    // One line inbound and, as gossip might dial back, one outbound: not one per attempt.
+    // Expect one log line for inbound connections, and possibly one for outbound connections, because gossip
+    // may dial back. The node must not log every attempt.
     assert!(refusals(&cluster.nodes[0]) <= 2, "{:#?}", cluster.nodes[0].lines.all());
     for node in &cluster.nodes {
         assert_eq!(node.status().unwrap().members.len(), 2);
@@ -81,7 +82,7 @@ fn beyond_loopback_a_secret_is_needed() {
     for listener in ["--quic", "--resp", "--admin"] {
         let mut command = ringdove();
         command.args(["node", "--resp", "127.0.0.1:0", "--quic", "127.0.0.1:0", "--admin", "127.0.0.1:0"]);
-        // The last of two would win if the flag could be repeated; it can't, so replace it.
+        // The flag cannot be given twice, so replace its value.
         let mut command_line: Vec<_> = command.get_args().map(|arg| arg.to_owned()).collect();
         let at = command_line.iter().position(|arg| arg == listener).expect("one of the doors") + 1;
         command_line[at] = "0.0.0.0:0".into();
@@ -190,7 +191,7 @@ fn certificates_and_their_authority_are_replaced_while_nodes_run() {
     }
 }
 
-/// Python's `ssl` is as strict since 3.13.
+/// Since Python 3.13, the `ssl` module applies the same strict checks by default.
 #[test]
 fn issued_certificates_pass_strict_verification() {
     let Some(openssl) = find(&["openssl"]) else { return };
@@ -203,7 +204,7 @@ fn issued_certificates_pass_strict_verification() {
     files::init(dir.path()).expect("an authority");
     files::issue(dir.path(), "own", Role::Node).expect("a certificate");
     run(&["verify", "-x509_strict", "-CAfile", "ca.pem", "own/node.pem"]);
-    // An authority made elsewhere has a key identifier of another kind.
+    // Also test a CA certificate from OpenSSL, which derives its key identifier differently.
     fs::remove_file(dir.path().join(files::CA_CERTIFICATE)).expect("it was there");
     let subject = "/CN=ringdove cluster authority";
     let usage = "keyUsage=critical,keyCertSign";

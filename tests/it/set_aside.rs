@@ -1,4 +1,4 @@
-//! A node that gives way to another incarnation of its cluster keeps its data on the disk.
+//! Tests that a node keeps its own data on disk when it has to join a conflicting incarnation of its cluster.
 
 use crate::backups::{back_up_directory, restored};
 use crate::data_directory::serve;
@@ -40,8 +40,9 @@ fn has_said(node: &Process, parts: &[&str]) {
     });
 }
 
-/// Lets each node of a pair take over while the other one is paused, and write the key `side` and many others. Returns the
-/// nodes, the index of the one that has given way when they met again, and its data.
+/// Creates a split brain in a pair. Each node takes over while its peer is paused, and writes the key `side`
+/// and many other keys. Returns the nodes, the index of the node that lost the conflict, and the status of
+/// the data that this node set aside.
 fn conflict(directories: &[PathBuf; 2], value: &str) -> ([Process; 2], usize, AsideView) {
     let first = serve(&directories[0], &[]);
     let second = serve(&directories[1], &["--seed", &first.quic.to_string()]);
@@ -66,7 +67,7 @@ fn conflict(directories: &[PathBuf; 2], value: &str) -> ([Process; 2], usize, As
 }
 
 #[test]
-fn the_side_that_gives_way_keeps_its_writes_for_a_backup() {
+fn the_loser_of_a_split_brain_keeps_its_writes_for_a_backup() {
     let _turn = turn();
     let root = tempfile::tempdir().expect("a directory");
     let directories = ["0", "1"].map(|name| root.path().join(name));
@@ -84,7 +85,7 @@ fn the_side_that_gives_way_keeps_its_writes_for_a_backup() {
     assert!(metrics.contains("\nringdove_set_aside 1\n"), "{metrics}");
     assert!(metrics.contains(&format!("\nringdove_set_aside_bytes {}\n", set.bytes)), "{metrics}");
 
-    // Neither later writes, nor the compaction of the segments, nor a restart changes it.
+    // The data that was set aside must survive later writes, compaction and a restart.
     let value = "x".repeat(1_000_000);
     eventually("the first segment is removed", DEADLINE, || {
         (0..20).try_for_each(|_| run(&mut client, &["SET", "key0", &value]))?;

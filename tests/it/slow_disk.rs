@@ -21,7 +21,8 @@ fn write(client: &mut Resp, key: u32) -> Result<(), String> {
     }
 }
 
-/// Builds the library that slows a node's disk down. Returns it with the file that controls it; `None` if this system can't.
+/// Builds the preload library that slows down a node's disk. Returns the paths of the library and of its
+/// control file, or `None` if this system does not support it.
 fn slow_disk(root: &Path) -> Option<(PathBuf, PathBuf)> {
     let cc = tools::find(&["cc"])?;
     if !cfg!(target_os = "linux") {
@@ -84,7 +85,7 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     let unsynced_ms =
         |node: &Process| node.status().expect("a status").data_folder.expect("a directory").unsynced_ms;
 
-    // Replies don't wait for the sync: it is still going on when they are all there.
+    // Replies must not wait for the slow sync, so they all arrive while the sync is still running.
     let mut client = Resp::connect(nodes[0].resp).expect("it accepts");
     fs::write(&disk, "10000").expect("it is written");
     let mut key = 0;
@@ -108,7 +109,8 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     });
     let said = nodes[2].lines.all().join("\n");
     assert!(!nodes[2].wait(DEADLINE).success() && said.contains("check the disk"), "{said}");
-    // Its copies may lack their last writes, although the machine has been running.
+    // After a failed sync, the last writes may be missing, so the directory must be treated as after a
+    // reboot.
     let past = Directory::open(&root.path().join("2")).expect("a data directory").past().clone();
     assert!(!past.is_same_boot && !past.is_copy, "{past:?}");
     eventually("the others have taken over", DEADLINE, || write(&mut client, key));

@@ -1,4 +1,4 @@
-//! Voters with data directories, as real processes: restarts, backups that are restored in place, and emptied directories.
+//! Tests Raft voters that restart with an intact, restored or emptied data directory.
 
 use crate::harness::http;
 use crate::harness::wait::eventually;
@@ -27,7 +27,7 @@ fn logs(group: &Group, index: usize, text: &str) {
     });
 }
 
-/// Copies the files of a directory over those of another, which keep their birth times.
+/// Overwrites the files in `to` with those in `from`. The overwritten files keep their creation times.
 fn copy_over(from: &Path, to: &Path) {
     let status = Command::new("cp").args(["-a", "--sparse=always"]).arg(from.join(".")).arg(to).status();
     assert!(status.expect("cp").success());

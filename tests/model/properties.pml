@@ -3,7 +3,7 @@
 hidden byte serves_every_write, keeps_lost_write, continues_with_all, continues_with_majority;
 
 /*
- * Whoever serves has every acknowledged write. The exception is a pair whose link was cut: there the
+ * A serving node has every acknowledged write. The exception is a pair whose link was cut: there the
  * write must be set aside, or still be in a directory of another incarnation.
  */
 inline check_safety() {

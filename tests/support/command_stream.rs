@@ -3,13 +3,13 @@
 //! Replies of two servers that start empty and get the same stream must be equal byte for byte,
 //! except for those that [`is_timed`] names: they depend on when the command arrived.
 
-/// The splitmix64 generator: small, seeded, good enough to pick commands.
+/// Generates random commands with a seeded splitmix64 generator.
 #[derive(Clone, Debug)]
 pub struct CommandStream {
     state: u64,
 }
 
-/// Keys that share a slot, so that commands on several keys never fail for that.
+/// These keys share a slot, so that multi-key commands never fail with `CROSSSLOT`.
 const KEYS: [&str; 6] = ["{t}a", "{t}b", "{t}c", "{t}d", "{t}e", "{t}f"];
 const VALUES: [&str; 16] = [
     "",
@@ -51,7 +51,7 @@ const INTEGERS: [&str; 16] = [
 const FLOATS: [&str; 12] =
     ["0.1", "0.2", "-1.5", "3.0e3", "1e-17", "x", "inf", "nan", "100000000000", "-0", ".5", "1e20"];
 const TIMEOUTS: [&str; 4] = ["0.001", "0.001", "x", "-1"];
-/// Far enough in the future, or in the past, that no test sees them pass.
+/// Expiry times that are invalid, already past, or too far in the future to be reached during a test.
 const SECONDS: [&str; 8] =
     ["1000", "2000", "5000", "0", "-1", "x", "9223372036854775807", "9223372036854775"];
 const MILLIS: [&str; 7] =
@@ -59,7 +59,7 @@ const MILLIS: [&str; 7] =
 const UNIX_SECONDS: [&str; 6] = ["4000000000", "5000000000", "1", "0", "-1", "x"];
 const UNIX_MILLIS: [&str; 6] = ["4000000000000", "5000000000000", "1", "0", "-1", "x"];
 
-/// Results of DUMP that are texts: of a string, a list, a set, a hash, a sorted set, and something else.
+/// `DUMP` payloads that are valid UTF-8: a string, a list, a set, a hash, a sorted set, and invalid payloads.
 const DUMPS: [&str; 7] = [
     "\x00\x0282\x0a\x00YR\x06JlC}Y",
     "\x01\x02\x0282\x01a\x0a\x00m@h3\x0eq\x0f1",
@@ -126,7 +126,8 @@ impl CommandStream {
         }
     }
 
-    /// A command on HyperLogLogs, whose bytes may differ.
+    /// A HyperLogLog command. It writes separate keys, because the two servers may encode the values
+    /// differently.
     fn on_a_sketch(&mut self, value: &'static str) -> Vec<&'static str> {
         let (key, other) = (self.pick(&["{t}p", "{t}q"]), self.pick(&["{t}p", "{t}q"]));
         match self.below(6) {
@@ -137,7 +138,7 @@ impl CommandStream {
         }
     }
 
-    /// A command on a hash, seldom on another type of key.
+    /// A command on a hash, occasionally on a key of the wrong type.
     fn on_a_hash(&mut self, value: &'static str, integer: &'static str) -> Vec<&'static str> {
         let key = if self.one_in(12) { self.pick(&KEYS) } else { self.pick(&["{t}g", "{t}h"]) };
         let (field, other) = (self.pick(&FIELDS), self.pick(&FIELDS));
@@ -161,14 +162,14 @@ impl CommandStream {
                 self.pick(&["COUNT", "MATCH", "foo"]),
                 self.pick(&["10", "*", "a*", "0"]),
             ],
-            // Any other count has a random reply.
+            // With any other count, the reply would be a random selection.
             17 => vec!["HRANDFIELD", key, self.pick(&["100", "0", "x"]), "WITHVALUES"],
             18 => vec!["OBJECT", "ENCODING", "{t}g"],
             _ => vec!["DEL", key],
         }
     }
 
-    /// A command on sets, seldom on other types of keys.
+    /// A command on sets, occasionally on a key of the wrong type.
     fn on_a_set(&mut self, integer: &'static str) -> Vec<&'static str> {
         let [key, other, third] = [0; 3].map(|_| match self.one_in(15) {
             true => self.pick(&KEYS),
@@ -187,13 +188,13 @@ impl CommandStream {
             15 => vec!["SINTERCARD", self.pick(&["2", "1", "0", "3", "x"]), key, other],
             16 => vec!["SINTERCARD", "2", key, other, "LIMIT", self.pick(&["0", "1", "-1", "x"])],
             17 => vec!["SSCAN", key, "0", "COUNT", "100"],
-            // Any other count has a random reply.
+            // With any other count, the reply would be a random selection.
             18 => vec![self.pick(&["SPOP", "SRANDMEMBER"]), key, self.pick(&["100", "0", "x"])],
             _ => vec!["DEL", key],
         }
     }
 
-    /// A command on lists, seldom on other types of keys.
+    /// A command on lists, occasionally on a key of the wrong type.
     fn on_a_list(&mut self, integer: &'static str) -> Vec<&'static str> {
         let [key, other] = [0; 2].map(|_| match self.one_in(15) {
             true => self.pick(&KEYS),
@@ -220,7 +221,7 @@ impl CommandStream {
             19 => vec!["LMOVE", key, other, end, self.pick(&["LEFT", "RIGHT"])],
             20 => vec!["RPOPLPUSH", key, other],
             21 => vec!["LMPOP", self.pick(&["2", "1", "0", "x"]), key, other, end, "COUNT", count],
-            // They have something to wait for, or wait for a moment.
+            // The blocking commands either find an element or time out quickly.
             22 => vec![self.pick(&["BLPOP", "BRPOP"]), key, other, timeout],
             23 => vec!["BRPOPLPUSH", key, other, timeout],
             24 => vec!["BLMPOP", "0.001", self.pick(&["2", "2", "0"]), key, other, end, "COUNT", count],
@@ -228,7 +229,7 @@ impl CommandStream {
         }
     }
 
-    /// A command on sorted sets, seldom on other types of keys.
+    /// A command on sorted sets, occasionally on a key of the wrong type.
     fn on_a_sorted_set(&mut self) -> Vec<&'static str> {
         let [key, other] = [0; 2].map(|_| match self.one_in(15) {
             true => self.pick(&["{t}a", "{t}s", "{t}l"]),
@@ -283,7 +284,7 @@ impl CommandStream {
             25 => vec![self.pick(&["BZPOPMIN", "BZPOPMAX"]), key, other, self.pick(&TIMEOUTS)],
             26 => vec!["BZMPOP", "0.001", self.pick(&["2", "2", "0"]), key, other, end, "COUNT", stop],
             27 => vec!["ZINTERCARD", "2", key, other, "LIMIT", self.pick(&["0", "1", "-1", "x"])],
-            // Any other count has a random reply.
+            // With any other count, the reply would be a random selection.
             28 => vec!["ZRANDMEMBER", key, self.pick(&["100", "0", "x"]), "WITHSCORES"],
             29 => vec!["ZSCAN", key, "0", "COUNT", "100", "MATCH", self.pick(&["*", "a*"])],
             30 => vec!["ZRANGE", key, start, stop, "LIMIT", "0", self.pick(&["-1", "1"])],
@@ -292,7 +293,8 @@ impl CommandStream {
         }
     }
 
-    /// A command on a sorted set whose members have one score: only there can names be compared.
+    /// A lexicographic range command. It uses a sorted set whose scores are all equal, as those commands
+    /// require.
     fn on_names(&mut self) -> Vec<&'static str> {
         let key = "{t}names";
         let [first, last] =
@@ -310,7 +312,7 @@ impl CommandStream {
         }
     }
 
-    /// A command on all keys. One SCAN covers them.
+    /// A KEYS or SCAN command. The COUNT of SCAN is large enough to cover all keys in one call.
     fn on_all_keys(&mut self) -> Vec<&'static str> {
         let pattern = self.pick(&["*", "*[a-f]", "*x?", "*[^a-m]", "none"]);
         match self.below(3) {
@@ -327,7 +329,7 @@ impl CommandStream {
         }
     }
 
-    /// A command on places, seldom on other types of keys.
+    /// A geospatial command, occasionally on a key of the wrong type.
     fn on_places(&mut self) -> Vec<&'static str> {
         let [key, other] = [0; 2].map(|_| match self.one_in(15) {
             true => self.pick(&KEYS),
@@ -368,7 +370,7 @@ impl CommandStream {
         }
     }
 
-    /// SORT and LCS.
+    /// A SORT or LCS command, or a write that prepares their input.
     fn on_an_order(&mut self, key: &'static str, other: &'static str) -> Vec<&'static str> {
         let [number, weight] = [0; 2].map(|_| self.pick(&["1", "2", "10", "-7", "1.5", "42", "", "03"]));
         let weight_key = self.pick(&["{t}x1", "{t}x2", "{t}x10", "{t}x-7", "{t}x42"]);
@@ -385,7 +387,7 @@ impl CommandStream {
             7 => vec!["SORT", any, order],
             8 => vec!["SORT", any, "ALPHA", "GET", pattern, "GET", "#"],
             9 => vec!["SORT", collection, "BY", "{t}x*", order, "GET", pattern, "LIMIT", offset, count],
-            // Of equal weights, only lists have an order.
+            // Only lists give a defined order to elements with equal weights.
             10 => vec!["SORT", "{t}n", "BY", "{t}x*", "ALPHA", order],
             11 => vec!["SORT", collection, "BY", "nosort", order, "LIMIT", offset, count],
             12 => vec!["SORT", any, "BY", pattern, "STORE", self.pick(&["{t}m", "{t}n"])],
@@ -397,7 +399,7 @@ impl CommandStream {
         }
     }
 
-    /// A command on a dump or what it became.
+    /// A RESTORE command, or a command on the restored key.
     fn on_a_dump(&mut self) -> Vec<&'static str> {
         let mut args =
             vec!["RESTORE", "{t}r", self.pick(&["0", "0", "1000000", "-1", "x"]), self.pick(&DUMPS)];
@@ -417,7 +419,7 @@ impl CommandStream {
         args
     }
 
-    /// An expiry option with its argument, mostly a sensible one.
+    /// Appends an expiry option and its argument, which may be invalid.
     fn expiry(&mut self, args: &mut Vec<&'static str>) {
         let (option, amounts): (_, &[&'static str]) = match self.below(4) {
             0 => ("EX", &SECONDS),
@@ -529,12 +531,13 @@ impl Iterator for CommandStream {
             165..167 => self.on_all_keys(),
             _ => vec![self.pick(&["FOO", "OBJECT", "client", "CONFIG"]), value],
         };
-        // Now and then an argument too few or too many.
+        // Occasionally remove or add an argument.
         let is_random = ["SPOP", "SRANDMEMBER", "BLPOP", "BRPOP", "BZPOPMIN", "BZPOPMAX"].contains(&args[0]);
         if self.one_in(50) && !is_random {
             args.pop();
         } else if self.one_in(50) && !args[0].starts_with('B') && !args[0].ends_with("RANK") {
-            // Keys of other slots are refused here, and not by a single Redis.
+            // An additional key must be in the same slot, because ringdove may refuse what a standalone Redis
+            // accepts.
             let takes_keys = ["SINTER", "SUNION", "SDIFF", "PFCOUNT", "PFMERGE"]
                 .iter()
                 .any(|name| args[0].starts_with(name));

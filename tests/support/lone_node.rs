@@ -1,6 +1,6 @@
-//! Nodes without sockets, driven by hand: an engine, and the interface that connections need.
+//! Nodes without sockets or a runtime. The caller drives the engine and the connections directly.
 //!
-//! For measuring the path of a command from its bytes to the bytes of its reply.
+//! Benchmarks and tests use these nodes to measure the path from a request's bytes to the reply's bytes.
 
 use bytes::Bytes;
 use ringdove_commands::session::{
@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 const PARTITIONS: u16 = ringdove_core::ids::PARTITION_COUNT_DEFAULT;
 
-/// The time, which is constant.
+/// Returns a fixed time.
 pub fn now() -> Now {
     Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 }
 }
@@ -80,12 +80,12 @@ impl Node {
         }
     }
 
-    /// A node that has the only copy of all partitions.
+    /// A node that holds the only replica of every partition.
     pub fn alone() -> Node {
         Node::start(PRIMARY, table(&[]))
     }
 
-    /// The primary of all partitions and its only backup, linked.
+    /// Two connected nodes: the primary of all partitions, and its only backup.
     pub fn pair() -> [Node; 2] {
         let table = table(&[BACKUP]);
         [(PRIMARY, BACKUP), (BACKUP, PRIMARY)].map(|(node, peer)| {
@@ -128,7 +128,7 @@ impl Node {
         }
     }
 
-    /// The frames with records and acks since the last call.
+    /// Takes the replication frames that the node has produced since the last call.
     pub fn frames(&mut self) -> Vec<Bytes> {
         std::mem::take(&mut self.frames)
     }
@@ -251,7 +251,7 @@ pub fn connect() -> Connection {
     Connection::new(ConnectionId(1), at, at, now(), None, ConnectionLimits::default())
 }
 
-/// Appends a GET, or a SET of 64 bytes, of a key of 16 bytes.
+/// Appends an encoded GET or SET to `bytes`. Keys have 16 bytes, and values have 64 bytes.
 pub fn append(bytes: &mut Vec<u8>, name: &str, key: u64) {
     let key = format!("key:{key:012}");
     match name {

@@ -1,5 +1,5 @@
-/* Preloaded into a node: its disk takes as many milliseconds longer to sync as the file SLOW_DISK says, and fails below 0.
- * With -2, only the syncs of directories fail. */
+/* A preload library that simulates a slow or failing disk. The variable SLOW_DISK names a file that contains a number.
+ * Each sync is delayed by that many milliseconds, or fails if the number is negative. With -2, only directory syncs fail. */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>

@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn what_comes_back_after_its_delete_is_found() {
+    fn a_deleted_key_that_reappears_is_found() {
         let of = |at_us, action, outcome| record(Load::Delete, 0, "d", at_us, action, outcome);
         let set = of(0, Action::Set("v".into()), Outcome::Done);
         let gone = of(100, Action::Delete, Outcome::Flag(true));
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn doubt_without_a_cause_is_found() {
+    fn an_unknown_outcome_outside_a_fault_is_found() {
         let doubt = record(Load::Counter, 0, "c", 500, Action::Add(1), Outcome::Doubt(String::new()));
         let check_at = |trouble_us| {
             check(std::slice::from_ref(&doubt), &Bounds { expiry_us: 0, trouble_us }).breaches.len()
@@ -472,7 +472,7 @@ mod tests {
     }
 
     #[test]
-    fn unavailability_is_the_longest_silence() {
+    fn unavailability_is_the_longest_gap_between_replies() {
         let probe = |at_us| record(Load::Probe, 7, "p", at_us, Action::Set("1".into()), Outcome::Done);
         let records: Vec<Record> = [0, 1_000_000, 4_000_000, 5_000_000].into_iter().map(probe).collect();
         let found = unavailable_s(&records, &BTreeSet::from([7]), (500_000, 5_000_010), 1_000_000);

@@ -1,4 +1,4 @@
-//! Several nodes.
+//! A test cluster of node processes.
 
 use super::process::{self, Process};
 use super::resp::Resp;
@@ -8,15 +8,15 @@ use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Time limit for a change of members until all copies are complete.
+/// The time limit for all replicas to be complete after a membership change.
 pub const HEAL_DEADLINE: Duration = Duration::from_secs(60);
 
-/// Tests with nodes take turns.
+/// Ensures that only one test runs nodes at a time.
 static TURN: Mutex<()> = Mutex::new(());
 
-/// The right to run nodes, until dropped.
+/// Waits until no other test runs nodes. Hold the guard for as long as this test's nodes run.
 pub fn turn() -> MutexGuard<'static, ()> {
-    // A failed test leaves nothing behind that affects the next one.
+    // Ignore poisoning, because a failed test leaves no state that affects the next test.
     TURN.lock().unwrap_or_else(|poisoned| poisoned.into_inner())
 }
 
@@ -24,17 +24,17 @@ pub fn turn() -> MutexGuard<'static, ()> {
 pub struct Cluster {
     pub nodes: Vec<Process>,
     flags: Vec<String>,
-    // Last, so that it is dropped when the nodes are gone.
+    // Declared last, so that the lock is released after the nodes have been killed.
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
-    /// Starts `count` nodes and waits until all of them report that all copies are complete.
+    /// Starts `count` nodes, and waits until each reports that all replicas are complete.
     pub fn start(count: usize) -> Cluster {
         Cluster::with_flags(count, &[])
     }
 
-    /// The same with more flags for every node.
+    /// Like `start`, but passes additional flags to every node.
     pub fn with_flags(count: usize, flags: &[&str]) -> Cluster {
         let turn = turn();
         let flags = flags.iter().map(|flag| (*flag).to_owned()).collect();
@@ -59,7 +59,7 @@ impl Cluster {
         self.nodes.len() - 1
     }
 
-    /// Waits until every node sees exactly these members up and every partition with all its copies.
+    /// Waits until every node reports that exactly these nodes are up and that all replicas are complete.
     pub fn settle(&self) -> Duration {
         let wanted = self.nodes.len();
         let look = |node: &Process| {

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An answer.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Answer {
     pub status: u16,
@@ -46,12 +46,12 @@ fn json<T: DeserializeOwned>(address: SocketAddr, path: &str) -> Result<T, Strin
     serde_json::from_str(&answer.body).map_err(|error| format!("{path} ({}): {error}", answer.status))
 }
 
-/// `/v1/cluster`.
+/// Fetches and parses `/v1/cluster`.
 pub fn cluster(address: SocketAddr) -> Result<ClusterStatus, String> {
     json(address, "/v1/cluster")
 }
 
-/// `/v1/partitions`.
+/// Fetches and parses `/v1/partitions`.
 pub fn partitions(address: SocketAddr) -> Result<PartitionsStatus, String> {
     json(address, "/v1/partitions")
 }

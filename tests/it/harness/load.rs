@@ -14,7 +14,7 @@ const PACE: Duration = Duration::from_millis(2);
 /// Number of keys that a check reads at once.
 const CHECK_BATCH: usize = 500;
 
-/// Writers at work.
+/// A set of running writer threads.
 pub struct Load {
     stop: Arc<AtomicBool>,
     acknowledged: Arc<AtomicU64>,
@@ -125,7 +125,7 @@ impl Written {
     /// Reads every acknowledged key at `address`.
     ///
     /// # Panics
-    /// If one is missing or has another value.
+    /// If a key is missing or has a wrong value.
     #[track_caller]
     pub fn check(&self, address: SocketAddr) {
         let mut resp = Resp::connect(address).expect("the node accepts");
@@ -149,7 +149,7 @@ impl Written {
         );
     }
 
-    /// Also checks that no client saw an error or lost its connection.
+    /// Like `check`, but also asserts that no client received an error or lost its connection.
     #[track_caller]
     pub fn check_untroubled(&self, address: SocketAddr) {
         assert!(self.errors.is_empty(), "errors: {:?}", self.errors);

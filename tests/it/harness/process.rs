@@ -31,7 +31,8 @@ fn program() -> PathBuf {
     directory.join("ringdove")
 }
 
-/// The program under test, without the settings in the environment.
+/// Returns a command for the program under test, with `RINGDOVE_*` and `RUST_LOG` removed from its
+/// environment.
 pub fn ringdove() -> Command {
     without_settings(Command::new(program()))
 }
@@ -61,12 +62,12 @@ impl Lines {
         });
     }
 
-    /// Everything so far.
+    /// Returns all lines collected so far.
     pub fn all(&self) -> Vec<String> {
         self.0.lock().unwrap().clone()
     }
 
-    /// The first line for which `choose` has a result.
+    /// Applies `choose` to each line, and returns the first result that is not `None`.
     pub fn find<T>(&self, choose: impl Fn(&str) -> Option<T>) -> Option<T> {
         self.0.lock().unwrap().iter().find_map(|line| choose(line))
     }
@@ -75,7 +76,7 @@ impl Lines {
 /// A running node.
 pub struct Process {
     child: Child,
-    /// Whether the process was waited for.
+    /// The exit status, once the process has been reaped.
     ended: Option<ExitStatus>,
     /// Standard output and standard error.
     pub lines: Lines,
@@ -105,7 +106,8 @@ pub fn start_released(flags: &[&str]) -> Option<Process> {
     Some(start_from(without_settings(Command::new(program)), flags, |_| ()))
 }
 
-/// Starts a node by a command that runs the program with the arguments it is given.
+/// Starts a node with `command`, which is either ringdove or a wrapper that passes its arguments on to
+/// ringdove.
 pub fn start_from(mut command: Command, flags: &[&str], adjust: impl FnOnce(&mut Command)) -> Process {
     command.args(["node", "--exit-with-stdin", "--log-format", "plain"]);
     for listener in ["--resp", "--quic", "--admin"] {
@@ -147,7 +149,7 @@ pub fn start_from(mut command: Command, flags: &[&str], adjust: impl FnOnce(&mut
 }
 
 impl Process {
-    /// Waits until it prints that it serves.
+    /// Waits until the node prints `ringdove ready`.
     pub fn serve(&self) {
         eventually("a node serves", START_DEADLINE, || {
             self.lines.find(|line| line.starts_with("ringdove ready ").then_some(())).ok_or(String::new())
@@ -166,7 +168,7 @@ impl Process {
         kill_process(pid, signal).expect("our own child");
     }
 
-    /// Kills it with SIGKILL, and returns the time.
+    /// Kills the process with SIGKILL, and returns the time of the signal.
     pub fn kill(&mut self) -> Instant {
         self.signal(Signal::KILL);
         let at = Instant::now();
@@ -174,7 +176,7 @@ impl Process {
         at
     }
 
-    /// Waits for its end.
+    /// Waits for the process to exit.
     pub fn wait(&mut self, deadline: Duration) -> ExitStatus {
         let (status, _) = eventually("the process ends", deadline, || match self.child.try_wait() {
             Ok(Some(status)) => Ok(status),
@@ -184,19 +186,19 @@ impl Process {
         status
     }
 
-    /// Asks it to leave, and waits until it did.
+    /// Sends SIGTERM, and asserts that the process exits successfully before the deadline.
     pub fn stop(&mut self, deadline: Duration) {
         self.signal(Signal::TERM);
         let status = self.wait(deadline);
         assert!(status.success(), "left with {status}");
     }
 
-    /// Whether it still runs.
+    /// Whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         self.ended.is_none() && matches!(self.child.try_wait(), Ok(None))
     }
 
-    /// The status of the cluster that it reports.
+    /// Fetches the cluster status from this node.
     pub fn status(&self) -> Result<ClusterStatus, String> {
         http::cluster(self.admin)
     }
@@ -212,7 +214,7 @@ impl Drop for Process {
             }
         }
         if self.ended.is_none() {
-            // It may have ended by itself.
+            // The process may have exited already.
             let _gone = self.child.kill();
             let _status = self.child.wait();
         }

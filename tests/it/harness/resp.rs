@@ -69,7 +69,7 @@ impl Resp {
         self.reply()
     }
 
-    /// Runs one command written in words.
+    /// Runs a command whose arguments are separated by spaces.
     pub fn words(&mut self, command: &str) -> Result<Reply> {
         self.call(&command.split(' ').collect::<Vec<_>>())
     }
@@ -78,7 +78,7 @@ impl Resp {
     pub fn pipeline(&mut self, commands: &[Vec<Vec<u8>>]) -> Result<Vec<Reply>> {
         let mut writer = self.stream.try_clone()?;
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encode(command)).collect();
-        // Written while replies are read, as both sides might otherwise wait for the other to read.
+        // Write on a separate thread. Otherwise both sides could block, each waiting for the other to read.
         let written = std::thread::spawn(move || writer.write_all(&bytes));
         let replies = commands.iter().map(|_| self.reply()).collect::<Result<Vec<_>>>();
         written.join().expect("the writer doesn't panic")?;

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 /// Pause between two attempts.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// Calls `look` until it has a result, and returns that with the time it took.
+/// Calls `look` until it succeeds, and returns its value and the elapsed time.
 ///
 /// # Panics
-/// At the deadline, with the reason that the last attempt gave.
+/// If the deadline passes. The message includes the error of the last attempt.
 #[track_caller]
 pub fn eventually<T>(
     what: &str,

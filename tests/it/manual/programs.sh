@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Stands in for the programs of the manual's commands, under their names. Nodes run in the background, and whatever
-# asks a node first waits until all of them are ready. Programs that a test can't run are given files that must exist.
+# A wrapper that is installed under the name of each program that the manual uses. It starts nodes in the
+# background, and delays client commands until all nodes are ready. For programs that a test cannot run, it
+# only checks that the files in their arguments exist.
 #
-# PROGRAM is ringdove, PROJECT its source, NODES a folder with the output of each node under its process id.
+# PROGRAM is the ringdove binary, and PROJECT is the source directory. NODES is a directory with one output
+# file for each node, named after the node's process id.
 set -euo pipefail
 
 name=$(basename "$0")
@@ -51,7 +53,7 @@ case "$name" in
 ringdove)
   case "${1:-node} ${2:-}" in
   'node '*) start "$@" ;;
-  # Minutes of work.
+  # The comparison would take minutes, so only check its arguments.
   'bench compare') "$PROGRAM" "$@" --help >/dev/null ;;
   'certs '*) exec "$PROGRAM" "$@" ;;
   *) all_ready && exec "$PROGRAM" "$@" ;;

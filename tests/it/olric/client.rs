@@ -1,5 +1,6 @@
-//! A client that behaves like Olric's own for Go: it greets twice, asks for a routing table now and then, computes owners by
-//! its own hash, reads binary entries, and tries up to four times.
+//! A client that imitates Olric's Go client. It sends the same handshake, refreshes its routing table, finds
+//! the owner of a key with Olric's hash function, decodes binary entries, and tries each request up to four
+//! times.
 
 use super::expected::Entry;
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE, turn};
@@ -13,13 +14,13 @@ use xxhash_rust::xxh64::xxh64;
 
 const ATTEMPTS: usize = 4;
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Errors after which it sends a request again.
+/// The errors after which the client retries a request.
 const AGAIN: [&str; 4] = ["TRYAGAIN", "CLUSTERDOWN", "LOADING", "READONLY"];
 
 struct OlricClient {
     connections: BTreeMap<String, Resp>,
     members: Vec<String>,
-    /// The owners of each partition; their number never changes.
+    /// The owners of each partition. The number of partitions must never change.
     owners: Vec<Vec<String>>,
     turn: usize,
 }
@@ -51,7 +52,7 @@ impl OlricClient {
         client
     }
 
-    /// Asks the next member for the owners.
+    /// Fetches the routing table from the next member.
     fn refresh(&mut self) {
         let member = self.next_member();
         let table = self.call(&member, &["cluster.routingtable"]);
@@ -72,7 +73,7 @@ impl OlricClient {
     fn connect(address: &str) -> std::io::Result<Resp> {
         let mut connection = Resp::connect(address.parse().expect("an address"))?;
         connection.set_timeout(READ_TIMEOUT)?;
-        // What it gets for these, it ignores.
+        // Olric's client ignores the replies to these commands.
         let greeting = [&["hello", "2"][..], &["client", "setinfo", "LIB-NAME", "go-redis(,go1.27.3)"]];
         for greeting in greeting.iter().chain(&[&["client", "setinfo", "LIB-VER", "9.8.0"][..]]) {
             connection.call(greeting)?;
@@ -80,7 +81,8 @@ impl OlricClient {
         Ok(connection)
     }
 
-    /// Sends a request, and again over a new connection after silence, a closed connection or some errors.
+    /// Sends a request. Retries on a new connection after a timeout, a disconnect or one of the errors in
+    /// `AGAIN`.
     fn call<A: AsRef<[u8]>>(&mut self, address: &str, words: &[A]) -> Reply {
         let mut last = None;
         for attempt in 0..ATTEMPTS {
@@ -106,7 +108,7 @@ impl OlricClient {
         Reply::Error(last.expect("an attempt"))
     }
 
-    /// Sends a command on a key to who owns it by the hash.
+    /// Sends a command to the node that owns the key according to Olric's hash function.
     fn on_key(&mut self, command: &str, map: &str, key: &str, more: &[&str]) -> Reply {
         let partition = xxh64(format!("{map}{key}").as_bytes(), 0) % self.owners.len() as u64;
         let owner = self.owners[partition as usize].last().expect("an owner").clone();
@@ -130,7 +132,8 @@ impl OlricClient {
         }
     }
 
-    /// All keys, as its iterator asks for them: every partition at its owner and at the backups.
+    /// Lists all keys as Olric's iterator does, by scanning each partition with and without the replica
+    /// option `RC`.
     fn scan(&mut self, map: &str) -> Vec<String> {
         let mut found = Vec::new();
         for partition in 0..self.owners.len() {
@@ -155,7 +158,7 @@ impl OlricClient {
 }
 
 #[test]
-fn olrics_client_finds_its_way() {
+fn olrics_client_routes_requests_and_survives_a_node_failure() {
     let mut cluster = Cluster::start(3);
     let mut client = OlricClient::new(&cluster.nodes[1].resp.to_string());
     assert_eq!(client.members.len(), 3);
@@ -170,9 +173,9 @@ fn olrics_client_finds_its_way() {
     assert_eq!(other.get("things", "none"), None);
     assert_eq!(client.scan("things"), keys);
     assert!(other.scan("others").is_empty());
-    // Redis clients have keys of their own, and Rust's see the same map.
+    // The keys of an Olric map are not visible to plain Redis commands.
     assert_eq!(cluster.connect(0).words("GET key001").unwrap(), Reply::Null);
-    // One node dies, and the tables of both clients still name it.
+    // Kill a node that is still listed in the clients' routing tables.
     cluster.nodes[0].kill();
     let gone = cluster.nodes[0].resp.to_string();
     client.members.retain(|member| *member != gone);
@@ -188,10 +191,10 @@ fn olrics_client_finds_its_way() {
     }
 }
 
-/// The client waits 3 s for a lock, and then asks again over a new connection. What it asked for before must not take the
-/// lock, as nobody would ever release it.
+/// Olric's client waits 3 s for a lock, and then retries on a new connection. The abandoned request must not
+/// acquire the lock, because no client would ever release it.
 #[test]
-fn who_asks_for_a_lock_and_goes_gets_none() {
+fn a_disconnected_waiter_does_not_acquire_the_lock() {
     let cluster = Cluster::start(2);
     let mut client = OlricClient::new(&cluster.nodes[0].resp.to_string());
     let Reply::Simple(token) = client.on_key("dm.lock", "m", "l", &["1"]) else { panic!("it is free") };
@@ -208,9 +211,10 @@ fn who_asks_for_a_lock_and_goes_gets_none() {
     assert_ne!(token, again);
 }
 
-/// Neither is a command of any partition: they are read, computed and written, and begin anew if others were faster.
+/// `DM.INCRBYFLOAT` and `DM.CAS` are implemented as a read and a conditional write, which are retried after a
+/// conflict. No concurrent update may be lost.
 #[test]
-fn numbers_that_many_clients_change_at_once_are_right() {
+fn concurrent_increments_and_swaps_lose_no_update() {
     const CLIENTS: usize = 12;
     const EACH: usize = 50;
     let cluster = Cluster::start(3);
@@ -253,7 +257,8 @@ fn numbers_that_many_clients_change_at_once_are_right() {
     );
 }
 
-/// While a cluster is upgraded from 0.1.0, its other nodes don't know what such a client sends. Those of 0.1.1 do.
+/// Olric's commands must work during an upgrade from 0.1.0, whose nodes do not support them. Nodes of 0.1.1
+/// do.
 #[test]
 fn one_node_that_knows_olrics_commands_is_enough() {
     let _turn = turn();

@@ -1,11 +1,11 @@
-//! Replies as `requests.txt` writes them, held against those that come.
+//! Matches actual replies against the notation for expected replies in `requests.txt`.
 
 use ringdove_core::resp::Reply;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How far expiries may be from where they should be, on a busy machine.
+/// The tolerance for expiry times, which allows for a busy machine.
 const LATE_MS: i64 = 20_000;
 /// The fields of STATS.
 const STATS: [&str; 12] = [
@@ -23,7 +23,8 @@ const STATS: [&str; 12] = [
     "runtime",
 ];
 
-/// The tokens of locks by the names that the list has for them: requests give back what replies have given.
+/// Maps the placeholders in `requests.txt` to the lock tokens that replies contained, for use in later
+/// requests.
 #[derive(Default)]
 pub struct Tokens(BTreeMap<String, String>);
 
@@ -31,7 +32,7 @@ pub fn now_ms() -> i64 {
     SystemTime::now().duration_since(UNIX_EPOCH).expect("after 1970").as_millis() as i64
 }
 
-/// Text with `\xff` for bytes that would not show, or mean something else.
+/// Decodes escapes of the form `\xff`, which stand for unprintable or reserved bytes.
 fn unescape(text: &str) -> Vec<u8> {
     let mut parts = text.split("\\x");
     let mut bytes = parts.next().unwrap_or_default().as_bytes().to_vec();
@@ -44,11 +45,11 @@ fn unescape(text: &str) -> Vec<u8> {
 }
 
 impl Tokens {
-    /// A word of a request as it is sent.
+    /// Expands the placeholders and escapes in one argument of a request.
     pub fn word(&self, word: &str) -> Vec<u8> {
         let lower = word.to_lowercase();
         if lower.starts_with("token") {
-            // Some are of locks that were not given here.
+            // Use a dummy token if ringdove never granted this lock.
             let token = self.0.get(&lower).cloned().unwrap_or("f".repeat(32));
             return if word == lower { token } else { token.to_uppercase() }.into();
         }
@@ -65,7 +66,7 @@ impl Tokens {
         }
     }
 
-    /// Whether a reply is what was expected. Learns the tokens in it.
+    /// Whether `reply` matches `expected`. Also records any lock tokens in the reply.
     pub fn fits(&mut self, expected: &str, reply: &Reply) -> bool {
         let mut rest = expected;
         self.fits_next(&mut rest, reply) && rest.is_empty()
@@ -102,7 +103,7 @@ impl Tokens {
                 STATS.iter().all(|field| stats.get(field).is_some())
             }
             ("two-members", Reply::Array(rows)) => {
-                // Either may coordinate.
+                // Either of the two nodes may be the coordinator.
                 let forms = ["[address time $true]", "[address time $false]"];
                 let mut are = |forms: [&str; 2]| {
                     rows.len() == 2 && forms.iter().zip(rows).all(|(form, row)| self.fits(form, row))
@@ -133,7 +134,8 @@ impl Tokens {
         }
     }
 
-    /// `entry:key:value`, or with `:+` and the milliseconds until it expires.
+    /// Matches a binary entry against `entry:key:value`. An optional suffix `:+N` gives its TTL in
+    /// milliseconds.
     fn is_entry(&self, expected: &str, bytes: &[u8]) -> bool {
         let fields: Vec<&str> = expected.split(':').collect();
         let value = match self.0.get(fields[2]) {
@@ -159,7 +161,7 @@ impl Tokens {
     }
 }
 
-/// What Olric's client decodes of a key.
+/// An entry in the binary format that Olric's client decodes.
 pub struct Entry {
     pub key: Vec<u8>,
     pub expire_at_ms: i64,
@@ -168,7 +170,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Panics where the client would.
+    /// Decodes an entry. Like Olric's client, this panics if the entry is malformed.
     pub fn decode(bytes: &[u8]) -> Entry {
         let (key, rest) = bytes[1..].split_at(usize::from(bytes[0]));
         let number = |at: usize| i64::from_be_bytes(rest[at..at + 8].try_into().expect("eight bytes"));
@@ -191,7 +193,7 @@ fn is_address(text: &[u8]) -> bool {
     std::str::from_utf8(text).is_ok_and(|text| text.parse::<SocketAddr>().is_ok())
 }
 
-/// `[number, [owner], [backup…]]`
+/// Whether `row` is a routing table row of the form `[number, [owner], [backup…]]`.
 fn is_row(number: i64, row: &Reply) -> bool {
     let are_addresses =
         |owners: &[Reply]| owners.iter().all(|owner| matches!(owner, Reply::Bulk(text) if is_address(text)));

@@ -1,18 +1,18 @@
-//! Requests that a running Olric 0.7.4 answered, sent to ringdove.
+//! Replays requests that were recorded against Olric 0.7.4, and compares ringdove's replies with Olric's.
 //!
-//! `requests.txt` has one a line, with the reply of Olric behind `=>`. Where ringdove's differs on purpose, the next line has
-//! it behind `!`, and the reason behind `|`. Other lines:
+//! Most lines of `requests.txt` have the form `request => Olric's reply`. If ringdove deliberately replies
+//! differently, the next line has the form `! ringdove's reply | reason`. The remaining syntax is:
 //!
-//! - `== section` begins with new nodes; `sleep` waits for milliseconds;
-//! - `setup` sends what wasn't recorded, and `fill` puts keys with their numbers as values;
-//! - `name: request` goes over the connection of this name. `B` and those that begin so are to the second node;
-//! - `name:` alone only takes what is pushed;
-//! - `silence` expects no reply for so many milliseconds, and closes the connection then;
-//! - `event kind` expects an event on the channel `cluster.events`, with these fields. A node joins before the first, and
-//!   leaves before the last.
+//! - `== section` starts a new cluster, and `sleep N` waits for N milliseconds.
+//! - `setup` sends a request without checking its reply, and `fill` writes numbered keys.
+//! - `name: request` uses a named connection. Names that start with `B` connect to the second node.
+//! - `name:` without a request only reads pushed messages.
+//! - The reply `silence N` expects no reply for N milliseconds. The connection is then closed.
+//! - `event kind` expects an event with the listed fields on the channel `cluster.events`. A node joins
+//!   before the first such event, and leaves before the last.
 //!
-//! Several requests sent together, and several replies, stand between `;` and `&`. What differs each time is compared by its
-//! form: `time`, `address`, `table`, `page`, `json`, `tokenN` and others, see `expected.rs`.
+//! `;` separates pipelined requests, and `&` separates their replies. Placeholders such as `time`, `address`,
+//! `table`, `page`, `json` and `tokenN` match values that vary between runs; see `expected.rs`.
 
 use super::expected::Tokens;
 use crate::harness::cluster::{Cluster, HEAL_DEADLINE};
@@ -24,13 +24,13 @@ use std::time::Duration;
 
 const REQUESTS: &str = include_str!("requests.txt");
 const PASSWORD: &str = "pw1";
-/// Nothing takes as long, even on a busy machine.
+/// The read timeout. No reply should take this long, even on a busy machine.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// A reply, or that there is `silence`, or the connection `closed`.
+/// A reply, or the error `"silence"` for a timeout or `"closed"` for a closed connection.
 type Answer = Result<Reply, &'static str>;
 
-/// What came of all requests.
+/// The combined results of all requests.
 #[derive(Default)]
 struct Outcome {
     alike: usize,
@@ -68,7 +68,7 @@ impl Nodes {
         })
     }
 
-    /// Sends a request, or several at once, and takes so many replies.
+    /// Sends one or more requests, and reads the given number of replies.
     fn ask(&mut self, request: &str, replies: usize) -> Vec<Answer> {
         let (name, requests) = match request.split_once(':') {
             Some((name, requests)) if !name.contains(' ') => (name, requests.trim_start()),
@@ -100,7 +100,7 @@ impl Nodes {
         (0..replies).map(reply).collect()
     }
 
-    /// The fields of the next event of a kind, which a node's coming or going causes.
+    /// Makes a node join or leave if necessary, and returns the field names of the next event of this kind.
     fn event(&mut self, kind: &str) -> BTreeSet<String> {
         if !self.connections.contains_key("events") {
             self.ask("events: SUBSCRIBE cluster.events", 1);
@@ -143,7 +143,7 @@ fn recorded_requests_are_answered_as_olric_answers_them() {
     let mut lines = REQUESTS.lines().filter(|line| !line.is_empty()).peekable();
     while let Some(line) = lines.next() {
         if let Some(section) = line.strip_prefix("== ") {
-            // Those before end first: nodes take turns.
+            // Stop the previous cluster first, because only one test cluster can run at a time.
             drop(nodes.take());
             nodes = Some(Nodes::start(section));
             continue;
