@@ -23,7 +23,7 @@ pub struct EngineConfig {
     pub minority_timeout_us: u64,
     /// Maximum bytes of unacknowledged records of one partition; beyond it, writes wait.
     pub tail_bytes_max: usize,
-    /// Maximum bytes of records in one message; more are split.
+    /// Maximum bytes of records in one message. A longer run of records is split into several messages.
     pub group_bytes_max: usize,
     /// An operation with more bytes of records than this spans several messages.
     pub together_bytes_max: usize,
@@ -31,8 +31,8 @@ pub struct EngineConfig {
     pub resend_us: u64,
     /// A follower that lacks records for this long is reported to the controller.
     pub lag_us_max: u64,
-    /// A follower whose link to this node has been down for this long is also reported, if the link to the controller
-    /// is up.
+    /// A follower is reported to the controller as lagging if its link to this node has been down for this long,
+    /// while this node's link to the controller is up.
     pub unlinked_us_max: u64,
     /// Bytes of one snapshot chunk.
     pub chunk_bytes: usize,
@@ -44,7 +44,7 @@ pub struct EngineConfig {
     pub snapshot_timeout_us: u64,
     /// A handover that takes longer than this is cancelled.
     pub handover_us_max: u64,
-    /// Time between two comparisons of digests.
+    /// How often a primary compares the digest of its data with the digests of its followers.
     pub digest_period_us: u64,
     /// Maximum number of parked and forwarded operations; further ones are refused.
     pub waiting_max: usize,

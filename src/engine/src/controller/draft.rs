@@ -2,7 +2,7 @@
 
 use ringdove_core::table::{Table, TableChange, TableEntry};
 
-/// Maximum changes per entry; the rest go into the next.
+/// Maximum number of changes in one Raft log entry. Further changes go into the next entry.
 const CHANGES_MAX: usize = 16_384;
 
 /// An entry under construction, with a table to which its changes are applied so that each decision sees the earlier

@@ -1,8 +1,8 @@
-//! Failover: the surviving in-sync replicas of a dead primary promise the next epoch and report
-//! their last record. The replica with the highest one becomes primary.
+//! Failover: the surviving in-sync replicas of a dead primary promise the next epoch and report their last record.
+//! The replica with the longest log becomes primary.
 //!
-//! The partitions to seal follow from the partition table alone: the primary is `Down`, and an
-//! in-sync replica is live. A new leader asks again; to promise an epoch twice does no harm.
+//! The partitions to seal follow from the partition table alone: the primary is `Down`, and an in-sync replica is
+//! live. A new Raft leader repeats the orders, because promising an epoch twice is harmless.
 
 use super::draft::Draft;
 use super::goal::Goal;
@@ -16,7 +16,7 @@ use ringdove_core::time::Now;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
 
-/// The seals asked for and the answers so far.
+/// The failovers in progress, with the promises that each has received so far.
 #[derive(Debug, Default)]
 pub(super) struct Seals {
     asked: BTreeMap<PartitionId, SealRound>,
@@ -32,9 +32,9 @@ struct SealRound {
 }
 
 impl SealRound {
-    /// The promises to proceed with: those of all live in-sync replicas or, after `timeout_us`, those received so far.
-    /// One promise is enough for safety. Each in-sync replica holds every acknowledged write, and the old primary can't
-    /// get another write acknowledged without that replica.
+    /// Returns the promises once the failover can proceed, which is when all live in-sync replicas have promised or
+    /// `timeout_us` has passed. One promise is enough for safety. Each in-sync replica holds every acknowledged
+    /// write, and the old primary can't get another write acknowledged without that replica.
     fn outcome(
         &self,
         now: Now,
@@ -63,7 +63,8 @@ fn is_orphaned(table: &Table, assignment: &Assignment) -> bool {
 }
 
 impl Seals {
-    /// Updates the seals from the table and sends the orders that are due: one per survivor and dead primary.
+    /// Starts and ends failovers according to `table`, and sends the `Seal` orders that are due. Each surviving
+    /// member gets one order per dead primary.
     pub(super) fn follow(
         &mut self,
         now: Now,
@@ -116,7 +117,7 @@ impl Seals {
         })
     }
 
-    /// Appoints the successors of dead primaries where the promises have arrived.
+    /// Adds a `Failover` change to `draft` for each partition that has received enough promises.
     pub(super) fn conclude(&self, now: Now, config: &ControllerConfig, goal: &Goal, draft: &mut Draft) {
         if self.asked.is_empty() {
             return;
@@ -152,7 +153,7 @@ impl Seals {
         }
     }
 
-    /// When orders are to be sent again, and when waiting for promises times out.
+    /// The deadlines for resending orders and for receiving promises.
     pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
         let timeout_us = config.seal_timeout_ms * 1_000;
         self.asking

@@ -41,8 +41,9 @@ impl Goal {
         self.sets.get(partition.index()).map_or(&[], Vec::as_slice)
     }
 
-    /// Replaces `node` as a desired owner of one partition by the candidate with the fewest partitions for its
-    /// weight, if possible in another zone; `barred` candidates are skipped. Returns whether there was one.
+    /// Replaces `node` as a desired owner of one partition. The replacement is the candidate with the fewest
+    /// partitions for its weight, preferably in a zone that has no other owner. Candidates for which `barred` is
+    /// true are skipped. Returns false if there is no replacement.
     pub(super) fn replace(
         &mut self,
         draft: &Draft,

@@ -16,7 +16,7 @@ const PAUSE_US: u64 = 1_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     asked: BTreeMap<PartitionId, Asked>,
-    /// The partitions that may not be handed over yet, and until when.
+    /// Partitions whose last handover failed, with the earliest time of the next attempt.
     paused_us: BTreeMap<PartitionId, u64>,
     pace: Pace,
 }
@@ -58,7 +58,7 @@ pub(super) fn successor(
 }
 
 impl Handovers {
-    /// The primary cancelled its handover.
+    /// Records that the primary cancelled its handover, and delays the next attempt.
     pub(super) fn withdrawn(&mut self, now: Now, partition: PartitionId) {
         self.paused_us.insert(partition, now.mono_us + PAUSE_US);
     }
@@ -129,7 +129,7 @@ impl Handovers {
         }
     }
 
-    /// When orders are to be sent again, and when handovers time out or may begin.
+    /// The times at which an order must be resent, a handover times out, or a delayed handover may begin.
     pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
         let resend_us = config.resend_ms * 1_000;
         let timeout_us = config.handover_timeout_ms * 1_000;

@@ -22,14 +22,16 @@ use std::sync::Arc;
 
 /// How long a down member's replica stays in the in-sync set while the partition's primary is suspect too.
 const HESITATION_US: u64 = 3_000_000;
-/// How often to check for the members' answers that the removal of surplus replicas waits for.
+/// Before it removes a surplus replica, the leader waits for answers from the remaining owners. It checks for those
+/// answers at this interval.
 const ANSWERS_EVERY_US: u64 = 40_000;
 /// An answer older than this doesn't prove that a member is up now.
 const LATELY_US: u64 = 1_000_000;
-/// Every dead member has been declared down within this time.
+/// An upper bound on the time between the death of a member and its being declared down.
 const BURIED_US: u64 = 20_000_000;
 
-/// The state of a leader. The next leader needs none of it.
+/// The controller's state while this node is the Raft leader. The next leader starts afresh from the partition
+/// table.
 #[derive(Debug)]
 pub(super) struct LeaderState {
     table: Arc<Table>,
@@ -39,7 +41,7 @@ pub(super) struct LeaderState {
     recovery: OfflineRecovery,
     handovers: Handovers,
     requests: Requests,
-    /// Members that are about to stop, and return with their data.
+    /// Members that are about to stop, and that will restart with their data.
     stopping: BTreeSet<NodeId>,
     /// The stopping members that are waiting for [`Order::Stop`].
     unconfirmed: BTreeSet<NodeId>,
@@ -53,15 +55,16 @@ pub(super) struct LeaderState {
     shrunk_us: Option<u64>,
     /// The status of each member, and since when this leader has seen it.
     since_us: BTreeMap<NodeId, (MemberStatus, u64)>,
-    /// When to decide next: events are gathered until then.
+    /// The time of the next decision. Events are batched until then.
     due_us: Option<u64>,
-    /// `Some` while a proposed entry has not been applied: the time at which the proposal counts as lost.
+    /// The deadline of the pending proposal, if there is one. A proposal that is not applied by then is considered
+    /// lost.
     proposed_until_us: Option<u64>,
     /// The next timeout that may change a decision or an order.
     alarm_us: Option<u64>,
     /// Whether the partition table or the goal has changed since the orders were last derived from them.
     orders_stale: bool,
-    /// The status that follows from the table and the goal; computed when it is first asked for.
+    /// The cached status, which is computed on demand from the table and the goal.
     status: OnceCell<ControllerStatus>,
 }
 
@@ -103,7 +106,7 @@ impl LeaderState {
         }
     }
 
-    /// Since when a member has a status, as far as this leader has seen.
+    /// The time at which this leader first saw `node` with this status, or `now` if the node has another status.
     fn since_us(&self, now: Now, node: NodeId, status: MemberStatus) -> u64 {
         match self.since_us.get(&node) {
             Some(&(known, since_us)) if known == status => since_us,
@@ -132,7 +135,8 @@ impl LeaderState {
         }
         self.table = table;
         self.status.take();
-        // The entry may be this leader's or a predecessor's. If this leader's proposal was lost, it is decided again.
+        // The applied entry may come from this leader or from an earlier one. If this leader's proposal was lost,
+        // the next decision repeats it.
         self.proposed_until_us = None;
         self.orders_stale = true;
         self.stopping.retain(|&node| self.table.is_live(node));
@@ -252,13 +256,13 @@ impl LeaderState {
         }
     }
 
-    /// Answers the stopping members that have nothing left to hand over. No entry may be in flight: it could hand them a
-    /// partition.
+    /// Sends `Order::Stop` to the stopping members that have nothing left to hand over. Must not be called while a
+    /// proposal is pending, because the proposal could make such a member a primary again.
     fn confirm_stops(&mut self, voters: &[NodeId], outputs: &mut VecDeque<ControllerOutput>) {
         let LeaderState { table, goal, stopping, unconfirmed, .. } = self;
         let is_done = |node: &NodeId| {
             let mut led = table.partition_ids().zip(&table.partitions).filter(|(_, it)| it.primary == *node);
-            // A voter that is being replaced is needed until that is committed.
+            // A voter that is being replaced must keep running until the new voter set is committed.
             let is_needed = voters.len() < 3 && voters.contains(node);
             !is_needed && led.all(|(partition, _)| successor(table, goal, partition, stopping).is_none())
         };
@@ -329,7 +333,8 @@ impl LeaderState {
         let may_move = |table: &Table| copying.take(now, config, table);
         attach(config, &self.goal, &self.pauses, observed.returns(), awaits_return, may_move, &mut draft);
         self.retire(now, config, observed, &mut draft);
-        // Wait as long as down members are remembered, because a rolling restart also leaves two members for a moment.
+        // A rolling restart also reduces the cluster to two members for a moment, so wait `forget_down_ms` before
+        // marking the cluster as small.
         self.shrunk_us = draft.table.has_shrunk().then(|| self.shrunk_us.unwrap_or(now.mono_us));
         if self.shrunk_us.is_some_and(|since_us| now.mono_us >= since_us + config.forget_down_ms * 1_000) {
             draft.push(TableChange::Shrunk);
@@ -381,9 +386,9 @@ impl LeaderState {
         self.table.members.contains_key(&node)
     }
 
-    /// Marks a down member as up again. Where it is still the primary, it continues with all live in-sync replicas,
-    /// since no other node could have had a write acknowledged meanwhile. The epoch is raised because some replicas may
-    /// already have promised the next one.
+    /// Marks a down member as up again. Each partition of which the member is still the primary continues with all
+    /// live in-sync replicas, since no other node could have had a write acknowledged meanwhile. The epoch is
+    /// raised because some replicas may already have promised the next one.
     fn welcome_back(&self, node: NodeId, draft: &mut Draft) {
         if !draft.push(TableChange::SetStatus(node, MemberStatus::Up)) {
             return;
@@ -466,7 +471,7 @@ impl LeaderState {
             .min()
     }
 
-    /// Whether a decision waits for answers of members.
+    /// Whether the removal of a surplus replica is waiting for answers from the remaining owners.
     pub(super) fn awaits_answers(&self) -> bool {
         !self.surplus_us.is_empty()
     }

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// A member's report to the controller. The sender repeats it until the partition table shows the result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Report {
-    /// From the primary: a learner is complete.
+    /// The primary reports that a learner's replica is complete.
     Completed {
         /// The partition.
         partition: PartitionId,
@@ -16,10 +16,11 @@ pub enum Report {
         epoch: Epoch,
         /// The learner.
         learner: NodeId,
-        /// The learner's attachment, as the table names it: it may have been removed and attached again since.
+        /// The table version that added the learner. It identifies this attachment, in case the learner has since
+        /// been removed and added again.
         since: TableVersion,
     },
-    /// From the primary: it has drained and queues new writes, so `to` may take over.
+    /// The primary reports that all its writes are committed and that it queues new ones, so `to` may take over.
     HandoverReady {
         /// The partition.
         partition: PartitionId,
@@ -28,14 +29,14 @@ pub enum Report {
         /// The in-sync replica that takes over.
         to: NodeId,
     },
-    /// From the primary: the handover takes too long; it asks to continue under a new epoch.
+    /// The primary cancels a handover that takes too long, and asks to continue under a new epoch.
     HandoverCancel {
         /// The partition.
         partition: PartitionId,
         /// The primary's epoch.
         epoch: Epoch,
     },
-    /// From the primary: a replica can't keep up and delays writes beyond the limit.
+    /// The primary reports a replica that has delayed writes for too long.
     Lagging {
         /// The partition.
         partition: PartitionId,
@@ -52,7 +53,7 @@ pub enum Report {
     DefineMap(MapDefinition),
     /// An operator accepts the loss of every partition that is offline now.
     AcceptLoss,
-    /// The answer to [`Order::SealEligible`]. It may come in parts.
+    /// The answer to [`Order::SealEligible`]. It may be split across several reports.
     Held(Vec<Held>),
     /// The answer to [`Order::Merge`], from the node that applied the records.
     Merged {
@@ -96,7 +97,7 @@ pub struct Held {
     /// True if the replica is a learner's that became complete in the epoch that has just ended, before the table could
     /// record that.
     pub current: bool,
-    /// The records that it has received as a learner.
+    /// The records that the member has received as a learner.
     pub taken: Taken,
 }
 
@@ -107,27 +108,28 @@ pub enum Taken {
     Nothing,
     /// All records after `after` up to `last`.
     Records {
-        /// The sequence at which it attached.
+        /// The sequence number at which the learner attached.
         after: Sequence,
-        /// Its last record.
+        /// The sequence number of the learner's last record.
         last: Sequence,
     },
-    /// It attached, and has lost its records since.
+    /// The learner attached, but has since lost its records.
     Lost,
 }
 
-/// An order of the controller to a member. Sent again until the partition table shows the result.
+/// An order from the controller to a member. The controller repeats it until the partition table shows the result.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Promise these epochs and accept no older ones; answer with [`Sealed`] once the read leases
-    /// granted to `deposed` have expired. Every repetition is answered, too.
+    /// Tells a replica to promise these epochs and to reject older ones. The member answers with [`Sealed`] once
+    /// the read leases that it granted to `deposed` have expired. It also answers each repetition of the order.
     Seal {
         /// The dead primary.
         deposed: NodeId,
-        /// Partitions and the epochs to promise: one above the table's.
+        /// The partitions, each with the epoch to promise, which is one higher than its epoch in the table.
         partitions: Vec<(PartitionId, Epoch)>,
     },
-    /// To the primary: queue writes, drain, then report [`Report::HandoverReady`].
+    /// Tells a primary to queue new writes, wait until earlier writes are committed, and then send
+    /// [`Report::HandoverReady`].
     Handover {
         /// The partition.
         partition: PartitionId,
@@ -136,16 +138,16 @@ pub enum Order {
         /// The in-sync replica that is to take over.
         to: NodeId,
     },
-    /// For an offline partition, to its eligible replicas and learners, or to all live members once
-    /// the loss is accepted: promise as for [`Order::Seal`], and answer with [`Report::Held`].
+    /// Like [`Order::Seal`], but for offline partitions, and answered with [`Report::Held`]. The order goes to the
+    /// eligible replicas and learners, or to all live members once the loss is accepted.
     SealEligible {
         /// The dead primary.
         deposed: NodeId,
-        /// Partitions and the epochs to promise: one above the table's.
+        /// The partitions, each with the epoch to promise, which is one higher than its epoch in the table.
         partitions: Vec<(PartitionId, Epoch)>,
     },
-    /// To a learner: send the records received since it attached to `to`, an eligible replica, which
-    /// applies them and then reports [`Report::Merged`].
+    /// Tells a learner to send its delta, the changes that it has received since it attached, to the eligible
+    /// replica `to`. That replica applies the delta and then sends [`Report::Merged`].
     Merge {
         /// The partition.
         partition: PartitionId,
@@ -159,7 +161,7 @@ pub enum Order {
     Stop(TableVersion),
 }
 
-/// The answer to [`Order::Seal`]. It may come in parts.
+/// The answer to [`Order::Seal`]. It may be split across several messages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sealed {
     /// The dead primary, as in the order.

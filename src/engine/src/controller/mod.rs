@@ -1,13 +1,14 @@
-//! The controller: cluster-wide decisions, taken by the Raft leader.
+//! The controller, which runs on the Raft leader and makes the cluster-wide decisions.
 //!
-//! Any member may become the leader. So a controller keeps only state that follows from the
-//! partition table, and its own observations: gossip's opinions, its links, and answers to its
-//! orders. Inputs are calls with the time; outputs are drained with [`Controller::poll`].
+//! Any member may become the leader. A controller therefore depends only on the partition table and on its own
+//! observations: what gossip reports, which links are up, and how members answer its orders. It does no I/O. Each
+//! input is a method call, and the caller drains the outputs with [`Controller::poll`] after every call.
 //!
-//! Call order: [`Controller::link`], [`Controller::member_heard`] and [`Controller::set_voters`] at any
-//! time, leading or not; [`Controller::lead`] on becoming leader; then everything else;
-//! [`Controller::tick`] at the time that [`Controller::next_wake`] names. After each call, drain
-//! [`Controller::poll`].
+//! [`Controller::link`], [`Controller::member_heard`] and [`Controller::set_voters`] may be called at any time.
+//! Call [`Controller::lead`] when this node becomes the leader, because reports and join requests are ignored until
+//! then. Call [`Controller::tick`] at the time that [`Controller::next_wake`] returns.
+//!
+//! Start reading at `LeaderState::decide` in `leader.rs`, which lists the steps of a decision.
 
 mod draft;
 mod failover;
@@ -58,19 +59,20 @@ pub struct ControllerConfig {
     pub coalesce_ms: u64,
     /// Like `coalesce_ms`, for events that clients wait for. It lets handovers that began together share one entry.
     pub urgent_ms: u64,
-    /// How long to wait for the promises of all live in-sync replicas. After this, the failover
-    /// proceeds with those received.
+    /// How long to wait for the promises of all live in-sync replicas. After this, the failover proceeds with the
+    /// promises that have arrived.
     pub seal_timeout_ms: u64,
-    /// An order without a visible result is sent again after this.
+    /// An order is sent again if it has had no visible result for this long.
     pub resend_ms: u64,
-    /// A proposal that doesn't show in the table is made again after this.
+    /// A proposal is repeated if it has not been applied to the table within this time.
     pub propose_timeout_ms: u64,
-    /// A handover that hasn't completed after this is given up, to make room for others.
+    /// A handover is abandoned if it has not completed within this time, so that other handovers can start.
     pub handover_timeout_ms: u64,
     /// A replica that was removed for lagging is not attached to its partition again for this long, or for a fifth of
     /// this time if no other node can hold the replica.
     pub lagging_pause_ms: u64,
-    /// A member counts as down after this if it has no link and gossip has no opinion of it.
+    /// A member is declared down after this time if there is no link to it and gossip has reported nothing about
+    /// it.
     pub unheard_down_ms: u64,
     /// Once one in-sync replica of an offline partition has returned, how long the partition waits for the others.
     pub return_ms: u64,
@@ -79,14 +81,14 @@ pub struct ControllerConfig {
     /// How long to wait before rebuilding a replica of a `Down` member that has a data directory. Applies only while
     /// the partition has enough replicas for writes.
     pub rebuild_after_ms: u64,
-    /// A `Down` member is forgotten after this.
+    /// A member that has been `Down` for this long is removed from the table.
     pub forget_down_ms: u64,
-    /// A deliberate bug, to test the checks; none without the feature `mutants`.
+    /// A bug that is injected on purpose to check the tests. Requires the feature `mutants`.
     pub mutation: Mutation,
 }
 
 impl ControllerConfig {
-    /// The usual bounds, for the controller on node `me`.
+    /// The default configuration for the controller on node `me`.
     pub fn new(me: NodeId) -> ControllerConfig {
         ControllerConfig {
             me,
@@ -133,13 +135,13 @@ pub struct ControllerStatus {
     pub dead: Vec<PartitionId>,
     /// Partitions with fewer live in-sync replicas than wanted.
     pub under_replicated: Vec<PartitionId>,
-    /// Learners, which are replicas being built.
+    /// The number of learners, which are replicas that are still being built.
     pub learners: usize,
-    /// Replicas that placement wants on nodes that are not learners yet.
+    /// The number of planned replicas whose nodes have not been added as learners yet.
     pub migrations_wanted: usize,
-    /// Partitions whose primary is to move.
+    /// The number of partitions whose primary should move to another node.
     pub handovers_wanted: usize,
-    /// Replicas that placement wants removed.
+    /// The number of replicas that should be removed.
     pub surplus: usize,
 }
 
@@ -153,15 +155,16 @@ pub struct Controller {
 }
 
 impl Controller {
-    /// A controller that doesn't lead.
+    /// Creates a controller, which stays passive until [`Controller::lead`] is called.
     pub fn new(config: ControllerConfig) -> Controller {
         let observed = Observed::default();
         Controller { config, observed, leading: None, outputs: VecDeque::new() }
     }
 
-    /// This node is the Raft leader now; `table` is the partition table that it has applied.
+    /// Activates the controller, because this node has become the Raft leader. `table` is the latest partition
+    /// table that the node has applied.
     ///
-    /// Called again for a new term, it starts over: everything follows from the table.
+    /// Any state from an earlier term as leader is discarded.
     pub fn lead(&mut self, now: Now, table: Arc<Table>) {
         self.outputs.clear();
         self.observed.retain(|node| table.members.contains_key(&node));
@@ -171,7 +174,7 @@ impl Controller {
         self.turn(now);
     }
 
-    /// This node no longer leads. Pending outputs are dropped.
+    /// Deactivates the controller, because this node is no longer the Raft leader. Pending outputs are dropped.
     pub fn resign(&mut self) {
         self.leading = None;
         self.outputs.clear();
@@ -225,12 +228,13 @@ impl Controller {
         self.observed.holds_back
     }
 
-    /// Whether this node leads.
+    /// Whether this node is the Raft leader.
     pub fn is_leading(&self) -> bool {
         self.leading.is_some()
     }
 
-    /// An entry was committed and applied. A table that is not newer is ignored.
+    /// Passes on the table that results from a committed Raft entry. The table is ignored unless it is newer than
+    /// the current one.
     pub fn table_applied(&mut self, now: Now, table: Arc<Table>) {
         if let Some(leading) = &mut self.leading {
             leading.table_applied(now, &self.config, table);
@@ -247,20 +251,20 @@ impl Controller {
             down.map(|node| (*node, before.get(node).copied().unwrap_or(now.mono_us))).collect();
     }
 
-    /// Gossip's opinion of a member changed.
+    /// Records that gossip has reported a member as alive or as down.
     pub fn member_heard(&mut self, now: Now, node: NodeId, alive: bool) {
         self.observed.member_heard(node, alive);
         self.observe(now, node);
     }
 
-    /// This node's own link to a member came up or was lost.
+    /// Records that this node's link to a member came up or went down.
     pub fn link(&mut self, now: Now, node: NodeId, live: bool) {
         self.observed.link(now, node, live);
         self.observe(now, node);
     }
 
-    /// Another process answers at a member's address: the member's process is gone for good, with all
-    /// data that it held.
+    /// Records that another process answers at a member's address, which proves that the member's process has
+    /// ended.
     pub fn replaced(&mut self, now: Now, node: NodeId) {
         if self.observed.replace(now, node) {
             self.observe(now, node);
@@ -272,7 +276,7 @@ impl Controller {
         self.observed.keeps_data(node);
     }
 
-    /// A node's data directory has this voter id. The table records that from level 4 on.
+    /// Records the voter id of a node's data directory. From level 4 on, the leader adds the id to the table.
     pub fn keeps_store(&mut self, now: Now, node: NodeId, voter: VoterId) {
         if self.observed.stores.insert(node, voter) != Some(voter) {
             self.observe(now, node);
@@ -313,7 +317,7 @@ impl Controller {
         self.turn(now);
     }
 
-    /// A live member now belongs to another cluster or to none (`strayed`), or it has come back.
+    /// Records whether a running member currently belongs to another cluster, or to no cluster.
     pub fn strayed(&mut self, now: Now, node: NodeId, strayed: bool) {
         if self.observed.strayed(node, strayed) {
             self.observe(now, node);
@@ -335,7 +339,7 @@ impl Controller {
         self.observed.voters()
     }
 
-    /// Takes note of the Raft voters.
+    /// Records the current Raft voters.
     pub fn set_voters(&mut self, now: Now, voters: Vec<NodeId>) {
         if voters == self.voters() {
             return;
@@ -356,7 +360,7 @@ impl Controller {
         self.turn(now);
     }
 
-    /// A node asks to be a member; it repeats that until it sees itself in the table.
+    /// Handles a join request. The node repeats its request until the table lists it as a member.
     pub fn join(&mut self, now: Now, member: Member) {
         if let Some(leading) = &mut self.leading {
             leading.join(now, &self.config, member);
@@ -364,7 +368,7 @@ impl Controller {
         self.turn(now);
     }
 
-    /// Takes a member's report.
+    /// Handles a member's report.
     pub fn report(&mut self, now: Now, from: NodeId, report: Report) {
         if let Some(leading) = &mut self.leading {
             leading.report(now, &self.config, from, report);
@@ -372,7 +376,7 @@ impl Controller {
         self.turn(now);
     }
 
-    /// A member answers [`Order::Seal`].
+    /// Handles a member's answer to [`Order::Seal`].
     pub fn sealed(&mut self, now: Now, from: NodeId, sealed: Sealed) {
         if let Some(leading) = &mut self.leading {
             leading.sealed(now, &self.config, from, &sealed);
@@ -380,7 +384,7 @@ impl Controller {
         self.turn(now);
     }
 
-    /// Time has passed.
+    /// Handles the timeouts that have expired.
     pub fn tick(&mut self, now: Now) {
         self.turn(now);
     }

@@ -5,7 +5,8 @@ use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A live link outweighs gossip's "down" after this long: gossip may be slow to notice that a member is back.
+/// A member whose link has been up for this long counts as alive even if gossip says that it is down, because
+/// gossip can be slow to notice that a member is back.
 const LINK_CONVINCES_US: u64 = 2_000_000;
 
 /// A new process announces its data directory within this time, if it has one.
@@ -19,9 +20,9 @@ const MOVES_WITHIN_US: u64 = 30_000_000;
 #[derive(Debug, Default)]
 pub(super) struct Observed {
     gossip: BTreeMap<NodeId, bool>,
-    /// Live links and since when.
+    /// The time at which each live link came up.
     links_us: BTreeMap<NodeId, u64>,
-    /// When the latest message that each member has answered was sent to it.
+    /// For each member, the send time of the latest message that the member has answered.
     answered_us: BTreeMap<NodeId, u64>,
     /// The Raft voters.
     voters: Vec<NodeId>,
@@ -75,7 +76,7 @@ impl Observed {
         self.answered_us.get(&node).is_some_and(|&sent_us| sent_us > since_us)
     }
 
-    /// Another process answers at a member's address. Returns whether that is new.
+    /// Records that another process answers at a member's address. Returns false if this was already known.
     pub(super) fn replace(&mut self, now: Now, node: NodeId) -> bool {
         let is_new = !self.replaced_us.contains_key(&node);
         self.replaced_us.entry(node).or_insert(now.mono_us);
@@ -161,12 +162,12 @@ impl Observed {
         self.is_lost(now, node) && !may_move
     }
 
-    /// When time alone may change the answer of [`Observed::is_given_up`].
+    /// The time at which the result of [`Observed::is_given_up`] may change without a new observation.
     pub(super) fn given_up_us(&self, node: NodeId) -> Option<u64> {
         self.replaced_us.get(&node).map(|since_us| since_us + MOVES_WITHIN_US)
     }
 
-    /// Takes note of whether a node has strayed. Returns whether that has changed.
+    /// Records whether a running node is outside this cluster. Returns true if that state has changed.
     pub(super) fn strayed(&mut self, node: NodeId, strayed: bool) -> bool {
         if strayed { self.strays.insert(node) } else { self.strays.remove(&node) }
     }
@@ -190,8 +191,8 @@ impl Observed {
         self.stores.retain(|&node, _| wanted(node) || self.links_us.contains_key(&node));
     }
 
-    /// Whether a member that has had its status since `since_us` is dead. It is dead if it has strayed to another
-    /// cluster, or if there is no link to it and one of these holds:
+    /// Whether a member that has had its status since `since_us` is dead. It is dead if it no longer belongs to
+    /// this cluster, or if there is no link to it and one of these holds:
     /// - Gossip says that it is down.
     /// - Gossip has had no opinion of it for `unheard_us`.
     /// - Another process answers at its address, or has its data directory.
@@ -225,7 +226,8 @@ impl Observed {
             })
     }
 
-    /// When time alone may change the answer of [`Observed::is_dead`] or [`Observed::is_back`].
+    /// The time at which the result of [`Observed::is_dead`] or [`Observed::is_back`] may change without a new
+    /// observation.
     pub(super) fn alarm_us(&self, node: NodeId, since_us: u64, unheard_us: u64) -> Option<u64> {
         if let Some(&replaced_us) = self.replaced_us.get(&node) {
             return Some(replaced_us.saturating_add(TELLS_WITHIN_US));

@@ -18,7 +18,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// Whether one more move may begin now.
+    /// Uses up one move of the current interval. Returns false if none is left.
     pub(super) fn take(&mut self, now: Now, config: &ControllerConfig, table: &Table) -> bool {
         if now.mono_us >= self.until_us {
             self.left = (table.partitions.len() / config.moves_share).max(MOVES_MIN);

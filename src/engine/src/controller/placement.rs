@@ -26,7 +26,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 pub struct Candidate {
     /// The node.
     pub node: NodeId,
-    /// Share relative to the others; 0 holds nothing.
+    /// The node's share of the replicas, relative to other nodes. A node of weight 0 holds no replicas.
     pub weight: u16,
     /// Failure domain. A node without a zone counts as a zone of its own.
     pub zone: Option<String>,
@@ -40,12 +40,12 @@ pub fn candidates(table: &Table) -> Vec<Candidate> {
         .collect()
 }
 
-/// The desired owners of each partition, the primary first: `replicas` of them, or one on each
-/// candidate if they are fewer.
+/// Returns the desired owners of each partition, with the primary first. Each partition gets `replicas` owners, or
+/// all candidates if there are not that many.
 ///
-/// `previous` lists the nodes that hold each partition now, the primary first, learners included.
-/// It may be shorter than `partitions`, name nodes that are not members, and name more nodes than
-/// `replicas`. Placing the result again changes nothing.
+/// `previous` lists the nodes that hold each partition now, the primary first, learners included. It may be shorter
+/// than `partitions`, name nodes that are not members, and name more nodes than `replicas`. The function is
+/// idempotent: passing its result as `previous` gives the same result.
 pub fn desired(
     members: &[Candidate],
     partitions: usize,
@@ -68,9 +68,11 @@ pub fn desired(
     layout.owners()
 }
 
-/// With more nodes than this, common partitions are not counted per pair: chance spreads them well enough.
+/// In larger clusters, placement does not count the partitions that each pair of nodes shares, because hashing
+/// spreads them evenly enough.
 const PAIRED_NODES_MAX: usize = 1_024;
-/// Maximum preferred nodes taken from the ring for a partition; after these, any node will do.
+/// Maximum number of preferred nodes that the ring supplies for a partition. If none of them fits, all nodes are
+/// considered.
 const PREFERENCE_MAX: usize = 32;
 /// The maximum number of replicas compared when choosing the one that a node gives up. Comparing all would give
 /// slightly better results, but be much slower with many partitions.
@@ -88,7 +90,7 @@ struct Layout<'a> {
     /// a partition never share a domain.
     domain: Vec<usize>,
     domain_count: usize,
-    /// The zone of each node. Copies share one only if they must.
+    /// The zone of each node. Replicas of a partition share a zone only if that is unavoidable.
     zone: Vec<usize>,
     /// The owners of each partition.
     sets: Vec<Vec<Node>>,
@@ -174,7 +176,7 @@ impl<'a> Layout<'a> {
         common * PAIR_PARTS / u64::from(self.nodes[node].weight)
     }
 
-    /// Whether `node` may get a copy of a partition once `without` has given up its own.
+    /// Whether `node` may hold a replica of the partition, assuming that the replica on `without` is removed.
     fn fits(&self, partition: usize, node: Node, without: Option<Node>) -> bool {
         self.sets[partition]
             .iter()
@@ -191,12 +193,12 @@ impl<'a> Layout<'a> {
         self.held[node].len() < self.quota[node]
     }
 
-    /// How full a node is, for comparison: copies by weight.
+    /// A node's number of replicas relative to its weight, scaled to an integer.
     fn fullness(&self, node: Node) -> u64 {
         self.held[node].len() as u64 * PAIR_PARTS / u64::from(self.nodes[node].weight)
     }
 
-    /// Starts with the previous owners. If there are more than wanted, the copy on the fullest node is dropped.
+    /// Starts with the previous owners. If there are more than wanted, the replica on the fullest node is dropped.
     fn keep(&mut self, previous: &[Vec<NodeId>]) {
         let index: BTreeMap<NodeId, Node> =
             self.nodes.iter().enumerate().map(|(index, member)| (member.node, index)).collect();
@@ -243,7 +245,7 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// Gives every partition its missing copies.
+    /// Places the missing replicas of every partition.
     fn fill(&mut self) {
         if self.sets.iter().all(|set| set.len() >= self.replicas) {
             return;
@@ -278,7 +280,8 @@ impl<'a> Layout<'a> {
         }
     }
 
-    /// The best node for one more copy: a preferred one with room, else any with room, else any.
+    /// Chooses the node for one more replica. The first choice is a preferred node below its quota, the second is
+    /// any node below its quota, and the last is any node that fits.
     fn choose(&self, partition: usize, preference: &[Node]) -> Option<Node> {
         let open = |node: &Node| self.fits(partition, *node, None);
         let cost = |node: &Node| (self.neighbours(partition, *node), self.crowding(partition, *node, None));
@@ -295,7 +298,7 @@ impl<'a> Layout<'a> {
             })
     }
 
-    /// Moves copies from nodes above their quota to those below.
+    /// Moves replicas from nodes above their quota to nodes below their quota.
     fn level(&mut self) {
         let mut primaries = vec![0usize; self.nodes.len()];
         let partitions = self.sets.len() as u64;
@@ -317,7 +320,8 @@ impl<'a> Layout<'a> {
                     Some((partition, to)) => {
                         start = partition;
                         if self.sets[partition].first() == Some(&node) {
-                            // The count may be zero: the node may have become first only by another node's move.
+                            // The count may already be zero, if the node only became the first owner when another
+                            // node's replica was moved.
                             *primaries = primaries.saturating_sub(1);
                         }
                         self.remove(partition, node);
@@ -378,7 +382,7 @@ impl<'a> Layout<'a> {
     fn shift_along(&mut self, from: &[Option<(Node, usize)>], end: Node) -> bool {
         let mut taker = end;
         while let Some((giver, partition)) = from[taker] {
-            // Two steps may concern the same partition; the chain is then cut off here.
+            // Two steps of the chain may conflict because they move the same partition. Stop at such a step.
             if !self.fits(partition, taker, Some(giver)) {
                 return false;
             }
@@ -389,7 +393,7 @@ impl<'a> Layout<'a> {
         true
     }
 
-    /// Appoints the primaries among the owners: the previous one if it may stay.
+    /// Chooses each partition's primary among its owners, keeping the previous primary where possible.
     fn appoint(&mut self, previous: &[Vec<NodeId>]) {
         let mut count = vec![0usize; self.nodes.len()];
         for partition in 0..self.sets.len() {

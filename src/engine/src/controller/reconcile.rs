@@ -51,12 +51,12 @@ pub(super) fn prune(hesitates: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draf
     }
 }
 
-/// Live members of an ack set.
+/// The number of live members in the partition's ack set.
 fn live_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.ack_set().filter(|&node| table.is_live(node)).count()
 }
 
-/// Live complete copies.
+/// The number of live in-sync replicas.
 pub(super) fn complete_replicas(table: &Table, assignment: &Assignment) -> usize {
     assignment.isr.iter().filter(|&&node| table.is_live(node)).count()
 }
@@ -96,8 +96,8 @@ pub(super) fn attach(
             .iter()
             .filter(|&&node| !assignment.holds(node) && !pauses.is_paused(partition, node));
         for (index, &node) in absent.enumerate() {
-            // Adding back a node that has returned with its replica is not a move for balance: the learners only stand
-            // in for it.
+            // A node that has returned with its replica is added back without the rate limit, because the current
+            // learners are only its stand-ins.
             let is_back =
                 assignment.eligible.iter().any(|eligible| returned.get(&eligible.node) == Some(&node));
             missing.push((live + index >= wanted && !is_back, complete, partition, node));

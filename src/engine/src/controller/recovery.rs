@@ -34,7 +34,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 /// offline.
 const OFFLINE_US: u64 = 5_000_000;
 
-/// The members that were asked for their data of offline partitions, and their answers.
+/// The offline partitions that are being recovered, with the members' reports of the data that they hold.
 #[derive(Debug, Default)]
 pub(super) struct OfflineRecovery {
     asked: BTreeMap<PartitionId, Asked>,
@@ -46,7 +46,7 @@ struct Asked {
     /// The dead primary's epoch.
     epoch: Epoch,
     since_us: u64,
-    /// Whether the loss was accepted: the best copy found is good enough.
+    /// True if data loss was accepted, so that the best remaining replica is used even if it is incomplete.
     accepted: bool,
     answers: BTreeMap<NodeId, Held>,
     /// The orders to extend a replica with a learner's records, and whether each is done.
@@ -90,7 +90,7 @@ impl Asked {
         }
     }
 
-    /// The members whose answers matter: those that may hold data.
+    /// The members that must be asked, because they may hold data of the partition.
     fn concerned(&self, table: &Table, assignment: &Assignment, observed: &Observed) -> Vec<NodeId> {
         if self.accepted {
             return table.members.keys().copied().filter(|&node| table.is_live(node)).collect();
@@ -106,8 +106,9 @@ impl Asked {
         nodes.into_iter().collect()
     }
 
-    /// Among the nodes that have returned with in-sync replicas, those with the longest log, and that log's last
-    /// sequence. `None` if no replica has returned, or other in-sync replicas are still awaited.
+    /// Compares the nodes that have restarted with in-sync replicas. Returns the nodes with the longest log, and
+    /// the last sequence number of that log. Returns `None` if no such node has restarted, or while recovery waits
+    /// for other in-sync replicas.
     fn brought_back(
         &self,
         now: Now,
@@ -173,7 +174,8 @@ impl Asked {
         let counts = |node| !observed.is_shortened(node) || has_lasted(config.shortened_return_ms);
         // Every listed learner must have promised or ended. Otherwise the old primary might continue with that learner.
         let taken_by = |&learner: &NodeId| match holder(table, observed, learner) {
-            // A learner that still runs has its records in memory, whatever its directory had lacked.
+            // A learner that has not restarted has its records in memory, so the state of its directory doesn't
+            // matter.
             Some(node) => self
                 .answers
                 .get(&node)
@@ -195,7 +197,7 @@ impl Asked {
             Taken::Nothing | Taken::Lost => None,
         };
         let reach = taken.iter().filter_map(|(_, taken)| records(taken)).map(|(_, last)| last).max();
-        // A learner that was already complete needs no other copy.
+        // A learner whose replica was already complete is a candidate by itself.
         let became_complete = taken.iter().filter_map(|&(node, _)| {
             let held = self.answers.get(&node).filter(|held| held.current)?;
             held.replica.map(|(_, last)| (last, node, None))
@@ -228,7 +230,7 @@ impl Asked {
                 reached = last;
             }
         }
-        // A member that is down may come back with a better copy.
+        // A member that is down may come back with a better replica.
         let is_back = |eligible: &EligibleReplica| holder(table, observed, eligible.node).is_some_and(counts);
         if assignment.eligible.iter().all(is_back) { Verdict::Nothing } else { Verdict::Wait }
     }
@@ -276,7 +278,8 @@ impl OfflineRecovery {
         }
     }
 
-    /// Accepts the loss for the `chosen` partitions that are offline now: the best remaining copy will do.
+    /// Accepts data loss for the `chosen` partitions that are offline now. They continue from the best remaining
+    /// replica.
     pub(super) fn accept(&mut self, now: Now, table: &Table, chosen: impl Fn(PartitionId) -> bool) {
         for partition in table.partition_ids().filter(|&id| table.is_dead(id) && chosen(id)) {
             let Some(assignment) = table.assignment(partition) else { continue };
@@ -382,7 +385,7 @@ impl OfflineRecovery {
         self.asking.send(now, config, orders, order, outputs);
     }
 
-    /// Takes note of a member's answer.
+    /// Records a member's answer to `Order::SealEligible`.
     pub(super) fn held(&mut self, from: NodeId, held: &[Held]) {
         for held in held {
             if let Some(asked) = self.asked.get_mut(&held.partition)
@@ -394,7 +397,7 @@ impl OfflineRecovery {
         }
     }
 
-    /// Takes note that `to` has applied the records of `from`.
+    /// Records that `to` has applied the delta of the learner `from`.
     pub(super) fn merged(&mut self, to: NodeId, from: NodeId, partition: PartitionId, epoch: Epoch) {
         if let Some(asked) = self.asked.get_mut(&partition)
             && epoch == asked.epoch.next()
@@ -476,7 +479,7 @@ impl OfflineRecovery {
         lost
     }
 
-    /// When orders are to be sent again, and when waiting for answers times out.
+    /// The deadlines for resending orders and for receiving answers.
     pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
         let resend_us = config.resend_ms * 1_000;
         let timeout_us = config.seal_timeout_ms * 1_000;

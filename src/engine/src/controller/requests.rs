@@ -14,9 +14,9 @@ use ringdove_core::table::{
 use ringdove_core::time::Now;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Maximum nodes waiting to become members; more have to ask again.
+/// Maximum number of pending join requests. Further requests are dropped, and their senders retry.
 const JOINS_MAX: usize = 1_024;
-/// Maximum map definitions waiting; more have to ask again.
+/// Maximum number of pending map definitions. Further definitions are dropped, and their senders retry.
 const MAPS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -26,7 +26,8 @@ pub(super) struct Requests {
     completed: BTreeMap<(PartitionId, NodeId), (Epoch, TableVersion)>,
     ready: BTreeMap<PartitionId, (Epoch, NodeId)>,
     cancelled: BTreeMap<PartitionId, Epoch>,
-    /// The flag is true if the replica's log is a prefix of the primary's.
+    /// The replicas that were reported as lagging. The flag is true if the replica's log is a prefix of the
+    /// primary's.
     lagging: BTreeMap<(PartitionId, NodeId), (Epoch, bool)>,
     maps: Vec<MapDefinition>,
     replicas: Option<CopyCounts>,
@@ -36,16 +37,16 @@ pub(super) struct Requests {
 /// How soon a report needs a decision.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// No decision: the report is not new, or its sender has no authority over the matter.
+    /// No decision is needed, because the report is outdated or its sender is not entitled to make it.
     None,
-    /// Together with other events of the next `coalesce_ms`.
+    /// The decision can be batched with other events of the next `coalesce_ms`.
     Soon,
-    /// Clients are waiting.
+    /// The decision is urgent, because clients are waiting for it.
     Now,
 }
 
 impl Requests {
-    /// Takes note of a report.
+    /// Records a report, and returns how soon it needs a decision.
     pub(super) fn take(&mut self, table: &Table, from: NodeId, report: Report) -> Urgency {
         let is_current = |partition: PartitionId, epoch: Epoch| {
             table.assignment(partition).is_some_and(|assignment| {
@@ -56,7 +57,8 @@ impl Requests {
             Report::Completed { partition, epoch, learner, since } if is_current(partition, epoch) => {
                 let known = table.assignment(partition).and_then(|known| known.attachment(learner));
                 if known != Some(since) {
-                    // The attachment was removed, or this node doesn't know it yet; then the report will be repeated.
+                    // Either the learner was removed, or this node's table is behind. In the second case the
+                    // primary will repeat the report.
                     return Urgency::None;
                 }
                 self.completed.insert((partition, learner), (epoch, since));
@@ -115,7 +117,7 @@ impl Requests {
         }
     }
 
-    /// Takes note of a node that asks to be a member. Returns whether there was room.
+    /// Records a join request. Returns false if too many requests are pending.
     pub(super) fn join(&mut self, member: Member) -> bool {
         let room = self.joins.len() < JOINS_MAX || self.joins.contains_key(&member.node);
         if room {
@@ -233,7 +235,7 @@ fn is_nameable(definition: &MapDefinition) -> bool {
     (1..=NAME_BYTES_MAX).contains(&definition.name.len())
 }
 
-/// Whether a definition changes something, or adds a map that there is room for.
+/// Whether a definition changes the defaults of a map, or adds a map without exceeding `MAP_COUNT_MAX`.
 fn is_news(definition: &MapDefinition, table: &Table) -> bool {
     match table.map_id(&definition.name) {
         // A definition without defaults comes from a node that doesn't know the map yet.
@@ -244,7 +246,7 @@ fn is_news(definition: &MapDefinition, table: &Table) -> bool {
     }
 }
 
-/// Whether a node's own description differs from the table's, its status aside.
+/// Whether a node's description of itself differs from the table's in anything but the status.
 fn differs(known: &Member, member: &Member) -> bool {
     *known != Member { status: known.status, ..member.clone() }
 }

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, VecDeque};
 /// A request that isn't repeated for this time is dropped.
 const REPEATED_WITHIN_US: u64 = 3_000_000;
 
-/// The swaps that members ask for. One is made at a time.
+/// The pending `SWAPDB` requests. They are carried out one at a time.
 #[derive(Debug, Default)]
 pub(super) struct Swaps {
     /// Each member's request, with the time at which it was last repeated.
@@ -72,7 +72,7 @@ impl Swaps {
         self.asking.send(now, config, orders, order, outputs);
     }
 
-    /// Takes note of a primary's promise.
+    /// Records a primary's promise.
     pub(super) fn answered(&mut self, from: NodeId, sealed: &Sealed) {
         if from == sealed.deposed {
             self.promised.extend(sealed.partitions.iter().map(|promise| (promise.partition, promise.epoch)));

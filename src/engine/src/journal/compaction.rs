@@ -19,7 +19,7 @@ pub struct Turn {
     pub bytes: u64,
     /// Bytes of the partition that remain to be written in this round.
     pub left_bytes: u64,
-    /// The journal is needed from this position on until the partition is written.
+    /// Until this partition has been compacted, the journal must be kept from this position on.
     pub needed_from: Position,
 }
 
@@ -27,11 +27,11 @@ pub struct Turn {
 /// needs.
 #[derive(Debug, Default)]
 pub struct Compaction {
-    /// The partition whose turn it is.
+    /// The index of the partition that is being compacted.
     turn: usize,
-    /// The scan of that partition, and the journal position at which its rewrite began.
+    /// The scan of the current partition, and the journal position at which its compaction began.
     reading: Option<(Reader, Position)>,
-    /// Bytes of entries written since that rewrite began.
+    /// The bytes of entries that have been written for the current partition.
     done_bytes: u64,
     /// For each partition, the earliest journal position that it still needs.
     needed_from: Vec<Position>,
@@ -45,7 +45,7 @@ impl Compaction {
         Compaction { turn, reading: None, done_bytes: 0, needed_from }
     }
 
-    /// The position before which nothing is needed any more.
+    /// The earliest journal position that any partition still needs.
     pub fn needed_from(&self) -> Position {
         self.earliest().map(|index| self.needed_from[index]).unwrap_or_default()
     }
@@ -55,12 +55,12 @@ impl Compaction {
         (0..self.needed_from.len()).min_by_key(|&index| self.needed_from[index])
     }
 
-    /// The index of the partition whose turn it is; `None` if there are none.
+    /// The index of the partition that is being compacted, or `None` if there are no partitions.
     pub fn turn(&self) -> Option<usize> {
         (!self.needed_from.is_empty()).then_some(self.turn)
     }
 
-    /// Whether the partition whose turn it is has been written in part.
+    /// Whether the current partition is partly written.
     pub fn reads(&self) -> bool {
         self.reading.is_some()
     }
@@ -70,7 +70,7 @@ impl Compaction {
         self.needed_from.len()
     }
 
-    /// Bytes that have been written of the partition whose turn it is.
+    /// The bytes that have been written for the current partition.
     pub fn done_bytes(&self) -> u64 {
         if self.reads() { self.done_bytes } else { 0 }
     }
@@ -95,7 +95,7 @@ impl Compaction {
         });
         let mut turns: Vec<_> = turns.collect();
         turns.sort_unstable_by_key(|(order, _)| *order);
-        // Segments stay as long as any later turn needs them.
+        // A segment must be kept as long as any partition later in the round needs it.
         let mut earliest = Position(u64::MAX);
         for (_, turn) in turns.iter_mut().rev() {
             earliest = earliest.min(turn.needed_from);
@@ -104,7 +104,7 @@ impl Compaction {
         turns.into_iter().map(|(_, turn)| turn).collect()
     }
 
-    /// Writes this partition next.
+    /// Selects the partition that compaction writes next.
     pub fn turn_to(&mut self, partition: PartitionId) {
         (self.turn, self.reading) = (partition.index(), None);
     }

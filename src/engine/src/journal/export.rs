@@ -39,7 +39,7 @@ pub struct Coverage {
 pub struct Export {
     lanes: Lanes,
     table: Table,
-    /// The partitions that are still to be written. The last one is next, from `cursor` on.
+    /// The partitions that remain to be written. The export continues with the last one in the list, at `cursor`.
     shards: Vec<(PartitionId, Shard)>,
     cursor: u64,
     /// The cluster's time, in milliseconds.

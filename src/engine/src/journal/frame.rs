@@ -3,7 +3,7 @@
 //! All numbers are little-endian. A *position* is a byte offset in the whole journal, counted across all segments,
 //! including removed ones.
 //!
-//! | segment head | |
+//! | segment header | |
 //! |---|---|
 //! | `magic [u8; 8]` | `ringdove` |
 //! | `format u16` | 1 |
@@ -15,8 +15,8 @@
 //!
 //! | frame | |
 //! |---|---|
-//! | `len u32` | bytes after the head |
-//! | `crc u32` | CRC-32 of the store's id, the frame's position, and everything after this field |
+//! | `len u32` | bytes after the header |
+//! | `crc u32` | CRC-32 of the directory's id, the frame's position, and everything after this field |
 //! | `flags u8` | 1: the operation of the last item continues in the next frame |
 //! | `synced u64` | everything before this position was on the disk when the frame was written |
 //! | | items |
@@ -74,7 +74,7 @@ pub struct SegmentHead {
     pub store: StoreId,
     /// The segment's number, counted from 1.
     pub number: u64,
-    /// The position of its first byte.
+    /// The journal position of the segment's first byte.
     pub base: Position,
 }
 
@@ -89,7 +89,7 @@ pub enum SegmentFault {
         "its format is {0}, and this program reads formats up to {FORMAT}: install the version that wrote it"
     )]
     Newer(u16),
-    /// The cluster was at a later level.
+    /// The segment was written at a cluster level that this build does not support.
     #[error(
         "it is of a cluster at level {0}, and this program supports levels up to {max}: install the version that wrote it",
         max = Level::NEWEST
@@ -170,7 +170,7 @@ fn checksum(store: StoreId, at: Position, checked: &[u8]) -> u32 {
 /// A valid frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Frame<'a> {
-    /// Its items, encoded.
+    /// The encoded items of the frame.
     pub items: &'a [u8],
     /// True if the operation in the last item continues in the next frame. The frames of one operation take effect
     /// together or not at all.
@@ -194,7 +194,7 @@ impl<'a> Frame<'a> {
         FRAME_HEAD_BYTES + self.items.len()
     }
 
-    /// Whether it has no items. No such frame is ever written.
+    /// Whether the frame has no items. Empty frames are never written.
     pub fn is_empty(&self) -> bool {
         self.items.is_empty()
     }

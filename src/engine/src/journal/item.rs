@@ -1,15 +1,15 @@
 //! Items: the contents of frames.
 //!
-//! Each begins with `kind u8, len u32`, where `len` counts the bytes after it. Numbers are little-endian.
+//! Each item begins with `kind u8, len u32`, where `len` counts the bytes after it. Numbers are little-endian.
 //!
-//! | kind | then |
+//! | kind | fields |
 //! |---|---|
 //! | 1 table | `node u64`, the partition table as nodes send it |
 //! | 2 records | `partition u16, epoch u64, first u64, count u32`, records |
-//! | 3 rewriting begins | `partition u16` |
+//! | 3 compaction begins | `partition u16` |
 //! | 4 entries | `partition u16, as_of u64`, records |
 //! | 5 replies | `partition u16`, exactly-once state |
-//! | 6 rewriting ends | `partition u16, last u64, entries u64, digest u64, clock u64` |
+//! | 6 compaction ends | `partition u16, last u64, entries u64, digest u64, clock u64` |
 //! | 7 time | `ahead_ms i64` |
 //! | 8 stopped | |
 //! | 9 gone | `partition u16` |
@@ -61,7 +61,7 @@ const HEAD_BYTES: usize = 5;
 /// One item of the journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item<'a> {
-    /// The partition table from here on.
+    /// A partition table, which applies to the items that follow.
     Table {
         /// The process that writes the journal.
         node: NodeId,
@@ -72,11 +72,11 @@ pub enum Item<'a> {
     Records {
         /// The partition.
         partition: PartitionId,
-        /// The epoch of the primary that executed it.
+        /// The epoch of the primary that executed the operation.
         epoch: Epoch,
         /// The sequence of the first record.
         first: Sequence,
-        /// How many there are.
+        /// The number of records.
         count: u32,
         /// The records.
         records: &'a [u8],
@@ -109,18 +109,18 @@ pub enum Item<'a> {
     Ends {
         /// The partition.
         partition: PartitionId,
-        /// Its last record.
+        /// The sequence number of the replica's last record.
         last: Sequence,
-        /// How many entries it has now.
+        /// The number of entries in the replica.
         entries: u64,
-        /// Its digest.
+        /// The digest of the replica's entries.
         digest: u64,
-        /// The clock that versions its entries.
+        /// The last value of the hybrid logical clock that gives the entries their versions.
         clock: Version,
     },
     /// How far the cluster's time is ahead of the machine's wall clock, in milliseconds.
     Time {
-        /// Negative if it is behind.
+        /// The offset, which is negative if the cluster's time is behind.
         ahead_ms: i64,
     },
     /// The node shut down cleanly. This process wrote nothing after this item.
@@ -139,15 +139,15 @@ pub enum Item<'a> {
     Reached {
         /// The partition.
         partition: PartitionId,
-        /// Its last record.
+        /// The sequence number of the replica's last record.
         last: Sequence,
-        /// The clock that versions its entries.
+        /// The last value of the hybrid logical clock that gives the entries their versions.
         clock: Version,
     },
     /// A process has started to use the data directory. This is recorded even if the process never receives a partition
     /// table.
     Process {
-        /// Its id.
+        /// The node id of the process.
         node: NodeId,
     },
     /// The directory was copied, and the preceding items may be outdated: their processes may have written more to the
@@ -184,11 +184,11 @@ pub enum Item<'a> {
     Learned {
         /// The partition.
         partition: PartitionId,
-        /// The epoch of the primary that executed it.
+        /// The epoch of the primary that executed the operation.
         epoch: Epoch,
         /// The sequence of the first record.
         first: Sequence,
-        /// How many there are.
+        /// The number of records.
         count: u32,
         /// The records.
         records: &'a [u8],

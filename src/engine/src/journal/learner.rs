@@ -69,7 +69,7 @@ impl LearnerReplay {
         }
     }
 
-    /// The learner's records, and the attachment that it knew of.
+    /// Returns the learner's records, and the table version that identifies its attachment.
     pub fn into_learnt(self) -> (Option<LearnerState>, Option<TableVersion>) {
         (self.learner_state, self.since)
     }

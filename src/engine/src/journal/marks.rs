@@ -77,7 +77,7 @@ pub struct PeerNote {
     pub voter: VoterId,
     /// The process that sent the report.
     pub process: NodeId,
-    /// Its latest report.
+    /// The latest journal positions that the process reported.
     pub progress: Progress,
 }
 

@@ -1,18 +1,18 @@
 //! The journal: a node's data on disk, stored as an append-only sequence of changes.
 //!
-//! The engine appends changes to [`Buffer`]s. The driver in `drivers::journal` writes those bytes to disk unchanged,
-//! and passes them back after a restart. The files are called *segments* and are read in order. A segment consists of a
-//! header followed by *frames*. Each frame has a checksum and contains *items* ([`Item`]): the records of operations,
-//! partition tables, and parts of partitions.
+//! The engine appends changes to [`Buffer`]s. The `journal` module of `ringdove-server` writes those bytes to disk
+//! unchanged, and passes them back after a restart. The files are called *segments* and are read in order. A
+//! segment consists of a header followed by *frames*. Each frame has a checksum and contains *items* ([`Item`]):
+//! the records of operations, partition tables, and parts of partitions.
 //!
-//! Compaction keeps the journal from growing forever. It appends the full contents of each partition in turn, in small
-//! steps between the records of operations ([`Compaction`]). Once every partition has been rewritten after some
-//! position, the segments before that position are no longer needed. There is no separate snapshot file, and the data
-//! is never copied all at once.
+//! Compaction keeps the journal from growing forever. It appends the full contents of each partition in turn, in
+//! small steps between the records of operations ([`Compaction`]). Once every partition has been rewritten after
+//! some position, the segments before that position are no longer needed. There is no separate snapshot file, and
+//! the data is never copied all at once.
 //!
 //! Reading the journal in order rebuilds the state at its end ([`Replay`]). Early in the replay, the state may lack
-//! data that was written to segments that have since been removed, but it never contains data that did not exist. The
-//! missing data arrives later, where compaction rewrote its partition.
+//! data that was written to segments that have since been removed, but it never contains data that did not exist.
+//! The missing data arrives later, where compaction rewrote its partition.
 //!
 //! - [`frame`]: headers and checksums of segments and frames.
 //! - [`item`]: the contents of frames.

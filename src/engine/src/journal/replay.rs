@@ -114,7 +114,7 @@ pub enum ReplayError {
         partition: PartitionId,
         /// The last record that was applied.
         last: Sequence,
-        /// The one that was read.
+        /// The record that was read next.
         found: Sequence,
     },
     /// The replayed entry count or digest differs from the recorded one.
@@ -386,7 +386,7 @@ impl Replay {
             self.promised = Incarnation(0);
         }
         self.used_by(node);
-        // The node has been in the cluster again since the data was copied.
+        // A new table shows that the node has rejoined the cluster since the directory was copied.
         self.originals.clear();
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {
             let Restored { replica, is_whole, .. } = &mut self.partitions[id.index()];

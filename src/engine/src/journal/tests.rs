@@ -233,7 +233,7 @@ impl Lone {
         assert!(self.engine.resume(now, whole()));
         self.segments.retain(|&begin| begin < end);
         self.segments.push(end);
-        // Before anything expires, or is written.
+        // Compare the contents before anything expires or is written.
         let formed =
             std::iter::from_fn(|| self.engine.poll()).find(|output| matches!(output, Output::Form(_)));
         let Some(Output::Form(table)) = formed else { panic!("no cluster is formed") };
@@ -331,7 +331,7 @@ fn items_are_encoded_and_decoded() {
     assert_eq!(Item::decode(&mut &[20, 8, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0][..]), Ok(promised));
 }
 
-/// A record that puts an entry into the first partition, and the end of its copy.
+/// Returns a record that puts an entry into the first partition, and the `Ends` item of a replica with that entry.
 fn entry(now: Now) -> (Vec<u8>, Item<'static>) {
     let mut records = Vec::new();
     let (map, kind, clock) = (MapId(0), EntryKind::String, Version(9));
@@ -376,7 +376,7 @@ fn epoch_of_replica(lone: &Lone, process: NodeId) -> Epoch {
     replica.epoch
 }
 
-/// Regression: a replica that had applied part of an overlay was compacted. After a restart, a learner reused a hash
+/// Regression: a replica that had applied part of a delta was compacted. After a restart, a learner reused a hash
 /// from it that had the latest version but only half of the fields.
 #[test]
 fn a_inconsistent_replica_is_still_inconsistent_after_a_restart() {
@@ -398,7 +398,7 @@ fn a_inconsistent_replica_is_still_inconsistent_after_a_restart() {
         Compaction::new(vec![Position(0)]).step(&partition, &Arena::new(), Position(0), 1_000, &mut buffer);
         assert_eq!(is_inconsistent_after(buffer), is_inconsistent);
     }
-    // An overlay begins while the copy is being written.
+    // A delta starts to arrive while the replica is being compacted.
     let mut buffer = Buffer::default();
     buffer.push(&Item::Begins { partition: partition.id });
     buffer.push(&Item::inconsistent(partition.id, Sequence(0)));
@@ -435,7 +435,7 @@ fn entries_of_a_replica_in_a_removed_segment_follow_again() {
 /// can read old journals.
 const FIRST: &[u8] = include_bytes!("tests/format-1.journal");
 
-/// Questions about the contents of [`FIRST`], with the replies.
+/// Commands that read the contents of [`FIRST`], with their expected replies.
 const ANSWERS: [(&str, &str); 9] = [
     ("GET string", "$5 value "),
     ("PEXPIRETIME string", ":4102444800000 "),

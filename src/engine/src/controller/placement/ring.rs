@@ -4,7 +4,7 @@
 use super::Candidate;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-/// Points of a node of weight 100.
+/// The number of points on the ring for a node of weight 100.
 const POINTS: usize = 64;
 /// Maximum points of a node, whatever its weight.
 const POINTS_MAX: usize = 1_024;

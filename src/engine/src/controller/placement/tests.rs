@@ -33,8 +33,8 @@ fn moved_primaries(before: &[Vec<NodeId>], after: &[Vec<NodeId>]) -> usize {
     before.iter().zip(after).filter(|(before, after)| before[0] != after[0]).count()
 }
 
-/// Asserts distinct owners in full number, shares within one of exact, and that placing again
-/// changes nothing.
+/// Asserts that each partition has enough distinct owners, that each node's share is within one of its exact share,
+/// and that placement is idempotent.
 fn check(members: &[Candidate], replicas: usize, placed: &[Vec<NodeId>]) {
     let owners = members.iter().filter(|member| member.weight > 0).count();
     for set in placed {
@@ -187,7 +187,7 @@ fn replicas_stay_in_distinct_zones() {
         let led: Vec<usize> = members.iter().map(|member| primaries(&placed, member.node)).collect();
         assert!(led.iter().all(|&led| (146..=147).contains(&led)), "{led:?}");
     }
-    // Three zones cannot hold four copies apart: distinct nodes still do.
+    // Four replicas cannot be in distinct zones if there are only three, but they must still be on distinct nodes.
     let placed = desired(&members, PARTITIONS, 4, &[]);
     check(&members, 4, &placed);
     let in_all_zones =
@@ -211,7 +211,7 @@ fn replicas_under_way_count_and_the_surplus_goes() {
     let members = nodes(4);
     let before = desired(&members[..3], PARTITIONS, 2, &[]);
     let target = desired(&members, PARTITIONS, 2, &before);
-    // Half-way: the newcomer is attached everywhere it should be, nothing is given up yet.
+    // In the middle of the join, the new node has all its replicas, and no old replica has been removed yet.
     let halfway: Vec<Vec<NodeId>> = before
         .iter()
         .zip(&target)
@@ -243,7 +243,7 @@ fn a_node_that_became_first_by_others_moves_can_give_replicas_up() {
     for seed in 0..20 {
         let members: Vec<Candidate> = (0..4).map(|id| node(id + 100 * seed)).collect();
         let full = |from: usize, to: usize| vec![members[from].node, members[to].node];
-        // As after two nodes joined one that had everything: the first two hold nearly all copies.
+        // The first two nodes hold nearly all replicas, as they would shortly after the other nodes joined.
         let before: Vec<_> = (0..PARTITIONS).map(|p| if p < 991 { full(0, 1) } else { full(1, 0) }).collect();
         check_even(&members, 2, &desired(&members, PARTITIONS, 2, &before));
         check_even(&members[..3], 2, &desired(&members[..3], PARTITIONS, 2, &before));

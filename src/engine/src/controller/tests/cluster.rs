@@ -28,11 +28,11 @@ pub(in crate::controller) fn member(id: u64) -> Member {
 #[derive(Debug, Default)]
 pub(super) struct Fake {
     pub(super) alive: bool,
-    /// Alive for gossip, but answers no order and fills no copy.
+    /// The node is alive according to gossip, but answers no orders and completes no replicas.
     pub(super) mute: bool,
     /// The epochs promised.
     pub(super) promised: BTreeMap<PartitionId, Epoch>,
-    /// The last write of each copy.
+    /// The last write of each replica.
     pub(super) replicas: BTreeMap<PartitionId, u64>,
 }
 
@@ -67,7 +67,7 @@ pub(super) struct Cluster {
     pub(super) withdrawn: u64,
     /// Whether primaries fill their learners.
     pub(super) filling: bool,
-    /// Whether copies may be lost legitimately (a mute or lagging node).
+    /// True if the test may legitimately lose replicas, because a node is mute or lagging.
     pub(super) forgiving: bool,
 }
 
@@ -280,7 +280,7 @@ impl Cluster {
                 self.after(us, Event::Sealed(to, Sealed { deposed, partitions: answers }));
             }
             Order::SealEligible { partitions, .. } => {
-                // These members keep no copies to recover from.
+                // These members keep no replicas to recover from.
                 let held = partitions
                     .into_iter()
                     .map(|(partition, epoch)| Held {
@@ -321,7 +321,7 @@ impl Cluster {
         fake.and_then(|fake| fake.replicas.get(&partition)).copied().unwrap_or_default()
     }
 
-    /// Primaries complete their learners, some of them each time.
+    /// On each call, the primaries report some of their learners as complete.
     fn fill(&mut self) {
         let mut reports = Vec::new();
         for (partition, assignment) in self.table.partition_ids().zip(&self.table.partitions) {
@@ -383,7 +383,7 @@ impl Cluster {
         self.controller.table_applied(self.now, Arc::new(self.table.clone()));
     }
 
-    /// Brings the copies in line with the table.
+    /// Updates the fake replicas to match the table.
     fn follow(&mut self, partition: PartitionId, old: &Assignment) {
         let new = self.table.partitions[partition.index()].clone();
         if new.origin > old.origin {
@@ -396,7 +396,7 @@ impl Cluster {
         if grew || new.epoch > old.epoch {
             let last = self.replica(new.primary, partition);
             let acked = self.acked.get(&partition).copied().unwrap_or_default();
-            // Invariant (d). A process that has died since can't be checked.
+            // The new primary must have every acknowledged write. A process that has died since can't be checked.
             if self.nodes.get(&new.primary).is_some_and(|fake| fake.alive) {
                 assert!(last >= acked, "{partition}: {last} of {acked} acknowledged: {new:?}");
             }
@@ -408,7 +408,7 @@ impl Cluster {
         }
     }
 
-    /// Invariant (f): the number of live complete copies drops no further than to the wanted number.
+    /// Asserts that an entry does not reduce the number of live in-sync replicas below the configured number.
     fn check_replicas(&self, before: &Table, entry: &TableEntry) {
         if self.forgiving {
             return;
@@ -467,7 +467,7 @@ impl Cluster {
         self.entries[from..].iter().flatten()
     }
 
-    /// The members that hold a copy.
+    /// The members that hold a replica.
     pub(super) fn holders(&self) -> BTreeSet<NodeId> {
         self.table.partitions.iter().flat_map(|assignment| assignment.ack_set()).collect()
     }

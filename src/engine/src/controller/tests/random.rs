@@ -1,5 +1,5 @@
-//! Random histories: joins, deaths, leaves, cuts and changes of leader, then a quiet time. The
-//! cluster checks every entry; in the end the table must be at its goal and stay there.
+//! Tests random sequences of joins, crashes, leaves, network splits and leader changes, followed by a quiet period.
+//! The fake cluster checks every entry. In the end, the table must reach its goal and stay there.
 
 use super::cluster::{Cluster, member, settings};
 use crate::controller::Report;
@@ -37,7 +37,7 @@ fn history(seed: u64, replicas: u8) {
                 next += 1;
             }
             2 if up.len() > 3 => {
-                // One death at a time: acknowledged writes survive that.
+                // Kill only one node at a time, so that all acknowledged writes must survive.
                 cluster.settle();
                 cluster.kill(one);
                 if leads {

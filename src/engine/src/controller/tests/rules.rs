@@ -109,7 +109,8 @@ fn a_death_is_two_entries_and_one_seal_a_survivor() {
     cluster.filling = false;
     cluster.kill(3);
     cluster.run(3_000);
-    // The first entry declares it down and replaces its backups; the second has the failovers and their learners.
+    // The first entry declares the node down and replaces it as a backup. The second entry has the failovers and
+    // their learners.
     assert_eq!(cluster.entries.len() - entries, 2, "{:?}", &cluster.entries[entries..]);
     let first = &cluster.entries[entries];
     assert_eq!(first[0], TableChange::SetStatus(NodeId(3), MemberStatus::Down));
@@ -306,7 +307,7 @@ fn a_leaver_is_emptied_and_removed() {
         matches!(c, TableChange::Failover { .. } | TableChange::SetStatus(_, MemberStatus::Down))
     });
     assert_eq!(lost.count(), 0);
-    // A late join request doesn't bring it back.
+    // A late join request doesn't add the member again.
     cluster.controller.join(cluster.now, member(3));
     cluster.run(1_000);
     assert_eq!(cluster.status(3), None);
@@ -318,7 +319,7 @@ fn a_leaver_hands_over_before_replicas_move() {
     cluster.filling = false;
     cluster.report(3, Report::Leave);
     cluster.run(2_000);
-    // No new copy is complete, and yet it leads nothing that another member could lead.
+    // The leaving member has handed over all its partitions, although no new replica is complete yet.
     assert_eq!(cluster.primaries(3), 0);
     assert_eq!(cluster.status(3), Some(MemberStatus::Leaving));
     cluster.filling = true;
