@@ -18,8 +18,8 @@ use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
 
-/// One message between two engines. New ones are appended before [`Message::Records`], with their level
-/// in [`Message::since`].
+/// A message between two engines. Add a new variant directly before [`Message::Records`], and give it a level in
+/// [`Message::since`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Message<'a> {
     /// Opens a batch: the [`Message::Records`] after it in the same frame are answered by one [`Message::Ack`].
@@ -47,7 +47,8 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         reply: &'a [u8],
     },
-    /// The primary attaches a learner: records after `after` follow.
+    /// The primary asks a learner to attach. The learner will receive all records after the sequence number
+    /// `after`.
     Attach {
         /// The partition.
         partition: PartitionId,
@@ -71,7 +72,7 @@ pub enum Message<'a> {
         partition: PartitionId,
         /// The attempt.
         attempt: u64,
-        /// 0, 1, 2, …
+        /// The number of the chunk within the attempt, starting at 0.
         number: u32,
         /// The last record that the primary had executed when it made the chunk. The chunk contains no later writes.
         as_of: Sequence,
@@ -143,7 +144,7 @@ pub enum Message<'a> {
         partition: PartitionId,
         /// The epoch promised for its recovery.
         epoch: Epoch,
-        /// 0, 1, 2, …
+        /// The number of the part, starting at 0.
         number: u32,
         /// CRC-32 of `records`.
         crc: u32,
@@ -153,7 +154,7 @@ pub enum Message<'a> {
         /// Set only in the last part: the state that the eligible replica reaches.
         end: Option<DeltaEnd<'a>>,
     },
-    /// Acknowledges a part of an overlay.
+    /// Acknowledges a part of a delta.
     DeltaAck {
         /// The partition.
         partition: PartitionId,
@@ -177,7 +178,7 @@ pub enum Message<'a> {
     Join {
         /// The member.
         member: Box<Member>,
-        /// Whether a member has relayed it already: it is relayed once at most.
+        /// True if a member has already relayed this request. A request is relayed at most once.
         relayed: bool,
     },
     /// An order from the controller.
@@ -193,10 +194,10 @@ pub enum Message<'a> {
         from: NodeId,
         /// The report.
         report: Box<Report>,
-        /// Whether a member has relayed it already: it is relayed once at most.
+        /// True if a member has already relayed this report. A report is relayed at most once.
         relayed: bool,
     },
-    /// To the controller: the answer to a seal.
+    /// A member's answer to the controller's [`Order::Seal`].
     Sealed(Sealed),
     /// A publication, for the receiving node's subscribers.
     Publish {
@@ -215,12 +216,12 @@ pub enum Message<'a> {
     Published {
         /// The `number` of the `Publish` message.
         number: u64,
-        /// The number of subscribers that it was delivered to.
+        /// The number of subscribers that received the publication.
         receivers: u64,
     },
     /// Asks for the receiving node's time.
     TimePull {
-        /// When it was sent, on the sender's boot-time clock; echoed by the answer.
+        /// When the request was sent, on the sender's boot-time clock. The answer echoes this value.
         asked_us: u64,
     },
     /// The answer to a [`Message::TimePull`].
@@ -254,9 +255,9 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         events: &'a [u8],
     },
-    /// The sizes of the databases that the sending node leads.
+    /// The sizes of the databases of which the sender is a primary.
     Databases(Vec<DatabaseLoad>),
-    /// The learner asks for its snapshot at once. If sent before [`Message::Attached`], this also asks for outlines,
+    /// The learner asks for its snapshot at once. If sent before [`Message::Attached`], this also asks for manifests,
     /// because the learner may already have some of the entries.
     Base {
         /// The partition.
@@ -270,7 +271,7 @@ pub enum Message<'a> {
         partition: PartitionId,
         /// The attempt.
         attempt: u64,
-        /// The chunk number. Outlines and chunks share one numbering.
+        /// The chunk number. Manifests and chunks share one numbering.
         number: u32,
         /// As for [`Message::SnapshotChunk`].
         as_of: Sequence,
@@ -284,7 +285,7 @@ pub enum Message<'a> {
         partition: PartitionId,
         /// The attempt.
         attempt: u64,
-        /// The number of the outline.
+        /// The number of the manifest.
         number: u32,
         /// The hashes of the keys whose entries the learner lacks, little-endian.
         #[serde(serialize_with = "at_once")]
@@ -315,7 +316,7 @@ pub enum Message<'a> {
         /// The `id` of the [`Message::Forward`].
         id: u64,
     },
-    /// News about the sender's data directory, or about the receiver's. From level 4 on.
+    /// Information about the data directory of the sender or of the receiver. From level 4 on.
     Store(StoreNews),
     /// Whether the sender's disk is full. If so, primaries refuse writes that the sender would have to store. A node
     /// repeats this message while its disk stays full.
@@ -355,15 +356,15 @@ impl Message<'_> {
     }
 }
 
-/// Every write moves messages, so they must be small.
+/// `Message` values are moved in memory for every write, so the type must stay small.
 const _: () = assert!(size_of::<Message<'_>>() <= 88);
 
 /// The changes from one partition table to a later one of the same incarnation, when only assignments change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableStep {
-    /// The version it starts from.
+    /// The version of the table to which the changes apply.
     pub after: TableVersion,
-    /// The version it leads to.
+    /// The version of the resulting table.
     pub version: TableVersion,
     /// The assignments that changed.
     pub partitions: Vec<(PartitionId, Arc<Assignment>)>,
@@ -412,7 +413,7 @@ impl TableStep {
     }
 }
 
-/// The end of an overlay.
+/// The end of a delta.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeltaEnd<'a> {
     /// The last record that the learner received.
@@ -429,7 +430,7 @@ pub struct DeltaEnd<'a> {
 pub struct Batch {
     /// Numbers the sender's batches to this peer, from 1. 0 is a heartbeat.
     pub number: u64,
-    /// When it was sent, on the sender's boot-time clock; echoed by the ack.
+    /// When the batch was sent, on the sender's boot-time clock. The ack echoes this value.
     pub sent_us: u64,
     /// The version of the sender's partition table.
     pub table_version: TableVersion,
@@ -445,21 +446,21 @@ pub struct Batch {
 /// for a full node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Load {
-    /// Entries in the partitions it is primary of.
+    /// The number of entries in the partitions of which the node is the primary.
     pub keys: u64,
     /// Bytes used by the node's entries, in all of its replicas.
     pub bytes: u64,
-    /// Operations since its start.
+    /// The number of operations since the node started.
     pub operations: u64,
     /// The node's memory limit; 0 means no limit.
     pub bytes_max: u64,
     /// Client connections.
     pub clients: u32,
-    /// Partitions that it is copying to other nodes.
+    /// The number of snapshots that the node is sending to other nodes.
     pub migrations: u32,
-    /// Snapshot bytes it has sent since its start.
+    /// The snapshot bytes that the node has sent since it started.
     pub snapshot_bytes: u64,
-    /// Seconds since its start.
+    /// The seconds since the node started.
     pub uptime_s: u64,
     /// The estimated snapshot bytes that the node still has to send.
     pub copy_left_bytes: u64,
@@ -524,13 +525,14 @@ pub struct Records<'a> {
     pub partition: PartitionId,
     /// The primary's epoch.
     pub epoch: Epoch,
-    /// The sequence of the first record; with `count` 0, a probe for the follower's last sequence.
+    /// The sequence number of the first record. If `count` is 0, the message is a probe that checks whether the
+    /// follower expects this number next.
     pub first: Sequence,
     /// The number of records.
     pub count: u32,
     /// Whether the operation of the last record continues in the next message; from level 3 on.
     pub goes_on: bool,
-    /// Everything up to here is committed.
+    /// All records up to this sequence number are committed.
     pub commit: Sequence,
     /// The records.
     pub records: &'a [u8],
@@ -546,7 +548,7 @@ impl<'a> Records<'a> {
 
     fn encode(&self, frame: &mut Vec<u8>) {
         let Records { partition, epoch, first, count, goes_on, commit, records } = self;
-        // A group is split far below this, and a record is bounded by `record::Limits`.
+        // The length fits, because groups are split far below 4 GiB and `record::Limits` bounds each record.
         let len = u32::try_from(records.len()).expect("records are bounded");
         let mut head = [if *goes_on { Records::MARK_GOES_ON } else { Records::MARK }; Records::HEAD_BYTES];
         head[1..3].copy_from_slice(&partition.0.to_le_bytes());
@@ -560,7 +562,7 @@ impl<'a> Records<'a> {
         frame.extend_from_slice(records);
     }
 
-    /// Decodes the bytes after the mark.
+    /// Decodes the message from the bytes that follow its first byte.
     fn decode(goes_on: bool, rest: &mut &'a [u8]) -> Result<Records<'a>, RecordError> {
         let partition = PartitionId(u16::from_le_bytes(take(rest)?));
         let count = u32::from_le_bytes(take(rest)?);

@@ -72,7 +72,7 @@ pub struct Mark {
     pub partition: PartitionId,
     /// The primary's epoch, confirmed by the ack.
     pub epoch: Epoch,
-    /// The follower has everything up to here.
+    /// The follower has all records up to this sequence number.
     pub sequence: Sequence,
     /// The attempt to attach the follower that the records belong to (see `Follower::attempt`).
     pub attempt: u64,
@@ -91,27 +91,27 @@ struct InFlight {
 /// One other node.
 #[derive(Debug, Default)]
 pub struct Peer {
-    /// Whether a link to it is up.
+    /// Whether the link to the peer is up.
     pub linked: bool,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
-    /// The newest table version it is known to hold.
+    /// The newest table version that the peer is known to have.
     pub table_version: TableVersion,
-    /// The load that it last reported.
+    /// The load that the peer last reported.
     pub load: Load,
-    /// The databases that it leads, as it last reported them.
+    /// The databases of which the peer is a primary, according to its last report.
     pub databases: Vec<DatabaseLoad>,
     /// When the link came up.
     pub linked_us: u64,
-    /// When anything was last received from it.
+    /// When anything was last received from the peer.
     pub heard_us: u64,
     /// The address at which other nodes reach the peer.
     pub quic: Option<SocketAddr>,
-    /// The latest time at which its process can have started, according to the uptime in its heartbeats.
+    /// The latest time at which the peer's process can have started, according to the uptime in its heartbeats.
     pub began_by_us: Option<u64>,
     /// Whether the peer reports that it is the Raft leader and has a quorum.
     pub leads: bool,
-    /// The incarnation of its latest frame on this link; 0 if it belongs to no cluster.
+    /// The incarnation in the peer's latest frame on this link. It is 0 if the peer belongs to no cluster.
     pub stated: Option<Incarnation>,
     /// Since when the peer's frames have named a different cluster than this node's, or no cluster.
     pub astray_us: Option<u64>,
@@ -130,7 +130,7 @@ pub struct Peer {
     in_flight: VecDeque<InFlight>,
     next_number: u64,
     batch_sent_us: u64,
-    /// When the latest batch that it has answered was sent.
+    /// The send time of the latest batch that the peer has acknowledged.
     answered_us: u64,
     /// When this node last evicted entries because the peer was nearly full.
     evicted_for_us: u64,
@@ -140,10 +140,10 @@ pub struct Peer {
     table_told_us: Option<u64>,
     lease_until_us: u64,
     granted_until_us: u64,
-    /// Partitions that this peer led and for which a later epoch is promised, until the partition table shows the
-    /// change.
+    /// Partitions of which the peer was the primary, and for which this node has promised a later epoch. Each stays
+    /// here until the partition table shows the change.
     sealed: BTreeMap<PartitionId, Epoch>,
-    /// The numbers of the operations received from it, so that one that arrives twice doesn't run twice.
+    /// The ids of the operations that the peer has forwarded. They keep a duplicated operation from running twice.
     forwards: Arrivals,
 }
 
@@ -165,7 +165,7 @@ impl Arrivals {
     const WORDS: usize = 64;
     const WINDOW: u64 = 64 * Arrivals::WORDS as u64;
 
-    /// Adds a number; false if it arrived before, or is too old to tell.
+    /// Records a number. Returns false if the number was seen before, or is older than the window.
     fn note(&mut self, number: u64) -> bool {
         let word_of = |number: u64| (number / 64) as usize % Arrivals::WORDS;
         if number > self.latest {
@@ -198,11 +198,11 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 /// How to treat an operation that another node sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
-    /// It may run.
+    /// The operation may run.
     Welcome,
-    /// It has to wait: too many replies to that node are in flight.
+    /// The operation must wait, because too many replies to its sender are in flight.
     EarlyChunk,
-    /// It has arrived before, or is too old to tell: it must not run.
+    /// The operation must not run, because it is a duplicate or is too old to rule that out.
     Again,
 }
 
@@ -222,26 +222,26 @@ pub struct Peers {
     peers: BTreeMap<NodeId, Peer>,
     /// The builds of the nodes that have been linked. A member's build is remembered while the member is away.
     pub builds: Builds,
-    /// Written at the start of every frame.
+    /// This node's incarnation, which is written at the start of every frame.
     pub incarnation: Incarnation,
-    /// Sent in every batch.
+    /// The version of this node's partition table, which is sent in every batch.
     pub table_version: TableVersion,
     /// The version of the latest partition table that ended an epoch. A peer with an older table gets no lease, because
     /// it may still consider itself primary in that epoch, even if this node's table no longer lists it.
     epochs_version: TableVersion,
-    /// Sent in every batch.
+    /// The highest Raft term that this node knows, which is sent in every batch.
     pub term: u64,
-    /// Sent in every batch.
+    /// The Raft leader of `term`, which is sent in every batch.
     pub leader: Option<NodeId>,
     /// If this node is the Raft leader: whether a quorum of voters answers it. Without a quorum, it does not announce
     /// itself as leader.
     pub is_quorate: bool,
-    /// Sent in heartbeats.
+    /// This node's load, which is sent in heartbeats.
     pub load: Load,
     /// Acks of batches sent before this time renew no leases. See [`Peers::distrust_leases`].
     trusted_from_us: u64,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
-    /// Peers whose facts have changed since they were last passed to the lanes.
+    /// Peers whose views have changed since they were last passed to the lanes.
     news: SmallVec<[NodeId; 4]>,
 }
 
@@ -275,7 +275,7 @@ impl Peers {
         self.peers.get(&node)
     }
 
-    /// All peers ever linked and not forgotten.
+    /// All known peers, whether or not their links are up.
     pub fn iter(&self) -> impl Iterator<Item = (NodeId, &Peer)> {
         self.peers.iter().map(|(&node, peer)| (node, peer))
     }
@@ -285,12 +285,13 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.linked)
     }
 
-    /// Whether `node` has [room](Peer::has_room) for the reply of another operation.
+    /// Whether the bytes in flight to `node` are [below the limit](Peer::has_room), so that another operation may
+    /// run for it.
     pub fn has_room(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_none_or(Peer::has_room)
     }
 
-    /// The newest level that `node` and this one support.
+    /// The newest level that both `node` and this node support.
     pub fn level(&self, node: NodeId) -> Level {
         self.builds.level(node).min(self.config.level_max)
     }
@@ -346,7 +347,7 @@ impl Peers {
         }
     }
 
-    /// Notes the databases that `node` leads.
+    /// Records the databases of which `node` is a primary.
     pub fn told_databases(&mut self, node: NodeId, mut databases: Vec<DatabaseLoad>) {
         databases.truncate(usize::from(DATABASES));
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -392,7 +393,8 @@ impl Peers {
         }
     }
 
-    /// Queues a message for the next flush. Dropped without a link: the protocol resends.
+    /// Queues a message for the next flush. If the link is down, the message is dropped, and the sender has to
+    /// retry.
     pub fn send(&mut self, node: NodeId, message: &Message<'_>) {
         if let Some(peer) = self.peers.get_mut(&node)
             && peer.linked
@@ -418,13 +420,13 @@ impl Peers {
         }
     }
 
-    /// Answers an operation that `node` sent here.
+    /// Answers an operation that `node` forwarded to this node.
     pub fn reply(&mut self, node: NodeId, id: u64, outcome: ForwardOutcome, reply: &[u8]) {
         self.send(node, &forward_reply(id, outcome, reply));
     }
 
-    /// Takes over the output of a lane for a peer. Without a link it is dropped: the protocol resends. Returns
-    /// whether the peer is known.
+    /// Moves a lane's output for `node` into the send queues, or drops the output if the link is down. Returns
+    /// false if the peer is unknown.
     pub fn take_mail(&mut self, node: NodeId, to: &mut ToPeer) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         peer.held_back = peer.held_back.saturating_add_signed(std::mem::take(&mut to.held_back));
@@ -453,13 +455,13 @@ impl Peers {
         true
     }
 
-    /// Whether facts about peers have changed since the lanes got them.
+    /// Whether the view of any peer has changed since the views were last passed to the lanes.
     #[inline(always)]
     pub fn has_news(&self) -> bool {
         !self.news.is_empty()
     }
 
-    /// Takes the facts that have changed, for the lanes; `None` for a peer that is forgotten.
+    /// Takes the changed peer views, to be passed to the lanes. The view is `None` for a peer that was removed.
     pub fn take_news(&mut self) -> SmallVec<[(NodeId, Option<PeerView>); 4]> {
         let peer_view = |node: NodeId| (node, self.peers.get(&node).map(Peer::peer_view));
         self.news.drain(..).map(peer_view).collect()
@@ -470,7 +472,7 @@ impl Peers {
         self.epochs_version
     }
 
-    /// Marks the facts about a peer as changed.
+    /// Marks the view of a peer as changed.
     #[inline]
     fn note(&mut self, node: NodeId) {
         if self.news.last() != Some(&node) {
@@ -695,7 +697,7 @@ fn pour(from: &mut Vec<u8>, to: &mut Vec<u8>) {
 }
 
 impl Peer {
-    /// The facts about this peer that are passed to the lanes.
+    /// The part of this peer's state that is passed to the lanes.
     fn peer_view(&self) -> PeerView {
         let &Peer { linked, returns, table_version, answered_us, lease_until_us, granted_until_us, .. } =
             self;

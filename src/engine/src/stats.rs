@@ -21,7 +21,7 @@ pub struct Stats {
     pub expired: u64,
     /// Fields of hashes removed because they had expired.
     pub fields_expired: u64,
-    /// Entries deleted to make room.
+    /// Entries evicted to free memory.
     pub evicted: u64,
     /// Messages published through this node.
     pub published: u64,
@@ -43,7 +43,7 @@ pub struct Stats {
     pub snapshot_bytes_sent: u64,
     /// Snapshot bytes received.
     pub snapshot_bytes_received: u64,
-    /// Digests compared equal.
+    /// Digest comparisons in which a follower matched its primary.
     pub digests_equal: u64,
     /// Digests that differed at equal sequence, which indicates a bug.
     pub digest_mismatches: u64,
@@ -99,7 +99,7 @@ impl Refused {
 }
 
 impl Stats {
-    /// The sum of both.
+    /// Adds two sets of counters, field by field.
     pub fn plus(self, other: &Stats) -> Stats {
         let Stats {
             operations,
@@ -163,7 +163,7 @@ impl Stats {
 }
 
 impl Refused {
-    /// The sum of both.
+    /// Adds two sets of counters, field by field.
     pub fn plus(self, other: &Refused) -> Refused {
         let Refused { malformed, incarnation, epoch, sequence, unasked, partition, sender, oversize } =
             *other;

@@ -14,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Where and when an operation was acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark {
-    /// Its partition.
+    /// The operation's partition.
     pub partition: PartitionId,
     /// The time of the acknowledgement, on the logical clock of [`Branches`].
     pub at: u64,
@@ -45,7 +45,7 @@ pub struct Branches {
 }
 
 impl Branches {
-    /// Notes which nodes began an incarnation, and which are in sync.
+    /// Records which nodes have started an incarnation, and which nodes are in sync.
     pub fn look(&mut self, cluster: &Cluster) {
         self.look_for_takeovers(cluster);
         let incarnations: BTreeSet<Incarnation> = self.known.values().copied().collect();
@@ -158,7 +158,7 @@ mod tests {
         let settings =
             ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let (mut cluster, nodes) = formed(71, settings, 2);
-        // Until both are primaries.
+        // Wait until both nodes are primaries of some partitions.
         cluster.run(2 * SECOND_US);
         let (mut branches, table) = (Branches::default(), cluster.agreed().expect("a table").clone());
         let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");

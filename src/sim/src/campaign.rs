@@ -16,15 +16,15 @@ use std::time::{Duration, Instant};
 use std::{fmt, thread};
 use tracing_subscriber::EnvFilter;
 
-/// The log filter of written traces.
+/// The log filter for the trace files of failed runs.
 pub const TRACE_FILTER: &str = "ringdove=trace,ringdove_engine::membership=info";
 
-/// Runs of consecutive seeds.
+/// A range of consecutive seeds to simulate, and the options for their runs.
 #[derive(Clone, Debug)]
 pub struct Campaign {
     /// The first seed.
     pub start: u64,
-    /// How many seeds.
+    /// The number of seeds.
     pub seeds: u64,
     /// The duration of the faults in each run, in virtual seconds.
     pub fault_s: u64,
@@ -32,7 +32,7 @@ pub struct Campaign {
     pub mutation: Mutation,
     /// The number of threads; 0 means one per core.
     pub threads: usize,
-    /// Stop at the first seed that violates a promise.
+    /// Stop at the first seed that violates an invariant.
     pub first_only: bool,
     /// Print the progress to standard error.
     pub progress: bool,
@@ -61,14 +61,14 @@ impl Default for Campaign {
     }
 }
 
-/// A violated promise.
+/// A run that violated an invariant.
 #[derive(Clone, Debug)]
 pub struct Broken {
     /// The run.
     pub scenario: Scenario,
-    /// The promise, and how it was violated.
+    /// The invariant, and how it was violated.
     pub violation: Violation,
-    /// Where the trace was written, if it could be.
+    /// The path of the trace file, if one was written.
     pub trace: Option<PathBuf>,
 }
 
@@ -91,13 +91,13 @@ pub struct Report {
     pub runs: u64,
     /// Runs that were made twice, to compare their traces.
     pub compared: u64,
-    /// Violated promises, by seed.
+    /// The failed runs, sorted by seed.
     pub broken: Vec<Broken>,
-    /// Sums over all runs that kept every promise.
+    /// The totals of all runs that passed.
     pub totals: Summary,
     /// Counts of the runs that simulate supervisors and operators.
     pub operations: OperationCounts,
-    /// How long it took.
+    /// The real time that the campaign took.
     pub elapsed: Duration,
 }
 
@@ -138,7 +138,7 @@ impl Campaign {
             threads => threads,
         };
         let (next, end) = (AtomicU64::new(self.start), self.start + self.seeds);
-        // Seeds from this one on need not run: an earlier one is known to fail.
+        // Seeds from `until` on are skipped, because a lower seed is already known to fail.
         let until = AtomicU64::new(end);
         let report = Mutex::new(Report::default());
         thread::scope(|scope| {
@@ -247,7 +247,7 @@ fn write_trace(scenario: &Scenario) -> Option<PathBuf> {
         .with_ansi(false)
         .with_writer(Mutex::new(file))
         .finish();
-    // The result is known: it is the same as before.
+    // Ignore the result, which is the same as that of the first run.
     let _ = tracing::subscriber::with_default(subscriber, || {
         caught(|| scenario.run().and_then(|_| operations::run(scenario.seed, scenario.mutation)))
     });

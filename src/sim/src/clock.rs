@@ -1,4 +1,5 @@
-//! The clocks of one simulated machine. They differ between machines, as on real ones.
+//! The clocks of one simulated machine. As in a real cluster, each machine's clocks have their own offset and
+//! drift.
 
 use ringdove_core::time::Now;
 
@@ -19,7 +20,7 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// True time.
+    /// A clock that shows the true time.
     pub const TRUE: Clock = Clock { boot_us: 0, rate_ppm: 0, wall_ahead_ms: 0 };
 
     /// Reads both clocks at a true time.

@@ -97,11 +97,11 @@ pub struct SimNode {
     pub engine: Engine,
     /// Whether the process is alive.
     pub up: bool,
-    /// Until when it is paused.
+    /// The time until which the process is paused.
     pub paused_until_us: u64,
-    /// Whether it has left the cluster gracefully.
+    /// Whether the node has left the cluster gracefully.
     pub left: bool,
-    /// Its machine's clocks.
+    /// The clocks of the node's machine.
     pub clock: Clock,
     /// The machine whose disk the node uses, if the node has a data directory.
     pub disk: Option<u16>,
@@ -110,7 +110,8 @@ pub struct SimNode {
     /// The incarnation that the node left most recently, and the [count of events](Cluster::events_count) at that
     /// moment.
     pub former: (Incarnation, u64),
-    /// How often the node has given way to another incarnation, abandoning data that a real driver would set aside.
+    /// How often the node has abandoned its data to join another incarnation. A real driver would set that data
+    /// aside.
     pub gave_way: u64,
     /// Outputs of the engine that are held back until the journal is synced, each with the position that it waits for.
     held: VecDeque<(usize, Vec<Output>)>,
@@ -134,7 +135,7 @@ pub struct SimSeeds {
 pub struct Seat {
     /// The number of the machine, which determines the node's address and name.
     pub machine: u16,
-    /// Its share of the partitions; 0 makes a witness.
+    /// The node's relative share of the partitions. A node of weight 0 is a witness, which holds no data.
     pub weight: u16,
     /// The machine's clocks.
     pub clock: Clock,
@@ -175,13 +176,13 @@ pub struct Cluster {
     pub committed: Committed,
     /// A running hash of every event, to compare runs.
     pub trace: u64,
-    /// Events so far.
+    /// The number of events so far.
     pub events_count: u64,
     /// The largest frame that was sent.
     pub largest_frame_bytes: usize,
     now_us: u64,
     events: BinaryHeap<Scheduled>,
-    /// Empty between inputs; kept to reuse its memory.
+    /// A scratch buffer for an engine's outputs. It is empty between inputs.
     outputs: Vec<Output>,
     next_event: u64,
     pub(crate) logs: BTreeMap<Incarnation, RaftLog>,
@@ -260,7 +261,7 @@ impl Cluster {
         }
     }
 
-    /// The hypervisor stops a node's machine for a while.
+    /// Simulates a hypervisor that stops a node's machine, including its clocks, for `us` microseconds.
     pub fn freeze(&mut self, node: NodeId, us: u64) {
         self.pause(node, us);
         if let Some(sim) = self.nodes.get_mut(&node) {
@@ -289,7 +290,7 @@ impl Cluster {
         node
     }
 
-    /// Starts a node that knows no other. If `forms`, it forms a cluster of its own.
+    /// Starts a node without connecting it to other nodes. If `forms` is true, the node forms its own cluster.
     pub fn start_unlinked(&mut self, seat: Seat, forms: bool) -> NodeId {
         let node = NodeId(self.random.next() | 1);
         let quic = address_of(seat.machine);
@@ -434,7 +435,8 @@ impl Cluster {
         }
     }
 
-    /// The machine of a node loses power, or a sync fails: the process ends, and unsynced bytes are lost.
+    /// Simulates a power cut or a failed sync on a node's machine. The process ends, and unsynced bytes may be
+    /// lost.
     pub fn cut_power(&mut self, node: NodeId) {
         self.crash(node);
         let disk = self.nodes.get(&node).and_then(|sim| self.disks.get_mut(&sim.disk?));
@@ -477,7 +479,7 @@ impl Cluster {
         }
     }
 
-    /// The process is suspended for a while.
+    /// Suspends a process for `us` microseconds.
     pub fn pause(&mut self, node: NodeId, us: u64) {
         let until = self.now_us + us;
         if let Some(sim) = self.nodes.get_mut(&node) {
@@ -550,13 +552,13 @@ impl Cluster {
         result
     }
 
-    /// Requests [`Step::Wake`] with `token`, `us` from now.
+    /// Schedules a [`Step::Wake`] with `token` in `us` microseconds.
     pub fn wake_after(&mut self, us: u64, token: u64) {
         self.after(us, Event::Wake(token));
     }
 
-    /// Runs the next event up to `end_us`. Afterwards the clock is at its time, or at `end_us` if there
-    /// was none.
+    /// Runs the next event if it is due by `end_us`, and advances the clock to the time of that event. If no event
+    /// is due, advances the clock to `end_us`.
     pub fn step(&mut self, end_us: u64) -> Step {
         if self.events.peek().is_none_or(|next| next.at_us > end_us) {
             self.now_us = self.now_us.max(end_us);
@@ -567,7 +569,7 @@ impl Cluster {
         self.happen(event)
     }
 
-    /// Runs until `us` from now.
+    /// Runs the simulation for `us` microseconds of virtual time.
     pub fn run(&mut self, us: u64) {
         let end_us = self.now_us + us;
         while self.step(end_us) != Step::Idle {}
@@ -602,7 +604,7 @@ impl Cluster {
         self.runs(a) && self.runs(b) && self.network.reaches(a, b) && self.network.reaches(b, a)
     }
 
-    /// Whether neither node's program is outdated for the other's cluster.
+    /// Whether each node's build supports the level of the other node's cluster.
     fn are_of_one_level(&self, a: NodeId, b: NodeId) -> bool {
         let takes = |a, b| {
             let other = self.engine(b);
@@ -696,7 +698,7 @@ impl Cluster {
         }
     }
 
-    /// The node that receives an event; if it is paused, the event is delayed.
+    /// The node that receives an event. The event is delayed while that node is paused.
     fn receiver(event: &Event) -> Option<NodeId> {
         match event {
             Event::Frame(_, to, _) | Event::Datagram(_, to, _) => Some(*to),

@@ -33,7 +33,7 @@ pub struct Disk {
     synced_us: u64,
     /// Whether the machine has lost power since the last start of a process.
     has_lost: bool,
-    /// The Raft log. Each change of it is synced.
+    /// The node's Raft state. Every change to this state is synced at once.
     #[serde(skip)]
     pub seat: Option<VoterSeat>,
     /// Whether the next process is started with `--data-moved`.

@@ -31,17 +31,17 @@ const LEADER: NodeId = NodeId(1);
 pub struct Convergence {
     /// Members at the start.
     pub members: usize,
-    /// Until every member knew all others.
+    /// The time until every member knew all other members.
     pub discovered_ms: u64,
-    /// Until every partition had its owners.
+    /// The time until every partition had its owners.
     pub assigned_ms: u64,
     /// Log entries that the assignment took.
     pub assigned_entries: u64,
     /// For each member, the time from the kill until that member learned of it.
     pub known_ms: Vec<u64>,
-    /// From a kill until no partition had a dead primary.
+    /// The time from the kill until no partition had a dead primary.
     pub failed_over_ms: u64,
-    /// From a kill until every partition had all its replicas again.
+    /// The time from the kill until every partition had all its replicas again.
     pub full_ms: u64,
     /// How often a member declared a healthy member dead.
     pub false_alarms: u64,
@@ -80,7 +80,7 @@ enum Event {
     LinkLost(NodeId),
 }
 
-/// The fleet.
+/// The simulated members, with their controller and the event queue.
 struct Fleet {
     now_us: u64,
     random: Random,

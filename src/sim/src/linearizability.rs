@@ -49,9 +49,9 @@ pub enum Outcome {
 /// One operation on one key, as its client saw it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// The client. Only for the report: a client may have several operations in flight.
+    /// The client's id, which is only used in failure reports. A client may have several operations in flight.
     pub client: u64,
-    /// When it was requested, in microseconds.
+    /// When the client sent the request, in microseconds.
     pub invoke_us: u64,
     /// The request.
     pub op: Op,
@@ -61,7 +61,7 @@ pub struct Operation {
     pub answer: Option<(u64, Outcome)>,
 }
 
-/// Names an operation of a [`History`] until its answer comes.
+/// Identifies an operation in a [`History`], so that its answer can be recorded later.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HistoryId {
     key: Bytes,
@@ -145,10 +145,10 @@ pub enum Failure {
         explained: Vec<Operation>,
         /// The value after those operations.
         value: Option<Bytes>,
-        /// The operation that had been answered by then and doesn't fit.
+        /// The answered operation that cannot follow that order.
         unexplained: Box<Operation>,
     },
-    /// Not decided within the steps allowed.
+    /// The search reached its step limit without a result.
     TooHard,
 }
 
@@ -271,7 +271,7 @@ struct Choice {
     operation: usize,
     /// Where the search found the operation, and where it resumes when backtracking.
     found: Cursor,
-    /// The value before it.
+    /// The key's value before the operation.
     before: Option<Bytes>,
 }
 
@@ -398,7 +398,7 @@ impl<'h> Search<'h> {
         self.value = before;
         self.chosen.flip(operation);
         if let Some((begin, end)) = self.bounds[operation] {
-            // In the reverse order of their removal.
+            // Restore the events in the reverse order of their removal.
             self.relink(end);
             self.relink(begin);
         }

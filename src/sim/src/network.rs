@@ -46,7 +46,7 @@ fn pair(a: NodeId, b: NodeId) -> Pair {
 /// Links, cuts and slow nodes.
 #[derive(Debug, Default)]
 pub struct Network {
-    /// Its behaviour; may be changed at any time.
+    /// The network's behaviour, which may be changed at any time.
     pub config: NetworkConfig,
     /// One-way cuts: nothing that the first node sends reaches the second.
     cuts: BTreeSet<(NodeId, NodeId)>,
@@ -64,12 +64,12 @@ impl Network {
         Network { config, ..Network::default() }
     }
 
-    /// Nothing sent by `from` reaches `to` any more.
+    /// Drops everything that `from` sends to `to`, until the network is healed.
     pub fn cut(&mut self, from: NodeId, to: NodeId) {
         self.cuts.insert((from, to));
     }
 
-    /// Whatever goes to or from `node` takes `us` longer.
+    /// Adds a delay of `us` microseconds to all traffic to and from `node`.
     pub fn slow_down(&mut self, node: NodeId, us: u64) {
         self.slow_us.insert(node, us);
     }
@@ -90,12 +90,12 @@ impl Network {
         self.links.contains_key(&pair(a, b))
     }
 
-    /// Adds a link; false if there is one.
+    /// Adds a link. Returns false if the link already exists.
     pub fn link(&mut self, a: NodeId, b: NodeId, now_us: u64) -> bool {
         self.links.insert(pair(a, b), now_us).is_none()
     }
 
-    /// Drops a link; false if there is none.
+    /// Removes a link. Returns false if there was no link.
     pub fn unlink(&mut self, a: NodeId, b: NodeId) -> bool {
         self.links.remove(&pair(a, b)).is_some()
     }

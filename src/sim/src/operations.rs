@@ -59,10 +59,10 @@ struct Run {
     counts: OperationCounts,
 }
 
-/// Runs a seed.
+/// Simulates the operations that `seed` determines.
 ///
 /// # Errors
-/// The first violated promise.
+/// Returns the first violated invariant.
 pub fn run(seed: u64, mutation: Mutation) -> Result<OperationCounts, Violation> {
     let config = EngineConfig { mutation, ..EngineConfig::default() };
     let mut cluster = Cluster::new(seed ^ 0x0BE5, NetworkConfig::default(), config, SETTINGS);
@@ -228,7 +228,7 @@ impl Run {
         }
     }
 
-    /// All nodes are asked to leave, and as many others start a moment before or after.
+    /// Asks all nodes to leave, and starts the same number of new nodes shortly before or after that.
     fn replace_all(&mut self) -> Result<(), Violation> {
         let old = self.cluster.live();
         let first_us = self.cluster.random.below(9 * SECOND_US);
@@ -251,7 +251,7 @@ impl Run {
         }
     }
 
-    /// A node is restarted, and can't reach any other for a while.
+    /// Restarts a node, and keeps it from reaching any other node for a while.
     fn restart_cut_off(&mut self) -> Result<(), Violation> {
         let others = self.cluster.live();
         let Some(node) = self.cluster.random.pick(&others).filter(|_| self.machines > 2) else {

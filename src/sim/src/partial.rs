@@ -114,7 +114,7 @@ pub fn a_full_node_dies(
     let (mut cluster, nodes) = formed_with(seed, config, SETTINGS, count);
     cluster.run(5 * SECOND_US);
     let value = vec![b'v'; VALUE_BYTES];
-    // More than fits into the memory.
+    // Write more keys than fit in memory.
     let keys = BYTES_MAX * count as u64 / VALUE_BYTES as u64;
     for first in (0..keys).step_by(AT_A_TIME as usize) {
         for number in first..first + AT_A_TIME {
@@ -154,7 +154,7 @@ pub fn a_full_node_dies(
 mod tests {
     use super::*;
 
-    /// These links, cut in both directions.
+    /// Returns the cuts that break these links in both directions.
     fn both(cuts: &[(usize, usize)]) -> Vec<(usize, usize)> {
         cuts.iter().flat_map(|&(a, b)| [(a, b), (b, a)]).collect()
     }

@@ -1,14 +1,14 @@
 //! A model of the Raft log. It replaces openraft, which production nodes use, and offers only the same guarantees.
 //!
 //! One voter leads each term. An entry commits after a delay if its proposer is still the leader and reaches a
-//! majority. An entry proposed just before its leader was lost may commit under the next leader. A leader that is dead,
-//! paused or cut off is replaced after an election timeout, and learns of the election when it is reachable again.
-//! Voters apply entries late, or several at once. Commits may be slow, happen twice, or stop for a while.
+//! majority. An entry proposed just before its leader was lost may commit under the next leader. A leader that is
+//! dead, paused or cut off is replaced after an election timeout, and learns of the election when it is reachable
+//! again. Voters apply entries late, or several at once. Commits may be slow, happen twice, or stop for a while.
 //!
-//! Each voter has its own Raft state, called a [seat](crate::raft_voter), with the entries that the voter has received. A
-//! candidate needs the votes of a majority of the configuration in its own log, and a voter refuses a candidate whose
-//! log is shorter than the voter's. So a voter whose state was rolled back can make the group lose committed entries,
-//! as in real Raft. The set of voters changes through a joint configuration.
+//! Each voter has its own [Raft state](crate::raft_voter), with the entries that the voter has received. A
+//! candidate needs the votes of a majority of the configuration in its own log, and a voter refuses a candidate
+//! whose log is shorter than the voter's. So a voter whose state was rolled back can make the group lose committed
+//! entries, as in real Raft. The set of voters changes through a joint configuration.
 
 use crate::cluster::{Cluster, Event};
 use crate::counts::counts;
@@ -64,7 +64,7 @@ pub struct RaftLog {
     pub table: Arc<Table>,
     /// The number of committed entries.
     index: u64,
-    /// The voters; two sets while they change.
+    /// The voter configuration, which has two sets while it is joint.
     config: Voters<VoterId>,
     /// The voters of the current configuration, or the new voters if the configuration is joint.
     incoming: Vec<VoterId>,
@@ -78,9 +78,9 @@ pub struct RaftLog {
     pub is_joint: bool,
     /// The leader.
     pub leader: Option<NodeId>,
-    /// Grows with each election.
+    /// The Raft term, which grows with each election.
     pub term: u64,
-    /// When the next leader is elected if this one stays unavailable.
+    /// The time at which a new leader is elected if the current leader stays unavailable.
     election_us: Option<u64>,
     /// The commit time of the latest proposal. Later proposals do not commit before this time.
     commits_until_us: u64,
@@ -285,8 +285,8 @@ impl Cluster {
         }
         let Some(log) = self.logs.get(&incarnation) else { return };
         let led = log.term == term && log.leader.is_some_and(|leader| self.has_majority(incarnation, leader));
-        // A new leader may or may not have received the entry from the lost one; if it has, the entry comes before
-        // the new leader's own.
+        // A new leader may or may not have received the entry from its predecessor. An inherited entry commits
+        // before the new leader's own entries.
         let inherited = log.term > term && log.committed_term <= term && self.random.per_million(500_000);
         let has_leader = log.leader.is_some_and(|leader| self.has_majority(incarnation, leader));
         if !(led || inherited && has_leader) {

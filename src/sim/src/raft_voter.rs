@@ -1,5 +1,5 @@
-//! One voter's state (its *seat*) in the [simulated Raft log](crate::raft_log). On a node with a data directory, this
-//! state survives restarts.
+//! One voter's state in the [simulated Raft log](crate::raft_log). On a node with a data directory, this state
+//! survives restarts.
 
 use ringdove_core::ids::{Incarnation, VoterId};
 use ringdove_core::quorum::Voters;
@@ -14,16 +14,16 @@ pub struct Logged {
     pub index: u64,
     /// The partition table.
     pub table: Arc<Table>,
-    /// The voters; two sets while they change.
+    /// The voter configuration, which has two sets while it is joint.
     pub voters: Voters<VoterId>,
 }
 
 /// The Raft state of one voter.
 #[derive(Clone, Debug, Default)]
 pub struct VoterSeat {
-    /// Its id.
+    /// The voter's id.
     pub voter: VoterId,
-    /// The committed entries that it has received; `None` while it is in no group.
+    /// The committed entries that the voter has received, or `None` while the voter is in no Raft group.
     pub logged: Option<Logged>,
     /// The uncommitted entries that the voter appended while it was the leader.
     pub tail: Vec<TableEntry>,
@@ -34,17 +34,18 @@ pub struct VoterSeat {
 }
 
 impl VoterSeat {
-    /// An empty seat.
+    /// Creates the state of a voter with an empty log.
     pub fn new(voter: VoterId) -> VoterSeat {
         VoterSeat { voter, ..VoterSeat::default() }
     }
 
-    /// The incarnation of its group.
+    /// The incarnation of the voter's Raft group.
     pub fn group(&self) -> Option<Incarnation> {
         self.logged.as_ref().map(|logged| logged.table.incarnation)
     }
 
-    /// Whether it answers the voters of a group: it is in that group, or may join it.
+    /// Whether this voter answers Raft messages of `incarnation`. It does so if it is in that group, or may join
+    /// that group.
     pub fn answers(&self, incarnation: Incarnation) -> bool {
         self.group().map_or(!self.left.contains(&incarnation), |group| group == incarnation)
     }

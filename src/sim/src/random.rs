@@ -5,7 +5,7 @@
 pub struct Random(u64);
 
 impl Random {
-    /// From a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Random {
         Random(seed)
     }
@@ -20,12 +20,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// Below `bound`; 0 for a bound of 0.
+    /// Returns a number below `bound`, or 0 if `bound` is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         if bound == 0 { 0 } else { self.next() % bound }
     }
 
-    /// From `low` to `high`, both included.
+    /// Returns a number in `low..=high`.
     pub fn between(&mut self, low: u64, high: u64) -> u64 {
         low + self.below(high.saturating_sub(low) + 1)
     }
@@ -35,7 +35,7 @@ impl Random {
         self.below(1_000_000) < u64::from(share)
     }
 
-    /// One of several; `None` if there is none.
+    /// Returns a random element of `choices`, or `None` if `choices` is empty.
     pub fn pick<T: Copy>(&mut self, choices: &[T]) -> Option<T> {
         let index = self.below(choices.len() as u64) as usize;
         choices.get(index).copied()

@@ -23,7 +23,7 @@ use ringdove_store::EntryKind;
 use ringdove_store::record::{self, Effect};
 use std::sync::Arc;
 
-/// The rogue member, once there is one.
+/// Sends invalid messages in the name of one randomly chosen member.
 #[derive(Debug, Default)]
 pub struct Rogue {
     node: Option<NodeId>,
@@ -31,7 +31,7 @@ pub struct Rogue {
     pub refused: u64,
 }
 
-/// The state that a wrong message could have changed.
+/// The parts of a node's state that an invalid message must not change.
 #[derive(Debug, PartialEq)]
 struct Picture {
     table: (Incarnation, TableVersion),
@@ -121,7 +121,8 @@ fn is_member(engine: &Engine) -> bool {
     engine.table().is_live(engine.me())
 }
 
-/// A frame of one message that `to` must refuse to take from `rogue`, and the kind of the message.
+/// Builds a frame with one message from `rogue` that `to` must refuse. Also returns the number that identifies the
+/// kind of message.
 fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
     const KINDS: u64 = 32;
     let table = to.table().clone();

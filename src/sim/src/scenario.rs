@@ -1,4 +1,4 @@
-//! One run: creates a cluster, faults and clients from a seed, and checks the promises.
+//! One simulation run. It derives a cluster, faults and clients from a seed, and checks the invariants.
 
 use crate::checks::{Checks, Violation, lost, unsettled};
 use crate::cluster::{Cluster, Step};
@@ -40,7 +40,7 @@ pub struct Summary {
     pub virtual_us: u64,
     /// The number of events.
     pub events: u64,
-    /// Nodes at the start.
+    /// The number of nodes at the start.
     pub nodes: usize,
     /// The faults.
     pub faults: FaultCounts,
@@ -52,7 +52,7 @@ pub struct Summary {
     pub unique: usize,
     /// Counters of the engines, all nodes together.
     pub work: Work,
-    /// Wrong messages that a member sent and that were refused.
+    /// The number of invalid messages that the rogue member sent, all of which were refused.
     pub rogue: u64,
     /// Keys whose history was checked, including the undecided ones.
     pub keys: u64,
@@ -94,7 +94,7 @@ counts! {
 const LOOK: u64 = u64::MAX;
 const FAULT: u64 = u64::MAX - 1;
 const ROGUE: u64 = u64::MAX - 2;
-/// The maximum pause between two wrong messages.
+/// The maximum pause between two invalid messages.
 const ROGUE_US_MAX: u64 = 20_000;
 const LOOK_US: u64 = 100_000;
 const SECOND_US: u64 = 1_000_000;
@@ -117,7 +117,7 @@ const GIVEN_UP_US: u64 = 15 * SECOND_US;
 const CALM_US: u64 = 10 * SECOND_US;
 
 impl AddAssign for Summary {
-    /// Sums over runs; their traces are combined.
+    /// Adds the counts of another run, and combines the two trace hashes.
     fn add_assign(&mut self, other: Summary) {
         self.trace ^= other.trace;
         self.virtual_us += other.virtual_us;
@@ -140,15 +140,15 @@ impl Scenario {
         Scenario { seed, fault_s: 60, mutation: Mutation::default(), rogue: false }
     }
 
-    /// Runs it.
+    /// Runs the scenario.
     ///
     /// # Errors
-    /// The first promise found broken.
+    /// Returns the first violated invariant.
     pub fn run(&self) -> Result<Summary, Violation> {
         Run::new(self).go(self)
     }
 
-    /// The kind of its faults.
+    /// The kind of faults that the scenario injects.
     pub fn course(&self) -> Course {
         Run::new(self).course
     }
@@ -339,8 +339,7 @@ impl Run {
         self.checks.excuse(dead);
         let live = self.cluster.live();
         let asked = self.cluster.random.pick(&live).expect("a node lives");
-        // As `ringdove accept-loss` does: it asks again as long as the node can't tell yet whether
-        // there is a leader.
+        // Like `ringdove accept-loss`, retry as long as the node can't tell yet whether there is a leader.
         let asked_us = self.cluster.now().mono_us;
         loop {
             let accept = |engine: &mut Engine, now| Some(engine.accept_loss(now, Loss::Partitions));

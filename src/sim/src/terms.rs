@@ -13,7 +13,7 @@ use ringdove_store::Eviction;
 /// How far the machines' clocks are off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clocks {
-    /// Correct; machines have booted at different times.
+    /// All clocks are correct, though the machines have booted at different times.
     Right,
     /// Boot-time clocks run at rates that differ as much as leases allow for; wall clocks are slightly
     /// off.
@@ -33,7 +33,7 @@ const SKEW_MS_MAX: u64 = 200;
 const APART_MS_MAX: u64 = 1_000;
 
 impl Clocks {
-    /// The clocks of one machine.
+    /// Draws the clocks of one machine.
     pub fn draw(self, random: &mut Random) -> Clock {
         let boot_us = random.below(1 << 40);
         let around = |random: &mut Random, most: u64| random.below(2 * most + 1) as i64 - most as i64;
@@ -51,14 +51,14 @@ impl Clocks {
     /// The maximum difference between the times of two members, in milliseconds.
     pub fn spread_ms(self) -> u64 {
         match self {
-            // Rounding errors.
+            // Correct clocks differ only by rounding errors.
             Clocks::Right => 2,
             Clocks::Skewed | Clocks::Jumping => APART_MS_MAX,
         }
     }
 }
 
-/// The kind of faults in a run, and the promises that clients check accordingly.
+/// The kind of faults in a run, and the guarantees that clients check accordingly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Course {
     /// Faults that the cluster promises to survive: all acknowledged writes are kept, all partitions
@@ -90,7 +90,7 @@ impl Course {
 pub struct Terms {
     /// The kind of faults.
     pub course: Course,
-    /// Nodes at the start.
+    /// The number of nodes at the start.
     pub nodes: usize,
     /// The number of witnesses (nodes without data): the first nodes that join.
     pub witnesses: usize,
@@ -155,7 +155,7 @@ impl Terms {
             eviction,
             level_after_us: 5_000_000,
             rebuild_after_us: 5_000_000,
-            // Small groups and chunks and frequent comparisons, so that a short run sees many of them.
+            // Use small groups, small chunks and frequent digests, so that even a short run has many of each.
             group_bytes_max: 100,
             chunk_bytes: 512,
             snapshot_window_bytes: if lossy { 1_024 } else { 8_192 },

@@ -17,7 +17,7 @@ pub const SECOND_US: u64 = 1_000_000;
 /// Starts a cluster of `nodes` nodes, and waits until it is formed and [`whole`].
 ///
 /// # Panics
-/// If it isn't within 30 s.
+/// Panics if that takes more than 30 s of virtual time.
 pub fn formed(seed: u64, settings: ClusterSettings, nodes: usize) -> (Cluster, Vec<NodeId>) {
     formed_with(seed, EngineConfig::default(), settings, nodes)
 }
@@ -78,7 +78,7 @@ pub fn reply(cluster: &mut Cluster, number: u64) -> Option<Vec<u8>> {
 /// Submits a command at a node and waits for the reply.
 ///
 /// # Panics
-/// If none comes within 15 s.
+/// Panics if no reply arrives within 15 s of virtual time.
 pub fn call(cluster: &mut Cluster, node: NodeId, number: u64, args: &[&[u8]]) -> Vec<u8> {
     match submit(cluster, node, number, args) {
         Some(out) => out,

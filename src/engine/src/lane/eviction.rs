@@ -1,22 +1,22 @@
-//! Makes room in memory for writes, on this node and on the nodes that hold its replicas. Cleared and expired entries
-//! are freed first, and then other entries are evicted. Some memory is kept free for rebuilding a lost node's replicas.
+//! Frees memory for writes, on this node and on the nodes that hold its replicas. Cleared and expired entries are
+//! freed first, and then other entries are evicted. Some memory is kept free for rebuilding a lost node's replicas.
 
 use super::Lane;
 use crate::partition::Partition;
 
-/// Entries that are freed or deleted between two checks of the free room.
+/// The number of entries that are freed or deleted between two checks of the available memory.
 const FREED_AT_A_TIME: usize = 256;
 
 impl Lane {
-    /// Makes room for a write of `bytes` that runs here.
+    /// Frees enough memory for a write of `bytes` on this node, if possible.
     pub fn make_room_for_write(&mut self, bytes: usize) {
         self.free_cleared(bytes);
         self.delete_expired(bytes);
         self.make_room(bytes);
     }
 
-    /// Makes room for a part of a replica that is being built here. The sender cannot do this, because it does not know
-    /// what else this node receives.
+    /// Frees memory for a part of a replica that is being built here. The sender cannot do this, because it does
+    /// not know what else this node receives.
     pub fn make_room_for_replica(&mut self, bytes: usize) {
         let bytes_max = self.state.view.config.bytes_max;
         if bytes_max > 0 && self.state.memory.bytes_held() + bytes as u64 > bytes_max {
@@ -34,7 +34,7 @@ impl Lane {
     /// writes succeed immediately, but the memory actually held must not exceed the limit.
     fn free_cleared(&mut self, bytes: usize) {
         while !self.state.room_now(bytes) && self.state.memory.reclaim(FREED_AT_A_TIME) {}
-        // Freeing cuts is slow, so skip it for a write that would not fit anyway.
+        // Freeing the memory of range deletes is slow, so skip it for a write that would not fit anyway.
         while self.state.room_for(bytes) && !self.state.room_now(bytes) && self.lazy_free_step() {}
         let arena = &self.state.memory.arena;
         if arena.bytes_held() == arena.bytes_used() {
@@ -57,7 +57,8 @@ impl Lane {
         }
     }
 
-    /// Deletes expired entries until `bytes` more fit, or none are left: the housekeeping may be behind.
+    /// Deletes expired entries that the periodic sweep has not reached yet, until `bytes` more fit or none are
+    /// left.
     fn delete_expired(&mut self, bytes: usize) {
         let now_s = self.state.view.now.wall_ms / 1_000;
         if self.state.room_for(bytes) || self.nothing_due_at_s == now_s {
@@ -105,7 +106,7 @@ impl Lane {
         self.state.memory.bytes_used() + bytes as u64 <= bytes_max + evictable
     }
 
-    /// Bytes of the entries in the partitions that `which` selects. Memory of cuts counts as free.
+    /// Bytes of the entries in the partitions that `which` selects. Memory of range deletes counts as free.
     pub fn led_bytes(&self, which: impl Fn(&Partition) -> bool) -> u64 {
         let led = self.partitions.iter().filter(|partition| which(partition));
         let shards = led.filter_map(|partition| partition.replica.as_ref()).map(|replica| &replica.shard);

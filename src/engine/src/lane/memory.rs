@@ -7,7 +7,8 @@ use std::collections::VecDeque;
 pub struct Memory {
     /// Entry memory of this lane.
     pub arena: Arena,
-    /// Bytes of the other lanes' entries when last measured. The memory limit applies to the whole node.
+    /// The bytes that the entries of the other lanes used when they were last measured. They count because the
+    /// memory limit applies to the whole node.
     pub elsewhere_bytes: u64,
     /// Discarded shards, which are freed in bounded steps.
     to_free: VecDeque<Shard>,
@@ -37,7 +38,7 @@ impl Memory {
         }
     }
 
-    /// Frees about `budget` entries of discarded replicas, or as many pieces (leaves) of deleted collections. Returns
+    /// Frees about `budget` entries of discarded replicas, or as many leaves of deleted collections. Returns
     /// whether there was anything to free.
     pub fn reclaim(&mut self, budget: usize) -> bool {
         let Some(shard) = self.to_free.front_mut() else { return self.arena.free_some(budget) };

@@ -1,11 +1,12 @@
-//! A lane is a group of partitions that share memory and an outbox. A lane is used by one thread at a time, and that
-//! thread touches no other lane meanwhile.
+//! A lane is a group of partitions that share memory and an outbox. A lane is used by one thread at a time, and
+//! that thread touches no other lane meanwhile.
 //!
-//! A lane and the node exchange only values. The lane receives [`NodeView`], and [`PeerViews`] about the other nodes. Its
-//! messages, reports and replies leave through its [`Outbox`]. It has no access to links, membership or the controller.
+//! A lane and the node exchange only values. The lane receives [`NodeView`], and [`PeerViews`] about the other
+//! nodes. Its messages, reports and replies leave through its [`Outbox`]. It has no access to links, membership or
+//! the controller.
 //!
 //! - [`state`](LaneState): state that the partitions of a lane share.
-//! - `room.rs`: eviction, and freeing cleared entries.
+//! - `eviction.rs`: eviction, and freeing cleared entries.
 //! - `timers.rs`: housekeeping, in bounded steps.
 //! - `snapshots.rs`: rate limits and scheduling for outgoing snapshots.
 
@@ -46,7 +47,7 @@ pub struct Lane {
     cursor: usize,
     /// The wall-clock second in which a search last found no expired entries left.
     nothing_due_at_s: u64,
-    /// The index of the partition in which the memory of a cut was last freed.
+    /// The index of the partition in which the memory of a range delete was last freed.
     cut_cursor: usize,
     digest_cursor: usize,
     digest_owed_us: u64,
@@ -130,13 +131,13 @@ pub struct Lanes {
 }
 
 impl Lanes {
-    /// Lanes without partitions.
+    /// Creates `config.lanes` lanes, which have no partitions yet.
     pub fn new(me: NodeId, config: EngineConfig, entropy: u64) -> Lanes {
         let lane = |number| Lane::new(me, config, entropy.wrapping_add(number));
         Lanes { lanes: (0..config.lanes.max(1) as u64).map(lane).collect(), partition_count: 0 }
     }
 
-    /// The lane of a partition, and its index there.
+    /// Returns the index of a partition's lane, and the partition's index within that lane.
     #[inline(always)]
     fn place(&self, index: usize) -> (usize, usize) {
         match self.lanes.len() {
@@ -166,7 +167,7 @@ impl Lanes {
         self.partition_count == 0
     }
 
-    /// A partition.
+    /// The partition with this index, if it exists.
     #[inline(always)]
     pub fn get(&self, index: usize) -> Option<&Partition> {
         let (lane, at) = self.place(index);

@@ -24,7 +24,7 @@ pub struct NodeView {
     pub config: EngineConfig,
     /// The current partition table.
     pub table: Arc<Table>,
-    /// Until when this node may assume that it is in contact with the majority that it needs.
+    /// The time until which this node may assume that it is in contact with a quorum of the members.
     pub majority_until_us: u64,
     /// When the set of live members last changed.
     pub live_since_us: u64,
@@ -36,7 +36,7 @@ pub struct NodeView {
     pub processes: Arc<[NodeId]>,
     /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
-    /// The size of the largest write for which that disk has room; `None` if any write fits.
+    /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
     pub disk_room_bytes: Option<u64>,
     /// The other nodes whose disks are full, each with the time at which its report expires unless it is repeated.
     pub full_disks: SmallVec<[(NodeId, u64); 2]>,
@@ -49,7 +49,7 @@ pub struct NodeView {
 }
 
 impl NodeView {
-    /// The facts of a node that doesn't know any other node yet.
+    /// Creates the view of a node that doesn't know any other node yet.
     pub fn new(me: NodeId, config: EngineConfig) -> NodeView {
         let settings =
             ClusterSettings { partitions: 1, replicas: 1, min_copies: 1, survival: Survival::Auto };
@@ -82,7 +82,7 @@ impl NodeView {
         before
     }
 
-    /// Copies everything from the node's facts except the time and the table, which are set separately.
+    /// Copies all fields from the node's own view except the time and the table, which are set separately.
     pub fn learn(&mut self, others: &NodeView) {
         self.config = others.config;
         self.majority_until_us = others.majority_until_us;
@@ -127,15 +127,16 @@ impl NodeView {
         self.table.assignment(partition).is_some_and(|assignment| assignment.primary == self.me)
     }
 
-    /// Whether a majority of the members answered within the duration of a lease, or no majority is needed. Without a
-    /// needed majority, this node acknowledges no writes and serves no reads, whatever replicas it has.
+    /// Whether this node has a quorum: a majority of the members answered within the duration of a lease, or the
+    /// cluster needs no majority. A node without a quorum acknowledges no writes and serves no reads, whatever
+    /// replicas it has.
     #[inline]
     pub fn sees_majority(&self) -> bool {
         self.now.mono_us < self.majority_until_us
     }
 
-    /// Whether this node has been without the majority that it needs for longer than `minority_timeout_us`. New
-    /// members get the time of a lease to answer first.
+    /// Whether this node has had no quorum for longer than `minority_timeout_us`. After the live members change,
+    /// they first get the duration of one lease to answer.
     pub fn in_minority(&self) -> bool {
         let until_us = self.majority_until_us.max(self.live_since_us + self.config.peers.lease_us);
         self.now.mono_us >= until_us.saturating_add(self.config.minority_timeout_us)
@@ -181,9 +182,9 @@ impl NodeView {
 
     /// How many bytes of the memory limit `bytes_max` writes may fill.
     ///
-    /// With more members than replicas, each node reserves room for its share of another node's data, because a lost
-    /// node's replicas are rebuilt on the others. If any key may be evicted, nothing is reserved, because eviction can
-    /// make room when it is needed.
+    /// With more members than replicas, each node reserves memory for its share of another node's data, because a
+    /// lost node's replicas are rebuilt on the others. If any key may be evicted, nothing is reserved, because
+    /// eviction can free memory when it is needed.
     #[inline]
     pub fn bytes_writable(&self, bytes_max: u64) -> u64 {
         if self.config.eviction == Eviction::AllKeysLru || self.config.mutation.is(Mutant::NoReserve) {
@@ -192,8 +193,8 @@ impl NodeView {
         bytes_max - bytes_max / self.reserved_part
     }
 
-    /// The error for a write of this many bytes if this node's disk or that of one of the `followers` has no room for it,
-    /// without the leading `-`.
+    /// Returns the error text, without the leading `-`, if a write of `bytes` does not fit on this node's disk or
+    /// on the disk of one of the `followers`.
     pub fn out_of_disk(
         &self,
         bytes: usize,

@@ -24,9 +24,9 @@ pub struct Parked {
     pub reply_to: ReplyTo,
     /// The operation.
     pub op: OwnedOp,
-    /// When it times out, on the boot-time clock.
+    /// When the operation times out, on the boot-time clock.
     pub deadline_us: u64,
-    /// The reason to give if it times out.
+    /// The reason that the client is given if the operation times out.
     pub reason: Unavailable,
 }
 
@@ -42,7 +42,7 @@ impl Parked {
 pub struct Outbox {
     /// The incarnation written at the start of bulk frames.
     pub incarnation: Incarnation,
-    /// Sorted by node.
+    /// The messages for each peer, sorted by node id.
     to_peers: Vec<(NodeId, ToPeer)>,
     /// Records, encoded once for all receivers.
     scratch: Vec<u8>,
@@ -77,9 +77,9 @@ pub struct ToPeer {
     pub full: Vec<Vec<u8>>,
     /// Encoded records, and messages that must arrive after them.
     pub records: Vec<u8>,
-    /// For each group of records, the mark that its ack confirms.
+    /// For each group in `records`, what an acknowledgement of that group confirms.
     pub marks: Vec<Mark>,
-    /// Bulk frames, ready to leave.
+    /// Encoded frames for the bulk stream.
     pub bulk: Vec<Bytes>,
     /// The change, since the last collection, in the bytes of replies to this peer that wait for a commit or a lease.
     pub held_back: isize,
@@ -88,7 +88,7 @@ pub struct ToPeer {
 }
 
 impl ToPeer {
-    /// Drops everything.
+    /// Drops all queued messages.
     pub fn clear(&mut self) {
         empty(&mut self.urgent);
         self.full.clear();
@@ -118,7 +118,8 @@ impl Outbox {
         slot(&mut self.to_peers, node)
     }
 
-    /// Sends a message with the next flush. Without a link it is dropped: the protocol sends it again.
+    /// Queues a message for the next flush. If the link is down, the message is dropped, and the sender has to
+    /// retry.
     pub fn send(&mut self, node: NodeId, message: &Message<'_>) {
         let to = self.to(node);
         message::append(message, &mut to.urgent);
@@ -127,7 +128,7 @@ impl Outbox {
         }
     }
 
-    /// Answers an operation that `node` sent here.
+    /// Answers an operation that `node` forwarded to this node.
     pub fn reply(&mut self, node: NodeId, id: u64, outcome: ForwardOutcome, reply: &[u8]) {
         self.send(node, &forward_reply(id, outcome, reply));
     }
@@ -157,7 +158,7 @@ impl Outbox {
         self.to(node).bulk.push(frame.into());
     }
 
-    /// Sends a message behind the records sent so far: it arrives after them.
+    /// Queues a message so that it arrives after all records that have been queued so far.
     pub fn send_behind_records(&mut self, node: NodeId, message: &Message<'_>) {
         message::append(message, &mut self.to(node).records);
     }
@@ -237,7 +238,7 @@ impl Outbox {
     }
 }
 
-/// The answer to an operation that another node sent.
+/// Builds the answer to a forwarded operation. A reply that is too large to send is replaced by an error.
 pub(crate) fn forward_reply(id: u64, outcome: ForwardOutcome, reply: &[u8]) -> Message<'_> {
     let reply = if reply.len() > OPERATION_BYTES_MAX { REPLY_TOO_LONG } else { reply };
     Message::ForwardReply { id, outcome, reply }

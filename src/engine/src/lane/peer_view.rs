@@ -22,15 +22,15 @@ pub enum Returns {
 /// A lane's knowledge of another node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerView {
-    /// Whether a link to it is up.
+    /// Whether the link to the peer is up.
     pub linked: bool,
     /// Whether the peer can come back with its replicas after its process ends.
     pub returns: Returns,
-    /// The newest version of the partition table that it is known to have.
+    /// The newest version of the partition table that the peer is known to have.
     pub table_version: TableVersion,
-    /// Send time of the latest batch that it has answered.
+    /// The send time of the latest batch that the peer has acknowledged.
     pub answered_us: u64,
-    /// Until when this node holds a read lease from it.
+    /// When the read lease that the peer granted to this node expires.
     pub lease_until_us: u64,
     /// Until when the peer may believe that it holds a read lease from this node.
     pub granted_until_us: u64,
@@ -39,7 +39,7 @@ pub struct PeerView {
 /// A lane's knowledge of the other nodes, as received from the node.
 #[derive(Clone, Debug, Default)]
 pub struct PeerViews {
-    /// Sorted by node.
+    /// The peers, sorted by node id.
     peers: Vec<(NodeId, PeerView)>,
     /// The Raft leader.
     pub leader: Option<NodeId>,
@@ -73,7 +73,7 @@ impl PeerViews {
         self.place(node).ok().map(|at| &self.peers[at].1)
     }
 
-    /// All peers ever linked and not forgotten.
+    /// The ids of all known peers, whether or not their links are up.
     pub fn nodes(&self) -> impl Iterator<Item = NodeId> {
         self.peers.iter().map(|&(node, _)| node)
     }
@@ -105,7 +105,7 @@ impl PeerViews {
         self.get(node).is_some_and(|peer| peer.table_version >= version)
     }
 
-    /// Whether `node` has reported a table as new as the latest that ended an epoch.
+    /// Whether `node` is known to have the latest partition table that ended an epoch, or a newer table.
     pub fn knows_epochs(&self, node: NodeId) -> bool {
         self.has_table(node, self.epochs_version)
     }

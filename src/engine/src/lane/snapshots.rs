@@ -31,7 +31,8 @@ impl Lane {
         !pace.waiting.is_empty() && pace.next_due(now_us, &self.state.view.config).is_some()
     }
 
-    /// Gives a turn to a waiting snapshot that the window and the budget allow. Returns whether there was one.
+    /// Lets one waiting snapshot send a chunk, if the send window and the rate limit allow it. Returns false if no
+    /// snapshot may send.
     pub fn send_chunk(&mut self) -> bool {
         let Lane { partitions, state, .. } = self;
         let Some((node, id)) = state.snapshots.begin_turn(state.view.now.mono_us, &state.view.config) else {
@@ -44,7 +45,7 @@ impl Lane {
 }
 
 impl SnapshotPace {
-    /// Whether both the rate budget and the window to `node` have room.
+    /// Whether both the rate limit and the send window allow another chunk to `node`.
     fn has_room(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
         // The budget may not be checked again before the next tick, so the budget until then may be spent now.
         const AHEAD_US: u64 = 20_000;
@@ -53,7 +54,7 @@ impl SnapshotPace {
         is_affordable && in_flight < config.snapshot_window_bytes / config.lanes.max(1)
     }
 
-    /// The next node, in round-robin order, that has waiting chunks and room for them.
+    /// The next node, in round-robin order, that has waiting chunks and may be sent one.
     fn next_due(&self, now_us: u64, config: &EngineConfig) -> Option<NodeId> {
         let due = self.waiting.keys().copied().filter(|&node| self.has_room(now_us, config, node));
         due.min_by_key(|&node| (Some(node) <= self.last, node))
@@ -85,7 +86,7 @@ impl SnapshotPace {
         self.is_turn
     }
 
-    /// Like [`SnapshotPace::may_send`], but for an overlay. An overlay goes before all snapshots, because its partition
+    /// Like [`SnapshotPace::may_send`], but for a delta. A delta goes before all snapshots, because its partition
     /// is offline until it completes.
     pub fn may_send_delta(&mut self, node: NodeId, partition: PartitionId) -> bool {
         if !self.is_turn {

@@ -22,7 +22,7 @@ const DOWN_WITHIN_US: u64 = 10_000_000;
 
 /// State that the partitions of a lane share.
 pub struct LaneState {
-    /// Facts that the node and its lanes share.
+    /// This lane's copy of the node-wide state.
     pub view: NodeView,
     /// The other nodes.
     pub peers: PeerViews,
@@ -40,7 +40,8 @@ pub struct LaneState {
     pub journal: Option<Box<Buffer>>,
     /// The partition that journal compaction is currently rewriting.
     pub(crate) rewritten: Option<PartitionId>,
-    /// Keys that were given another key's collection during that rewrite. The journal may lack those collections.
+    /// Keys that were given another key's collection while their partition was being compacted. The journal may
+    /// lack those collections.
     pub(crate) shared: Vec<SharedKey>,
     /// Partitions whose replicas were received from other nodes and still have to be written to the journal.
     pub(crate) unsaved: VecDeque<PartitionId>,

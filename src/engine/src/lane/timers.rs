@@ -20,9 +20,9 @@ const PAUSE_US: u64 = 1_000_000;
 pub struct Survey {
     /// Entries in the partitions that this node is the primary of.
     pub keys: u64,
-    /// Snapshots being sent from here.
+    /// The number of snapshots that this lane is sending.
     pub migrations: u32,
-    /// The estimated bytes that those snapshots still have to send.
+    /// The estimated bytes that this lane's snapshots still have to send.
     pub copy_left_bytes: u64,
     /// True if some entry has an expiry, or was cleared and is not freed yet.
     pub wants_tick: bool,
@@ -51,12 +51,13 @@ impl Lane {
         }
     }
 
-    /// Frees a little memory of deleted collections, discarded replicas or cuts. Returns whether there was any.
+    /// Frees a little memory of deleted collections, discarded replicas or range deletes. Returns false if there
+    /// was nothing to free.
     pub fn free_some(&mut self) -> bool {
         self.state.memory.free_some() || self.lazy_free_step()
     }
 
-    /// Frees a little memory of a cut. Returns whether there was any.
+    /// Frees a few elements that a range delete has removed. Returns false if there was nothing to free.
     pub(super) fn lazy_free_step(&mut self) -> bool {
         let (arena, count) = (&mut self.state.memory.arena, self.partitions.len());
         if !arena.needs_lazy_free() {

@@ -34,7 +34,7 @@ fn index(node: NodeId) -> usize {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Life {
     Runs,
-    /// Datagrams wait, timers don't fire.
+    /// The process is paused. Its datagrams are queued, and its timers don't fire.
     Paused,
     Dead,
 }
@@ -328,7 +328,7 @@ fn suspicions_from_before_a_pause_are_not_carried_out_after_it() {
 
 #[test]
 fn a_cut_off_node_comes_back_without_taking_others_down() {
-    // Shorter and longer than `deaf_postpone_ms_max`.
+    // Try one isolation that is shorter than `deaf_postpone_ms_max`, and one that is longer.
     for cut_us in [6 * S, 60 * S] {
         for seed in 0..5 {
             let mut network = Network::formed(5, seed, 0.0);

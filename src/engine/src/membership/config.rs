@@ -30,21 +30,24 @@ pub struct MembershipConfig {
     pub announce_down_fanout: usize,
     /// How often a node that has no live member to talk to announces itself again to its seeds.
     pub join_period_ms: u64,
-    /// How often the whole state is exchanged with one random member (g4).
+    /// =>
     pub push_pull_period_ms: u64,
     /// How long a member that is down is still included in state exchanges. This must be well below
     /// `remove_down_after_ms`, or nodes would keep reminding each other of dead members forever.
     pub push_pull_down_ms: u64,
     /// The time after which a member that is down is forgotten.
     pub remove_down_after_ms: u64,
-    /// The time without any datagram after which this node assumes that its own network has failed (g2).
+    /// The time without any datagram after which this node assumes that its own network has failed and postpones
+    /// its suspicions.
     pub deaf_after_ms: u64,
-    /// How late a suspicion's timer may fire before this node assumes that it was paused (g2).
+    /// How late a suspicion's timer may fire before this node assumes that it was paused and postpones the
+    /// suspicion.
     pub stall_ms: u64,
     /// The maximum time for which a lack of datagrams postpones a suspicion. The limit is needed because all other
     /// members may really be dead.
     pub deaf_postpone_ms_max: u64,
-    /// How recently a QUIC link must have received something to count as live (g3).
+    /// A QUIC link counts as live if it has received something within this time. A suspect with a live link is not
+    /// declared down.
     pub link_live_ms: u64,
     /// Maximum members known at once, including those that are down. At the limit, those that have been down for
     /// longest are forgotten first; if none is down, datagrams that name more members are refused.
@@ -109,8 +112,7 @@ impl MembershipConfig {
             remove_down_after: Some(Duration::from_millis(self.remove_down_after_ms.max(1))),
             max_packet_size: at_least_one(SWIM_BYTES_MAX),
             notify_down_members: true,
-            // foca's periodic announcements are unnecessary, because the full state exchange (g4) does their job
-            // better.
+            // foca's periodic announcements are unnecessary, because the full state exchange does their job better.
             periodic_announce: None,
             periodic_announce_to_down_members: periodic(
                 self.announce_down_period_ms,

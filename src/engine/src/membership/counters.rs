@@ -1,4 +1,4 @@
-//! Counters of the membership protocol. The labels g1 to g3 refer to the guards that `mod.rs` lists.
+//! Counters of the membership protocol.
 
 /// Counts since the start of the node, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -24,13 +24,13 @@ pub struct MembershipCounters {
     pub suspicions: u64,
     /// Suspect members that turned out to be alive.
     pub refuted: u64,
-    /// Members that went down in this node's view, those that left included.
+    /// The number of times that this node has seen a member go down or leave.
     pub downs: u64,
-    /// Suspicions that this node raised, but dropped when their timers expired because they had been refuted (g1).
+    /// Suspicions that this node raised, but dropped when their timers expired because they had been refuted.
     pub dropped_refuted: u64,
-    /// Times a suspicion was postponed because this node received no datagrams or was paused (g2).
+    /// Times a suspicion was postponed because this node received no datagrams or was paused.
     pub postponed_deaf: u64,
-    /// Times a suspicion was postponed because this node's link to the suspect is live (g3).
+    /// Times a suspicion was postponed because this node's link to the suspect is live.
     pub postponed_link: u64,
     /// Times this node found itself declared down and joined again with a new generation.
     pub renewals: u64,

@@ -1,8 +1,8 @@
-//! Local health: how far this node trusts its own observations (guard g5 in `mod.rs`).
+//! Local health: how far this node trusts its own observations. Poor health lengthens the timeouts.
 //!
-//! Source: Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection" (2017).
-//! The paper counts missing answers to requests for indirect probes. foca doesn't report those, so this module counts
-//! false suspicions instead: those that this node raised, and those raised against it.
+//! Source: Dadgar, Phillips and Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection"
+//! (2017). The paper counts missing answers to requests for indirect probes. foca doesn't report those, so this
+//! module counts false suspicions instead: those that this node raised, and those raised against it.
 
 /// The highest score, at which timeouts are three times as long.
 const SCORE_MAX: u64 = 4;

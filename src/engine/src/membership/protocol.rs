@@ -1,4 +1,5 @@
-//! [`Membership`], which drives foca, runs its timers and applies the guards g1 to g5 that `mod.rs` lists.
+//! [`Membership`], which drives foca, runs its timers and applies the guards against false alarms that `mod.rs`
+//! lists.
 
 use super::config::MembershipConfig;
 use super::counters::MembershipCounters;
@@ -50,7 +51,7 @@ pub enum MembershipOutput {
 #[derive(Debug)]
 enum Due {
     Foca(Timer<GossipId>),
-    /// Exchange the whole state with a random member (g4).
+    /// Exchange the whole state with a random member.
     PushPull,
     /// Announce this node, if it has no live member to talk to.
     Knock,
@@ -228,7 +229,7 @@ impl Membership {
     }
 
     /// Notes that the QUIC link to `node` last received something at `last_heard_us` (boot-time
-    /// clock). A suspicion against a node with a live link is postponed (g3).
+    /// clock). A suspicion against a node with a live link is postponed.
     pub fn link_live(&mut self, node: NodeId, last_heard_us: u64) {
         if self.roster.get(node).is_some() {
             let heard_us = self.links_heard_us.entry(node).or_default();
@@ -462,7 +463,7 @@ impl Membership {
         self.timers.submit(now.mono_us.saturating_add(again_us), Due::Foca(timer));
     }
 
-    /// Sends this node's whole state to a random member and asks for that member's (g4).
+    /// Sends this node's whole member list to a random member, and asks for that member's list in return.
     fn push_pull(&mut self, now: Now) {
         let after_us = self.config.push_pull_period_ms.max(1).saturating_mul(1_000);
         self.timers.submit(now.mono_us.saturating_add(after_us), Due::PushPull);
@@ -563,7 +564,7 @@ impl Membership {
     }
 
     /// Schedules a timer for foca. Probe and suspicion timers are lengthened while this node's local health is poor
-    /// (g5). Further timers for a suspicion that is already open are ignored.
+    ///. Further timers for a suspicion that is already open are ignored.
     fn schedule(&mut self, now: Now, timer: Timer<GossipId>, after: Duration) {
         let mut after_us = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
         match &timer {

@@ -1,4 +1,4 @@
-//! Decides whether to declare a member down when its suspicion timer expires (guards g1, g2 and g3 in `mod.rs`).
+//! Decides whether to declare a member down when its suspicion timer expires, or to drop or postpone the suspicion.
 
 use super::config::MembershipConfig;
 use super::roster::Entry;
@@ -39,11 +39,11 @@ pub(super) struct Evidence {
 pub(super) enum Verdict {
     /// Declare the member down.
     Declare,
-    /// The suspicion was refuted or is otherwise obsolete: forget it (g1).
+    /// The suspicion was refuted or is otherwise obsolete: forget it.
     Refuted,
-    /// This node receives no datagrams or was paused: check again after this many microseconds (g2).
+    /// This node receives no datagrams or was paused: check again after this many microseconds.
     Deaf { again_us: u64 },
-    /// The link to the member is live: check again after this many microseconds (g3).
+    /// The link to the member is live: check again after this many microseconds.
     Linked { again_us: u64 },
 }
 

@@ -148,8 +148,8 @@ pub(super) fn encode_exchange<'m>(
     datagrams
 }
 
-/// Identities and members are plain fields: encoding them into memory can't fail. If it ever does,
-/// the datagram just lacks the value.
+/// Encodes an identity or a member. These consist of plain fields, so encoding cannot fail. If it did, the value
+/// would be left out of the datagram.
 fn encoded<T: serde::Serialize>(value: &T) -> Vec<u8> {
     let bytes = postcard::to_allocvec(value);
     debug_assert!(bytes.is_ok());

@@ -1,5 +1,7 @@
-//! Checks that the numbers of a message are possible. Numbers that only ever grow by one, or with
-//! the clock, have a maximum that no cluster reaches. Beyond it, the next number would overflow.
+//! Range checks for the numbers in a message.
+//!
+//! Epochs, sequence numbers and times only grow by one or with the clock, so a real cluster never gets near their
+//! maximum. A message with a larger number is rejected, because incrementing that number could overflow.
 
 use super::{Ack, AppendError, Batch, DatabaseLoad, Load, Message};
 use crate::controller::{Held, Order, Report, Sealed, Taken};
@@ -8,7 +10,7 @@ use ringdove_core::database::DATABASES;
 use ringdove_core::ids::{Sequence, Version};
 use ringdove_core::limits::NUMBER_MAX;
 
-/// No figure of a node's load reaches this; sums over all members must not overflow.
+/// The upper limit for each figure in a node's load. It keeps sums over all members from overflowing.
 const LOAD_MAX: u64 = 1 << 48;
 
 fn can_be(numbers: &[u64]) -> bool {
@@ -16,8 +18,8 @@ fn can_be(numbers: &[u64]) -> bool {
 }
 
 impl Message<'_> {
-    /// Whether its numbers are possible. Those of records are checked where records are refused,
-    /// those of partition tables with the rest of the table.
+    /// Whether all numbers in the message are in range. Records and partition tables are not checked here, but by
+    /// the code that applies them.
     pub fn is_possible(&self) -> bool {
         match self {
             Message::Batch(batch) => batch.is_possible(),

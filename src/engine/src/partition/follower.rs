@@ -19,8 +19,8 @@ fn kept(records: &[u8], frame: &Bytes) -> Bytes {
 impl Partition {
     /// Accepts records from `from`, or returns the reason for refusing them.
     ///
-    /// Accepts a record iff its epoch is the current one and not older than any promised, and its
-    /// sequence is the next. Duplicates are acknowledged again.
+    /// A record is accepted only if it has the current epoch, no later epoch has been promised, and it has the next
+    /// sequence number. Duplicates are acknowledged again.
     pub fn records(
         &mut self,
         lane: &mut LaneState,

@@ -131,7 +131,7 @@ impl Partition {
             return;
         }
         if handover.told.is_none() {
-            // Nothing was reported to the controller: nothing to withdraw.
+            // The controller has not been told that the handover is ready, so it can be abandoned locally.
             primary.handover = None;
             lane.outbox.wake(partition);
             return;

@@ -1,7 +1,7 @@
 //! The records that an earlier process of this node received as a learner, restored from the journal.
 //!
-//! If the primary and all in-sync replicas are lost, these records can be combined with an eligible replica to form a
-//! complete replica. See `controller/salvage.rs`.
+//! If the primary and all in-sync replicas are lost, these records can be combined with an eligible replica to form
+//! a complete replica. See `controller/recovery.rs`.
 
 use super::snapshot::Staging;
 use super::{Partition, Role};

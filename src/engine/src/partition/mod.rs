@@ -56,7 +56,7 @@ use unfinished::PartialGroup;
 pub struct Partition {
     /// The partition's epoch in this node's current partition table.
     pub epoch: Epoch,
-    /// The highest epoch promised to a controller; never decreases within an incarnation (invariant b).
+    /// The highest epoch that this node has promised to a controller. It never decreases within an incarnation.
     pub promised: Epoch,
     /// This node's role.
     pub role: Role,
@@ -81,11 +81,11 @@ pub struct Partition {
     attachment: Attachment,
     /// When each eligible replica left the in-sync set.
     absences: Absences,
-    /// The overlay that this eligible replica is receiving.
+    /// The delta that this eligible replica is receiving.
     merging: Option<DeltaReceiver>,
-    /// Overlay parts that arrived out of order, by part number.
+    /// Delta parts that arrived out of order, by part number.
     early_parts: BTreeMap<u32, EarlyPart>,
-    /// The overlay that this learner is sending to an eligible replica.
+    /// The delta that this learner is sending to an eligible replica.
     passing: Option<Box<DeltaSender>>,
     /// The primary according to this node's current partition table.
     primary: NodeId,
@@ -104,7 +104,7 @@ pub enum Role {
         /// Whether the table lists this replica as in sync.
         in_sync: bool,
     },
-    /// Executes the operations.
+    /// The primary, which executes the operations.
     Primary(Box<Primary>),
 }
 
@@ -242,7 +242,8 @@ impl Replica {
         while !records.is_empty() {
             let effect = record::decode(&mut records)?;
             apply_effect(&mut self.shard, &mut self.hlc, &mut self.dedup, arena, now, &effect);
-            // Free removed elements now, or replay would keep every element that was ever cut in memory.
+            // Free the removed elements now. Otherwise replay would keep the elements of all range deletes in
+            // memory.
             while matches!(effect, Effect::RangeDelete { .. }) && self.shard.lazy_free_step(arena) {}
             while matches!(effect, Effect::Clear { .. }) && self.shard.has_trash() {
                 self.shard.free_some(arena, 1_024);
@@ -252,7 +253,7 @@ impl Replica {
     }
 }
 
-/// Whether `records` decodes to exactly `count` records.
+/// Checks that `records` decodes to exactly `count` records.
 fn check_records(count: u32, records: &[u8]) -> Result<(), AppendError> {
     let mut rest = records;
     let mut seen = 0u32;

@@ -2,7 +2,7 @@
 //!
 //! - `primary.rs`: executing operations.
 //! - `promotion.rs`: how a node's term as primary begins, changes and ends.
-//! - `follower.rs`, `sending.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
+//! - `follower.rs`, `sender.rs`, `acks.rs`: the other replicas, messages to them, and their answers.
 //! - `sharing.rs`: records that refer to another key's collection instead of repeating its elements.
 //! - `blocked.rs`: operations that wait for a key.
 //! - `replies.rs`, `pending.rs`: replies that are held back, and the uncommitted writes that reads wait for.
@@ -75,7 +75,8 @@ pub struct Primary {
     waiters: Queue,
     /// Effects executed and not yet sent.
     log: RecordLog,
-    /// Number of fence rounds sent so far. Reads executed now wait for the next one, which the flush sends.
+    /// The number of fence rounds sent so far. In a fence round, the followers confirm the epoch. A fenced read
+    /// waits for the next round, which the next flush sends.
     fence_round: u64,
     /// True if fenced reads are waiting for the next round.
     fence_due: bool,
@@ -383,7 +384,7 @@ impl Primary {
         (!lane.view.sees_majority()).then_some(Unavailable::NoPrimary)
     }
 
-    /// Whether there is room for a write, in memory and on disk, on all nodes with a replica.
+    /// Whether a write fits in memory and on disk on all nodes that hold a replica.
     #[inline(always)]
     fn has_room(&self, lane: &LaneState, op: &Op<'_>) -> bool {
         let bytes = op.bytes();
@@ -400,7 +401,7 @@ impl Primary {
             && !lane.view.outgrown.contains(&op.map)
     }
 
-    /// The error for a write if a disk with a replica of this partition has no room for it.
+    /// The error for a write if a disk with a replica of this partition has no space for it.
     fn out_of_disk(&self, lane: &LaneState, op: &Op<'_>) -> Option<&'static str> {
         lane.view.out_of_disk(op.bytes(), self.followers.iter().map(|follower| follower.node))
     }

@@ -1,10 +1,10 @@
 //! Recovery of a partition that has lost all in-sync replicas. Each node reports the replica that it still has. An
-//! eligible replica is then brought up to date with the *overlay*: the changes that a learner has received since.
+//! eligible replica is then brought up to date with the *delta*: the changes that a learner has received since.
 //!
-//! The controller chooses the new primary, and `controller/salvage.rs` explains why no write is lost. This module
-//! carries out the controller's orders. It is safe to apply an overlay twice or only in part: the overlay only makes
-//! keys of the eligible replica newer, and no client reads that replica before the partition table makes it the
-//! primary.
+//! The controller chooses the new primary, and `controller/recovery.rs` explains why no write is lost. This module
+//! carries out the controller's orders. It is safe to apply a delta twice or only in part: the delta only
+//! makes keys of the eligible replica newer, and no client reads that replica before the partition table makes it
+//! the primary.
 
 use super::learner_log::{LearnerState, counts_instead, reported};
 use super::snapshot::Reader;
@@ -18,14 +18,14 @@ use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
 use ringdove_store::record;
 use std::collections::{BTreeMap, VecDeque};
 
-/// An overlay being received.
+/// A delta being received.
 #[derive(Clone, Copy, Debug)]
 pub struct DeltaReceiver {
     from: NodeId,
     next: u32,
 }
 
-/// A part of an overlay.
+/// A part of a delta.
 #[derive(Clone, Copy, Debug)]
 pub struct DeltaPart<'a> {
     /// The part's number, starting at 0.
@@ -38,7 +38,7 @@ pub struct DeltaPart<'a> {
     pub end: Option<DeltaEnd<'a>>,
 }
 
-/// A part of an overlay that arrived out of order.
+/// A part of a delta that arrived out of order.
 pub struct EarlyPart {
     from: NodeId,
     crc: u32,
@@ -47,7 +47,7 @@ pub struct EarlyPart {
     dedup: Vec<u8>,
 }
 
-/// An overlay being sent.
+/// A delta being sent.
 pub struct DeltaSender {
     epoch: Epoch,
     to: NodeId,
@@ -60,7 +60,7 @@ pub struct DeltaSender {
     progress_us: u64,
 }
 
-/// Time without progress after which a repeated order starts the overlay from the beginning.
+/// Time without progress after which a repeated order starts the delta from the beginning.
 const REPEAT_US: u64 = 1_000_000;
 
 impl Partition {
@@ -72,7 +72,7 @@ impl Partition {
         }
         self.seal(lane, epoch);
         if !self.restore_base(lane) {
-            // The controller asks again.
+            // The old replica is not complete yet. The controller will repeat its order.
             return None;
         }
         let learns = matches!(self.role, Role::Follower { in_sync: false, .. });
@@ -134,7 +134,7 @@ impl Partition {
         self.pump_delta(lane, to);
     }
 
-    /// Sends the next part of the overlay if the overlay has a turn to send, and otherwise queues for a turn. If the
+    /// Sends the next part of the delta if the delta has a turn to send, and otherwise queues for a turn. If the
     /// receiver is this node's own replica, all parts are applied at once.
     pub(super) fn pump_delta(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some(passing) = self.passing.as_mut().filter(|passing| passing.to == node) else { return };
@@ -179,7 +179,7 @@ impl Partition {
         }
     }
 
-    /// Handles the acknowledgement of an overlay part, which frees room in the send window.
+    /// Handles the acknowledgement of a delta part, which frees room in the send window.
     pub fn delta_acked(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, number: u32) {
         let Some(passing) = &mut self.passing else { return };
         if (passing.to, passing.epoch) != (from, epoch) {
@@ -192,12 +192,12 @@ impl Partition {
         }
     }
 
-    /// Bytes of an overlay sent and not yet acknowledged.
+    /// Bytes of a delta sent and not yet acknowledged.
     pub fn delta_in_flight_bytes(&self) -> usize {
         self.passing.as_ref().map_or(0, |passing| passing.unacked.values().sum())
     }
 
-    /// Abandons an overlay that has stalled and that the controller no longer orders. Otherwise its unacknowledged
+    /// Abandons a delta that has stalled and that the controller no longer orders. Otherwise its unacknowledged
     /// parts would occupy the send window and block all snapshots to that node.
     pub fn tick_passing(&mut self, lane: &mut LaneState) {
         let Some(passing) = self.passing.as_ref().filter(|passing| !passing.unacked.is_empty()) else {
@@ -209,22 +209,22 @@ impl Partition {
         }
     }
 
-    /// Stops sending an overlay.
+    /// Stops sending a delta.
     pub(super) fn drop_passing(&mut self, lane: &mut LaneState) {
         if let Some(passing) = self.passing.take() {
             lane.snapshots.landed(passing.to, passing.unacked.values().sum());
         }
     }
 
-    /// Applies a part of an overlay to the eligible replica kept here.
+    /// Applies a part of a delta to the eligible replica kept here.
     pub fn delta(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: DeltaPart<'_>) {
         let expected = epoch == self.promised && epoch > self.epoch && !self.is_primary();
         if !expected {
             lane.stats.refused.epoch += 1;
             return;
         }
-        // Accept an overlay only from a learner, or from a process that has restarted with a dead learner's data. An
-        // in-sync replica needs no overlay.
+        // Accept a delta only from a learner, or from a process that has restarted with a dead learner's data. An
+        // in-sync replica needs no delta.
         let table = &lane.view.table;
         let is_learner = |&learner: &NodeId| learner == from || !table.is_live(learner);
         let learns = table.assignment(self.id).is_some_and(|it| it.learners.iter().any(is_learner));
@@ -254,7 +254,7 @@ impl Partition {
         }
     }
 
-    /// Applies the next part of an overlay, and acknowledges it.
+    /// Applies the next part of a delta, and acknowledges it.
     fn take_delta(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: DeltaPart<'_>) {
         let number = part.number;
         let merged = merge_into(self.id, &mut self.replica, &mut self.merging, lane, from, part);
@@ -282,7 +282,7 @@ impl Replica {
     }
 }
 
-/// Applies one part of an overlay. Returns whether it was the last part, or `None` if the part was refused.
+/// Applies one part of a delta. Returns whether it was the last part, or `None` if the part was refused.
 fn merge_into(
     id: PartitionId,
     replica: &mut Option<Replica>,
@@ -297,7 +297,7 @@ fn merge_into(
     }
     let next = DeltaReceiver { from, next: number };
     if !merging.is_some_and(|merging| merging.from == next.from && merging.next == next.next) {
-        // A part is missing; the controller asks for all of them again.
+        // An earlier part is missing. The controller will order the whole delta again.
         return None;
     }
     if crc32fast::hash(records) != crc {
@@ -311,7 +311,7 @@ fn merge_into(
     }
     if number == 0 {
         // From now on, the replica no longer matches its own tail, even if the other parts never arrive. Its stored
-        // exactly-once replies are invalid too, because the overlay may overwrite those writes.
+        // exactly-once replies are invalid too, because the delta may overwrite those writes.
         replica.commit = replica.last;
         replica.tail.trim(replica.last);
         replica.dedup.forget_replies();
@@ -357,7 +357,7 @@ mod tests {
         RequestTag { client: ClientId(client), request: 0, acknowledged_below: 0, age_ms: 0 }
     }
 
-    /// The eligible replica stored the reply 53 for an increment that no other replica acknowledged. The overlay
+    /// The eligible replica stored the reply 53 for an increment that no other replica acknowledged. The delta
     /// contains another client's increment, which also returned 53.
     #[test]
     fn a_reply_to_a_write_that_an_delta_overwrites_is_in_doubt() {

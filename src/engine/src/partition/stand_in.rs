@@ -89,7 +89,7 @@ impl Partition {
             self.attachment.dropped_until = None;
         }
         if self.merging.is_some() && self.staging.is_none() {
-            // An overlay has changed the complete replica, so it no longer corresponds to a prefix of any log.
+            // A delta has changed the complete replica, so it no longer corresponds to a prefix of any log.
             self.give_up_records(lane, Sequence::MAX);
         }
     }

@@ -1,12 +1,12 @@
 //! The bytes in flight over one link, as far as its sender can tell.
 
-/// Bytes sent over a link that may not have arrived. A link keeps their order: a peer that answers a batch has
-/// received all that was sent before it.
+/// Counts the bytes that were sent over a link and may not have arrived. A link delivers bytes in order, so the
+/// acknowledgement of a batch confirms everything that was sent before the batch.
 #[derive(Debug, Default)]
 pub(super) struct Backlog {
     sent: u64,
     arrived: u64,
-    /// When the batch left whose answer is awaited, and how many bytes had been sent by then.
+    /// The send time of the batch whose acknowledgement is awaited, and the total bytes that had been sent by then.
     asked: Option<(u64, u64)>,
 }
 
@@ -16,7 +16,7 @@ impl Backlog {
         (self.sent - self.arrived) as usize
     }
 
-    /// This many bytes leave.
+    /// Records that `bytes` more bytes were sent.
     pub(super) fn sent(&mut self, bytes: usize) {
         self.sent += bytes as u64;
     }
@@ -26,14 +26,14 @@ impl Backlog {
         self.asked.is_none()
     }
 
-    /// A batch leaves, after all bytes sent so far.
+    /// Records that a batch was sent. Its acknowledgement will confirm all bytes sent so far.
     pub(super) fn asked(&mut self, now_us: u64) {
         if self.asked.is_none() {
             self.asked = Some((now_us, self.sent));
         }
     }
 
-    /// A batch that had left at `sent_us` was answered.
+    /// Records the acknowledgement of the batch that was sent at `sent_us`.
     pub(super) fn answered(&mut self, sent_us: u64) {
         if let Some((_, sent)) = self.asked.take_if(|(asked_us, _)| *asked_us <= sent_us) {
             self.arrived = sent;

@@ -9,9 +9,9 @@ const VERSION_BYTES_MAX: usize = 64;
 /// The build that a node runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Build {
-    /// Its version; empty until the node has reported it.
+    /// The program version. It is empty until the node has reported it.
     pub version: String,
-    /// The newest level that it supports.
+    /// The newest level that the build supports.
     pub level_max: Level,
     /// Whether the node keeps the cluster at its level; `None` until it has reported that.
     pub holds_level: Option<bool>,
@@ -22,14 +22,15 @@ pub struct Build {
 pub struct Builds(BTreeMap<NodeId, Build>);
 
 impl Builds {
-    /// A link to `node` comes up, whose build supports levels up to `level_max`.
+    /// Records a new link to `node`, whose build supports levels up to `level_max`.
     pub fn met(&mut self, node: NodeId, level_max: Level) {
-        // Only one version has this level, and it doesn't report itself.
+        // Only release 0.1.0 stops at the first level, and that release doesn't report its version.
         let version = if level_max == Level::FIRST { "0.1.0" } else { "" };
         self.0.insert(node, Build { version: version.to_owned(), level_max, holds_level: None });
     }
 
-    /// `node` reports the version of its build, and whether it keeps the cluster at its level.
+    /// Records the version that `node` has reported, and whether that node keeps the cluster's level from being
+    /// raised.
     pub fn told(&mut self, node: NodeId, version: &str, holds_level: bool) {
         if let Some(build) = self.0.get_mut(&node)
             && version.len() <= VERSION_BYTES_MAX
@@ -44,7 +45,7 @@ impl Builds {
         self.0.get(&node)
     }
 
-    /// Whether `node` has reported itself on this link, or never does.
+    /// Whether `node` has reported its build on the current link, or runs a build that sends no such report.
     pub fn has_told(&self, node: NodeId) -> bool {
         let is_silent = |build: &Build| build.level_max == Level::FIRST || build.holds_level.is_some();
         self.0.get(&node).is_some_and(is_silent)
@@ -55,7 +56,7 @@ impl Builds {
         self.0.get(&node).map_or(Level::FIRST, |build| build.level_max)
     }
 
-    /// Forgets all nodes that `keep` doesn't want.
+    /// Removes the nodes for which `keep` returns false.
     pub fn retain(&mut self, mut keep: impl FnMut(NodeId) -> bool) {
         self.0.retain(|&node, _| keep(node));
     }

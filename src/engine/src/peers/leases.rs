@@ -1,21 +1,22 @@
 //! Read leases between peers. An ack grants the sender of the batch a lease of
-//! [`PeerConfig::lease_us`](super::PeerConfig::lease_us). The sender counts it from the time at which it sent the
-//! batch; the granting node counts it from the receipt, which is later. So no lease is in use after its grant has run
-//! out.
+//! [`PeerConfig::lease_us`](super::PeerConfig::lease_us). The holder measures the lease from the time at which it
+//! sent the batch. The granting node measures the lease from the later time at which the batch arrived. The holder
+//! therefore always stops using a lease before the granting node considers it expired.
 
 use super::{Peer, Peers};
 use crate::message::{self, Ack, AppendError, Batch, Message};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 
 impl Peer {
-    /// Whether it gets no lease because this node has promised a later epoch of the partition.
+    /// Whether the peer is denied leases because this node has promised a later epoch of the partition.
     pub fn is_sealed(&self, partition: PartitionId) -> bool {
         self.sealed.contains_key(&partition)
     }
 }
 
 impl Peers {
-    /// Answers a batch of `node`, with a read lease if it may have one.
+    /// Acknowledges a batch from `node`. The ack grants a read lease, unless `node` may still consider itself the
+    /// primary of an epoch that is sealed or has ended.
     pub fn grant(
         &mut self,
         node: NodeId,
@@ -42,8 +43,9 @@ impl Peers {
         }
     }
 
-    /// The boot-time clock may have stood still until now, so leases and the latest answers are older than they seem.
-    /// Answers to earlier batches no longer count, and all peers get a heartbeat with the next flush.
+    /// Invalidates all leases that this node holds. Call it when the boot-time clock may have stood still, which
+    /// makes leases and acks look more recent than they are. Acks of earlier batches no longer renew leases, and
+    /// all peers get a heartbeat with the next flush.
     pub fn distrust_leases(&mut self, now_us: u64) {
         self.trusted_from_us = now_us;
         let answered_us = now_us.saturating_sub(self.config.lease_us);
@@ -55,7 +57,7 @@ impl Peers {
         self.note_all();
     }
 
-    /// The read lease from `node` has run out, whatever the clock says.
+    /// Invalidates the read lease that this node holds from `node`, even if it has not expired yet.
     pub fn end_lease(&mut self, node: NodeId) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.lease_until_us = 0;
@@ -68,7 +70,7 @@ impl Peers {
         self.peers.get(&node).map_or(0, |peer| peer.lease_until_us)
     }
 
-    /// Until when `node` may believe that it holds a read lease from here.
+    /// Until when `node` may believe that it holds a read lease from this node.
     pub fn granted_until_us(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.granted_until_us)
     }
@@ -81,7 +83,8 @@ impl Peers {
         *sealed = (*sealed).max(epoch);
     }
 
-    /// The partition table of this version ends epochs: peers that don't have it get no lease from now on.
+    /// Records that the partition table with this version ends at least one epoch. From now on, peers with an older
+    /// table get no lease.
     pub fn epochs_end(&mut self, version: TableVersion) {
         if version > self.epochs_version {
             self.epochs_version = version;
@@ -89,7 +92,8 @@ impl Peers {
         }
     }
 
-    /// The table in force shows an epoch for each partition: seals up to that epoch are done.
+    /// Removes the seals whose promised epoch has begun. `epoch_of` returns a partition's epoch in the current
+    /// table.
     pub fn unseal(&mut self, epoch_of: impl Fn(PartitionId) -> Epoch) {
         for peer in self.peers.values_mut() {
             peer.sealed.retain(|&partition, promised| *promised > epoch_of(partition));
@@ -103,8 +107,8 @@ mod tests {
     use crate::peers::PeerConfig;
     use ringdove_core::ids::Incarnation;
 
-    /// Reads failed permanently at a node that had been sealed a moment before both nodes changed to an incarnation
-    /// that had begun from an older table.
+    /// Regression: a node was sealed just before both nodes moved to an incarnation that had started from an older
+    /// table. The seal was never removed, so reads at that node failed permanently.
     #[test]
     fn a_seal_of_an_earlier_incarnation_withholds_no_lease() {
         let peer = NodeId(7);

@@ -43,7 +43,7 @@ pub(super) fn prefixes(cluster: &Cluster) -> Finding {
                     replica.last, first.last
                 ));
             }
-            // Both are ordered by sequence.
+            // Both tails are ordered by sequence number.
             let mut ours = first.tail.groups().peekable();
             for group in replica.tail.groups() {
                 while ours.peek().is_some_and(|ours| ours.first < group.first) {

@@ -34,9 +34,9 @@ use std::sync::Arc;
 pub struct Violation {
     /// The name of the invariant.
     pub invariant: &'static str,
-    /// The values that violate it.
+    /// The values that violate the invariant.
     pub detail: String,
-    /// When, in microseconds of virtual time.
+    /// The time of the violation, in microseconds of virtual time.
     pub at_us: u64,
 }
 

@@ -51,7 +51,7 @@ impl Faults {
                 tracing::info!(at_us = now_us, %node, "fault: join");
             }
             40..44 if calm => self.leave(cluster, &live),
-            // Long enough to be removed from the in-sync set.
+            // Pause a node for long enough that it is removed from the in-sync sets.
             44..72 if by_majority => {
                 let us = cluster.random.between(2_000_000, 15_000_000);
                 self.pause(cluster, &live, us);

@@ -24,7 +24,7 @@ counts! {
         pub crashes: u64,
         /// Kills in which the machine also lost power, and with it the unsynced bytes.
         pub power_cuts: u64,
-        /// Times that two were killed at once.
+        /// Times that two processes were killed at once.
         pub double_crashes: u64,
         /// Primaries killed while only an eligible replica could take over from them.
         pub ambushes: u64,
@@ -88,7 +88,7 @@ pub struct Faults {
 }
 
 impl Faults {
-    /// Faults until `end_us`.
+    /// Creates an injector that causes faults until `end_us`.
     pub fn new(terms: Terms, end_us: u64) -> Faults {
         Faults {
             terms,
@@ -315,7 +315,7 @@ impl Faults {
         let kind = cluster.random.below(8);
         let network = &mut cluster.network;
         match kind {
-            // One direction or both, towards one node.
+            // Cut the link to one other node, in one direction or both.
             0 | 1 => {
                 let Some(other) = cluster.random.pick(&others) else { return };
                 network.cut(node, other);
@@ -323,10 +323,10 @@ impl Faults {
                     network.cut(other, node);
                 }
             }
-            // One direction, towards all nodes.
+            // Cut the links to all other nodes, in one direction.
             2 => others.iter().for_each(|&other| network.cut(node, other)),
             3 => others.iter().for_each(|&other| network.cut(other, node)),
-            // Both directions, towards all nodes.
+            // Cut the links to all other nodes, in both directions.
             4 => others.iter().for_each(|&other| {
                 network.cut(node, other);
                 network.cut(other, node);

@@ -21,7 +21,8 @@ const MACHINES_MAX: usize = 6;
 const STOP_STEP_US: u64 = 20_000;
 /// The maximum time that a stopping node waits for its handovers.
 const STOP_US_MAX: u64 = 3 * SECOND_US;
-/// A turn of a [`Succession`]: long enough for the cluster to continue without the node that went down.
+/// The duration of one step of a [`Succession`]. It is long enough for the cluster to continue without the node
+/// that went down.
 const TURN_US: u64 = 8 * SECOND_US;
 /// How often the operator checks whether all partitions are served again, so as to cause the second loss while replicas
 /// are still being rebuilt.
@@ -55,7 +56,7 @@ pub(super) struct Operator {
 #[derive(Clone, Debug)]
 struct Succession {
     away: Vec<Seat>,
-    /// The turns that are left, the next one last.
+    /// The remaining steps, in reverse order.
     turns: Vec<Turn>,
 }
 
@@ -236,7 +237,7 @@ impl Faults {
         self.restarts.extend(seat.map(|seat| (back_us, seat)));
     }
 
-    /// Takes the next turn of a succession, or ends it. Returns the time until the next fault.
+    /// Takes the next step of a rolling outage, or ends the outage. Returns the time until the next fault.
     fn continue_succession(&mut self, cluster: &mut Cluster, mut succession: Succession) -> u64 {
         let (now_us, live) = (cluster.now().mono_us, cluster.live());
         if let Some(turn) = succession.turns.pop() {
@@ -290,7 +291,7 @@ impl Faults {
         if live.len() > 2 && is_plain && cluster.random.per_million(500_000) {
             let steps = cluster.random.below(if has_outage { 2 } else { 3 });
             self.operator.second_loss = Some(SecondLoss { away: seat, steps });
-            // The others return together, so that nothing is decided without one of them.
+            // Restart the other nodes together, so that the cluster makes no decision while one of them is missing.
             for other in others.into_iter().filter(|_| has_outage) {
                 let seat = self.kill_one(cluster, other);
                 self.restarts.extend(seat.map(|seat| (cluster.now().mono_us + SECOND_US, seat)));

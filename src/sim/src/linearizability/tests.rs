@@ -1,5 +1,5 @@
-//! Good histories are accepted, bad ones are not, and on small ones the search agrees with trying
-//! every order.
+//! Tests that linearizable histories are accepted and others are rejected. For small histories, the search is also
+//! compared with a brute-force check.
 
 use super::*;
 use proptest::prelude::*;
@@ -112,9 +112,9 @@ fn an_operation_in_doubt_takes_effect_late_once_or_never() {
     good(&history(&[get(30, Some("a"), 40), get(500, Some("a"), 510)]));
     good(&history(&[get(30, Some("a"), 40), get(500, Some("b"), 510)]));
     bad(&history(&[get(30, Some("b"), 40), get(50, Some("a"), 60), get(70, Some("b"), 80)]));
-    // Not before it was asked for.
+    // An operation in doubt cannot take effect before it was requested.
     bad(&[get(0, Some("b"), 10), in_doubt(set(20, "b", 0))]);
-    // A counter in doubt counts once at most.
+    // An increment in doubt counts at most once.
     good(&[in_doubt(add(0, 1, 0, 0)), add(10, 1, 20, 2)]);
     good(&[in_doubt(add(0, 1, 0, 0)), add(10, 1, 20, 1)]);
     bad(&[in_doubt(add(0, 1, 0, 0)), add(10, 1, 20, 3)]);
@@ -164,7 +164,7 @@ fn a_recorded_history_is_checked_key_by_key() {
     assert_eq!(history.check(STEPS).map_err(|(key, _)| key), Err(y));
 }
 
-/// The reply of one copy that executes one operation at a time.
+/// The reply of a single server that executes one operation at a time.
 fn serve(current: &mut Option<Bytes>, op: &Op) -> Outcome {
     match op {
         Op::Get => Outcome::Value(current.clone()),
@@ -201,8 +201,8 @@ fn any_op() -> impl Strategy<Value = Op> {
     ]
 }
 
-/// Operations of overlapping length around the moment at which they take effect. The fourth value
-/// decides their fate: 0 answer lost, 1 never happened and in doubt, otherwise answered.
+/// Builds a linearizable history of overlapping operations. The fourth value of each tuple selects the outcome: 0
+/// if the answer is lost, 1 if the operation is in doubt and never happened, and any other value if it is answered.
 fn served(plan: Vec<(Op, u64, u64, u8)>) -> Vec<Operation> {
     let mut current = None;
     let mut history = Vec::new();
@@ -219,7 +219,7 @@ fn any_plan(count: std::ops::Range<usize>) -> impl Strategy<Value = Vec<(Op, u64
     proptest::collection::vec((any_op(), 0u64..60, 0u64..60, 0u8..12), count)
 }
 
-/// Tries every order, and every choice of those in doubt.
+/// The brute-force check. It tries every order, with every subset of the operations in doubt.
 fn explainable(history: &[Operation], left: u32, current: &Option<Bytes>) -> bool {
     let open = |i: usize| left & (1 << i) != 0;
     let indices = || (0..history.len()).filter(|&i| open(i));
@@ -245,7 +245,8 @@ proptest! {
 
     #[test]
     fn whatever_one_replica_answers_is_accepted(plan in any_plan(0..60)) {
-        // Many lost answers at once can make a history too hard; it must never look wrong.
+        // Many lost answers may exhaust the step limit, but a correct history must never be reported as not
+        // linearizable.
         let checked = check(&served(plan), STEPS);
         prop_assert!(matches!(checked, Ok(()) | Err(Failure::TooHard)), "{:?}", checked);
     }

@@ -23,7 +23,7 @@ pub(super) enum Reply {
 }
 
 impl Reply {
-    /// Decodes one RESP3 reply. The code of an error must match the fate.
+    /// Decodes one RESP3 reply. The code of an error must match `outcome`.
     pub(super) fn decode(outcome: OpOutcome, bytes: &[u8]) -> Reply {
         let unexpected = || Reply::Unexpected(format!("{outcome:?}: {}", String::from_utf8_lossy(bytes)));
         if let Some(error) = bytes.strip_prefix(b"-") {

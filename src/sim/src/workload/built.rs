@@ -11,7 +11,7 @@ const FIELDS: usize = 24;
 const VALUE_BYTES: usize = 60;
 /// The time to live of a hash. No client uses a hash this old, whatever the delays.
 const TTL_MS: u64 = 25_000;
-/// A hash that isn't moved within this time after its client built it stays where it is.
+/// A client only renames or copies a hash within this time after building it.
 const MOVED_US_MAX: u64 = 5_000_000;
 
 /// A hash that was built, or is about to be.
@@ -19,7 +19,7 @@ const MOVED_US_MAX: u64 = 5_000_000;
 pub(super) struct Built {
     /// The destination key.
     pub(super) key: String,
-    /// The value of all its fields.
+    /// The value of every field of the hash.
     pub(super) value: String,
     /// The temporary key under which the hash is built.
     from: String,
@@ -35,7 +35,7 @@ impl Built {
         Built { key, value: format!("{value:_>VALUE_BYTES$}"), from, asked_us }
     }
 
-    /// The arguments that build it.
+    /// The arguments of the command that builds the hash.
     pub(super) fn build(&self) -> Vec<Vec<u8>> {
         let Built { key, value, from, .. } = self;
         let slot = Slot::of(key.as_bytes()).0;

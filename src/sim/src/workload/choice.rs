@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// The percentage of commands with several keys.
 const SEVERAL_PERCENT: u64 = 10;
-/// The percentage of commands about hashes that are built and then moved.
+/// The percentage of commands that build or read the hashes of the rename test.
 const BUILT_PERCENT: u64 = 6;
 /// The number of time windows for which clients keep the same destination key for built hashes.
 const BUILT_WINDOWS: u64 = 2;
@@ -195,7 +195,8 @@ impl Workload {
         }
     }
 
-    /// Moves the hash that the client has built, if there is one. Otherwise builds one or reads one now and then.
+    /// Renames or copies the hash that the client has built, if there is one. Otherwise the client occasionally
+    /// builds or reads a hash.
     fn choose_built(
         &mut self,
         cluster: &mut Cluster,

@@ -13,7 +13,8 @@ pub(super) struct Counter {
 }
 
 impl Counter {
-    /// An increment was acknowledged with the new value, which must be unique in an incarnation.
+    /// Records an acknowledged increment. Fails if another increment returned the same `value` in the same
+    /// incarnation.
     pub(super) fn acknowledged(&mut self, key: &str, value: i64, mark: Mark) -> Result<(), String> {
         self.acknowledged.push(mark);
         match self.seen.insert((mark.incarnation, value)) {

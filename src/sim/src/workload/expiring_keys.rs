@@ -10,7 +10,7 @@ pub(super) struct Mortal {
     pub(super) lives_until_ms: u64,
     /// The value must have expired from this time on.
     pub(super) gone_from_ms: u64,
-    /// Where it was acknowledged.
+    /// Where and when the write was acknowledged.
     pub(super) mark: Mark,
 }
 

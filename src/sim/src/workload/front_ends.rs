@@ -34,7 +34,7 @@ impl Way {
     }
 }
 
-/// The sink id in the tickets of client commands. All commands share it, and differ only in their number.
+/// The sink id in the request ids of client commands. All commands share it, and differ only in their number.
 const CLIENTS: u64 = 0;
 
 /// The front ends of all nodes.

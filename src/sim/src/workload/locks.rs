@@ -69,7 +69,7 @@ impl Locks {
         Ok(())
     }
 
-    /// A holder requests the release: from now on the lock may be free.
+    /// Records that the holder has asked to release the lock, so the lock may be free from now on.
     pub(super) fn releasing(&mut self, key: &str, owner: &str) {
         if let Some(lock) = self.locks.get_mut(key)
             && lock.held.as_ref().is_some_and(|(holder, ..)| holder == owner)

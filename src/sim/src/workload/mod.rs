@@ -48,7 +48,7 @@ const RETRY_US: u64 = 100_000;
 /// The time within which a node must refuse a request, once the partition has been offline for longer than operations
 /// wait for it.
 const REFUSED_US_MAX: u64 = 100_000;
-/// The time after which clients use new hot keys, to keep the history of each short.
+/// Clients switch to new hot keys after this time, which keeps each key's history short.
 const WINDOW_US: u64 = 2_000_000;
 const HISTORY_STEPS_MAX: u64 = 400_000;
 
@@ -71,7 +71,7 @@ enum Intent {
     },
     StoreMortal(String, u64),
     LoadMortal(Mortal),
-    /// Two keys with this tag, written in one transaction.
+    /// Writes two keys with the same hash tag in one transaction.
     StorePair,
     LoadPair(String),
     /// Builds a hash under a temporary key, to be moved to its destination key later.
@@ -139,9 +139,9 @@ struct Client {
     swap: Option<(String, Option<Bytes>, u64)>,
     /// A hash that was built and not yet moved.
     built: Option<Built>,
-    /// Operations in doubt so far: each may still be executed.
+    /// The number of this client's operations that ended in doubt. Any of them may still be executed.
     doubts: u64,
-    /// A lock held: key and owner.
+    /// The key and the owner name of the lock that the client holds.
     holds: Option<(String, String)>,
     requests: BTreeMap<PartitionId, u64>,
     wakes: u64,
@@ -150,7 +150,7 @@ struct Client {
 /// The parameters of a run that its clients depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WorkloadConfig {
-    /// How many clients.
+    /// The number of clients.
     pub clients: usize,
     /// The maximum pause of a client between two operations.
     pub think_us_max: u64,
@@ -158,9 +158,9 @@ pub struct WorkloadConfig {
     pub value_bytes: usize,
     /// The maximum difference between the wall clocks of machines.
     pub clock_spread_ms: u64,
-    /// Values that expire may be evicted before their time.
+    /// True if keys with a time to live may be evicted before they expire.
     pub evicts: bool,
-    /// All other values may be evicted, too.
+    /// True if any key may be evicted.
     pub evicts_all: bool,
     /// Both sides of a split may continue: operations that only one side acknowledged may be lost.
     pub splits: bool,
@@ -266,10 +266,10 @@ impl Workload {
             && self.clients.iter().all(|client| client.pending.is_none() && client.again.is_none())
     }
 
-    /// Runs a client whose wake time has come. Returns the node that received its operation.
+    /// Runs a client whose wake time has come. Returns the node that received the client's operation.
     ///
     /// # Errors
-    /// A violated promise.
+    /// Fails if a reply violates a guarantee.
     pub fn wake(&mut self, cluster: &mut Cluster, token: u64) -> Result<Option<NodeId>, Violation> {
         let (index, wake) = ((token >> 32) as usize, token & 0xFFFF_FFFF);
         let Some(client) = self.clients.get(index).filter(|client| client.wakes == wake) else {
@@ -291,7 +291,7 @@ impl Workload {
             self.clients[index].home = home;
         }
         let Some(home) = self.clients[index].home else {
-            // No node lives at the moment.
+            // No node is alive at the moment.
             self.sleep(cluster, index, RETRY_US);
             return Ok(None);
         };
@@ -320,10 +320,10 @@ impl Workload {
         Ok(Some(home))
     }
 
-    /// Takes the replies that engines have given since the last call.
+    /// Processes the replies that the engines have produced since the last call.
     ///
     /// # Errors
-    /// A violated promise.
+    /// Fails if a reply violates a guarantee.
     pub fn take_replies(&mut self, cluster: &mut Cluster) -> Result<(), Violation> {
         // A reply may cause further parts of a command to be submitted, which may be answered at once.
         while !cluster.replies.is_empty() {
@@ -337,7 +337,7 @@ impl Workload {
         Ok(())
     }
 
-    /// A command is answered; its client may have abandoned it.
+    /// Handles the reply to a command. The reply is ignored if the client has stopped waiting for it.
     fn answered(&mut self, cluster: &mut Cluster, number: u64, reply: Reply) -> Result<(), Violation> {
         if let Some(pending) = self.audits.remove(&number) {
             return self.settle(cluster, None, &pending, reply);
@@ -363,7 +363,7 @@ impl Workload {
         cluster.wake_after(us, (index as u64) << 32 | client.wakes);
     }
 
-    /// The client abandons its node: the operation in flight is in doubt.
+    /// Disconnects a client from its node, which leaves the client's pending operation in doubt.
     fn abandon(&mut self, cluster: &mut Cluster, index: usize) -> Result<(), Violation> {
         if let Some((_, pending)) = self.clients[index].pending.take() {
             self.settle(cluster, Some(index), &pending, Reply::InDoubt)?;
@@ -452,7 +452,7 @@ impl Workload {
     /// refused.
     ///
     /// # Errors
-    /// A violated promise.
+    /// Fails if a reply violates a guarantee.
     pub fn audit(&mut self, cluster: &mut Cluster, dead: &[PartitionId]) -> Result<(), Violation> {
         for client in &self.clients {
             // An increment that is still being retried may or may not have counted.
@@ -494,10 +494,10 @@ impl Workload {
         Ok(())
     }
 
-    /// Whether all operations sent to live nodes were answered by now.
+    /// Checks that all operations that were sent to live nodes have been answered.
     ///
     /// # Errors
-    /// An operation that was not.
+    /// Names an unanswered operation.
     pub fn all_answered(&self, cluster: &Cluster) -> Result<(), Violation> {
         let checked = self.front_ends.check(|node| cluster.lives(node));
         checked.map_err(|detail| violation(cluster, ANSWERED, detail))
@@ -508,10 +508,10 @@ impl Workload {
         self.uniques.stored().len() + self.uniques.deleted().len()
     }
 
-    /// Whether nodes that started over have reported how many of their writes were lost.
+    /// Checks that the nodes which abandoned their data after a split have reported their lost writes.
     ///
     /// # Errors
-    /// More was lost than was reported.
+    /// Fails if more writes were lost than were reported.
     pub fn check_reported(&self, cluster: &Cluster) -> Result<(), Violation> {
         let lost: u64 =
             self.lost.iter().filter(|(node, _)| cluster.lives(**node)).map(|(_, lost)| lost).sum();
@@ -523,11 +523,11 @@ impl Workload {
         Ok(())
     }
 
-    /// (j) Whether the recorded histories are linearizable. Returns the number of keys, and for how
-    /// many of them it could not be decided.
+    /// Checks that the recorded histories are linearizable (invariant j). Returns the number of keys, and the
+    /// number of keys for which the search gave up.
     ///
     /// # Errors
-    /// The first key whose history isn't linearizable.
+    /// Names the first key whose history isn't linearizable.
     pub fn explain(&mut self, cluster: &Cluster) -> Result<(u64, u64), Violation> {
         let (mut keys, mut undecided) = (0, 0);
         if self.config.evicts_all {

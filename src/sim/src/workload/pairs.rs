@@ -1,5 +1,5 @@
-//! Two keys that are written together in a transaction: no client that reads them together may see
-//! different values.
+//! Checks that transactions are atomic. A transaction gives two keys the same value, so a client that reads both
+//! keys at once must never see different values.
 
 use super::answer::Reply;
 use ringdove_core::ids::Slot;
@@ -11,15 +11,15 @@ pub(super) fn store(tag: &str, value: &str) -> Vec<Vec<u8>> {
     words.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }
 
-/// The arguments that read both.
+/// The arguments of a command that reads both keys with this tag.
 pub(super) fn load(tag: &str) -> Vec<Vec<u8>> {
     ["MGET".to_owned(), format!("{{{tag}}}a"), format!("{{{tag}}}b")].map(String::into_bytes).into()
 }
 
-/// Checks the values that were read together.
+/// Checks the values of two keys that were read together.
 ///
 /// # Errors
-/// If they were not written together.
+/// Fails if the values differ.
 pub(super) fn check(tag: &str, values: &[Reply]) -> Result<(), String> {
     match values {
         [one, other] if one == other => Ok(()),

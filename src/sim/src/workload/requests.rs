@@ -1,4 +1,4 @@
-//! Every operation is answered exactly once, as long as its node lives.
+//! Checks that every operation is answered exactly once, unless its node dies.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;

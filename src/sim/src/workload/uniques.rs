@@ -18,7 +18,7 @@ pub(super) struct Uniques {
 }
 
 impl Uniques {
-    /// No keys yet; their values will have at least this length.
+    /// Creates an empty set of keys, whose values will be at least `value_bytes` long.
     pub(super) fn new(value_bytes: usize) -> Uniques {
         Uniques { value_bytes, ..Uniques::default() }
     }
@@ -32,7 +32,7 @@ impl Uniques {
         value.into()
     }
 
-    /// A write was acknowledged.
+    /// Records that the write of `key` was acknowledged.
     pub(super) fn store(&mut self, key: String) {
         self.stored.push(key);
     }
@@ -48,13 +48,13 @@ impl Uniques {
         Some(key)
     }
 
-    /// The delete was refused: the key is as it was.
+    /// Records that the delete of `key` was refused, so the key must still exist.
     pub(super) fn spare(&mut self, key: String) {
         self.doomed.remove(&key);
         self.stored.push(key);
     }
 
-    /// The delete was acknowledged.
+    /// Records that the delete of `key` was acknowledged.
     pub(super) fn delete(&mut self, key: String) {
         self.deleted.push(key);
     }

@@ -18,14 +18,14 @@ const TOKENS: &str = "(h) fencing tokens grow and locks are exclusive";
 const WHOLE: &str = "collections are renamed and copied whole";
 const ANSWERS: &str = "replies fit their commands";
 
-/// The promise that a reply breaks, if any, and how.
+/// The result of checking a reply. An error names the violated guarantee and describes the violation.
 type Judged = Result<(), (&'static str, String)>;
 
 /// An operation that was answered.
 #[derive(Clone, Copy)]
 struct Asked<'a> {
     cluster: &'a Cluster,
-    /// The client that sent it; `None` if it is part of the final audit.
+    /// The index of the client that sent the operation, or `None` for a read of the final audit.
     index: Option<usize>,
     pending: &'a Pending,
 }
@@ -87,7 +87,7 @@ impl Workload {
         }
     }
 
-    /// Keys that are written once, and perhaps deleted.
+    /// Checks a reply about a unique key, which is written once and may be deleted once.
     fn judge_unique(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
         let Asked { cluster, index, pending } = *asked;
         let now = cluster.now();
@@ -144,7 +144,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Keys whose whole history is checked in the end.
+    /// Adds a reply to its key's history, which is checked for linearizability at the end of the run.
     fn judge_recorded(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
         let Asked { cluster, index, pending } = *asked;
         let now = cluster.now();
@@ -193,7 +193,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Counters.
+    /// Checks a reply about a counter.
     fn judge_counter(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
         let Asked { cluster, index, pending } = *asked;
         match (&pending.intent, reply) {
@@ -212,7 +212,7 @@ impl Workload {
             (Intent::CountOnce { key, .. }, Reply::Forgotten) if has_recovered(cluster) => {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
             }
-            // Refused at the first attempt: it has not run, and never will.
+            // The first attempt was refused, so the increment has not run and never will.
             (Intent::CountOnce { in_doubt: false, .. }, Reply::Refused) => {}
             (Intent::CountOnce { .. }, Reply::InDoubt | Reply::Refused) => {
                 if let Some(index) = index {
@@ -241,7 +241,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Keys with a time to live.
+    /// Checks a reply about a key with a time to live.
     fn judge_expiring(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
         let Asked { cluster, pending, .. } = *asked;
         let now = cluster.now();
@@ -268,7 +268,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Keys that are written together.
+    /// Checks a reply about a pair of keys that are written in one transaction.
     fn judge_pair(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
         let Asked { pending, .. } = *asked;
         match (&pending.intent, reply) {
@@ -284,7 +284,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Hashes that are to be moved.
+    /// Checks the reply to a command that builds a hash, which the client will then rename or copy.
     fn judge_built(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
         match (&asked.pending.intent, reply) {
             (Intent::Build(built), Reply::Array(Some(_))) => {
@@ -298,7 +298,7 @@ impl Workload {
         Ok(())
     }
 
-    /// Locks.
+    /// Checks a reply about a lock.
     fn judge_lock(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
         let Asked { cluster, index, pending } = *asked;
         let now = cluster.now();
@@ -307,7 +307,7 @@ impl Workload {
                 let token: Option<Vec<u64>> = parts.iter().map(Reply::number).collect();
                 let Some(Ok(token)) = token.map(Token::try_from) else { return Err(asked.odd(reply)) };
                 let until_ms = match self.config {
-                    // A lock may be evicted before its time, too.
+                    // With eviction, a lock may disappear before its lease ends.
                     WorkloadConfig { evicts: true, .. } => 0,
                     WorkloadConfig { clock_spread_ms, .. } => {
                         (wall_ms(pending.invoke_us) + lease_ms - 1).saturating_sub(clock_spread_ms)

@@ -1,4 +1,4 @@
-//! Commands that wait for a key, at the primary, in the order of their arrival.
+//! Tests commands that wait for a lock. The primary serves them in order of arrival.
 
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -41,7 +41,7 @@ fn a_lock_goes_to_those_who_wait_in_the_order_of_their_arrival() {
         lock(&mut cluster, nodes[owner as usize % 3], owner, "60000", "50000");
         cluster.run(SECOND_US / 10);
     }
-    // Meanwhile no other client waits or overtakes.
+    // The waiting clients don't delay other commands.
     assert_eq!(call(&mut cluster, nodes[1], 100, &[b"SET", b"k", b"v"]), b"+OK\r\n");
     for owner in 2..8 {
         unlock(&mut cluster, nodes[0], owner - 1);
@@ -71,7 +71,8 @@ fn a_wait_ends_with_the_lease_or_the_time() {
     }
 }
 
-/// A key with another value is waited for as well; FLUSHALL and DEL release a lock, too.
+/// A client also waits for a key that holds an ordinary value. Any command that removes the key, such as `DEL` or
+/// `FLUSHALL`, ends the wait.
 #[test]
 fn whatever_frees_the_key_ends_the_wait() {
     let (mut cluster, nodes) = formed(3, SETTINGS, 2);
@@ -141,7 +142,7 @@ fn no_lock_is_taken_for_a_client_that_is_gone() {
     for gone in [2, 3] {
         assert!(reply(&mut cluster, gone).expect("an answer").starts_with(b"-"));
     }
-    // The same if its node is gone.
+    // No lock is taken for a client whose node has died, either.
     lock(&mut cluster, others[0], 5, "60000", "50000");
     lock(&mut cluster, primary, 6, "60000", "50000");
     cluster.crash(others[0]);

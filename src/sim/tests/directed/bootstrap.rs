@@ -1,4 +1,4 @@
-//! Nodes that form clusters of their own where one cluster was meant.
+//! Tests nodes that form separate clusters although they were meant to form one.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
@@ -60,7 +60,7 @@ fn of_nodes_that_form_clusters_at_once_all_but_one_give_theirs_up() {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let nodes: Vec<NodeId> = (0..4).map(|machine| start_alone(&mut cluster, machine)).collect();
         cluster.network.heal();
-        // As drivers dial seeds.
+        // Connect the nodes, as their drivers would by dialling the seeds.
         for (index, &node) in nodes.iter().enumerate() {
             nodes[..index].iter().for_each(|&other| cluster.connect(node, other));
         }
@@ -83,7 +83,8 @@ fn a_node_that_has_long_been_alone_gives_nothing_up() {
     assert_eq!(cluster.engine(nodes[0]).table().members.len(), 2);
 }
 
-/// Regression: the two others were a majority of the new voters, and waited for an election that needs the old one.
+/// Regression: the two surviving nodes were a majority of the new voters, and waited for an election that also
+/// needed the dead old voter.
 #[test]
 fn the_first_node_dies_while_one_voter_becomes_three() {
     for seed in 0..20 {

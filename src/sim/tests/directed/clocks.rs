@@ -1,4 +1,4 @@
-//! Machines whose clocks are an hour apart, and one that was frozen.
+//! Tests machines whose clocks are an hour apart, and a machine that its hypervisor has frozen.
 
 use ringdove_core::ids::{NodeId, Slot};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -32,7 +32,7 @@ fn settle(cluster: &mut Cluster) {
     assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", cluster.agreed());
 }
 
-/// Sends commands, each under a number of its own.
+/// Sends commands with unique request ids.
 #[derive(Default)]
 struct Caller(u64);
 
@@ -64,15 +64,15 @@ impl Caller {
         }
     }
 
-    /// The first key whose time to live, at some node, isn't the time that is left since
-    /// `stored_us`, to the second.
+    /// Describes the first key for which some node reports a wrong time to live, given that the keys were stored at
+    /// `stored_us`.
     fn wrong(&mut self, cluster: &mut Cluster, stored_us: u64) -> Option<String> {
         for node in cluster.live() {
             for key in (0..KEYS).map(|key| format!("k{key}")) {
                 let elapsed_ms = (cluster.now().mono_us - stored_us) / 1_000;
                 let left_ms = (TTL_S * 1_000 - elapsed_ms).cast_signed();
                 let ttl_ms = self.number(cluster, node, &["PTTL", &key]);
-                // `EXAT` is in whole seconds, and storing all of them took a moment.
+                // Allow some slack, because `EXAT` is in whole seconds and storing the keys took some time.
                 if !(left_ms - 1_500..=left_ms + 1_500).contains(&ttl_ms) {
                     return Some(format!("{key} at {node}: {ttl_ms} ms, {left_ms} are left"));
                 }

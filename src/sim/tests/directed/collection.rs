@@ -1,4 +1,4 @@
-//! Collections are changed while copies of them are made, and survive the nodes that had them.
+//! Tests that collections which change during snapshots survive the loss of the nodes that held them.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::resp::{Reply, ReplyLimits};
@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
-/// Hashes of these sizes; the last ones take many chunks of a snapshot.
+/// The number of fields in each hash. The largest hashes take many chunks of a snapshot.
 const SIZES: [u64; 8] = [3, 3, 10, 10, 100, 100, 1_500, 1_500];
 
 type Hashes = BTreeMap<String, BTreeMap<String, String>>;
@@ -34,7 +34,7 @@ impl Run {
         Reply::parse(&reply, &ReplyLimits::default()).expect("a reply").expect("whole").0
     }
 
-    /// Changes a hash in a random way, here and in the model.
+    /// Changes a hash in a random way, both in the cluster and in the model.
     fn change(&mut self) {
         let at = self.random.below(SIZES.len() as u64);
         // Pairs of keys in one slot.
@@ -127,7 +127,7 @@ fn collections_survive_the_nodes_that_had_them() {
     }
 }
 
-/// Reads of one collection have a short way to their replies, which must see what the usual one sees.
+/// Reads of a single collection have a fast path, which must give the same replies as the normal path.
 #[test]
 fn reads_see_no_expired_key_or_field_and_no_other_kind() {
     let (mut cluster, nodes) = formed_with(5, EngineConfig::default(), SETTINGS, 1);

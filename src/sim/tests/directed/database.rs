@@ -1,4 +1,4 @@
-//! Databases that are kept together, and what single nodes have room for.
+//! Tests databases that are stored in one partition: their size limit, and `SWAPDB`.
 
 use ringdove_commands::command;
 use ringdove_commands::op::{Op, Submitted};
@@ -38,7 +38,8 @@ fn call(cluster: &mut Cluster, node: NodeId, database: u16, number: u64, args: &
     String::from_utf8_lossy(&reply).into_owned()
 }
 
-/// A database must not grow beyond what another node has room for: it could not be copied after a death.
+/// A database must not outgrow the free memory of the other nodes, because its replica could then not be rebuilt
+/// after a crash.
 #[test]
 fn a_database_that_no_other_node_has_room_for_takes_no_more() {
     const DATABASE: u16 = 3;
@@ -66,7 +67,7 @@ fn a_database_that_no_other_node_has_room_for_takes_no_more() {
     let told = cluster.engine(spare).databases();
     let (load, node) = told.iter().find(|(load, _)| load.number == 3).expect("told by its primary");
     assert_eq!((*node, load.keys, load.is_tight()), (Some(holders.primary), written, true));
-    // Other databases have room, and this one still takes what needs no memory.
+    // Other databases still accept writes, and the full database still accepts commands that need no memory.
     assert_eq!(call(&mut cluster, nodes[0], 0, 10_000, &[b"SET", b"k", b"v"]), "+OK\r\n");
     assert_eq!(call(&mut cluster, nodes[0], DATABASE, 10_001, &[b"GET", b"k0"]).len(), 10_010);
 
@@ -83,9 +84,10 @@ fn a_database_that_no_other_node_has_room_for_takes_no_more() {
 /// The swaps of databases 1 and 2 that a client may see.
 #[derive(Default)]
 struct Swaps {
-    /// How many must be seen: they were confirmed, or a read has seen them.
+    /// The number of swaps that every read must reflect, because they were confirmed or an earlier read reflected
+    /// them.
     seen: u64,
-    /// How many may be seen: one more may be in progress.
+    /// The number of swaps that a read may reflect. It includes a swap that is still in progress.
     begun: u64,
     reads: u64,
 }
@@ -107,7 +109,7 @@ impl Swaps {
     }
 }
 
-/// Swaps two databases again and again, and reads a key of both at all nodes meanwhile, through deaths of nodes. All
+/// Repeatedly swaps two databases while nodes crash, and meanwhile reads a key of both databases at all nodes. All
 /// reads must agree on when each swap happened.
 #[test]
 fn databases_are_never_seen_half_swapped() {
@@ -137,7 +139,7 @@ fn databases_are_never_seen_half_swapped() {
                     asked = swap.map(|swap| (node, swap));
                     swaps.begun += u64::from(asked.is_some());
                 }
-                // Nobody knows whether it will be done.
+                // The requesting node has died, so it is unknown whether the swap will happen.
                 Some((node, _)) if !live.contains(&node) => break,
                 Some((node, swap)) if cluster.engine(node).table().swaps.get(&node) == Some(&swap) => {
                     (swaps.seen, asked) = (swaps.begun, None);

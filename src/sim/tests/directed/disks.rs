@@ -1,4 +1,4 @@
-//! Clusters whose nodes have data directories: all of them are killed, and return in any order.
+//! Tests clusters whose nodes have data directories. The nodes are killed, and restart in any order.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
@@ -58,7 +58,7 @@ pub(super) fn audit(cluster: &mut Cluster, node: NodeId, round: u64) {
     assert_eq!(missing(cluster, node, round), 0, "keys don't have the values of round {round}");
 }
 
-/// How many keys don't have the values of a round.
+/// The number of keys that lack the value which was written in `round`.
 pub(super) fn missing(cluster: &mut Cluster, node: NodeId, round: u64) -> usize {
     let value = format!("$2\r\nv{round}\r\n");
     let is_missing = |i: &u64| {
@@ -111,8 +111,8 @@ fn a_node_that_is_interrupted_fetches_only_the_difference() {
     }
 }
 
-/// The bytes of copies that are sent to a node that was away for a moment, of some 260,000 that it has. If it is
-/// interrupted, the others don't reach it for a while after it has begun to fetch them.
+/// Returns the snapshot bytes that are sent to a node that was briefly away and holds about 260,000 bytes. If
+/// `is_interrupted` is true, the node is cut off for a while after its resynchronization has begun.
 fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
     let (mut cluster, nodes) = cluster(seed, 3);
     let value = "x".repeat(1_000);
@@ -151,8 +151,9 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
     sent_bytes(&cluster) - before
 }
 
-/// Regression: others copied its data at full speed from the moment when it was out of sync until it counted as down. It does
-/// not if only one link is cut: then the data is copied a little later.
+/// Regression: the other nodes rebuilt a dead node's replicas at full speed between its removal from the in-sync
+/// sets and its being declared down. If only one link is cut, the node is never declared down, and the rebuild
+/// starts after a short delay.
 #[test]
 fn what_a_node_may_return_with_is_not_copied_at_once() {
     for seed in 0..5 {
@@ -185,8 +186,8 @@ fn a_power_cut_takes_only_the_last_moments() {
     }
 }
 
-/// A node writes one key after the other, and loses power. Returns how many of these writes are there though an earlier one is
-/// missing.
+/// A node writes a series of keys and then loses power. Returns the number of writes that survived although an
+/// earlier write was lost.
 fn writes_behind_a_hole(seed: u64, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 1, 2, mutation);
     cluster.run(2 * SECOND_US);
@@ -206,7 +207,7 @@ fn a_power_cut_leaves_no_write_without_those_before_it() {
     }
 }
 
-/// Both nodes with the only copies of some partitions are killed, and one returns before the others notice.
+/// Both nodes with the only replicas of some partitions are killed, and one returns before the others notice.
 #[test]
 fn a_node_that_returns_at_once_keeps_its_replicas() {
     for seed in 0..10 {
@@ -243,7 +244,7 @@ fn a_node_that_returns_first_does_not_continue_with_old_data() {
     }
 }
 
-/// A cluster that has written more since its first node died.
+/// Creates a cluster that has accepted more writes after its first node died.
 fn writes_without_the_first(seed: u64, count: u16, mutation: Mutation) -> (Cluster, Vec<NodeId>) {
     let (mut cluster, nodes) = cluster_with(seed, count, 2, mutation);
     cluster.crash(nodes[0]);
@@ -252,8 +253,8 @@ fn writes_without_the_first(seed: u64, count: u16, mutation: Mutation) -> (Clust
     (cluster, nodes)
 }
 
-/// A node returns after its cluster has written more, and another one that had the only complete copies of some partitions
-/// is lost meanwhile. Returns how many of the later writes are missing.
+/// A node restarts after its cluster has accepted more writes. Meanwhile another node is lost, which had the only
+/// complete replicas of some partitions. Returns how many of the later writes are missing.
 fn another_is_lost_meanwhile(seed: u64, count: u16, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = writes_without_the_first(seed, count, mutation);
     cluster.crash(nodes[1]);
@@ -293,8 +294,8 @@ fn a_directory_that_is_lost_costs_nothing_that_others_have() {
     }
 }
 
-/// A node returns after its cluster has written more, and the one that it fetches the difference from is lost, perhaps after
-/// some more writes.
+/// A node restarts after its cluster has accepted more writes. The primary from which it resynchronizes is then
+/// lost, in some runs after further writes.
 #[test]
 fn a_node_that_fetches_what_it_missed_still_has_its_old_replicas() {
     for seed in 0..30 {
@@ -329,14 +330,15 @@ fn a_node_that_fetches_what_it_missed_still_has_its_old_replicas() {
     }
 }
 
-/// The disks of [`three_disks`] in the first build that wrote items of kind 19. It stays as it is: later builds read what earlier
-/// ones wrote.
+/// The disks of [`three_disks`] in the first build that wrote items of kind 19. Never regenerate this file, because
+/// it proves that newer builds can read old disks.
 const DISKS: &[u8] = include_bytes!("three-nodes.disks");
 
-/// Three nodes that were killed after restarts. Two of their disks have everything only together.
+/// Creates three nodes that were restarted and then killed. Two of their disks must be combined to recover all
+/// data.
 fn three_disks() -> Cluster {
     let (mut cluster, mut nodes) = cluster(1, 3);
-    // A node that returns takes these from its old copies.
+    // A restarted node reuses these keys from its old replicas.
     for i in 0..20 {
         call(&mut cluster, nodes[0], 1_000 + i, &[b"SET", format!("old{i}").as_bytes(), b"same"]);
     }
@@ -365,10 +367,10 @@ fn the_disks_of_an_earlier_build_are_read() {
             }
             let returns = (0..3).filter(|&machine| machine != missing);
             let nodes: Vec<NodeId> = returns.map(|machine| cluster.start_on(seat(machine))).collect();
-            // As by a seed.
+            // Connect the nodes, as dialling a seed would.
             cluster.connect(nodes[0], nodes[1]);
             cluster.run(45 * SECOND_US);
-            // Without Raft logs, only the node that the newest table lists as down is known to have no newer one.
+            // Without Raft logs, only the node that the newest table lists as down is known to have no newer table.
             if !is_durable && missing != 0 {
                 assert!(cluster.engine(nodes[0]).is_loading());
                 let last = cluster.start_on(seat(missing));
@@ -380,7 +382,7 @@ fn the_disks_of_an_earlier_build_are_read() {
     }
 }
 
-/// Two of four nodes die, and the others soon after the cluster has begun to replace the lost copies.
+/// Two of four nodes die, and the others soon after the cluster has begun to replace the lost replicas.
 #[test]
 fn a_learner_that_never_knew_has_lost_nothing() {
     let mut without_primary = 0;
@@ -404,11 +406,11 @@ fn a_learner_that_never_knew_has_lost_nothing() {
     assert!(without_primary >= 15, "{without_primary}");
 }
 
-/// With one copy of everything, all nodes are killed as soon as a third one has received its share. Returns how many keys are
-/// missing.
+/// With one replica per partition, all nodes are killed as soon as a third node has received its share. Returns how
+/// many keys are missing.
 fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 2, 1, mutation);
-    // Writing this takes the disk longer than the network.
+    // These values take longer to write to disk than to send over the network.
     let (value, large) = ("x".repeat(50_000), 300..360);
     for i in large.clone() {
         call(&mut cluster, nodes[0], i, &[b"SET", format!("large{i}").as_bytes(), value.as_bytes()]);
@@ -431,7 +433,7 @@ fn a_replica_counts_once_it_is_on_the_disk() {
     }
 }
 
-/// With one copy of everything, two nodes return at each other's addresses, one of them late.
+/// With one replica per partition, two nodes return at each other's addresses, one of them late.
 #[test]
 fn directories_return_at_the_addresses_of_others() {
     for seed in 0..10 {
@@ -449,7 +451,8 @@ fn directories_return_at_the_addresses_of_others() {
     }
 }
 
-/// With one copy of everything, a new node starts at the address of one that died, which returns elsewhere.
+/// With one replica per partition, a new node starts at the address of a dead node. The dead node then restarts at
+/// another address.
 #[test]
 fn a_new_node_at_the_address_of_another_proves_no_loss() {
     for seed in 0..10 {
@@ -490,8 +493,8 @@ fn an_old_replica_of_a_directory_never_replaces_later_data() {
     }
 }
 
-/// One disk of three is damaged, as its node notices at the start, or has lost bytes that it had reported as synced. All machines had
-/// lost power.
+/// All three machines lose power. One disk either has damage that its node detects at startup, or has lost bytes
+/// that it had reported as synced.
 #[test]
 fn a_broken_disk_costs_nothing_that_others_have() {
     for seed in 0..20 {
@@ -511,7 +514,7 @@ fn a_broken_disk_costs_nothing_that_others_have() {
     }
 }
 
-/// A second node starts with a copy of the directory of one that runs.
+/// A new node starts with a copy of a running node's data directory.
 #[test]
 fn a_clone_ends_and_changes_nothing() {
     for seed in 0..10 {
@@ -526,7 +529,7 @@ fn a_clone_ends_and_changes_nothing() {
     }
 }
 
-/// The disk of one node is full for a while. Later all are killed.
+/// The disk of one node is full for a while. Later all nodes are killed.
 #[test]
 fn a_full_disk_refuses_writes_and_loses_none() {
     for seed in 0..10 {
@@ -579,7 +582,8 @@ fn a_failed_sync_ends_the_node_and_loses_nothing() {
     }
 }
 
-/// All three nodes end by `fault`, and `count` of them return. Returns the time until all keys were read and written again.
+/// Stops all three nodes with `fault`, and restarts `count` of them. Returns the time until all keys could be read
+/// and written again.
 fn outage_us(seed: u64, fault: fn(&mut Cluster, NodeId), count: u16) -> u64 {
     let (mut cluster, nodes) = cluster(seed, 3);
     cluster.run(2 * SECOND_US);
@@ -639,7 +643,7 @@ fn the_mutants_lose_writes() {
     assert!(loses(killed_right_after_copying, Mutant::ReportUnsaved));
     assert!(loses(a_directory_is_lost, Mutant::ForgetReceived));
     assert!(loses(an_old_replica_returns, Mutant::TrustReplicas));
-    // Or the replay notices the hole, and refuses.
+    // The bug also counts as detected if the replay notices the hole and fails.
     let past_hole =
         |seed| std::panic::catch_unwind(|| writes_behind_a_hole(seed, Mutation::of(Mutant::ReplayPastHole)));
     assert!((0..20).any(|seed| !matches!(past_hole(seed), Ok(0))));

@@ -1,4 +1,4 @@
-//! Eviction that makes room for writes.
+//! Tests the eviction of keys when memory is full.
 
 use ringdove_commands::command;
 use ringdove_commands::op::Op;
@@ -11,7 +11,7 @@ use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit};
 use ringdove_store::Eviction;
 
-/// A cluster with one node per copy, 8 MiB of memory each, after `keys` SETs of 1,000 bytes.
+/// A cluster with one node per replica, 8 MiB of memory each, after `keys` SETs of 1,000 bytes.
 fn filled(seed: u64, held_replicas: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
     let config =
         EngineConfig { bytes_max: 8 << 20, eviction: Eviction::AllKeysLru, ..EngineConfig::default() };
@@ -30,14 +30,14 @@ fn filled(seed: u64, held_replicas: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
     (cluster, nodes)
 }
 
-/// Regression: of two nodes with the same copies, the one that was full first evicted its own keys to make room for
-/// those of the other, until it had none left and refused all writes.
+/// Regression: two nodes held the same partitions. The node that was full first kept evicting the keys of its own
+/// primaries to fit the other node's keys, until it had nothing left to evict and refused all writes.
 #[test]
 fn nodes_that_hold_the_same_make_room_together() {
     let (mut cluster, nodes) = filled(63, 2, 0);
     cluster.input(nodes[1], |engine, _| engine.configure(|config| config.bytes_max = 9 << 20));
     let small = vec![b'v'; 1_000];
-    // Two megabytes per second.
+    // Write two megabytes per second.
     for round in 0..2_000 {
         let numbers = round * 20..(round + 1) * 20;
         for number in numbers.clone() {
@@ -83,8 +83,8 @@ fn a_large_value_pushes_out_small_ones() {
     assert_eq!(keys(&cluster), before);
 }
 
-/// Regression: for a change of one byte far behind the start of a long value, a full node evicted half of its keys,
-/// or refused the write.
+/// Regression: to change one byte at a high offset of a large value, a full node evicted half of its keys or
+/// refused the write.
 #[test]
 fn a_patch_needs_room_for_itself_only() {
     let (mut cluster, nodes) = filled(62, 1, 0);
@@ -110,7 +110,7 @@ fn a_patch_needs_room_for_itself_only() {
     assert!(cluster.engine(node).stats().evicted < before + 500);
 }
 
-/// Regression: keys were evicted although evicting all of them would not have made enough room.
+/// Regression: keys were evicted although evicting all of them would not have freed enough memory.
 #[test]
 fn what_replicas_of_others_leave_no_room_for_evicts_nothing() {
     let (mut cluster, nodes) = filled(62, 2, 6_000);
@@ -179,13 +179,13 @@ fn what_is_gone_makes_room_at_once() {
     assert!(last + 200 > after, "{last} fit after UNLINK, {after} before");
 }
 
-/// Collections are evicted as a whole, and from all copies alike.
+/// Collections are evicted as a whole, and from all replicas alike.
 #[test]
 fn collections_are_evicted_whole() {
     const KEYS: u64 = 600;
     let (mut cluster, nodes) = filled(65, 2, 0);
     let kinds = [("HSET", "HLEN"), ("RPUSH", "LLEN"), ("SADD", "SCARD"), ("ZADD", "ZCARD")];
-    // Each kind as small and as large collections.
+    // Use both small and large collections of each type.
     let size = |number: u64| if number % 8 < 4 { 5 } else { 500 };
     for number in 0..KEYS {
         let (write, _) = kinds[number as usize % 4];
@@ -219,7 +219,7 @@ fn collections_are_evicted_whole() {
     assert_eq!(digests(nodes[0]), digests(nodes[1]));
 }
 
-/// Regression: the memory of a cut counted as free, and once more as memory that eviction could free.
+/// Regression: the memory of a range delete counted as free, and once more as memory that eviction could free.
 #[test]
 fn a_value_that_cannot_fit_evicts_nothing_after_a_cut() {
     let (mut cluster, _) = filled(64, 2, 3_600);
@@ -230,7 +230,7 @@ fn a_value_that_cannot_fit_evicts_nothing_after_a_cut() {
         [&b"RPUSH"[..], b"{t}list"].into_iter().chain(vec![&[7; 100][..]; 30_000]).collect();
     assert_eq!(call(&mut cluster, node, 10_000, &rpush), b":30000\r\n");
     assert_eq!(submit(&mut cluster, node, 10_001, &[b"LTRIM", b"{t}list", b"0", b"0"]), None);
-    // The copies of the other node's keys take about 2 MiB.
+    // The replicas of the other node's keys take about 2 MiB.
     let reply = submit(&mut cluster, node, 10_002, &[b"SET", b"{t}large", &vec![b'v'; 7 << 20]]);
     assert!(reply.or_else(|| arrived(&mut cluster, 10_002)).is_some_and(|reply| reply.starts_with(b"-OOM")));
     assert_eq!(cluster.engine(node).stats().evicted, 0);

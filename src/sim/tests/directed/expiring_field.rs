@@ -1,4 +1,4 @@
-//! Fields of hashes that expire while nodes join, leave and crash, and whose machines disagree about the time.
+//! Tests hash fields that expire while nodes join, leave and crash, on machines whose clocks disagree.
 
 use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -12,12 +12,12 @@ use std::collections::BTreeMap;
 
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
-/// Hashes with as many fields; the last ones take many chunks of a snapshot.
+/// The number of fields in each hash. The largest hashes take many chunks of a snapshot.
 const SIZES: [u64; 6] = [1, 3, 10, 100, 1_500, 1_500];
-/// Members agree about the time within this.
+/// The maximum difference between the cluster times of two members.
 const SPREAD_US: u64 = SECOND_US;
 
-/// A field as it should be. Times are true time; it expires between the two.
+/// The expected state of a field. It expires between `lives_until_us` and `gone_from_us`, in true time.
 #[derive(Clone, Debug)]
 struct Field {
     value: String,
@@ -26,7 +26,8 @@ struct Field {
 }
 
 impl Field {
-    /// Whether a command between two times must see it; `None` if it may or may not.
+    /// Whether a command that ran between these two times must see the field. Returns `None` if either result is
+    /// correct.
     fn is_seen(&self, asked_us: u64, told_us: u64) -> Option<bool> {
         if told_us.saturating_add(SPREAD_US) < self.lives_until_us {
             Some(true)
@@ -41,12 +42,12 @@ struct Run {
     random: Random,
     hashes: BTreeMap<u64, BTreeMap<String, Field>>,
     number: u64,
-    /// Commands that found a field that had expired to be gone.
+    /// The number of commands that correctly found an expired field missing.
     found_gone: u64,
 }
 
 impl Run {
-    /// Runs a command at some node. Also returns between which times.
+    /// Runs a command at a random node. Returns the reply, and the times of the request and the reply.
     fn ask(&mut self, args: &[&str]) -> (Reply, u64, u64) {
         let mut nodes = self.cluster.live();
         nodes.retain(|&node| self.cluster.engine(node).is_ready());
@@ -189,7 +190,7 @@ fn fields_expire_whichever_node_is_the_primary() {
             run.check(&format!("seed {seed}, round {round}"));
         }
         assert!(run.found_gone > 20, "{} fields", run.found_gone);
-        // What lasts is deleted, and all others expire without being read.
+        // Delete the fields that have no expiry. All other fields must expire without being read.
         for (hash, fields) in run.hashes.clone() {
             let lasting = fields.iter().filter(|(_, field)| field.gone_from_us == u64::MAX);
             for (name, _) in lasting {

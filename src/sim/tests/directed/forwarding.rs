@@ -1,4 +1,4 @@
-//! Commands that arrive at a node that isn't the primary of their partition.
+//! Tests commands that arrive at a node that isn't the primary of their partition.
 
 use ringdove_commands::command::{self, CommandSpec, Flags, Route};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -7,7 +7,7 @@ use ringdove_sim::testing::{call, formed};
 /// A command with the fewest arguments that it takes, all of them numbers.
 fn example(spec: &CommandSpec) -> Vec<&[u8]> {
     let mut args: Vec<&[u8]> = spec.name.split('|').map(str::as_bytes).collect();
-    // What waits does so for a second, not for a thousand.
+    // Blocking commands get a timeout of one second instead of a thousand.
     let number: &[u8] = if spec.flags.has(Flags::BLOCKING) { b"1" } else { b"1000" };
     args.resize(usize::from(spec.arity.unsigned_abs()).max(args.len()), number);
     args

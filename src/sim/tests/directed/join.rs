@@ -1,4 +1,4 @@
-//! Nodes that find each other by their seeds: they form one cluster, or none yet.
+//! Tests nodes that discover each other through their seeds. They must never form more than one cluster.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
@@ -97,7 +97,8 @@ fn names_that_resolve_late_or_to_the_node_itself_make_no_second_cluster() {
     }
 }
 
-/// Every node named first in its own list, a wrong address in all lists, and lists that differ.
+/// Covers seed lists in which each node names itself first, lists with a wrong address, and lists that differ
+/// between nodes.
 #[test]
 fn lists_of_seeds_may_differ_and_have_mistakes() {
     for seed in 0..200 {
@@ -164,9 +165,9 @@ fn a_cluster_exists_again_after_all_nodes_were_restarted_in_a_row() {
     }
 }
 
-/// The first node of a cluster, started without seeds, dies while the third one joins, and is restarted with the same
-/// arguments. Regression: the third joined the empty cluster of the first instead of that of the second, which has
-/// the keys.
+/// The first node of a cluster, started without seeds, dies while the third node joins, and is restarted with the
+/// same arguments. Regression: the third node joined the first node's new, empty cluster instead of the second
+/// node's cluster, which had the keys.
 #[test]
 fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_restarted_seed() {
     for seed in 0..40 {
@@ -187,7 +188,8 @@ fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_re
     }
 }
 
-/// Nodes die at any time and are down for any time, all are replaced at once, and so on.
+/// Runs the random supervisor scenarios, in which nodes crash and restart at arbitrary times or are all replaced at
+/// once.
 #[test]
 fn a_cluster_exists_again_whatever_supervisors_do() {
     let mut counts = OperationCounts::default();
@@ -201,7 +203,7 @@ fn a_cluster_exists_again_whatever_supervisors_do() {
     assert!(counts.accepted < 50 && counts.kept > counts.lost, "{counts}");
 }
 
-/// Regression: the member asked to be admitted with its old id, for ever and in vain.
+/// Regression: the removed member kept asking to be admitted under its old id, which could never succeed.
 #[test]
 fn a_member_that_was_away_for_hours_ends_and_joins_as_a_new_one() {
     let (mut cluster, nodes) = formed(5, SETTINGS, 4);

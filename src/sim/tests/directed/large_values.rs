@@ -1,4 +1,4 @@
-//! Long values on all replicas: as records, and in snapshots.
+//! Tests that large values reach all replicas, both as records and in snapshots.
 
 use ringdove_commands::op::{LargeArgs, Submitted};
 use ringdove_core::ids::NodeId;
@@ -32,7 +32,7 @@ fn long_values_are_the_same_on_all_replicas() {
     for (number, value) in values.iter().enumerate() {
         set(&mut cluster, nodes[0], number as u64, format!("alone:{number}").as_bytes(), value);
     }
-    // A second node receives them in snapshots.
+    // A second node receives the values in snapshots.
     let second = cluster.start();
     assert!(cluster.run_until(30 * SECOND_US, whole));
     for (number, value) in values.iter().enumerate() {

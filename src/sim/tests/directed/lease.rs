@@ -1,4 +1,4 @@
-//! Read leases while the primary of a partition changes more than once.
+//! Tests read leases while the primary of a partition changes more than once.
 
 use ringdove_core::ids::{NodeId, PartitionId, Slot};
 use ringdove_core::table::{Assignment, ClusterSettings, Survival, TableChange};
@@ -7,8 +7,8 @@ use ringdove_engine::message::{self, Message};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, call, formed, submit};
 
-/// Four nodes and a partition: its primary, which isn't a voter; its backup, which isn't the Raft leader; a node
-/// without a copy of it; and the Raft leader.
+/// Four nodes with distinct roles for one partition: a primary that isn't a voter, a backup that isn't the Raft
+/// leader, a node without a replica, and the Raft leader.
 struct Cast {
     cluster: Cluster,
     partition: PartitionId,
@@ -111,7 +111,7 @@ fn an_earlier_primary_reads_no_more_once_a_later_reign_commits() {
         let table = cluster.agreed();
         table.and_then(|it| it.assignment(partition)).is_some_and(|it| it.isr.contains(&third))
     };
-    // Shorter than the lease that the primary has from its backup.
+    // This wait is shorter than the lease that the old primary holds from its backup.
     if cast.cluster.run_until(SECOND_US, complete) {
         cast.hand_over(third);
         assert_eq!(call(&mut cast.cluster, third, 2, &[b"SET", key, b"new"]), b"+OK\r\n");

@@ -1,4 +1,4 @@
-//! Leaving a cluster in which there may be no node that can take the copies over.
+//! Tests graceful leaves when there may be no other node to take over the replicas.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -18,7 +18,7 @@ fn cluster(seed: u64, count: usize) -> (Cluster, Vec<NodeId>) {
     (cluster, nodes)
 }
 
-/// Regression: the survivor of two nodes left as soon as it was asked to, with the only copies.
+/// Regression: the survivor of two nodes left as soon as it was asked to, with the only replicas.
 #[test]
 fn a_survivor_that_leaves_waits_for_somebody_to_take_its_replicas() {
     for dies in [0, 1] {
@@ -78,13 +78,13 @@ fn a_key_written_just_before_all_leave_is_handed_over() {
     }
 }
 
-/// Regression: each leaving node relied on the copies of the others, which left as well.
+/// Regression: each leaving node relied on the replicas of the others, which left as well.
 #[test]
 fn nodes_that_are_all_replaced_at_once_hand_their_keys_over() {
     for seed in 0..40 {
         let (mut cluster, nodes) = cluster(100 + seed, 3);
         let mut successors = Vec::new();
-        // From a second before the others are asked to leave until eight seconds after.
+        // The new nodes start between one second before and eight seconds after the old nodes are asked to leave.
         let first_us = cluster.random.below(9_000_000);
         for at_us in (0..10_000_000).step_by(50_000) {
             if at_us == 1_000_000 {

@@ -1,4 +1,4 @@
-//! Clusters of two builds, and the rise of the level once the last earlier build is gone.
+//! Tests clusters that mix two builds, and raising the level once the last node of the older build is gone.
 
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -12,7 +12,7 @@ use ringdove_sim::testing::{SECOND_US, call, formed_with, whole};
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
 const KEYS: u64 = 30;
-/// `EngineConfig::level_after_us`, and the time to agree on it.
+/// `EngineConfig::level_after_us`, plus the time to commit the new level.
 const RAISED_US: u64 = 35 * SECOND_US;
 
 fn start(cluster: &mut Cluster, level: Level) -> NodeId {
@@ -123,8 +123,8 @@ fn no_earlier_node_joins_while_the_level_rises() {
     }
 }
 
-/// A first node is its own only seed. Started again as a later build, it has a cluster of its own until the members
-/// find it. Regression: it refused them because of that cluster's level.
+/// The first node has no seed but itself. When it restarts with a newer build, it forms its own cluster until the
+/// old members find it. Regression: the node rejected those members, because its new cluster had a higher level.
 #[test]
 fn a_first_node_that_is_upgraded_finds_the_cluster_that_it_was_in() {
     for seed in 70..75 {
@@ -155,7 +155,7 @@ fn a_new_cluster_begins_at_the_newest_level_that_its_nodes_support() {
     assert!(cluster.run_until(30 * SECOND_US, whole));
 }
 
-/// A node of the first release would refuse their records.
+/// A node of the first release would refuse the records of collections.
 #[test]
 fn collections_are_refused_until_the_level_rises() {
     let (mut cluster, _) = three_earlier(70);
@@ -181,6 +181,6 @@ fn collections_are_refused_until_the_level_rises() {
     replace_all(&mut cluster, Level::NEWEST);
     assert!(cluster.run_until(RAISED_US, |cluster| cluster.level() == Level::NEWEST));
     cluster.run(SECOND_US);
-    // Everything is new: the refused writes have left nothing.
+    // Every write creates a new element, which shows that the refused writes had no effect.
     write_all(&mut cluster, ":1");
 }

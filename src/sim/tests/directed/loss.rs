@@ -1,4 +1,4 @@
-//! Most members die at once, and an operator allows the others to continue.
+//! Tests `accept-loss`: a majority of the members dies at once, and an operator allows the survivors to continue.
 
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -8,7 +8,7 @@ use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 use std::sync::Arc;
 
 const KEYS: u64 = 200;
-/// Longer than a minority waits until it is sure that it is one.
+/// Long enough for the nodes of a minority to be sure that they have lost the quorum.
 const SURE_US: u64 = 8 * SECOND_US;
 
 fn cluster(seed: u64, nodes: usize) -> (Cluster, Vec<NodeId>) {
@@ -33,7 +33,7 @@ fn accept_loss(cluster: &mut Cluster, node: NodeId, loss: Loss) -> Result<usize,
     accepted.expect("it runs")
 }
 
-/// The survivor that decides for all, and the other ones.
+/// Returns the survivor that may accept the loss, which has the lowest id, and the other survivors.
 fn first_of(survivors: &[NodeId]) -> (NodeId, Vec<NodeId>) {
     let first = *survivors.iter().min().expect("somebody survives");
     (first, survivors.iter().copied().filter(|&node| node != first).collect())
@@ -83,7 +83,7 @@ fn the_survivors_of_most_members_go_on_with_all_that_any_of_them_holds() {
 
         let (decides, others) = first_of(left);
         for node in others {
-            // On all nodes at once, as by a script for all machines.
+            // Run the command on every node, as a script for all machines would.
             let refused = accept_loss(&mut cluster, node, Loss::Members);
             assert!(matches!(refused, Err(AcceptLossError::Another { .. })), "{refused:?}");
         }
@@ -92,7 +92,7 @@ fn the_survivors_of_most_members_go_on_with_all_that_any_of_them_holds() {
         for &node in left {
             assert_eq!(counts(&mut cluster, node), [held, 0, KEYS as usize - held], "seed {seed}");
         }
-        // The others start again as new members, and keys without any copy are given up.
+        // The dead nodes are replaced by new members, and partitions without any replica are given up.
         lost.iter().for_each(|_| {
             cluster.start();
         });
@@ -194,8 +194,8 @@ fn with_availability_first_the_survivors_continue_by_themselves_and_nobody_befor
     }
 }
 
-/// Regression: a late partition table of the cluster that a node had just given up came into force before that of the
-/// next incarnation. Partitions whose epochs had grown in it were never served again.
+/// Regression: a node installed a late partition table of the incarnation that it had just abandoned, before the
+/// table of the next incarnation. Partitions with higher epochs in the late table were never served again.
 #[test]
 fn a_table_that_comes_too_late_changes_nothing() {
     let settings =

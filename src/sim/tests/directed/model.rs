@@ -1,5 +1,5 @@
-//! Random commands on hashes, lists, sets and sorted sets have the replies of a simple model, while nodes crash, leave and
-//! join.
+//! Compares the replies to random commands on hashes, lists, sets and sorted sets with a simple model, while nodes
+//! crash, leave and join.
 
 use crate::disks::{empty_cluster, seat};
 use ringdove_core::ids::NodeId;
@@ -17,16 +17,17 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
 /// The initial numbers of elements of the collections. The large ones take many chunks of a snapshot.
 const SIZES: [u64; 2] = [4, 1_200];
-/// As many members of a sorted set are removed by a cut.
+/// Removing this many adjacent members of a sorted set is replicated as a range delete.
 const CUT_LEN: usize = 520;
 
-/// A collection. Each element has a name and a number: the value of a field, a score, or else 0.
+/// The model of a collection. Each element has a name and a number. The number is the value of a hash field, the
+/// score in a sorted set, and otherwise 0.
 #[derive(Clone, PartialEq)]
 struct Model {
     key: String,
     kind: EntryKind,
     size: u64,
-    /// Lists are in their own order, sorted sets in that of their scores, the others in that of their names.
+    /// The elements, in list order for a list, by score for a sorted set, and otherwise by name.
     elements: Vec<(i64, String)>,
 }
 
@@ -72,14 +73,14 @@ impl Model {
         count(usize::from(at.is_none()))
     }
 
-    /// The elements as a reply has them.
+    /// Encodes the elements as a reply.
     fn listed(&self, elements: &[(i64, String)]) -> Reply {
         let has_numbers = matches!(self.kind, Hash | SortedSet);
         let both = |(number, name): &(i64, String)| [Some(bulk(name)), has_numbers.then(|| bulk(number))];
         Reply::Array(elements.iter().flat_map(both).flatten().collect())
     }
 
-    /// Removes many neighbours of a list or a sorted set.
+    /// Removes a long range of a list or a sorted set.
     fn cut(&mut self, random: &mut Random) -> (String, Reply) {
         let (key, len) = (self.key.clone(), self.elements.len());
         let first = random.below((len - CUT_LEN) as u64) as usize;
@@ -103,7 +104,8 @@ impl Model {
         }
     }
 
-    /// Adds the first elements again: to a sorted set those that it lacks, which may still be in memory after a cut.
+    /// Adds the initial elements again. A sorted set regains its missing members, which may still be in memory
+    /// after a range delete.
     fn refill(&mut self) -> (String, Reply) {
         let mut before = self.elements.clone();
         let (command, len) = (self.fill(), before.len());
@@ -200,7 +202,7 @@ impl Model {
         }
     }
 
-    /// Whether this is its reply to [`Model::read`].
+    /// Whether `reply` is the expected reply to [`Model::read`].
     fn is(&self, reply: &Reply) -> bool {
         let Reply::Array(found) = reply else { return false };
         let mut elements: Vec<&[Reply]> = found.chunks(if self.kind == Hash { 2 } else { 1 }).collect();
@@ -219,7 +221,8 @@ struct Run {
     cluster: Cluster,
     random: Random,
     models: Vec<Model>,
-    /// The node that goes next. It has no clients: the test could not tell when their writes have ended.
+    /// The node that will crash or leave next. It gets no commands, because the test could not tell when those
+    /// writes have finished.
     victim: NodeId,
     number: u64,
     in_doubt: u64,
@@ -282,7 +285,7 @@ impl Run {
         }
     }
 
-    /// Sends commands until all partitions have their copies, and no node is leaving. Then compares everything.
+    /// Sends commands until all partitions have their replicas, and no node is leaving. Then compares everything.
     fn settle(&mut self, nodes: usize) {
         let end_us = self.cluster.now().mono_us + 60 * SECOND_US;
         for steps in 0.. {
@@ -291,7 +294,8 @@ impl Run {
             }
             assert!(self.cluster.now().mono_us < end_us, "seed {}: it doesn't settle", self.seed);
             self.step(|_| {});
-            // Copies are made in the first moments; after them the cluster mostly waits.
+            // Replicas are rebuilt during the first steps. After that the cluster mostly waits, so let more time
+            // pass per step.
             self.cluster.run(if steps < 100 { 0 } else { SECOND_US / 5 });
         }
         for model in self.models.clone() {
@@ -336,7 +340,8 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
     assert!(in_doubt > 0, "no write was in flight when its node died");
 }
 
-/// The journals are written again all the time, and their first segments removed: cuts are replayed on parts of collections.
+/// The journals are compacted continuously and their oldest segments are removed, so range deletes are replayed on
+/// partial collections.
 #[test]
 fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
     for seed in 0..4 {

@@ -1,4 +1,4 @@
-//! Keyspace notifications of a cluster whose nodes die, and on links that lose and repeat frames.
+//! Tests keyspace notifications while nodes die, and over links that lose and duplicate frames.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::notifications::Classes;
@@ -19,7 +19,7 @@ struct Keys {
     nodes: Vec<NodeId>,
     /// The keys written so far, with the time of the reply.
     written: BTreeMap<u64, u64>,
-    /// The keys that the subscriber of each node has heard of.
+    /// The keys for which each node's subscriber has received a notification.
     heard: BTreeMap<NodeId, BTreeSet<u64>>,
 }
 
@@ -80,7 +80,8 @@ impl Keys {
         }
     }
 
-    /// All live nodes must have heard of all keys that were written, but for those written at the time of a death.
+    /// Checks that every live node was notified of every written key, except for keys that were written around the
+    /// time of a crash.
     fn check(&self, died_us: u64) {
         const AROUND_US: u64 = SECOND_US / 10;
         for node in self.cluster.live() {

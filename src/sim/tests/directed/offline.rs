@@ -1,4 +1,4 @@
-//! How soon requests are refused if their partition has not been served for a while.
+//! Tests how soon requests are refused if their partition has not been served for a while.
 
 use ringdove_core::ids::Slot;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -29,7 +29,7 @@ fn requests_for_an_offline_partition_are_refused_at_once() {
     for &node in &nodes[3..] {
         cluster.crash(node);
     }
-    // Longer than any failover takes: the other partitions are served without an error.
+    // Wait longer than any failover takes, so that the other partitions are served without errors.
     cluster.run(GIVEN_UP_US);
     let table = cluster.agreed().expect("a table").clone();
     let dead = table.partition_ids().filter(|&id| table.is_dead(id)).count();
@@ -58,14 +58,14 @@ fn requests_wait_for_a_failover() {
     cluster.run(60 * SECOND_US);
     let keys = keys(&cluster);
     cluster.crash(nodes[2]);
-    // Until its links are lost, writes may be in flight to it.
+    // Wait until the links to the dead node time out, because writes could still be forwarded to it before then.
     cluster.run(4 * SECOND_US);
     for (number, key) in (0..).zip(&keys) {
         assert_eq!(call(&mut cluster, nodes[0], number, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
     }
 }
 
-/// Of two nodes with data and a witness, one is gone: no other node can take the second copy.
+/// The cluster has two data nodes and a witness. One data node dies, so no node can hold the second replica.
 #[test]
 fn writes_that_lack_a_replica_are_refused_at_once_and_reads_served() {
     let mut cluster = Cluster::new(3, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
@@ -89,8 +89,8 @@ fn writes_that_lack_a_replica_are_refused_at_once_and_reads_served() {
     }
 }
 
-/// Most voters are gone, though most members are alive: no backup is replaced. Regression: the primary executed
-/// one write after another, each of which was in doubt after 8 s.
+/// A majority of the voters is dead, so no backup can be replaced, although most members are alive. Regression: the
+/// primary executed one write after another, each of which was in doubt after 8 s.
 #[test]
 fn a_primary_whose_backup_is_not_replaced_begins_nothing() {
     let (mut cluster, nodes) = formed(4, SETTINGS, 7);
@@ -119,8 +119,8 @@ fn a_primary_whose_backup_is_not_replaced_begins_nothing() {
     }
 }
 
-/// Regression: members that had never answered counted as silent for long, so reads were refused while many
-/// nodes joined at once.
+/// Regression: members that had never answered counted as having been silent for a long time, so reads were refused
+/// while many nodes joined at once.
 #[test]
 fn nothing_is_refused_while_many_join_at_once() {
     for seed in 0..3 {
@@ -129,7 +129,7 @@ fn nothing_is_refused_while_many_join_at_once() {
         for (number, key) in (0..).zip(&keys) {
             assert_eq!(call(&mut cluster, nodes[0], number, &[b"SET", key.as_bytes(), b"v"]), b"+OK\r\n");
         }
-        // Their first answers take longer than a node without a majority lets operations wait.
+        // The first answers of the new nodes take longer than the operation timeout of a node without a quorum.
         cluster.network.config.delay_us_min = 300_000;
         cluster.network.config.delay_us_max = 350_000;
         for _ in 0..9 {

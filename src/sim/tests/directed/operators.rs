@@ -1,4 +1,4 @@
-//! Many or large operations and replies in flight between nodes.
+//! Tests the limits on forwarded operations and replies in flight between nodes.
 
 use ringdove_commands::op::{Op, OwnedOp, Submitted};
 use ringdove_core::database::DatabaseMaps;
@@ -13,7 +13,8 @@ use ringdove_sim::testing::{SECOND_US, arrived, call, formed, op_of, submit};
 
 const VALUE_BYTES: usize = 1 << 20;
 
-/// Two nodes and one partition: its primary, with a large value, and the other node.
+/// Creates two nodes with one partition that holds a large value. Returns the cluster, the primary and the other
+/// node.
 fn pair(seed: u64) -> (Cluster, NodeId, NodeId) {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(seed, settings, 2);
@@ -57,7 +58,7 @@ fn operations_wait_while_many_replies_are_on_their_way() {
     let frame = frame.into();
     cluster.input(primary, |engine, now| engine.frame(now, other, &frame));
     assert!(cluster.engine(primary).waiting() > 900);
-    // They run as the replies arrive, and later operations are answered after them.
+    // The waiting operations run as earlier replies are delivered, and later operations are answered after them.
     assert_eq!(submit(&mut cluster, other, 1, &[b"STRLEN", b"k"]), None);
     assert_eq!(arrived(&mut cluster, 1), Some(format!(":{VALUE_BYTES}\r\n").into_bytes()));
     assert_eq!(cluster.engine(primary).waiting(), 0);

@@ -1,4 +1,5 @@
-//! Clusters in which one node may acknowledge writes alone: those of two nodes, and those with one copy.
+//! Tests clusters in which a single node may acknowledge writes: two-node clusters, and clusters with one replica
+//! per partition.
 
 use crate::disks::{audit, cluster, cluster_with, empty_cluster, seat, write};
 use ringdove_core::ids::NodeId;
@@ -41,7 +42,7 @@ fn the_only_replicas_return_with_two_nodes_of_three() {
     }
 }
 
-/// A node has keys, and is killed and started again when a second one has just become a member. Returns the second one.
+/// Kills and restarts a node with keys just after a second node has joined it. Returns the second node.
 fn first_restarts_while_second_replicas(cluster: &mut Cluster, seed: u64) -> NodeId {
     let first = cluster.start_on(seat(0));
     recovers(cluster, seed);
@@ -55,7 +56,7 @@ fn first_restarts_while_second_replicas(cluster: &mut Cluster, seed: u64) -> Nod
     second
 }
 
-/// Regression: the second could not take over, and no leader admitted the first.
+/// Regression: the second node could not take over, and there was no leader to admit the restarted first node.
 #[test]
 fn a_node_without_complete_replicas_lets_the_other_of_two_in_again() {
     for seed in 0..5 {
@@ -76,7 +77,8 @@ fn without_data_directories_it_needs_no_operator_either() {
     }
 }
 
-/// Regression: the copy continued the cluster, as the other node was down in its partition table.
+/// Regression: a node with an old copy of its directory continued the cluster alone, because the table in that copy
+/// listed the other node as down.
 #[test]
 fn a_replica_from_while_the_other_of_two_was_down_replaces_nothing() {
     for seed in 0..8 {
@@ -105,7 +107,8 @@ fn a_replica_from_while_the_other_of_two_was_down_replaces_nothing() {
     }
 }
 
-/// Regression: after some starts, the copy was of a later incarnation than the other nodes, which took its data.
+/// Regression: after several restarts, an old copy of a directory had a higher incarnation than the other nodes,
+/// which then adopted its stale data.
 #[test]
 fn a_replica_from_while_a_node_was_alone_replaces_nothing() {
     for seed in 0..5 {

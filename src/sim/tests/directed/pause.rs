@@ -1,4 +1,4 @@
-//! How long operations wait during handovers.
+//! Tests how long operations wait during handovers.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
@@ -63,14 +63,15 @@ fn joins_and_leaves_pause_no_write_for_long() {
     assert!(longest <= 200_000 && p99 <= 50_000, "p99 {p99} µs, longest {longest} µs");
 }
 
-/// A partition with constant writes moves all the same: a learner attaches while writes are in flight.
+/// A partition must be able to move under constant writes, which requires a learner to attach while writes are in
+/// flight.
 #[test]
 fn a_partition_under_constant_writes_moves() {
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(23, settings, 3);
     let at = nodes[0];
     let newcomer = cluster.start();
-    // Several writes per round trip, to each partition.
+    // Send each partition several writes per round trip.
     for number in 0..200_000u64 {
         let key = format!("k{}", cluster.random.below(200));
         submit(&mut cluster, at, number, &[b"SET", key.as_bytes(), b"v"]);
@@ -111,12 +112,12 @@ fn a_backup_that_hears_late_of_a_reign_delays_no_write_for_long() {
     assert!(longest < 300_000, "longest {longest} µs");
 }
 
-/// Regression: records were committed during every attempt to attach the learner, so each began again.
+/// Regression: records were committed during every attempt to attach the learner, so the learner never attached.
 #[test]
 fn a_busy_partition_gets_a_replica_on_a_distant_node() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(23, settings, 3);
-    // Until all three know the leader.
+    // Wait until all three nodes know the leader.
     cluster.run(SECOND_US);
     let held = cluster.agreed().expect("a table").partitions[0].clone();
     let distant = nodes.into_iter().find(|&node| !held.holds(node)).expect("a node without a copy");
@@ -135,8 +136,8 @@ fn a_busy_partition_gets_a_replica_on_a_distant_node() {
     assert!(longest < 200_000, "longest {longest} µs");
 }
 
-/// Regression: a primary of two nodes that had been paused removed the other one for its silence, and served old
-/// values, although the other had continued.
+/// Regression: in a two-node cluster, a primary that had been paused mistook its own pause for the other node's
+/// silence. It removed that node and served stale values, although the other node had taken over.
 #[test]
 fn a_pause_is_no_silence_of_others() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };

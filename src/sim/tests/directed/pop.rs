@@ -1,4 +1,4 @@
-//! Blocking pops: who gets which element, also while nodes die and leave.
+//! Tests which blocking pop gets which element, including while nodes die and leave.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::outcome::RequestId;
@@ -11,7 +11,8 @@ use std::collections::BTreeSet;
 const SETTINGS: ClusterSettings =
     ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
 
-/// A cluster of one partition. Commands are written in words, and replies have blanks for line ends.
+/// A cluster with one partition. Commands are given as space-separated words, and line ends in replies are replaced
+/// by spaces.
 struct Run {
     cluster: Cluster,
     number: u64,
@@ -66,7 +67,7 @@ impl Run {
         reply(&mut self.cluster, number).is_none()
     }
 
-    /// Waits until the first primary has gone, and all is served again.
+    /// Waits until the first primary has gone, and the partition is served again.
     fn settle(&mut self) {
         let is_settled = |cluster: &Cluster| !cluster.live().contains(&self.primary) && whole(cluster);
         assert!(self.cluster.run_until(30 * SECOND_US, is_settled));
@@ -107,7 +108,8 @@ fn an_element_is_kept_while_a_node_is_asked() {
     let second = run.wait(primary, "BLPOP q 0");
     run.cluster.pause(slow, SECOND_US / 10);
     run.call(primary, "RPUSH q a b c");
-    // Its time ends before its turn, but there is enough for all.
+    // This pop times out before its turn, but still gets an element because there are enough for all waiting
+    // clients.
     assert_eq!(run.call(primary, "BRPOP q 0.01"), "*2 $1 q $1 c");
     assert_eq!(run.call(primary, "BLPOP q 0.01"), "*-1");
     let third = run.send(primary, "BLPOP q 0");
@@ -139,7 +141,7 @@ fn a_node_without_a_link_to_the_primary_is_asked_over_another() {
     assert_eq!(run.answer(waiting), "*2 $1 q $1 a");
 }
 
-/// Regression: they were answered with WRONGTYPE.
+/// Regression: waiting clients were answered with WRONGTYPE when their key got a value of another type.
 #[test]
 fn a_value_of_another_type_ends_no_wait() {
     let mut run = Run::new(5, 2);
@@ -154,7 +156,7 @@ fn a_value_of_another_type_ends_no_wait() {
         assert_eq!(run.answer(sorted), "*3 $1 q $1 a $1 1");
         run.call(node, "RPUSH q b");
         assert_eq!(run.answer(list), "*2 $1 q $1 b");
-        // The type of a destination counts, and the element goes to the next client.
+        // A destination of the wrong type makes the move fail, and the element goes to the next client.
         let [moving, next] = ["BLMOVE q r LEFT LEFT 0", "BLPOP q 0"].map(|command| run.wait(node, command));
         run.call(node, "SET r x");
         run.call(node, "RPUSH q c");
@@ -179,7 +181,7 @@ fn a_client_takes_from_the_key_that_woke_it() {
     }
 }
 
-/// Regression: a move that waited held up those who waited for its destination.
+/// Regression: a blocked `BLMOVE` delayed the clients that were waiting for its destination key.
 #[test]
 fn a_move_does_not_wait_for_its_destination() {
     let mut run = Run::new(7, 2);
@@ -190,7 +192,7 @@ fn a_move_does_not_wait_for_its_destination() {
     assert!(run.still_waits(moving));
 }
 
-/// Regression: if the pop came back from a primary that had just handed over, it was sent to the next one.
+/// Regression: a cancelled pop that the old primary returned after a handover was forwarded to the new primary.
 #[test]
 fn a_pop_that_is_cancelled_during_a_handover_ends() {
     let mut run = Run::new(8, 4);
@@ -256,7 +258,7 @@ fn pops_keep_their_order_and_their_elements_when_the_primary_goes() {
             pushes.iter().filter(|(item, push)| run.answer(*push).starts_with(':') && !taken.contains(item));
         assert!(lost.count() <= in_doubt, "seed {seed}: {taken:?}");
         assert!(is_crash || waiting.len() == 8, "seed {seed}: {} wait", waiting.len());
-        // Those who have lost their connection wait again.
+        // The clients whose pops ended in doubt send them again.
         waiting.extend((0..in_doubt).map(|_| run.wait(node(), "BLPOP q 0")));
         let items: Vec<String> = (10..10 + waiting.len()).map(|item| item.to_string()).collect();
         run.call(node(), &format!("RPUSH q {} last", items.join(" ")));

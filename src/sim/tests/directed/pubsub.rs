@@ -1,4 +1,4 @@
-//! Publishing among nodes of which one dies, or is cut off.
+//! Tests publish/subscribe while a node dies or is cut off.
 
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::NodeId;
@@ -144,8 +144,8 @@ fn it_needs_no_majority() {
     assert_eq!(channel.say(nodes[2]), Some(2));
 }
 
-/// A subscriber whose node was cut off can't know which messages it missed. It is warned that it may have missed
-/// some, as soon as it misses no more.
+/// A subscriber whose node was cut off can't know which messages it missed. It gets a warning about the gap as soon
+/// as its node is connected again.
 #[test]
 fn who_was_out_of_reach_is_told() {
     let (cluster, nodes) = formed(1, SETTINGS, 3);
@@ -163,7 +163,7 @@ fn who_was_out_of_reach_is_told() {
     channel.works();
 }
 
-/// On a bad link, frames may arrive twice, as here: no subscriber may receive a message twice.
+/// The network duplicates frames, but no subscriber may receive a message twice.
 #[test]
 fn what_arrives_twice_is_heard_once() {
     let network = NetworkConfig { duplicate_per_million: 300_000, ..NetworkConfig::default() };

@@ -1,5 +1,5 @@
-//! A primary dies while its only other replica is removed from the in-sync set: acknowledged writes are recovered
-//! from that replica, or the partition isn't served.
+//! Tests a primary that dies after its only other replica was removed from the in-sync set. Either all acknowledged
+//! writes are recovered with that eligible replica, or the partition stays offline.
 
 use ringdove_core::ids::{NodeId, PartitionId};
 use ringdove_core::loss::Loss;
@@ -88,7 +88,7 @@ struct Stage {
 }
 
 impl Stage {
-    /// Four nodes over a slow network, with something to copy.
+    /// Creates four nodes on a slow network, with enough data that snapshots take time.
     fn new(seed: u64) -> Stage {
         let network = NetworkConfig { delay_us_min: 5_000, delay_us_max: 20_000, ..NetworkConfig::default() };
         let config = EngineConfig {
@@ -133,7 +133,7 @@ impl Stage {
         }
     }
 
-    /// Pauses `away`, continues to write, and kills `dies` while it rebuilds the copies that `away` had. Returns how
+    /// Pauses `away`, continues to write, and kills `dies` while it rebuilds the replicas that `away` had. Returns how
     /// many partitions were offline then.
     fn lose_both(&mut self, away: NodeId, dies: NodeId, writes: bool) -> usize {
         let at = self.bystander(&[away, dies]);
@@ -245,7 +245,7 @@ fn an_accepted_loss_goes_on_from_the_best_replica_there_is() {
     assert!(!dead.is_empty(), "nobody may go on by itself where a write may be missing");
     stage.cluster.input(at, |engine, now| engine.accept_loss(now, Loss::Partitions).is_ok());
     assert!(stage.cluster.run_until(60 * SECOND_US, whole), "{:?}", stage.cluster.agreed());
-    // Most keys were on the copy of the paused node.
+    // Most keys were in the replica of the paused node.
     let mut found = 0;
     for i in 0..KEYS {
         let key = format!("k{i}");
@@ -255,8 +255,8 @@ fn an_accepted_loss_goes_on_from_the_best_replica_there_is() {
     assert!(found > KEYS as usize * 9 / 10, "{found} of {KEYS} keys");
 }
 
-/// Regression: a node that died again and again, each time at another address, took the place of a healthy node's
-/// copy before its last death was noticed.
+/// Regression: a node crashed repeatedly and restarted at a new address each time. Its replica replaced that of a
+/// healthy node before its latest crash was noticed.
 #[test]
 fn whoever_keeps_dying_takes_nothing_with_it() {
     let settings = ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };

@@ -1,5 +1,5 @@
-//! Wrong messages of a member are refused and counted, and change nothing; copies that differ are found
-//! and repaired.
+//! Tests that invalid messages from a member are refused and counted without any effect, and that diverged replicas
+//! are detected and rebuilt.
 
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, TableVersion, Version};
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -200,7 +200,7 @@ fn well_formed_but_wrong_messages_are_refused_and_counted() {
     assert_eq!(call(&mut cluster, third, 2_000, &[b"GET", b"forged"]), b"$-1\r\n");
 }
 
-/// Otherwise a learner on which writes wait would count as complete without having all entries.
+/// Accepting such a verdict would mark a learner as complete although it lacks entries.
 #[test]
 fn a_verdict_on_a_snapshot_that_has_not_ended_is_refused() {
     let (mut cluster, nodes) = cluster(16, 2, Survival::Auto);
@@ -371,7 +371,7 @@ fn large_values_fit_the_frames_that_replica_them() {
     assert!(cluster.largest_frame_bytes < 5 << 20, "{} bytes", cluster.largest_frame_bytes);
 }
 
-/// Regression: messages behind one that doesn't decode were dropped, but acknowledged all the same.
+/// Regression: the messages after an undecodable message were dropped, but their batch was still acknowledged.
 #[test]
 fn a_batch_whose_frame_breaks_off_is_not_acknowledged() {
     let (mut cluster, nodes) = cluster(12, 3, Survival::Auto);

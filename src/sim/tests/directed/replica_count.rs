@@ -1,10 +1,10 @@
-//! Changes of the number of copies in a running cluster.
+//! Tests changing the number of replicas in a running cluster.
 
 use ringdove_core::table::{ClusterSettings, CopyCounts, Survival};
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 
-/// Regression: the number of copies could not be changed after the cluster had formed.
+/// Regression: the number of replicas could not be changed after the cluster had formed.
 #[test]
 fn a_running_cluster_gets_more_replicas_and_fewer() {
     let settings = ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };

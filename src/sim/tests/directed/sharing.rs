@@ -1,4 +1,5 @@
-//! Renamed, copied and cut collections, whose records don't have the elements, while replicas come and go.
+//! Tests renames, copies and range deletes of collections while replicas are added and lost. The records of these
+//! operations don't contain the elements.
 
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{ClusterSettings, Survival};
@@ -12,13 +13,14 @@ fn primary_of(cluster: &Cluster) -> NodeId {
     cluster.agreed().expect("a table").partitions[0].primary
 }
 
-/// Whether a copy is being made that is not complete.
+/// Whether the partition has a learner whose replica is still being built.
 fn is_copying(cluster: &Cluster) -> bool {
     cluster.agreed().is_some_and(|table| !table.partitions[0].learners.is_empty())
 }
 
-/// The only backup is away when a hash is renamed and copied, and a list and a sorted set are cut. The next copy, which acknowledges that, lacks the hash
-/// when the primary dies: all that remains are the backup's copy and the records that the other one has received.
+/// While the only backup is away, a hash is renamed and copied, and ranges are deleted from a list and a sorted
+/// set. A learner acknowledges these writes, but has not received the hash when the primary dies. The partition
+/// must be recovered from the backup's replica and the learner's records.
 #[test]
 fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };

@@ -1,4 +1,4 @@
-//! The replies of both sides of a split, and how soon they come.
+//! Tests how, and how soon, both sides of a network split reply to clients.
 
 use ringdove_core::ids::{NodeId, PartitionId, Slot};
 use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
@@ -14,13 +14,14 @@ const SOON_US: u64 = 8 * SECOND_US;
 fn cluster(seed: u64) -> (Cluster, Vec<NodeId>) {
     let settings = ClusterSettings { partitions: 32, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(seed, settings, 5);
-    // Afterwards no partition is being moved.
+    // Wait until no partition is being moved.
     cluster.run(5 * SECOND_US);
     assert!(whole(&cluster), "{:?}", cluster.agreed());
     (cluster, nodes)
 }
 
-/// A key of a partition with this primary and a backup for which `wanted` holds, and that backup.
+/// Finds a partition with this primary and a backup that `wanted` accepts. Returns a key of the partition, and the
+/// backup.
 fn key(cluster: &Cluster, primary: NodeId, wanted: impl Fn(NodeId) -> bool) -> Option<(String, NodeId)> {
     let table = cluster.agreed()?;
     let ids = table.partition_ids().zip(&table.partitions);
@@ -54,7 +55,7 @@ fn a_minority_answers_soon_and_the_majority_serves() {
     let (few, many) = nodes.split_at(2);
     let (key, _) = key(&cluster, few[0], |backup| many.contains(&backup)).expect("such a partition");
     cut(&mut cluster, few, many);
-    // In flight when the split begins: it may have reached the backup.
+    // This write is in flight when the split begins, so it may have reached the backup.
     assert_eq!(submit(&mut cluster, few[0], 1, &[b"SET", key.as_bytes(), b"early"]), None);
     cluster.run(SOON_US);
     let early = reply(&mut cluster, 1).expect("an answer");
@@ -69,7 +70,7 @@ fn a_minority_answers_soon_and_the_majority_serves() {
     assert_eq!(call(&mut cluster, few[0], 4, &[b"GET", key.as_bytes()]), b"$8\r\nmajority\r\n");
 }
 
-/// Regression: partitions with all their copies on the smaller side were still served there.
+/// Regression: partitions with all their replicas on the smaller side were still served there.
 #[test]
 fn a_minority_serves_nothing_even_where_it_holds_all_replicas() {
     let (mut cluster, nodes) = cluster(9);
@@ -93,7 +94,7 @@ fn a_minority_serves_nothing_even_where_it_holds_all_replicas() {
     assert_eq!(call(&mut cluster, few[0], 5, &[b"GET", key.as_bytes()]), b"$6\r\nbefore\r\n");
 }
 
-/// Regression: on the smaller side of a split, a primary with the only copy kept answering fenced
+/// Regression: on the smaller side of a split, a primary with the only replica kept answering fenced
 /// reads, as there was no replica that had to confirm its epoch.
 #[test]
 fn a_minority_reads_nothing_fenced_even_where_it_holds_the_only_replica() {
@@ -130,7 +131,8 @@ fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
     let origin = nodes.iter().copied().find(|node| !assignment.isr.contains(node)).expect("five nodes");
     let (key, _) = key(&cluster, primary, |_| true).expect("such a key");
     assert_eq!(table.partition_of(Slot::of(key.as_bytes())), partition);
-    // Drained for a handover that can be neither agreed on nor withdrawn.
+    // Make the primary drain for a handover while the Raft log can commit neither the handover nor its
+    // cancellation.
     let until_us = cluster.now().mono_us + 30 * SECOND_US;
     cluster.log_config.unavailable_until_us = until_us;
     let mut frame = Vec::new();
@@ -144,8 +146,8 @@ fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
     assert!(refused.starts_with(b"-TRYAGAIN"), "{}", refused.escape_ascii());
 }
 
-/// Regression: a backup that was unreachable only for its primary blocked the writes of its
-/// partition as long as that lasted.
+/// Regression: if only the primary could not reach a backup, the partition's writes were blocked until the link was
+/// restored.
 #[test]
 fn a_backup_that_only_its_primary_misses_is_replaced_and_not_buried() {
     let (mut cluster, nodes) = cluster(8);
@@ -159,8 +161,7 @@ fn a_backup_that_only_its_primary_misses_is_replaced_and_not_buried() {
     assert!(table.members.values().all(|member| member.status == MemberStatus::Up), "{:?}", table.members);
 }
 
-/// Regression: primaries that reached the leader only through another node never reported that they
-/// missed a backup.
+/// Regression: primaries that reached the leader only through another node never reported an unreachable backup.
 #[test]
 fn a_primary_that_the_leader_cannot_see_gets_another_backup_over_a_bridge() {
     for seed in 11..17 {

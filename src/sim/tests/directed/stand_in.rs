@@ -1,4 +1,5 @@
-//! Acknowledged writes keep their copies while a member with a data directory is away and learners stand in for it.
+//! Tests that acknowledged writes stay replicated while a member with a data directory is away and learners stand
+//! in for it.
 
 use crate::disks::{KEYS, audit, empty_cluster, seat, write};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
@@ -66,7 +67,8 @@ impl Absence {
         }
     }
 
-    /// Begins a new epoch in the partitions that have stand-ins, by one entry with this change for each.
+    /// Starts a new epoch in each partition that has stand-ins, by proposing one Raft entry with `change` for each
+    /// of them.
     fn change_epochs(&mut self, change: fn(PartitionId, &Assignment) -> TableChange) {
         let short = self.short();
         let entry: Vec<TableChange> = short.iter().map(|(id, held)| change(*id, held)).collect();
@@ -87,7 +89,7 @@ impl Absence {
         self.cluster.connect(one, other);
     }
 
-    /// Asserts that the absent node's copies and the records of the stand-ins contain every committed write.
+    /// Asserts that the absent node's replicas and the records of the stand-ins contain every committed write.
     fn assert_stand_ins_complete_the_replicas(&self) {
         let short = self.short();
         assert!(!short.is_empty(), "no learner stands in");
@@ -104,7 +106,7 @@ impl Absence {
         }
     }
 
-    /// Asserts that no write loses a copy in a `disturbance`, and that no snapshot is needed for that.
+    /// Asserts that every write stays replicated through `disturbance`, without any snapshot being sent.
     fn survives(&mut self, disturbance: impl FnOnce(&mut Absence)) {
         let before = self.sent_bytes();
         disturbance(self);
@@ -117,14 +119,14 @@ impl Absence {
     fn lose_the_second_node(&mut self, round: u64) {
         self.cluster.crash(self.nodes[1]);
         self.cluster.start_on(seat(0));
-        // The cluster waits for the second node, too, before it replaces that node's copies.
+        // The cluster waits for the second node, too, before it replaces that node's replicas.
         let us_max = EngineConfig::default().rebuild_after_us + 45 * SECOND_US;
         assert!(self.cluster.run_until(us_max, whole), "{:?}", self.cluster.agreed());
         let reader = self.cluster.live()[0];
         audit(&mut self.cluster, reader, round);
     }
 
-    /// Asserts that all partitions have their copies again long before the delay of a rebuild is over.
+    /// Asserts that all partitions have their replicas again long before the delay of a rebuild is over.
     fn assert_rebuilt_at_once(&mut self) {
         assert!(self.cluster.run_until(20 * SECOND_US, whole), "{:?}", self.cluster.agreed());
         assert!(self.cluster.now().mono_us < self.since_us + EngineConfig::default().rebuild_after_us);
@@ -186,7 +188,7 @@ fn a_stand_in_keeps_its_records_after_a_failover() {
     }
 }
 
-/// With two stand-ins, a write has enough copies without one of them.
+/// With two stand-ins, a write has enough replicas without one of them.
 #[test]
 fn nothing_is_committed_without_a_stand_in_that_is_attached_again() {
     for seed in 0..SEEDS {
@@ -235,7 +237,7 @@ fn the_records_of_several_attempts_survive_an_outage() {
     }
 }
 
-/// The learner is attached again after it has completed its copy, and before the partition table says so.
+/// The learner is attached again after it has completed its replica, and before the partition table says so.
 #[test]
 fn a_stand_in_keeps_a_complete_replica() {
     for seed in 0..SEEDS {

@@ -1,4 +1,4 @@
-//! Nodes with data directories that stop on purpose, and return.
+//! Tests graceful restarts of nodes with data directories.
 
 use crate::disks::{cluster, seat};
 use ringdove_core::ids::NodeId;
@@ -37,8 +37,8 @@ impl Writers {
     }
 }
 
-/// Regression: a node stopped as soon as its own table named no primary on it. Others were still forwarding writes to it,
-/// a new leader handed partitions back to it, and new primaries waited for its leases.
+/// Regression: a node stopped as soon as its own table no longer listed it as a primary. Other nodes were still
+/// forwarding writes to it, a new leader handed partitions back to it, and new primaries waited for its leases.
 #[test]
 fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
     for (seed, count) in (0..12).flat_map(|seed| [(seed, 2), (seed, 3)]) {
@@ -49,7 +49,7 @@ fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
             let case = format!("seed {seed}, machine {machine} of {count}");
             let mut writers = Writers { node: stays, sent: 0, answered: 0, case: case.clone() };
             while cluster.input(stops, |engine, now| engine.prepare_stop(now)) > 0 {
-                // The driver lets another voter lead.
+                // Transfer the Raft leadership, as the driver of a stopping node would.
                 if count > 2 && writers.sent.is_multiple_of(50) && cluster.engine(stops).is_leading() {
                     cluster.depose_leader();
                 }

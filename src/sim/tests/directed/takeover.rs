@@ -1,4 +1,4 @@
-//! Which nodes continue a cluster after an outage of all or most of them.
+//! Tests which nodes continue a cluster after an outage of all or most of them.
 
 use crate::disks::{KEYS, audit, cluster, empty_cluster, missing, seat, write};
 use ringdove_core::ids::NodeId;
@@ -30,7 +30,7 @@ fn a_cluster_returns_without_one_of_its_nodes() {
     }
 }
 
-/// Two of three nodes return, but the other one doesn't hear the one whose turn it is to continue the cluster.
+/// Two of three nodes restart. Messages from the node that should continue the cluster don't reach the other node.
 #[test]
 fn a_node_that_is_not_heard_does_not_continue() {
     for seed in 0..8 {
@@ -50,7 +50,8 @@ fn a_node_that_is_not_heard_does_not_continue() {
     }
 }
 
-/// A node continues the cluster with two that return, but all are killed at once. Then these two continue without it.
+/// A running node continues the cluster with two restarted nodes, but all three are killed right away. The two
+/// restarted nodes then continue without the first.
 #[test]
 fn a_return_that_is_interrupted_loses_nothing() {
     for seed in 0..8 {
@@ -59,7 +60,7 @@ fn a_return_that_is_interrupted_loses_nothing() {
         let mut returned = start(&mut cluster, 0..2);
         let version = |cluster: &Cluster| cluster.agreed().expect("a table").version;
         let former = version(&cluster);
-        // In small steps, so that the two haven't begun to replace their replicas.
+        // Advance in small steps, to stop before the two restarted nodes begin to replace their replicas.
         let has_continued = (0..300_000).any(|_| {
             cluster.run(100);
             version(&cluster) != former
@@ -70,7 +71,7 @@ fn a_return_that_is_interrupted_loses_nothing() {
         cluster.run(45 * SECOND_US);
         write(&mut cluster, returned[0], 1);
         returned.iter().for_each(|&node| cluster.crash(node));
-        // The one that continued first may return first, too.
+        // The node that continued the cluster first may also be the first to restart.
         cluster.start_on(seat(2));
         cluster.run((seed % 2) * 15 * SECOND_US);
         returned = start(&mut cluster, 0..2);
@@ -79,7 +80,7 @@ fn a_return_that_is_interrupted_loses_nothing() {
     }
 }
 
-/// Which of these nodes continues the cluster, as soon as one has.
+/// Waits until one of the `returned` nodes has continued the cluster, and returns that node.
 fn founder(cluster: &mut Cluster, returned: &[NodeId]) -> NodeId {
     let founder = |cluster: &Cluster| {
         returned.iter().copied().find(|&node| cluster.engine(node).table().incarnation.0 != 0)
@@ -88,7 +89,8 @@ fn founder(cluster: &mut Cluster, returned: &[NodeId]) -> NodeId {
     founder(cluster).expect("it has continued")
 }
 
-/// Three nodes return, and the one that continues the cluster loses the others at once, but finds a new node.
+/// Three nodes restart. The node that continues the cluster immediately loses contact with the other two, but finds
+/// a new node.
 #[test]
 fn a_node_that_continues_the_cluster_writes_nothing_with_new_ones_alone() {
     for seed in 0..6 {
@@ -117,7 +119,8 @@ fn a_node_that_continues_the_cluster_writes_nothing_with_new_ones_alone() {
     }
 }
 
-/// Two of three nodes return, and the one that continues the cluster is lost at once. The third one makes up for it.
+/// Two of three nodes restart, and the node that continues the cluster is lost right away. The third node then
+/// takes its place.
 #[test]
 fn a_node_that_is_lost_as_it_continues_the_cluster_is_no_missing_member() {
     for seed in 0..6 {
@@ -133,13 +136,14 @@ fn a_node_that_is_lost_as_it_continues_the_cluster_is_no_missing_member() {
     }
 }
 
-/// A member that was down when a node died has since continued the cluster with the only other one.
+/// A node restarts while it is cut off. Its table lists another member as down, but that member has since continued
+/// the cluster with the third node.
 #[test]
 fn a_node_that_returns_out_of_reach_does_not_continue() {
     for seed in 0..5 {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.pause(nodes[2], 100 * SECOND_US);
-        // By then the others have copies of everything.
+        // Wait until the other two nodes have replicas of all partitions.
         cluster.run(90 * SECOND_US);
         cluster.crash(nodes[0]);
         cluster.run(40 * SECOND_US);
@@ -169,8 +173,8 @@ fn a_node_that_kept_running_continues_with_those_that_return() {
     }
 }
 
-/// Two nodes don't reach each other, and a third one that returns reaches both. Returns how many acknowledged writes are
-/// missing at one of them, meanwhile or in the end.
+/// Two nodes can't reach each other, and a third node restarts and reaches both. Returns how many acknowledged
+/// writes are missing at either of the two nodes, during or after the split.
 fn one_side_goes_on(seed: u64) -> usize {
     let (mut cluster, nodes) = cluster(seed, 3);
     cluster.crash(nodes[0]);
@@ -212,7 +216,8 @@ fn a_node_that_returns_continues_with_one_of_two_sides() {
     }
 }
 
-/// A node returned with an empty directory. Later all nodes are killed, and one stays away, or two while the third runs.
+/// A node has restarted with an empty directory. Later, either all nodes are killed and one stays away, or two
+/// nodes are killed while the third keeps running.
 #[test]
 fn a_replaced_directory_is_no_missing_member() {
     for seed in 0..9 {
@@ -256,7 +261,7 @@ fn a_node_that_was_replaced_is_no_missing_member() {
     }
 }
 
-/// One of three nodes returns, an operator gives up the others, and new ones take their place at once.
+/// One of three nodes restarts, an operator accepts the loss of the other two, and new nodes replace them at once.
 #[test]
 fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
     for seed in 0..6 {
@@ -274,8 +279,8 @@ fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
     }
 }
 
-/// A data node and a witness continue without two others, with a node that had been replaced or is new. Then all stop, and the
-/// two others return first.
+/// A data node and a witness continue without two other members, together with a replaced or new node. Then all
+/// nodes stop, and the two outdated members restart first.
 #[test]
 fn a_witness_and_one_node_may_have_continued() {
     let mut continued = 0;
@@ -302,7 +307,7 @@ fn a_witness_and_one_node_may_have_continued() {
         let mut written = Vec::new();
         for i in 0..KEYS {
             let key = format!("k{i}");
-            // Some partitions have lost both copies.
+            // Some partitions have lost both replicas.
             if call(&mut cluster, nodes[stays], i, &[b"SET", key.as_bytes(), b"v1"]) == b"+OK\r\n" {
                 written.push(key);
             }
@@ -323,7 +328,8 @@ fn a_witness_and_one_node_may_have_continued() {
     assert!(continued > 0, "no majority ever remained");
 }
 
-/// Regression: it declared the other one down, and served old values while that had continued with the third node.
+/// Regression: the only voter declared its peer down and served stale values, although that peer had continued with
+/// the third node.
 #[test]
 fn the_only_voter_reads_nothing_alone_unless_an_operator_says_so() {
     let mut cluster = after_outage(1);
@@ -338,7 +344,8 @@ fn the_only_voter_reads_nothing_alone_unless_an_operator_says_so() {
     audit(&mut cluster, voter, 0);
 }
 
-/// Regression: the restarted leader waited for the member that it had admitted, and that node for the leader.
+/// Regression: the restarted leader waited for the member that it had admitted, and that member waited for the
+/// leader.
 #[test]
 fn a_node_that_was_admitted_without_hearing_of_it_is_not_missing() {
     let (mut cluster, nodes) = cluster(1, 2);

@@ -1,4 +1,4 @@
-//! The changes that one operation makes to several keys are all present or all absent, whichever node dies.
+//! Tests that an operation on several keys is atomic, whichever node dies.
 
 use ringdove_commands::command::{self, CommandList};
 use ringdove_commands::op::{Op, Submitted};
@@ -12,8 +12,8 @@ use ringdove_engine::peers::PeerConfig;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, arrived, call, formed_with, submit, whole};
 
-/// Three nodes and one partition. Groups are full after one record, and often travel in a frame each: a primary that
-/// dies has mostly sent only a part of an operation's records.
+/// Creates three nodes with one partition. A group is full after one record and often has its own frame, so a dying
+/// primary has usually sent only some of its records.
 fn stage(seed: u64, mutation: Mutation) -> Cluster {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let peers = match seed.is_multiple_of(4) {
@@ -25,7 +25,7 @@ fn stage(seed: u64, mutation: Mutation) -> Cluster {
             ..PeerConfig::default()
         },
     };
-    // In half of the runs no message holds two records, so that every operation on two keys spans two.
+    // In half of the runs no message holds two records, so that every operation on two keys spans two messages.
     let together_bytes_max =
         if seed.is_multiple_of(2) { 1 } else { EngineConfig::default().together_bytes_max };
     let config =
@@ -104,7 +104,7 @@ fn are_apart(reply: &[u8]) -> Option<bool> {
     }
 }
 
-/// Continuously writes two keys together and reads them together, while primaries die or are paused, and copies are
+/// Continuously writes two keys together and reads them together, while primaries die or are paused, and replicas are
 /// rebuilt. Returns whether any read saw different values.
 fn are_seen_apart(seed: u64, mutation: Mutation) -> bool {
     let mut cluster = stage(seed, mutation);

@@ -1,4 +1,5 @@
-//! Voters with data directories: restarts keep them, majorities continue, and directories that were set back don't count.
+//! Tests voters with data directories. They keep their votes across restarts, a majority of them can continue, and
+//! stale directories don't count.
 
 use crate::disks::{audit, cluster, empty_cluster, missing, seat, write};
 use ringdove_core::ids::{Level, NodeId, VoterId};
@@ -113,7 +114,8 @@ fn stale_directories_that_return_first_override_nothing() {
     }
 }
 
-/// The files of the backup don't show that they are copies. Returns how many later writes are missing.
+/// Restarts a node from a very recent backup whose files don't reveal that they were copied. Returns how many later
+/// writes are missing.
 fn a_backup_of_the_last_moment_returns(seed: u64, is_moved: bool) -> usize {
     let (mut cluster, nodes) = settled(seed, 3);
     let mut backup = cluster.disks[&0].clone();
@@ -297,7 +299,7 @@ fn members_with_directories_replace_voters_without() {
     }
 }
 
-/// Three nodes with directories and some keys, which hold the oldest level.
+/// Three nodes with directories and some keys, which keep the cluster at the oldest level.
 fn held(seed: u64) -> (Cluster, Vec<NodeId>) {
     let mut cluster = empty_cluster(seed, 2, Mutation::default());
     cluster.holds_level = true;

@@ -152,8 +152,8 @@ impl Primary {
             return;
         }
         if expected.0 == 0 || expected > replica.last.next() {
-            // The follower has records beyond this log, so its log isn't a prefix of this
-            // one (invariant e). Rebuild it.
+            // The follower has records that the primary lacks, so its log isn't a prefix of the primary's. Its
+            // replica must be rebuilt.
             lane.stats.refused.sequence += 1;
             lane.stats.invariant_alarms += u64::from(follower.is_in_sync());
             tracing::warn!(

@@ -1,8 +1,8 @@
 //! Blocking operations, which wait for a lock to be released or, in the case of *pops*, for an element to be added.
 //!
-//! They are queued per key in order of arrival (`queue.rs`), and run again when their key is written. A pop runs only
-//! after its client's node has confirmed that the client is still waiting (`waking.rs`). Blocked operations do not
-//! delay other operations.
+//! They are queued per key in order of arrival (`queue.rs`), and run again when their key is written. A pop runs
+//! only after its client's node has confirmed that the client is still waiting (`wakeup.rs`). Blocked operations do
+//! not delay other operations.
 
 mod queue;
 mod wakeup;
@@ -105,7 +105,7 @@ impl Primary {
         }
     }
 
-    /// Runs an operation without first making room in memory. If memory is short, the reply is an error.
+    /// Runs an operation without first freeing memory for it. If memory is short, the reply is an error.
     fn run_with_room(
         &mut self,
         cx: &mut Context<'_>,

@@ -29,7 +29,7 @@ pub struct Follower {
     pub(super) lacks_table: Option<TableVersion>,
     /// The last table for which records were sent again.
     pub(super) sent_again_for: TableVersion,
-    /// The last commit that was sent to it.
+    /// The last commit position that was sent to the follower.
     pub commit_told: Sequence,
     /// The last round of fenced reads in which the follower confirmed the epoch.
     pub(super) confirmed: u64,
@@ -85,25 +85,25 @@ impl Follower {
         }
     }
 
-    /// A learner that has nothing yet. Its attachment began with table version `since`.
+    /// Creates a learner that has no records yet. `since` is the table version that added the learner.
     pub(super) fn learner(node: NodeId, since: TableVersion, sent: Sequence, now_us: u64) -> Follower {
         let stage = Stage::Attaching(Box::default());
         Follower { stage, since, ..Follower::in_sync(node, Sequence(0), sent, now_us) }
     }
 
-    /// Whether the partition table lists it as in sync.
+    /// Whether the partition table lists the follower as in sync.
     #[inline]
     pub fn is_in_sync(&self) -> bool {
         matches!(self.stage, Stage::InSync)
     }
 
-    /// Whether it is in the ack set: in sync, or a learner that has attached.
+    /// Whether the follower is in the ack set, either as an in-sync replica or as an attached learner.
     #[inline]
     pub fn is_attached(&self) -> bool {
         !matches!(self.stage, Stage::Attaching(_))
     }
 
-    /// Whether it has attached in this attempt, so that acks for the attempt's records count.
+    /// Whether the follower has attached in this attempt, so that acks for the attempt's records count.
     pub(super) fn is_of(&self, attempt: u64) -> bool {
         self.is_attached() && self.attempt == attempt
     }

@@ -50,7 +50,8 @@ impl Pending {
     #[cold]
     fn forget_committed(&mut self, commit: Sequence) {
         self.more.retain(|_, last| *last > commit);
-        // Room for twice as many keys as are left, so that the cost of this scan is spread over as many inserts.
+        // Reserve capacity for twice the remaining keys, so that the cost of this scan is amortized over the next
+        // inserts.
         self.more.reserve(self.more.len().max(16));
     }
 

@@ -225,7 +225,7 @@ impl Primary {
             }
             let Some(waiter) = next_waiter(lane, &mut self.waiters) else { break };
             if short && condition == ReleaseCondition::Commit {
-                // Fewer replicas have the write than an acknowledgement promises.
+                // The write must not be acknowledged, because fewer replicas have it than the configured minimum.
                 refuse_waiter(lane, *id, waiter.reply_to, condition, Unavailable::NoReplicas);
                 continue;
             }

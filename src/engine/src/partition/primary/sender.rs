@@ -1,4 +1,4 @@
-//! Messages of a primary to the other replicas: records, probes, digests, snapshots.
+//! Sends a primary's records, probes, digests and snapshots to the other replicas.
 
 use super::{Context, Primary};
 use crate::lane::LaneState;
@@ -109,7 +109,7 @@ impl Partition {
         }
     }
 
-    /// Continues the overlay or the snapshot for `node`.
+    /// Continues the delta or the snapshot for `node`.
     pub fn pump_to(&mut self, lane: &mut LaneState, node: NodeId) {
         self.pump_delta(lane, node);
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };

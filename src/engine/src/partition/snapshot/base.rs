@@ -1,7 +1,7 @@
 //! Incremental snapshots for a learner that has an old replica (the *base*), for example after a restart with its data
 //! directory.
 //!
-//! Instead of the entries, the primary sends their *outline*: the key hash and version of each entry. The learner moves
+//! Instead of the entries, the primary sends their *manifest*: the key hash and version of each entry. The learner moves
 //! matching entries from its old replica to the staging replica, and asks for the others. At the end, the entry count
 //! and digest are compared as for any snapshot. If they differ, the old replica is not used again.
 
@@ -15,14 +15,15 @@ use ringdove_core::key::KeyRef;
 use ringdove_store::{Arena, ScanLimit, Shard};
 use std::collections::VecDeque;
 
-/// The size of one entry in an outline: a key hash and a version, 8 bytes each.
+/// The size of one entry in a manifest: a key hash and a version, 8 bytes each.
 const MANIFEST_ENTRY_BYTES: usize = 16;
-/// The maximum number of entries in one outline.
+/// The maximum number of entries in one manifest.
 const ENTRIES_MAX: usize = 1_024;
 /// The maximum number of keys that a learner has requested and that are not sent yet.
 const LACKED_MAX: usize = 1 << 20;
 
-/// The primary's state: how much of its replica it has outlined, and which keys the learner has requested.
+/// The primary's state of an incremental snapshot: how much of its replica the manifests have listed, and which
+/// keys the learner has requested.
 #[derive(Debug, Default)]
 pub struct ManifestSender {
     cursor: u64,
@@ -35,7 +36,7 @@ fn number(bytes: &[u8]) -> u64 {
 }
 
 impl ManifestSender {
-    /// Whether everything was outlined, and everything that the learner lacks was read.
+    /// Whether the manifests have listed all entries, and all entries that the learner requested have been read.
     pub fn is_at_end(&self) -> bool {
         self.cursor == Shard::CURSOR_END && self.lacked.is_empty()
     }
@@ -45,8 +46,8 @@ impl ManifestSender {
         self.lacked.pop_front()
     }
 
-    /// Outlines about `bytes_max` bytes of entries. Returns the outline, and the size of the keys and values that it
-    /// covers.
+    /// Builds a manifest for about `bytes_max` bytes of entries. Returns the manifest, and the size of the keys and
+    /// values that it covers.
     pub fn next(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize) -> (Vec<u8>, usize) {
         let (mut manifest, mut bytes) = (Vec::new(), 0);
         if self.cursor != Shard::CURSOR_END {
@@ -123,7 +124,7 @@ impl Partition {
         true
     }
 
-    /// Asks the primary for outlines, which the primary never defers. A learner asks if it already has entries, from an
+    /// Asks the primary for manifests, which the primary never defers. A learner asks if it already has entries, from an
     /// old replica or an earlier attempt, or if it cannot wait for its snapshot.
     pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
@@ -134,7 +135,7 @@ impl Partition {
         }
     }
 
-    /// Handles a learner's request for outlines and for an immediate snapshot.
+    /// Handles a learner's request for manifests and for an immediate snapshot.
     pub fn has_base(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64) {
         match self.sending_to(lane, from, attempt) {
             Some((primary, _, index)) => primary.followers[index].hurry(),
@@ -142,7 +143,7 @@ impl Partition {
         }
     }
 
-    /// Applies a part of the primary's outline, or buffers it until the records that it depends on have arrived.
+    /// Applies a part of the primary's manifest, or buffers it until the records that it depends on have arrived.
     pub fn manifest(
         &mut self,
         lane: &mut LaneState,
@@ -169,7 +170,7 @@ impl Partition {
         }
     }
 
-    /// Handles a learner's answer to an outline, which lists the keys that the learner lacks.
+    /// Handles a learner's answer to a manifest, which lists the keys that the learner lacks.
     pub fn lacks(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64, number: u32, hashes: &[u8]) {
         if let Some((primary, _, index)) = self.sending_to(lane, from, attempt) {
             primary.followers[index].lacks(hashes);
@@ -200,7 +201,8 @@ impl Staging {
         is_whole
     }
 
-    /// Takes the outlined entries that `base` has, and asks for the others.
+    /// Moves the entries that the manifest lists from `base` to the staging replica, and asks the primary for the
+    /// entries that are missing.
     pub(super) fn take_manifest(
         &mut self,
         lane: &mut LaneState,

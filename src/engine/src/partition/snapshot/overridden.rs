@@ -1,5 +1,5 @@
 //! Tracks the elements of one collection that a learner's records have removed or overridden. An older state of these
-//! elements must not reappear, either from a late chunk or from the eligible replica to which an overlay is applied.
+//! elements must not reappear, either from a late chunk or from the eligible replica to which a delta is applied.
 
 use ringdove_core::ids::{MapId, Version};
 use ringdove_store::EntryKind;
@@ -13,10 +13,10 @@ use std::ops::Range;
 /// The names and the ranges that records have removed from a collection.
 pub(super) struct Overridden {
     pub kind: EntryKind,
-    /// The names of removed elements. For a sorted set, this includes members that were set, because a later cut may
-    /// have removed them by a score that older states do not have.
+    /// The names of removed elements. For a sorted set, this includes members that were set, because a later range
+    /// delete may have removed them by a score that older states do not have.
     names: HashSet<Box<[u8]>>,
-    /// The ranges removed by cuts, as a map from start to end. The ranges do not overlap.
+    /// The deleted ranges, as a map from start to end. The ranges do not overlap.
     deleted_ranges: BTreeMap<Box<[u8]>, Box<[u8]>>,
 }
 
@@ -25,7 +25,7 @@ impl Overridden {
         Overridden { kind, names: HashSet::new(), deleted_ranges: BTreeMap::new() }
     }
 
-    /// Notes a change or a cut.
+    /// Records the elements that a change or a range delete has overridden.
     pub(super) fn note(&mut self, effect: &Effect<'_>) {
         match *effect {
             Effect::Change { changes, .. } => self.note_changes(changes),
@@ -92,8 +92,9 @@ impl Overridden {
         for changes in packed::parts(&changes, part_bytes.max(1)) {
             visit(&[Effect::Change { map, key, changes, kind, expire_at_ms, version }]);
         }
-        // Elements may have been added to a range after it was cut, as on a stack. Send them together with the cut,
-        // because the other replica may have them and must not lose them if the overlay is interrupted.
+        // Elements may have been added to a range after it was deleted, as on a stack. Send them together with the
+        // range delete, because the other replica may have them and must not lose them if the delta is
+        // interrupted.
         let (held, sort_key_of) =
             (held.unwrap_or(Collection::EMPTY), |it: &Element<'_>| kind.order().range_key(it));
         for (from, until) in &self.deleted_ranges {
@@ -157,8 +158,8 @@ mod tests {
         }
     }
 
-    /// A random change or cut of the collection at a fixed key. If the key is missing, the record creates the
-    /// collection.
+    /// A random change or range delete in the collection at a fixed key. If the key is missing, the record creates
+    /// the collection.
     fn random_record(shard: &Shard, arena: &Arena, version: Version, random: &mut Random) -> Vec<u8> {
         const NAMES: u64 = 300;
         let (map, key, expire_at_ms, mut record) = (MapId(0), &b"k"[..], 0, Vec::new());
@@ -191,7 +192,7 @@ mod tests {
         record
     }
 
-    /// Chunks arrive late, and the primary may die at any time. The learner's overlay must then bring up to date a
+    /// Chunks arrive late, and the primary may die at any time. The learner's delta must then bring up to date a
     /// replica that stopped when the learner attached.
     #[test]
     fn a_learner_and_its_delta_end_with_the_elements_of_the_primary() {
@@ -233,7 +234,8 @@ mod tests {
         }
     }
 
-    /// Regression: one part of an overlay cut items that were pushed after a pop, and only a later part restored them.
+    /// Regression: one part of a delta deleted items that were pushed after a pop, and only a later part
+    /// restored them.
     #[test]
     fn no_part_of_an_delta_removes_items_that_the_learner_has() {
         let (now, mut lane) =

@@ -221,7 +221,7 @@ impl Follower {
         matches!(&self.stage, Stage::Attaching(sending) if sending.is_repeated)
     }
 
-    /// Handles the learner's request for an immediate snapshot. A learner that asks while attaching is sent outlines.
+    /// Handles the learner's request for an immediate snapshot. A learner that asks while attaching is sent manifests.
     pub(super) fn hurry(&mut self) {
         match &mut self.stage {
             Stage::Attaching(sending) => {
@@ -331,7 +331,8 @@ impl Partition {
         verdict: SnapshotVerdict,
     ) {
         let asked = self.sending_to(lane, from, attempt).filter(|(primary, _, index)| {
-            // Otherwise a learner that has not received everything would count as complete.
+            // Accept a verdict only after `SnapshotEnd` was sent. Otherwise a learner that has not received
+            // everything could count as complete.
             primary.followers[*index].sending().is_some_and(|sending| sending.end_told)
         });
         let Some((primary, mut cx, index)) = asked else {

@@ -8,10 +8,11 @@ use ringdove_store::elements::SortKey;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 
-/// A chunk ends after the piece (leaf) that brings it to this many elements of large collections. The learner applies a
+/// A chunk ends after the leaf that brings it to this many elements of large collections. The learner applies a
 /// chunk in one step, and an element takes as long to apply as an entry.
 const ELEMENTS_PER_CHUNK: usize = 32;
-/// A chunk that ends early takes at least a full chunk's size divided by this number in the send window.
+/// A chunk that ends early because of `ELEMENTS_PER_CHUNK` still occupies at least `chunk_bytes / SHORT_CHUNKS_MAX`
+/// of the send window.
 const SHORT_CHUNKS_MAX: usize = 4;
 
 /// Reads entries as records, in the order of their hashes. Large collections are read in parts.
@@ -30,8 +31,8 @@ struct Unread {
     map: MapId,
     key: Box<[u8]>,
     from: SortKey,
-    /// For an ordered collection, the place of the last element when reading began. Reading stops there, because later
-    /// elements arrive as records, and may be added faster than they can be read.
+    /// For an ordered collection, the sort key of the last element when reading began. Reading stops there, because
+    /// later elements arrive as records, and may be added faster than they can be read.
     last: Option<SortKey>,
 }
 
@@ -52,7 +53,7 @@ impl Reader {
         self.large.push(Unread::of(map, key));
     }
 
-    /// Ends without reading anything more.
+    /// Moves the reader to the end without reading the remaining entries.
     pub fn skip_all(&mut self) {
         *self = Reader { cursor: Shard::CURSOR_END, ..Reader::default() };
     }
@@ -90,7 +91,8 @@ impl Reader {
                 self.large.extend(next.map(|from| Unread { from, ..unread }));
                 continue;
             }
-            // Limited by bytes, too: a few large values would make a frame too large for a link.
+            // Limit the bytes as well as the count, because a few large values would make the frame too large for a
+            // link.
             let limit = ScanLimit { count: 64, bytes: end - out.len() };
             let large = &mut self.large;
             let visit = |entry: &EntryView<'_>| {
@@ -111,7 +113,7 @@ impl Reader {
         entries
     }
 
-    /// Appends a part of a large collection. Returns the place to continue from.
+    /// Appends a part of a large collection. Returns the sort key to continue from.
     fn read_part(
         &mut self,
         entry: &EntryView<'_>,
@@ -149,7 +151,7 @@ fn whole<'a>(entry: &EntryView<'a>) -> Effect<'a> {
 #[derive(Debug, Default)]
 pub struct Source {
     reader: Reader,
-    /// Set if the learner is sent outlines, because it may already have some entries.
+    /// Set if the learner is sent manifests, because it may already have some entries.
     manifest_sender: Option<ManifestSender>,
     entries: u64,
     has_dedup: bool,
@@ -161,7 +163,7 @@ pub struct Chunk {
     pub entries: Vec<u8>,
     /// Exactly-once state; usually empty.
     pub dedup: Vec<u8>,
-    /// An outline of entries. If it is not empty, `entries` and `dedup` are empty.
+    /// A manifest of entries. If it is not empty, `entries` and `dedup` are empty.
     pub manifest: Vec<u8>,
     /// The learner's cost of applying the chunk, expressed in bytes of entries.
     pub bytes: usize,
@@ -175,7 +177,7 @@ impl Source {
             && self.manifest_sender.as_ref().is_none_or(ManifestSender::is_at_end)
     }
 
-    /// Switches to sending outlines, for a learner that has an old replica. Has no effect once entries have been read.
+    /// Switches to sending manifests, for a learner that has an old replica. Has no effect once entries have been read.
     pub fn manifest(&mut self) {
         if self.entries == 0 && self.manifest_sender.is_none() {
             self.reader.skip_all();
@@ -216,7 +218,7 @@ impl Source {
                 self.entries += 1;
             }
             if entries.is_empty() {
-                // The learner checks entries faster than it stores them, so an outline covers more bytes than a chunk.
+                // The learner checks entries faster than it stores them, so a manifest covers more bytes than a chunk.
                 let (manifest, bytes) = manifest_sender.next(&replica.shard, arena, 8 * bytes_max);
                 if !manifest.is_empty() {
                     let bytes = manifest.len().max(bytes / 8);

@@ -52,7 +52,7 @@ struct EarlyChunk {
     as_of: Sequence,
     entries: Vec<u8>,
     dedup: Vec<u8>,
-    /// Whether `entries` is an outline.
+    /// Whether `entries` is a manifest.
     is_manifest: bool,
 }
 
@@ -144,7 +144,7 @@ impl Partition {
         replica.filter(|replica| replica.is_current(self.epoch) && replica.attempt == attempt)
     }
 
-    /// Handles a chunk or an outline that arrives when there is no staging replica. If the attempt continues from a
+    /// Handles a chunk or a manifest that arrives when there is no staging replica. If the attempt continues from a
     /// complete replica, the data is not needed and `answer` is sent. Otherwise the message is counted as refused.
     pub(super) fn skip_chunk(&self, lane: &mut LaneState, from: NodeId, attempt: u64, answer: &Message<'_>) {
         match self.has_completed() && self.completed_in(from, attempt).is_some() {
@@ -262,7 +262,7 @@ impl Staging {
     /// Creates an empty staging replica, which receives the records after `after`.
     pub(crate) fn new(epoch: Epoch, primary: NodeId, attempt: u64, after: Sequence) -> Staging {
         let mut replica = Replica::empty(epoch);
-        // The primary will send the commit.
+        // The commit position stays at 0 until the primary sends it.
         replica.last = after;
         Staging {
             replica,
@@ -312,7 +312,7 @@ impl Staging {
         is_current
     }
 
-    /// Keeps a chunk or an outline until its records have arrived.
+    /// Keeps a chunk or a manifest until its records have arrived.
     pub(super) fn keep_early(
         &mut self,
         lane: &mut LaneState,

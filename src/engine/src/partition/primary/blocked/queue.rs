@@ -8,7 +8,7 @@ use ringdove_store::EntryKind;
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-/// An operation's place in the order of arrival.
+/// An operation's position in the order of arrival.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Position {
     /// When the operation arrived, on this node's boot-time clock. Negative if that was before this machine started.
@@ -27,9 +27,9 @@ pub(super) struct BlockedOp {
     pub reply_to: ReplyTo,
     pub op: OwnedOp,
     pub deadline_us: u64,
-    /// The hashes of the keys that it waits for.
+    /// The hashes of the keys that the operation waits for.
     pub keys: SmallVec<[u64; 1]>,
-    /// The kind of collection that it pops from; `None` if it waits for a lock.
+    /// The kind of collection that the operation pops from; `None` if it waits for a lock.
     pub pops: Option<EntryKind>,
     /// Whether the client's node is known to be alive.
     pub presence: Presence,
@@ -53,7 +53,7 @@ pub(in crate::partition::primary) struct Blocked {
     lines: BTreeSet<(Line, Position)>,
     /// Operations forwarded by other nodes, by node and that node's id for the operation.
     forwarded: BTreeMap<(NodeId, u64), Position>,
-    /// Keys that were written since their operations ran.
+    /// The keys that have been written since the operations that wait for them last ran.
     pub(super) written: VecDeque<u64>,
     /// No operation's timer expires before this time.
     due_us: u64,
