@@ -1,5 +1,6 @@
 //! Limits and timeouts of one engine.
 
+use crate::journal::buffer::FRAME_BYTES_MAX;
 use crate::peers::PeerConfig;
 use ringdove_core::mutants::Mutation;
 use ringdove_store::Eviction;
@@ -52,6 +53,9 @@ pub struct EngineConfig {
     pub sweep_budget: usize,
     /// Whether the node's data is kept in a [journal](crate::journal).
     pub keeps_journal: bool,
+    /// A frame of the journal ends with the item that takes it past this size. Tests lower the limit, so that small
+    /// operations span several frames.
+    pub journal_frame_bytes_max: usize,
     /// If a member with a data directory has been down for this long, its replicas are rebuilt on other nodes.
     pub rebuild_after_us: u64,
     /// Keeps the cluster at its current level, so that nodes can still be rolled back to earlier builds.
@@ -100,6 +104,7 @@ impl Default for EngineConfig {
             waiting_max: 100_000,
             sweep_budget: 5_000,
             keeps_journal: false,
+            journal_frame_bytes_max: FRAME_BYTES_MAX,
             rebuild_after_us: 60_000_000,
             holds_level: false,
             level_after_us: 30_000_000,

@@ -6,14 +6,15 @@ use ringdove_core::ids::{Epoch, PartitionId, Sequence};
 use ringdove_store::record::RecordLog;
 use smallvec::SmallVec;
 
-/// A frame ends with the item that takes it past this size. A single record may be larger.
-const FRAME_BYTES_MAX: usize = if cfg!(test) { 512 } else { 8 << 20 };
+/// The default size limit of a frame. Unit tests use small frames, so that their operations span several.
+pub(crate) const FRAME_BYTES_MAX: usize = if cfg!(test) { 512 } else { 8 << 20 };
 /// The largest buffer that is kept for reuse.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 
 /// Items that are waiting to be written, grouped into frames. `seal` fills in the frame headers.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct Buffer {
+    frame_bytes_max: usize,
     bytes: Vec<u8>,
     frames: SmallVec<[Begun; 1]>,
     /// True if the frames contain changes that other nodes may rely on. Notes about peers, compaction and other
@@ -34,7 +35,26 @@ struct Begun {
     goes_on: bool,
 }
 
+impl Default for Buffer {
+    fn default() -> Buffer {
+        Buffer::new(FRAME_BYTES_MAX)
+    }
+}
+
 impl Buffer {
+    /// Creates an empty buffer. Each frame ends with the item that takes it past `frame_bytes_max`.
+    pub fn new(frame_bytes_max: usize) -> Buffer {
+        Buffer {
+            frame_bytes_max,
+            bytes: Vec::new(),
+            frames: SmallVec::new(),
+            has_changes: false,
+            sealed: Position(0),
+            changed: Position(0),
+            synced: Position(0),
+        }
+    }
+
     /// Whether there is nothing to write.
     #[inline]
     pub fn is_empty(&self) -> bool {
@@ -49,7 +69,7 @@ impl Buffer {
     /// Appends an item.
     #[inline]
     pub fn push(&mut self, item: &Item<'_>) {
-        if self.frames.last().is_none_or(|last| self.bytes.len() - last.at >= FRAME_BYTES_MAX) {
+        if self.frames.last().is_none_or(|last| self.bytes.len() - last.at >= self.frame_bytes_max) {
             self.begin_frame();
         }
         self.has_changes |=
@@ -111,7 +131,7 @@ impl Buffer {
         from: usize,
     ) {
         let (records, count) = (log.records_since(from), (log.count() - from) as u32);
-        if records.len() <= FRAME_BYTES_MAX {
+        if records.len() <= self.frame_bytes_max {
             return self.push(&Item::Records { partition, epoch, first, count, records });
         }
         self.long_operation(partition, epoch, first, log, from);
@@ -135,7 +155,7 @@ impl Buffer {
         while let Some(range) = ends.next() {
             count += 1;
             let is_last = ends.peek().is_none();
-            if !is_last && range.end - start < FRAME_BYTES_MAX {
+            if !is_last && range.end - start < self.frame_bytes_max {
                 continue;
             }
             self.begin_frame();

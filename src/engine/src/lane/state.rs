@@ -93,7 +93,7 @@ impl LaneState {
             stats: Stats::default(),
             waiters: Queues::default(),
             lone_log: if config.keeps_journal { RecordLog::new() } else { RecordLog::counting() },
-            journal: config.keeps_journal.then(Box::default),
+            journal: config.keeps_journal.then(|| Box::new(Buffer::new(config.journal_frame_bytes_max))),
             rewritten: None,
             shared: Vec::new(),
             unsaved: VecDeque::new(),

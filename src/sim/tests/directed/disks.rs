@@ -24,7 +24,8 @@ pub(super) fn cluster(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
 }
 
 pub(super) fn empty_cluster(seed: u64, replicas: u8, mutation: Mutation) -> Cluster {
-    let config = EngineConfig { mutation, ..EngineConfig::default() };
+    // With small frames, operations span several frames, and a power cut can interrupt one.
+    let config = EngineConfig { mutation, journal_frame_bytes_max: 512, ..EngineConfig::default() };
     let settings =
         ClusterSettings { partitions: 16, replicas, min_copies: replicas, survival: Survival::Auto };
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, settings);
