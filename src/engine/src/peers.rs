@@ -137,7 +137,7 @@ pub struct Peer {
     /// When the last heartbeat was sent. A valid ack of a heartbeat cannot echo a later time.
     heartbeat_sent_us: u64,
     /// When the peer was last sent a whole partition table at its request.
-    table_told_us: Option<u64>,
+    table_sent_us: Option<u64>,
     lease_until_us: u64,
     granted_until_us: u64,
     /// Partitions of which the peer was the primary, and for which this node has promised a later epoch. Each stays
@@ -188,7 +188,7 @@ impl Arrivals {
 
 /// The minimum time between two whole partition tables sent to one peer on request. This is half the interval at which
 /// the peer repeats its request.
-const TABLE_TOLD_EVERY_US: u64 = 50_000;
+const TABLE_SEND_INTERVAL_US: u64 = 50_000;
 /// The maximum bytes of operations and replies in flight to a peer; further ones wait. A link can buffer more than
 /// this, which leaves room for the message that crosses the limit, and for records.
 const URGENT_BYTES_MAX: usize = 64 << 20;
@@ -201,7 +201,7 @@ pub enum Arrival {
     /// The operation may run.
     Welcome,
     /// The operation must wait, because too many replies to its sender are in flight.
-    EarlyChunk,
+    Throttled,
     /// The operation must not run, because it is a duplicate or is too old to rule that out.
     Again,
 }
@@ -242,7 +242,7 @@ pub struct Peers {
     trusted_from_us: u64,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
     /// Peers whose views have changed since they were last passed to the lanes.
-    news: SmallVec<[NodeId; 4]>,
+    changed: SmallVec<[NodeId; 4]>,
 }
 
 impl Peers {
@@ -261,7 +261,7 @@ impl Peers {
             load: Load::default(),
             trusted_from_us: 0,
             outgoing: VecDeque::new(),
-            news: SmallVec::new(),
+            changed: SmallVec::new(),
         }
     }
 
@@ -326,11 +326,11 @@ impl Peers {
 
     /// Forgets the peers that `keep` rejects, unless they are still linked or hold an unexpired lease from this node.
     pub fn retain(&mut self, now_us: u64, mut keep: impl FnMut(NodeId) -> bool) {
-        let Peers { peers, news, .. } = self;
+        let Peers { peers, changed, .. } = self;
         peers.retain(|&node, peer| {
             let stays = peer.linked || now_us < peer.granted_until_us || keep(node);
             if !stays {
-                news.push(node);
+                changed.push(node);
             }
             stays
         });
@@ -343,7 +343,7 @@ impl Peers {
         match peer.forwards.note(number) {
             false => Arrival::Again,
             true if peer.has_room() => Arrival::Welcome,
-            true => Arrival::EarlyChunk,
+            true => Arrival::Throttled,
         }
     }
 
@@ -442,7 +442,7 @@ impl Peers {
             if !peer.urgent.is_empty() && peer.urgent.len() + urgent.len() > BATCH_BYTES_MAX {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
             }
-            pour(urgent, &mut peer.urgent);
+            move_bytes(urgent, &mut peer.urgent);
             if peer.urgent.len() >= BATCH_BYTES_MAX {
                 self.outgoing.push_back((node, Class::Hot, peer.urgent_frame(self.incarnation)));
             }
@@ -450,7 +450,7 @@ impl Peers {
         to.full.clear();
         // Messages that must follow records are sent as urgent if no records are waiting.
         let is_behind = !to.marks.is_empty() || !peer.records.is_empty();
-        pour(&mut to.records, if is_behind { &mut peer.records } else { &mut peer.urgent });
+        move_bytes(&mut to.records, if is_behind { &mut peer.records } else { &mut peer.urgent });
         peer.marks.append(&mut to.marks);
         true
     }
@@ -458,13 +458,13 @@ impl Peers {
     /// Whether the view of any peer has changed since the views were last passed to the lanes.
     #[inline(always)]
     pub fn has_news(&self) -> bool {
-        !self.news.is_empty()
+        !self.changed.is_empty()
     }
 
     /// Takes the changed peer views, to be passed to the lanes. The view is `None` for a peer that was removed.
     pub fn take_news(&mut self) -> SmallVec<[(NodeId, Option<PeerView>); 4]> {
         let peer_view = |node: NodeId| (node, self.peers.get(&node).map(Peer::peer_view));
-        self.news.drain(..).map(peer_view).collect()
+        self.changed.drain(..).map(peer_view).collect()
     }
 
     /// The version of the latest partition table that ended an epoch.
@@ -475,13 +475,13 @@ impl Peers {
     /// Marks the view of a peer as changed.
     #[inline]
     fn note(&mut self, node: NodeId) {
-        if self.news.last() != Some(&node) {
-            self.news.push(node);
+        if self.changed.last() != Some(&node) {
+            self.changed.push(node);
         }
     }
 
     fn note_all(&mut self) {
-        self.news = self.peers.keys().copied().collect();
+        self.changed = self.peers.keys().copied().collect();
     }
 
     /// Queues a message on the control stream, apart from bulk and hot traffic. Does nothing if the peer can't read
@@ -529,11 +529,11 @@ impl Peers {
                 frame.append(&mut peer.control);
                 self.outgoing.push_back((node, Class::Control, frame.into()));
             }
-            let under_way = peer.in_flight.len();
+            let in_flight = peer.in_flight.len();
             let records_go = !peer.records.is_empty()
-                && (under_way < self.config.batches_in_flight
+                && (in_flight < self.config.batches_in_flight
                     || (peer.records.len() >= self.config.batch_bytes
-                        && under_way < self.config.batches_in_flight_max
+                        && in_flight < self.config.batches_in_flight_max
                         && peer.in_flight.iter().map(|batch| batch.bytes).sum::<usize>() < RECORD_BYTES_MAX));
             let heartbeat = now_us >= peer.batch_sent_us + self.config.heartbeat_us
                 || (peer.backlog.bytes() > URGENT_BYTES_MAX / 2 && peer.backlog.is_unasked());
@@ -617,12 +617,12 @@ impl Peers {
         Ok(marks)
     }
 
-    /// Whether `node` may be sent the whole partition table now, which is allowed once per `TABLE_TOLD_EVERY_US`.
+    /// Whether `node` may be sent the whole partition table now, which is allowed once per `TABLE_SEND_INTERVAL_US`.
     pub fn may_tell_table(&mut self, node: NodeId, now_us: u64) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
-        let due = peer.table_told_us.is_none_or(|told_us| now_us >= told_us + TABLE_TOLD_EVERY_US);
+        let due = peer.table_sent_us.is_none_or(|told_us| now_us >= told_us + TABLE_SEND_INTERVAL_US);
         if due {
-            peer.table_told_us = Some(now_us);
+            peer.table_sent_us = Some(now_us);
         }
         due
     }
@@ -664,11 +664,11 @@ impl Peers {
     pub fn may_evict_for(&mut self, node: NodeId, now_us: u64) -> bool {
         self.note(node);
         let peer = self.peers.entry(node).or_default();
-        let heard_of_it = peer.evicted_for_us == 0 || peer.answered_us > peer.evicted_for_us;
-        if heard_of_it {
+        let is_load_current = peer.evicted_for_us == 0 || peer.answered_us > peer.evicted_for_us;
+        if is_load_current {
             peer.evicted_for_us = now_us;
         }
-        heard_of_it
+        is_load_current
     }
 
     /// Starts a new incarnation. Table versions restart, and earlier promises no longer apply.
@@ -687,7 +687,7 @@ impl Peers {
 }
 
 /// Moves all bytes, without a copy if `to` is empty.
-fn pour(from: &mut Vec<u8>, to: &mut Vec<u8>) {
+fn move_bytes(from: &mut Vec<u8>, to: &mut Vec<u8>) {
     if to.is_empty() {
         std::mem::swap(from, to);
     } else {
@@ -817,7 +817,7 @@ mod tests {
     }
 
     #[test]
-    fn what_arrives_twice_is_noticed() {
+    fn duplicate_numbers_are_detected() {
         let mut arrivals = Arrivals::default();
         for number in [1, 3, 2, 64, 63, 200, 5_000] {
             assert!(arrivals.note(number), "{number}");

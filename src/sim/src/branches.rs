@@ -41,25 +41,25 @@ pub struct Branches {
     takeovers: BTreeMap<Incarnation, Takeover>,
     known: BTreeMap<NodeId, Incarnation>,
     /// The latest epoch of each partition that any node of an incarnation has ever known.
-    reigns: BTreeMap<(Incarnation, PartitionId), Epoch>,
+    epochs: BTreeMap<(Incarnation, PartitionId), Epoch>,
 }
 
 impl Branches {
     /// Records which nodes have started an incarnation, and which nodes are in sync.
-    pub fn look(&mut self, cluster: &Cluster) {
-        self.look_for_takeovers(cluster);
+    pub fn observe(&mut self, cluster: &Cluster) {
+        self.detect_takeovers(cluster);
         let incarnations: BTreeSet<Incarnation> = self.known.values().copied().collect();
         let count = usize::from(cluster.settings().partitions);
         for incarnation in incarnations {
             for id in (0..count).map(|index| PartitionId(index as u16)) {
-                if let Some(primary) = self.primaries_of(cluster, incarnation, id) {
+                if let Some(primary) = self.primary_of(cluster, incarnation, id) {
                     self.share(cluster, primary, id);
                 }
             }
         }
     }
 
-    fn look_for_takeovers(&mut self, cluster: &Cluster) {
+    fn detect_takeovers(&mut self, cluster: &Cluster) {
         for (&node, sim) in cluster.nodes.iter().filter(|(_, sim)| sim.up) {
             let table = sim.engine.table();
             let before = self.known.insert(node, table.incarnation);
@@ -77,7 +77,7 @@ impl Branches {
 
     /// Notes that an operation on a partition was answered by `node`.
     pub fn acknowledged(&mut self, cluster: &Cluster, node: NodeId, partition: PartitionId) -> Mark {
-        self.look_for_takeovers(cluster);
+        self.detect_takeovers(cluster);
         let Table { incarnation, carried_by, .. } = **cluster.engine(node).table();
         self.clock += 1;
         let at = self.clock;
@@ -86,7 +86,7 @@ impl Branches {
         if left_at == cluster.events_count && former.0 != 0 && carried_by != Some(node) {
             return Mark { partition, at, incarnation: former, primary: Some(node) };
         }
-        let primary = self.primaries_of(cluster, incarnation, partition);
+        let primary = self.primary_of(cluster, incarnation, partition);
         if let Some(primary) = primary {
             self.share(cluster, primary, partition);
         }
@@ -126,19 +126,14 @@ impl Branches {
     /// The primary of a partition in an incarnation, if there is one: the node that leads the latest epoch that any
     /// node of the incarnation has ever known. A deposed node therefore does not count as primary again just because
     /// all other nodes have moved on to the next incarnation.
-    fn primaries_of(
-        &mut self,
-        cluster: &Cluster,
-        incarnation: Incarnation,
-        id: PartitionId,
-    ) -> Option<NodeId> {
+    fn primary_of(&mut self, cluster: &Cluster, incarnation: Incarnation, id: PartitionId) -> Option<NodeId> {
         let known = cluster.nodes.iter().filter_map(|(&node, sim)| {
             let partition = sim.engine.partitions().get(id.index())?;
             let is_of_it = sim.up && sim.engine.table().incarnation == incarnation;
             is_of_it.then_some((partition.epoch, partition.is_primary(), node))
         });
         let (epoch, leads, node) = known.max()?;
-        let latest = self.reigns.entry((incarnation, id)).or_default();
+        let latest = self.epochs.entry((incarnation, id)).or_default();
         *latest = epoch.max(*latest);
         (leads && epoch == *latest).then_some(node)
     }
@@ -154,7 +149,7 @@ mod tests {
     /// first node had moved to a later incarnation, the deposed node seemed to be primary again, and was wrongly
     /// expected to have the operation.
     #[test]
-    fn who_stays_behind_leads_nothing_again() {
+    fn a_deposed_node_does_not_count_as_primary_again() {
         let settings =
             ClusterSettings { partitions: 4, replicas: 2, min_copies: 2, survival: Survival::Auto };
         let (mut cluster, nodes) = formed(71, settings, 2);
@@ -166,13 +161,13 @@ mod tests {
         let mut led = table.partition_ids().filter(|id| table.partitions[id.index()].primary == away);
         let partition = led.next().expect("balance");
         let first = table.incarnation;
-        branches.look(&cluster);
+        branches.observe(&cluster);
         cluster.pause(away, 20 * SECOND_US);
         let alone = |cluster: &Cluster| {
             cluster.agreed().is_some_and(|table| table.partitions.iter().all(|it| it.isr == [leader]))
         };
         assert!(cluster.run_until(15 * SECOND_US, alone), "{:?}", cluster.agreed());
-        branches.look(&cluster);
+        branches.observe(&cluster);
         let mark = branches.acknowledged(&cluster, leader, partition);
         assert_eq!(mark.primary, Some(leader));
         let newcomer = cluster.start();
@@ -180,7 +175,7 @@ mod tests {
             cluster.agreed().is_some_and(|table| table.partitions.iter().all(|it| it.isr.len() == 2))
         };
         assert!(cluster.run_until(10 * SECOND_US, two), "{:?}", cluster.agreed());
-        branches.look(&cluster);
+        branches.observe(&cluster);
         for other in [leader, newcomer] {
             cluster.network.cut(away, other);
             cluster.network.cut(other, away);
@@ -188,7 +183,7 @@ mod tests {
         cluster.crash(leader);
         for _ in 0..400 {
             cluster.run(100_000);
-            branches.look(&cluster);
+            branches.observe(&cluster);
         }
         let lives = [newcomer, away].map(|node| cluster.engine(node).table().incarnation);
         assert!(lives.iter().all(|&life| life > first) && lives[0] != lives[1], "{lives:?}");

@@ -3,7 +3,7 @@
 use crate::checks::Violation;
 use crate::operations::{self, OperationCounts};
 use crate::scenario::{Scenario, Summary};
-use crate::terms::Course;
+use crate::terms::FaultMode;
 use ringdove_core::mutants::Mutation;
 use std::fs::{self, File};
 use std::io::BufWriter;
@@ -38,7 +38,8 @@ pub struct Campaign {
     pub progress: bool,
     /// Only simulate supervisors and operators, without clients: many more seeds per second.
     pub only_operations: bool,
-    /// Skip the seeds without [outages](Course::Outages), about five in six. The seeds with outages find the most bugs.
+    /// Skip the seeds without [outages](FaultMode::Outages), about five in six. The seeds with outages find the
+    /// most bugs.
     pub only_outages: bool,
     /// Seeds that are multiples of this number run twice, and must produce the same trace. 0 disables the check.
     pub twice_every: u64,
@@ -63,7 +64,7 @@ impl Default for Campaign {
 
 /// A run that violated an invariant.
 #[derive(Clone, Debug)]
-pub struct Broken {
+pub struct FailedRun {
     /// The run.
     pub scenario: Scenario,
     /// The invariant, and how it was violated.
@@ -72,7 +73,7 @@ pub struct Broken {
     pub trace: Option<PathBuf>,
 }
 
-impl fmt::Display for Broken {
+impl fmt::Display for FailedRun {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Scenario { seed, fault_s, .. } = self.scenario;
         writeln!(f, "seed {seed} at commit {}: {}", commit(), self.violation)?;
@@ -92,7 +93,7 @@ pub struct Report {
     /// Runs that were made twice, to compare their traces.
     pub compared: u64,
     /// The failed runs, sorted by seed.
-    pub broken: Vec<Broken>,
+    pub broken: Vec<FailedRun>,
     /// The totals of all runs that passed.
     pub totals: Summary,
     /// Counts of the runs that simulate supervisors and operators.
@@ -149,7 +150,7 @@ impl Campaign {
                         if seed >= until.load(Ordering::Relaxed) {
                             break;
                         }
-                        if self.only_outages && Scenario::new(seed).course() != Course::Outages {
+                        if self.only_outages && Scenario::new(seed).course() != FaultMode::Outages {
                             continue;
                         }
                         let outcome = self.run_one(seed);
@@ -172,7 +173,7 @@ impl Campaign {
                             }
                         }
                         if self.progress && (report.runs.is_multiple_of(20) || report.runs == self.seeds) {
-                            self.tell(&report, begin.elapsed());
+                            self.print_progress(&report, begin.elapsed());
                         }
                     }
                 });
@@ -190,13 +191,13 @@ impl Campaign {
 
     /// Runs both simulations of a seed: the one with clients, and the one of supervisors and
     /// operators.
-    fn run_one(&self, seed: u64) -> Result<(Summary, OperationCounts), Box<Broken>> {
+    fn run_one(&self, seed: u64) -> Result<(Summary, OperationCounts), Box<FailedRun>> {
         let scenario = Scenario { seed, fault_s: self.fault_s, mutation: self.mutation, rogue: false };
         let outcome = caught(|| self.simulate(&scenario));
         outcome.map_err(|violation| {
             // A search for the first failing seed needs no trace.
             let trace = if self.first_only { None } else { write_trace(&scenario) };
-            Box::new(Broken { scenario, violation, trace })
+            Box::new(FailedRun { scenario, violation, trace })
         })
     }
 
@@ -216,7 +217,7 @@ impl Campaign {
         outcome.and_then(|summary| Ok((summary, operations::run(seed, self.mutation)?)))
     }
 
-    fn tell(&self, report: &Report, elapsed: Duration) {
+    fn print_progress(&self, report: &Report, elapsed: Duration) {
         let rate = report.runs as f64 / elapsed.as_secs_f64();
         let (runs, seeds, broken) = (report.runs, self.seeds, report.broken.len());
         eprint!("\r{runs} of {seeds} seeds, {rate:.1} a second, {broken} broken ");

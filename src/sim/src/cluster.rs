@@ -9,7 +9,7 @@ use crate::clock::Clock;
 use crate::disk::Disk;
 use crate::network::{Network, NetworkConfig};
 use crate::raft_log::{Committed, LogConfig, RaftLog};
-use crate::raft_voter::VoterSeat;
+use crate::raft_voter::VoterState;
 use crate::random::Random;
 use bytes::Bytes;
 use ringdove_core::frame::Class;
@@ -106,7 +106,7 @@ pub struct SimNode {
     /// The machine whose disk the node uses, if the node has a data directory.
     pub disk: Option<u16>,
     /// The node's Raft state. A node with a data directory has none until its engine outputs `JoinLog`.
-    pub(crate) seat: Option<VoterSeat>,
+    pub(crate) voter_state: Option<VoterState>,
     /// The incarnation that the node left most recently, and the [count of events](Cluster::events_count) at that
     /// moment.
     pub former: (Incarnation, u64),
@@ -132,7 +132,7 @@ pub struct SimSeeds {
 
 /// The parameters of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Seat {
+pub struct NodeSpec {
     /// The number of the machine, which determines the node's address and name.
     pub machine: u16,
     /// The node's relative share of the partitions. A node of weight 0 is a witness, which holds no data.
@@ -276,32 +276,32 @@ impl Cluster {
 
     /// Starts a node with the usual weight on a machine of its own.
     pub fn start(&mut self) -> NodeId {
-        self.start_on(Seat { machine: self.nodes.len() as u16, weight: 100, clock: Clock::TRUE })
+        self.start_on(NodeSpec { machine: self.nodes.len() as u16, weight: 100, clock: Clock::TRUE })
     }
 
     /// Starts a node. The first node forms the cluster, and the others join through a live node. The node gets a new
-    /// node id even if an earlier process had the same `Seat`.
-    pub fn start_on(&mut self, seat: Seat) -> NodeId {
+    /// node id even if an earlier process had the same `NodeSpec`.
+    pub fn start_on(&mut self, node_spec: NodeSpec) -> NodeId {
         let forms = self.nodes.is_empty();
-        let node = self.start_unlinked(seat, forms);
+        let node = self.start_unlinked(node_spec, forms);
         if !forms {
-            self.knock(node);
+            self.connect_to_member(node);
         }
         node
     }
 
     /// Starts a node without connecting it to other nodes. If `forms` is true, the node forms its own cluster.
-    pub fn start_unlinked(&mut self, seat: Seat, forms: bool) -> NodeId {
+    pub fn start_unlinked(&mut self, node_spec: NodeSpec, forms: bool) -> NodeId {
         let node = NodeId(self.random.next() | 1);
-        let quic = address_of(seat.machine);
+        let quic = address_of(node_spec.machine);
         let member = Member {
             node,
-            name: format!("n{}", seat.machine),
+            name: format!("n{}", node_spec.machine),
             quic,
             resp: quic,
             admin: quic,
             zone: None,
-            weight: seat.weight,
+            weight: node_spec.weight,
             status: MemberStatus::Up,
         };
         let mut config = self.config;
@@ -309,21 +309,24 @@ impl Cluster {
         config.holds_level = self.holds_level;
         config.keeps_journal = self.sync_us.is_some();
         let mut engine = Engine::new(member, config, MembershipConfig::default(), self.random.next());
-        let disk = self.sync_us.map(|_| seat.machine);
+        let disk = self.sync_us.map(|_| node_spec.machine);
         let mut forms = forms;
         if disk.is_some() {
-            let now = engine.clocks(seat.clock.read(self.now_us));
-            forms &=
-                !self.disks.entry(seat.machine).or_default().read(&mut engine, now, self.config.mutation);
+            let now = engine.clocks(node_spec.clock.read(self.now_us));
+            forms &= !self.disks.entry(node_spec.machine).or_default().read(
+                &mut engine,
+                now,
+                self.config.mutation,
+            );
         }
         let sim = SimNode {
             engine,
             up: true,
             paused_until_us: 0,
             left: false,
-            clock: seat.clock,
+            clock: node_spec.clock,
             disk,
-            seat: disk.is_none().then(|| VoterSeat::new(node.as_voter())),
+            voter_state: disk.is_none().then(|| VoterState::new(node.as_voter())),
             former: (Incarnation(0), 0),
             gave_way: 0,
             held: VecDeque::new(),
@@ -361,8 +364,8 @@ impl Cluster {
     }
 
     /// Starts a node that finds the others, and forms a cluster with them, only through its seeds.
-    pub fn start_seeded(&mut self, seat: Seat, seeds: SimSeeds) -> NodeId {
-        let node = self.start_unlinked(seat, false);
+    pub fn start_seeded(&mut self, node_spec: NodeSpec, seeds: SimSeeds) -> NodeId {
+        let node = self.start_unlinked(node_spec, false);
         self.input(node, |engine, _| engine.has_seeds());
         self.set_seeds(node, seeds);
         node
@@ -408,7 +411,8 @@ impl Cluster {
         if !self.proves_deaths || self.lives(peer) {
             return;
         }
-        let at = |other: &NodeId| self.engine(*other).member().quic == addr && self.converse(node, *other);
+        let at =
+            |other: &NodeId| self.engine(*other).member().quic == addr && self.can_communicate(node, *other);
         if let Some(other) = self.live().into_iter().find(at) {
             self.input(node, |engine, now| engine.replaced(now, peer));
             self.connect(node, other);
@@ -417,7 +421,7 @@ impl Cluster {
 
     /// Connects a node that has not joined, or has no links, to a live node of a cluster, as a driver does by dialling
     /// its seeds. Otherwise two new nodes and a forgotten member could stay linked only with each other.
-    fn knock(&mut self, node: NodeId) {
+    fn connect_to_member(&mut self, node: NodeId) {
         let seeds: Vec<NodeId> = self
             .live()
             .into_iter()
@@ -566,7 +570,7 @@ impl Cluster {
         }
         let Some(Scheduled { at_us, event, .. }) = self.events.pop() else { return Step::Idle };
         self.now_us = self.now_us.max(at_us);
-        self.happen(event)
+        self.handle_event(event)
     }
 
     /// Runs the simulation for `us` microseconds of virtual time.
@@ -600,7 +604,7 @@ impl Cluster {
     }
 
     /// Whether two processes can reach each other now.
-    pub(crate) fn converse(&self, a: NodeId, b: NodeId) -> bool {
+    pub(crate) fn can_communicate(&self, a: NodeId, b: NodeId) -> bool {
         self.runs(a) && self.runs(b) && self.network.reaches(a, b) && self.network.reaches(b, a)
     }
 
@@ -616,7 +620,7 @@ impl Cluster {
     /// Opens a link between two nodes, if they can reach each other and support a common level.
     pub fn connect(&mut self, a: NodeId, b: NodeId) {
         if a != b
-            && self.converse(a, b)
+            && self.can_communicate(a, b)
             && self.are_of_one_level(a, b)
             && self.network.link(a, b, self.now_us)
         {
@@ -731,7 +735,7 @@ impl Cluster {
         }
     }
 
-    fn happen(&mut self, event: Event) -> Step {
+    fn handle_event(&mut self, event: Event) -> Step {
         let receiver = Cluster::receiver(&event);
         if let Some(node) = receiver {
             let Some(sim) = self.nodes.get(&node).filter(|sim| sim.up && !sim.left) else {
@@ -832,7 +836,7 @@ impl Cluster {
             if !joined || self.network.neighbours(node).is_empty() {
                 match self.nodes[&node].seeds.clone() {
                     Some(seeds) => self.dial_seeds(node, &seeds),
-                    None => self.knock(node),
+                    None => self.connect_to_member(node),
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Simulated disks. A machine's data directory outlives its processes, and a power cut loses unsynced bytes.
 
-use crate::raft_voter::VoterSeat;
+use crate::raft_voter::VoterState;
 use crate::random::Random;
 use ringdove_core::mutants::{Mutant, Mutation};
 use ringdove_core::time::Now;
@@ -35,7 +35,7 @@ pub struct Disk {
     has_lost: bool,
     /// The node's Raft state. Every change to this state is synced at once.
     #[serde(skip)]
-    pub seat: Option<VoterSeat>,
+    pub voter_state: Option<VoterState>,
     /// Whether the next process is started with `--data-moved`.
     #[serde(skip)]
     pub is_moved: bool,
@@ -173,7 +173,7 @@ impl Disk {
             _ if has_lost => Condition::AfterBoot,
             _ => Condition::Whole,
         };
-        let (end, log) = (Position(self.end() as u64), self.seat.as_ref().map(VoterSeat::stored));
+        let (end, log) = (Position(self.end() as u64), self.voter_state.as_ref().map(VoterState::stored));
         engine.resume(now, Arrival { condition, end, log, is_moved })
     }
 }

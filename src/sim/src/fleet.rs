@@ -235,7 +235,7 @@ impl Fleet {
         while let Some(entry) = self.events.first_entry().filter(|entry| entry.key().0 <= end_us) {
             self.now_us = entry.key().0;
             let event = entry.remove();
-            self.happen(event);
+            self.handle_event(event);
         }
         self.now_us = end_us;
     }
@@ -249,7 +249,7 @@ impl Fleet {
         self.now_us - begin_us
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let now = self.now();
         match event {
             Event::Datagram(_, to, _) | Event::Tick(to) | Event::Order(to, _) if self.dead.contains(&to) => {}

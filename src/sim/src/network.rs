@@ -155,14 +155,14 @@ impl Network {
         {
             return arrivals;
         }
-        let replicas = 1 + usize::from(random.per_million(self.config.duplicate_per_million));
-        for replica in 0..replicas {
+        let deliveries = 1 + usize::from(random.per_million(self.config.duplicate_per_million));
+        for delivery in 0..deliveries {
             let mut at_us = now_us + self.delay_between_us(random, from, to);
             if !self.config.reorder {
                 let latest = self.arrivals.entry((from, to, class.index())).or_default();
                 at_us = at_us.max(*latest + 1);
                 *latest = at_us;
-            } else if replica > 0 && random.per_million(300_000) {
+            } else if delivery > 0 && random.per_million(300_000) {
                 at_us += random.below(LATE_US_MAX);
             }
             arrivals.push(at_us);

@@ -7,7 +7,7 @@
 
 use crate::checks::{Violation, unsettled};
 use crate::clock::Clock;
-use crate::cluster::{Cluster, Seat, SimSeeds};
+use crate::cluster::{Cluster, NodeSpec, SimSeeds};
 use crate::counts::counts;
 use crate::network::NetworkConfig;
 use ringdove_commands::command;
@@ -116,7 +116,7 @@ impl Run {
     }
 
     fn start(&mut self, machine: u16, seeds: SimSeeds) -> NodeId {
-        self.cluster.start_seeded(Seat { machine, weight: 100, clock: Clock::TRUE }, seeds)
+        self.cluster.start_seeded(NodeSpec { machine, weight: 100, clock: Clock::TRUE }, seeds)
     }
 
     /// Seeds that name all machines.

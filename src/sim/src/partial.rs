@@ -199,7 +199,7 @@ mod tests {
 
     #[cfg(feature = "mutants")]
     #[test]
-    fn the_rules_of_before_are_noticed() {
+    fn the_mutants_are_detected() {
         use ringdove_core::mutants::Mutant;
         let relays = links_are_cut(1, 3, &both(&[(1, 2)]), Mutation::of(Mutant::NoRelays));
         assert!(relays.is_err(), "every key was served without a relay");

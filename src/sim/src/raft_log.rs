@@ -12,7 +12,7 @@
 
 use crate::cluster::{Cluster, Event};
 use crate::counts::counts;
-use crate::raft_voter::{Logged, VoterSeat};
+use crate::raft_voter::{Logged, VoterState};
 use ringdove_core::ids::{Incarnation, NodeId, VoterId};
 use ringdove_core::quorum::{Leadership, Voters};
 use ringdove_core::table::{Table, TableChange, TableEntry};
@@ -89,7 +89,7 @@ pub struct RaftLog {
     /// A leader that is to be replaced although it is alive.
     deposed: Option<NodeId>,
     /// The term and leader that each node was last notified of.
-    told: BTreeMap<NodeId, (u64, Option<NodeId>)>,
+    notified: BTreeMap<NodeId, (u64, Option<NodeId>)>,
     /// The newest partition table sent to each voter.
     sent: BTreeMap<NodeId, Arc<Table>>,
 }
@@ -111,7 +111,7 @@ impl RaftLog {
             commits_until_us: 0,
             committed_term: 0,
             deposed: None,
-            told: BTreeMap::new(),
+            notified: BTreeMap::new(),
             sent: BTreeMap::new(),
         }
     }
@@ -129,7 +129,7 @@ impl RaftLog {
         self.config = Voters::joint(sets);
         self.index += 1;
         // All nodes are notified, including those that no longer vote.
-        self.told.values_mut().for_each(|told| *told = (0, None));
+        self.notified.values_mut().for_each(|notified| *notified = (0, None));
     }
 
     /// Deposes the leader; another voter is elected at once, if one can be.
@@ -152,28 +152,30 @@ impl Cluster {
     }
 
     /// The Raft state of a process, or `None` if the process does not take part in Raft yet.
-    fn seat(&self, node: NodeId) -> Option<&VoterSeat> {
-        self.nodes.get(&node)?.seat.as_ref()
+    fn voter_state(&self, node: NodeId) -> Option<&VoterState> {
+        self.nodes.get(&node)?.voter_state.as_ref()
     }
 
     /// Changes the Raft state of a process, and syncs it to its data directory.
-    fn change_seat(&mut self, node: NodeId, change: impl FnOnce(&mut VoterSeat)) {
+    fn change_voter_state(&mut self, node: NodeId, change: impl FnOnce(&mut VoterState)) {
         let Some(sim) = self.nodes.get_mut(&node).filter(|sim| sim.up) else { return };
-        let Some(seat) = &mut sim.seat else { return };
-        change(seat);
+        let Some(voter_state) = &mut sim.voter_state else { return };
+        change(voter_state);
         if let Some(disk) = sim.disk.and_then(|machine| self.disks.get_mut(&machine)) {
-            seat.writes += 1;
-            disk.seat = Some(seat.clone());
-            let written = Event::LogWritten(node, seat.voter, seat.writes);
+            voter_state.writes += 1;
+            disk.voter_state = Some(voter_state.clone());
+            let written = Event::LogWritten(node, voter_state.voter, voter_state.writes);
             self.after(0, written);
         }
     }
 
     /// The process that answers `node` as `voter` in this incarnation, if the two can exchange Raft messages.
     fn reached(&self, incarnation: Incarnation, node: NodeId, voter: VoterId) -> Option<NodeId> {
-        let (own, other) = (self.seat(node)?, self.engine(node).process_of(voter));
-        let fits = self.seat(other).is_some_and(|seat| seat.voter == voter && seat.answers(incarnation));
-        (fits && self.converse(node, other) && self.engine(other).process_of(own.voter) == node)
+        let (own, other) = (self.voter_state(node)?, self.engine(node).process_of(voter));
+        let fits = self
+            .voter_state(other)
+            .is_some_and(|voter_state| voter_state.voter == voter && voter_state.answers(incarnation));
+        (fits && self.can_communicate(node, other) && self.engine(other).process_of(own.voter) == node)
             .then_some(other)
     }
 
@@ -189,24 +191,24 @@ impl Cluster {
         let (Some(leader), logged) = (log.leader, log.logged()) else { return };
         for &voter in voters {
             let Some(node) = self.reached(incarnation, leader, voter) else { continue };
-            let is_current = |seat: &VoterSeat| {
-                seat.length().0 == logged.index && (node == leader || seat.tail.is_empty())
+            let is_current = |voter_state: &VoterState| {
+                voter_state.length().0 == logged.index && (node == leader || voter_state.tail.is_empty())
             };
-            if !self.seat(node).is_some_and(is_current) {
-                self.change_seat(node, |seat| {
-                    seat.logged = Some(logged.clone());
-                    seat.tail.retain(|_| node == leader);
+            if !self.voter_state(node).is_some_and(is_current) {
+                self.change_voter_state(node, |voter_state| {
+                    voter_state.logged = Some(logged.clone());
+                    voter_state.tail.retain(|_| node == leader);
                 });
             }
         }
     }
 
     pub(crate) fn form_log(&mut self, node: NodeId, table: Table) {
-        let Some(voter) = self.seat(node).map(|seat| seat.voter) else { return };
+        let Some(voter) = self.voter_state(node).map(|voter_state| voter_state.voter) else { return };
         self.committed.takeovers += u64::from(!self.logs.is_empty());
         self.join_log(node, voter, table.incarnation);
         let log = RaftLog::of_one(node, voter, Arc::new(table));
-        self.change_seat(node, |seat| seat.logged = Some(log.logged()));
+        self.change_voter_state(node, |voter_state| voter_state.logged = Some(log.logged()));
         self.logs.insert(log.table.incarnation, log);
         self.serve_logs();
     }
@@ -219,15 +221,16 @@ impl Cluster {
         if let Some(disk) = &mut disk {
             disk.sync(&mut sim.engine, disk.end());
         }
-        let before = sim.seat.take().or_else(|| disk.and_then(|disk| disk.seat.clone()));
-        let group = before.as_ref().and_then(VoterSeat::group);
-        let mut seat = before.filter(|seat| seat.voter == voter).unwrap_or_else(|| VoterSeat::new(voter));
-        if seat.group() != Some(incarnation) {
-            seat.leave();
+        let before = sim.voter_state.take().or_else(|| disk.and_then(|disk| disk.voter_state.clone()));
+        let group = before.as_ref().and_then(VoterState::group);
+        let mut voter_state =
+            before.filter(|voter_state| voter_state.voter == voter).unwrap_or_else(|| VoterState::new(voter));
+        if voter_state.group() != Some(incarnation) {
+            voter_state.leave();
         }
-        let left = group.filter(|&group| seat.group() != Some(group));
-        sim.seat = Some(seat);
-        self.change_seat(node, |_| ());
+        let left = group.filter(|&group| voter_state.group() != Some(group));
+        sim.voter_state = Some(voter_state);
+        self.change_voter_state(node, |_| ());
         if let Some(left) = left
             && let Some(log) = self.logs.get_mut(&left)
         {
@@ -236,7 +239,7 @@ impl Cluster {
                 self.logs.remove(&left);
             }
         }
-        if self.logs.get(&incarnation).is_none_or(|log| !log.told.contains_key(&node)) {
+        if self.logs.get(&incarnation).is_none_or(|log| !log.notified.contains_key(&node)) {
             self.after(0, Event::Lead(incarnation, node, 0, None));
         }
     }
@@ -249,29 +252,32 @@ impl Cluster {
         term: u64,
         leader: Option<NodeId>,
     ) -> Option<Leadership> {
-        let logged =
-            self.seat(node)?.logged.as_ref().filter(|logged| logged.table.incarnation == incarnation)?;
-        let leader = leader.and_then(|leader| self.seat(leader)).map(|seat| seat.voter);
+        let logged = self
+            .voter_state(node)?
+            .logged
+            .as_ref()
+            .filter(|logged| logged.table.incarnation == incarnation)?;
+        let leader = leader.and_then(|leader| self.voter_state(leader)).map(|voter_state| voter_state.voter);
         Some(Leadership { incarnation, term, leader, voters: logged.voters.clone() })
     }
 
     /// Lets `node` propose an entry to the Raft log of its incarnation.
     pub fn propose(&mut self, node: NodeId, entry: TableEntry) {
-        let Some(incarnation) = self.seat(node).and_then(VoterSeat::group) else { return };
+        let Some(incarnation) = self.voter_state(node).and_then(VoterState::group) else { return };
         let Some(log) = self.logs.get(&incarnation) else { return };
         let (term, now_us) = (log.term, self.now().mono_us);
         if log.leader == Some(node) && self.has_majority(incarnation, node) {
             let slow_us = self.log_config.slow_us_max.max(10_000);
             let outage_us = self.log_config.unavailable_until_us.saturating_sub(self.now().mono_us);
-            let replicas = 1 + usize::from(self.random.per_million(self.log_config.duplicate_per_million));
+            let commits = 1 + usize::from(self.random.per_million(self.log_config.duplicate_per_million));
             let delay = outage_us + 2 * self.network.delay_us(&mut self.random) + self.random.below(slow_us);
             // Entries commit in the order of their proposals.
             let at_us = self.logs.get_mut(&incarnation).map_or(0, |log| {
                 log.commits_until_us = log.commits_until_us.max(now_us + delay);
                 log.commits_until_us
             });
-            for _ in 0..replicas {
-                self.change_seat(node, |seat| seat.tail.push(entry.clone()));
+            for _ in 0..commits {
+                self.change_voter_state(node, |voter_state| voter_state.tail.push(entry.clone()));
                 self.after(at_us - now_us, Event::Commit(incarnation, term, entry.clone()));
             }
         }
@@ -294,9 +300,9 @@ impl Cluster {
         }
         if let Some(leader) = log.leader.filter(|_| led) {
             // Remove the entry from the uncommitted tail, along with earlier entries that never reached a majority.
-            self.change_seat(leader, |seat| {
-                let position = seat.tail.iter().position(|other| other == entry);
-                seat.tail.drain(..position.map_or(0, |position| position + 1));
+            self.change_voter_state(leader, |voter_state| {
+                let position = voter_state.tail.iter().position(|other| other == entry);
+                voter_state.tail.drain(..position.map_or(0, |position| position + 1));
             });
         }
         self.append(incarnation, term, entry);
@@ -340,7 +346,7 @@ impl Cluster {
     }
 
     pub(crate) fn set_voters(&mut self, node: NodeId, voters: Vec<VoterId>) {
-        let Some(own) = self.seat(node) else { return };
+        let Some(own) = self.voter_state(node) else { return };
         let (me, Some(incarnation)) = (own.voter, own.group()) else { return };
         let Some(log) = self.logs.get(&incarnation).filter(|log| log.leader == Some(node)) else { return };
         if log.is_joint {
@@ -380,7 +386,8 @@ impl Cluster {
         let Some(leader) = log.leader.filter(|&leader| self.has_majority(incarnation, leader)) else {
             return;
         };
-        let stays = self.seat(leader).is_some_and(|seat| log.incoming.contains(&seat.voter));
+        let stays =
+            self.voter_state(leader).is_some_and(|voter_state| log.incoming.contains(&voter_state.voter));
         let Some(log) = self.logs.get_mut(&incarnation).filter(|_| !self.log_config.stays_joint) else {
             return;
         };
@@ -410,9 +417,9 @@ impl Cluster {
         let Some(log) = self.logs.get(&incarnation) else { return };
         let process = |&voter: &VoterId| {
             let live = self.nodes.iter().filter(|(_, sim)| sim.up && !sim.left);
-            let mut seats = live.filter_map(|(&node, sim)| Some((node, sim.seat.as_ref()?)));
-            match seats.find(|(_, seat)| seat.voter == voter) {
-                Some((node, seat)) => seat.answers(incarnation).then_some(node),
+            let mut node_specs = live.filter_map(|(&node, sim)| Some((node, sim.voter_state.as_ref()?)));
+            match node_specs.find(|(_, voter_state)| voter_state.voter == voter) {
+                Some((node, voter_state)) => voter_state.answers(incarnation).then_some(node),
                 None => Some(log.table.member_of(voter).map_or(voter.first_process(), |member| member.node)),
             }
         };
@@ -423,11 +430,12 @@ impl Cluster {
 
     /// Whether `node` would win the votes of a majority of the configuration in its own log.
     fn is_electable(&self, incarnation: Incarnation, node: NodeId) -> bool {
-        let Some(own) = self.seat(node).filter(|seat| seat.group() == Some(incarnation)) else {
+        let Some(own) = self.voter_state(node).filter(|voter_state| voter_state.group() == Some(incarnation))
+        else {
             return false;
         };
         let grants = |voter: VoterId| {
-            let other = self.reached(incarnation, node, voter).and_then(|other| self.seat(other));
+            let other = self.reached(incarnation, node, voter).and_then(|other| self.voter_state(other));
             other.is_some_and(|other| other.length() <= own.length())
         };
         own.logged
@@ -436,8 +444,10 @@ impl Cluster {
     }
 
     /// Makes the new leader's log the log of the group, and commits the leader's uncommitted entries.
-    fn take_office(&mut self, incarnation: Incarnation, leader: NodeId) {
-        let Some(VoterSeat { logged: Some(logged), tail, .. }) = self.seat(leader).cloned() else { return };
+    fn become_leader(&mut self, incarnation: Incarnation, leader: NodeId) {
+        let Some(VoterState { logged: Some(logged), tail, .. }) = self.voter_state(leader).cloned() else {
+            return;
+        };
         let Some(log) = self.logs.get_mut(&incarnation) else { return };
         if logged.index < log.index {
             tracing::error!(%leader, lost = log.index - logged.index, "a leader lacks committed entries");
@@ -449,7 +459,7 @@ impl Cluster {
             (log.incoming, log.config) = (logged.voters.all(), logged.voters);
         }
         let term = log.term;
-        self.change_seat(leader, |seat| seat.tail.clear());
+        self.change_voter_state(leader, |voter_state| voter_state.tail.clear());
         tail.iter().for_each(|entry| self.append(incarnation, term, entry));
     }
 
@@ -484,30 +494,30 @@ impl Cluster {
             log.term += 1;
             tracing::debug!(leader = ?elected, term = log.term, "Raft leader elected");
             self.committed.elections += 1;
-            self.take_office(incarnation, leader);
+            self.become_leader(incarnation, leader);
         }
     }
 
     fn follow_leader(&mut self, incarnation: Incarnation) {
         let Some(log) = self.logs.get(&incarnation) else { return };
-        let (news, table) = ((log.term, log.leader), log.table.clone());
+        let (leadership, table) = ((log.term, log.leader), log.table.clone());
         let Some(leader) = log.leader.filter(|&leader| self.runs(leader)) else { return };
         let ids = log.config.all();
         let voters: Vec<NodeId> =
             ids.iter().filter_map(|&voter| self.reached(incarnation, leader, voter)).collect();
-        let told: Vec<NodeId> = log.told.keys().chain(&voters).copied().collect();
+        let notified: Vec<NodeId> = log.notified.keys().chain(&voters).copied().collect();
         self.replicate(incarnation, &ids);
-        for node in told {
-            let known = self.logs.get(&incarnation).and_then(|log| log.told.get(&node));
-            if known != Some(&news) && self.converse(leader, node) {
+        for node in notified {
+            let known = self.logs.get(&incarnation).and_then(|log| log.notified.get(&node));
+            if known != Some(&leadership) && self.can_communicate(leader, node) {
                 let delay = self.network.delay_us(&mut self.random);
-                self.after(delay, Event::Lead(incarnation, node, news.0, news.1));
-                self.logs.get_mut(&incarnation).map(|log| log.told.insert(node, news));
+                self.after(delay, Event::Lead(incarnation, node, leadership.0, leadership.1));
+                self.logs.get_mut(&incarnation).map(|log| log.notified.insert(node, leadership));
             }
         }
         for node in voters {
             let sent = self.logs.get(&incarnation).and_then(|log| log.sent.get(&node));
-            if sent.is_none_or(|sent| sent.version < table.version) && self.converse(leader, node) {
+            if sent.is_none_or(|sent| sent.version < table.version) && self.can_communicate(leader, node) {
                 let delay = self.network.delay_us(&mut self.random);
                 self.after(delay, Event::Applied(node, table.clone()));
                 self.logs.get_mut(&incarnation).map(|log| log.sent.insert(node, table.clone()));

@@ -20,7 +20,7 @@ pub struct Logged {
 
 /// The Raft state of one voter.
 #[derive(Clone, Debug, Default)]
-pub struct VoterSeat {
+pub struct VoterState {
     /// The voter's id.
     pub voter: VoterId,
     /// The committed entries that the voter has received, or `None` while the voter is in no Raft group.
@@ -33,10 +33,10 @@ pub struct VoterSeat {
     pub writes: u64,
 }
 
-impl VoterSeat {
+impl VoterState {
     /// Creates the state of a voter with an empty log.
-    pub fn new(voter: VoterId) -> VoterSeat {
-        VoterSeat { voter, ..VoterSeat::default() }
+    pub fn new(voter: VoterId) -> VoterState {
+        VoterState { voter, ..VoterState::default() }
     }
 
     /// The incarnation of the voter's Raft group.

@@ -33,15 +33,15 @@ pub struct Rogue {
 
 /// The parts of a node's state that an invalid message must not change.
 #[derive(Debug, PartialEq)]
-struct Picture {
+struct NodeState {
     table: (Incarnation, TableVersion),
     leader: (u64, Option<NodeId>),
     lease_until_us: u64,
-    partitions: Vec<PartitionPicture>,
+    partitions: Vec<PartitionState>,
 }
 
 #[derive(Debug, PartialEq)]
-struct PartitionPicture {
+struct PartitionState {
     epoch: Epoch,
     promised: Epoch,
     leads: bool,
@@ -49,9 +49,9 @@ struct PartitionPicture {
     staged: Option<(Sequence, u64)>,
 }
 
-impl Picture {
-    fn of(engine: &Engine, rogue: NodeId) -> Picture {
-        let partition = |it: &ringdove_engine::partition::Partition| PartitionPicture {
+impl NodeState {
+    fn of(engine: &Engine, rogue: NodeId) -> NodeState {
+        let partition = |it: &ringdove_engine::partition::Partition| PartitionState {
             epoch: it.epoch,
             promised: it.promised,
             leads: it.is_primary(),
@@ -61,7 +61,7 @@ impl Picture {
                 .map(|replica| (replica.last, replica.commit, replica.hlc.last(), replica.shard.digest())),
             staged: it.staging.as_ref().map(|it| (it.replica.last, it.replica.shard.digest())),
         };
-        Picture {
+        NodeState {
             table: (engine.table().incarnation, engine.table().version),
             leader: (engine.peers().term, engine.peers().leader),
             lease_until_us: engine.peers().lease_until_us(rogue),
@@ -79,36 +79,36 @@ impl Rogue {
     ///
     /// # Errors
     /// If the message was not counted as refused, or had an effect.
-    pub fn speak(&mut self, cluster: &mut Cluster, random: &mut Random) -> Result<(), String> {
+    pub fn send_invalid(&mut self, cluster: &mut Cluster, random: &mut Random) -> Result<(), String> {
         if !self.node.is_some_and(|node| cluster.runs(node) && is_member(cluster.engine(node))) {
             let members: Vec<NodeId> =
                 cluster.live().into_iter().filter(|&node| is_member(cluster.engine(node))).collect();
             self.node = random.pick(&members);
         }
         let Some(rogue) = self.node else { return Ok(()) };
-        let hearers: Vec<NodeId> = cluster
+        let receivers: Vec<NodeId> = cluster
             .live()
             .into_iter()
             .filter(|&node| {
                 let engine = cluster.engine(node);
-                let hears = cluster.runs(node) && is_member(engine) && engine.peers().linked(rogue);
+                let is_receiver = cluster.runs(node) && is_member(engine) && engine.peers().linked(rogue);
                 // Skip nodes that are installing a table, because their refusals depend on the progress of the
                 // installation.
-                node != rogue && hears && !engine.is_installing()
+                node != rogue && is_receiver && !engine.is_installing()
             })
             .collect();
-        let Some(to) = random.pick(&hearers) else { return Ok(()) };
+        let Some(to) = random.pick(&receivers) else { return Ok(()) };
         // Give the node an empty input first, because it may only now notice a clock step and drop its leases.
         cluster.input(to, |_, _| ());
-        let (frame, kind) = wrong(cluster.engine(to), rogue, random);
-        let (before, known) = (refusals(cluster.engine(to)), Picture::of(cluster.engine(to), rogue));
+        let (frame, kind) = invalid_frame(cluster.engine(to), rogue, random);
+        let (before, known) = (refusals(cluster.engine(to)), NodeState::of(cluster.engine(to), rogue));
         let frame = bytes::Bytes::from(frame);
         cluster.input(to, |engine, now| engine.frame(now, rogue, &frame));
         if refusals(cluster.engine(to)) == before {
             let said = message::open(&frame).map(|(_, mut rest)| message::next(&mut rest));
             return Err(format!("{to} took wrong message {kind} of {rogue}: {said:?}"));
         }
-        let now = Picture::of(cluster.engine(to), rogue);
+        let now = NodeState::of(cluster.engine(to), rogue);
         if now != known {
             return Err(format!("wrong message {kind} of {rogue} changed {known:?} at {to} into {now:?}"));
         }
@@ -123,7 +123,7 @@ fn is_member(engine: &Engine) -> bool {
 
 /// Builds a frame with one message from `rogue` that `to` must refuse. Also returns the number that identifies the
 /// kind of message.
-fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
+fn invalid_frame(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
     const KINDS: u64 = 32;
     let table = to.table().clone();
     let count = table.settings.partitions;
@@ -172,11 +172,11 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
     let end = DeltaEnd { last: next, clock: version, dedup: &[] };
     let mut forged = Table { version: TableVersion(table.version.0 + 1), ..(*table).clone() };
     // Use the right epoch if the rogue is not allowed to send this kind of message, and a wrong epoch if it is.
-    let as_stranger = |stranger: bool| if stranger { epoch } else { other_epoch };
+    let epoch_for = |is_unauthorized: bool| if is_unauthorized { epoch } else { other_epoch };
     let message = match kind {
         0 => Message::Records(Records { epoch: other_epoch, ..records }),
         1 => Message::Records(Records { partition: missing, ..records }),
-        2 => Message::Records(Records { epoch: as_stranger(rogue != primary), ..records }),
+        2 => Message::Records(Records { epoch: epoch_for(rogue != primary), ..records }),
         3 => Message::Records(Records { first: Sequence(0), ..records }),
         4 => Message::Records(Records { first: Sequence(u64::MAX - random.below(100)), ..records }),
         5 => Message::Records(Records { count: u32::MAX, ..records }),
@@ -191,7 +191,7 @@ fn wrong(to: &Engine, rogue: NodeId, random: &mut Random) -> (Vec<u8>, u64) {
         11 => Message::Forward { id: 0, patience_ms: u32::MAX, op: op.encoded().0 },
         12 => Message::ForwardReply { id: random.next(), outcome: ForwardOutcome::Done, reply: b"+OK\r\n" },
         13 => {
-            let epoch = as_stranger(rogue != primary);
+            let epoch = epoch_for(rogue != primary);
             Message::Attach { partition, epoch, attempt, after: Sequence(random.below(NUMBER_MAX)) }
         }
         14 => Message::Attach { partition, epoch, attempt: u64::MAX, after: next },

@@ -9,7 +9,7 @@ use crate::operations::OPERATOR_US;
 use crate::raft_log::Committed;
 use crate::random::Random;
 use crate::rogue::Rogue;
-use crate::terms::{Clocks, Course, Terms};
+use crate::terms::{Clocks, FaultMode, Terms};
 use crate::workload::{Outcomes, Workload};
 use ringdove_core::ids::PartitionId;
 use ringdove_core::loss::{AcceptLossError, Loss};
@@ -91,12 +91,12 @@ counts! {
 }
 
 /// Wake tokens of the scenario itself, as opposed to those of clients.
-const LOOK: u64 = u64::MAX;
+const CHECK: u64 = u64::MAX;
 const FAULT: u64 = u64::MAX - 1;
 const ROGUE: u64 = u64::MAX - 2;
 /// The maximum pause between two invalid messages.
 const ROGUE_US_MAX: u64 = 20_000;
-const LOOK_US: u64 = 100_000;
+const CHECK_INTERVAL_US: u64 = 100_000;
 const SECOND_US: u64 = 1_000_000;
 /// The maximum number of lanes per node. A lane is a group of partitions, and different threads may work on different
 /// lanes at the same time.
@@ -149,7 +149,7 @@ impl Scenario {
     }
 
     /// The kind of faults that the scenario injects.
-    pub fn course(&self) -> Course {
+    pub fn course(&self) -> FaultMode {
         Run::new(self).course
     }
 }
@@ -159,7 +159,7 @@ struct Run {
     workload: Workload,
     checks: Checks,
     faults: Faults,
-    course: Course,
+    course: FaultMode,
     rogue: Rogue,
     /// The randomness of the rogue member; separate, so that the run's other choices stay the same.
     rogue_random: Random,
@@ -186,13 +186,13 @@ impl Run {
         let mut disks = Random::new(scenario.seed ^ 0xD1_5C);
         // `Pair` runs have no disks: a node that continued alone and is then killed cannot report which writes are
         // lost.
-        let has_disks = disks.per_million(500_000) && !is_mixed && terms.course != Course::Pair;
+        let has_disks = disks.per_million(500_000) && !is_mixed && terms.course != FaultMode::Pair;
         let has_outages = has_disks
-            && terms.course == Course::Survivable
+            && terms.course == FaultMode::Survivable
             && (terms.nodes < 3 || disks.per_million(500_000));
         let mut always_syncs = has_outages && disks.per_million(500_000);
         if has_outages {
-            terms.course = Course::Outages;
+            terms.course = FaultMode::Outages;
             if disks.per_million(200_000) {
                 terms.settings = ClusterSettings { replicas: 1, min_copies: 1, ..terms.settings };
             }
@@ -212,7 +212,7 @@ impl Run {
             faults.start(&mut cluster);
         }
         cluster.log_config = terms.log;
-        cluster.wake_after(LOOK_US, LOOK);
+        cluster.wake_after(CHECK_INTERVAL_US, CHECK);
         let workload = Workload::new(&mut cluster, terms.workload);
         cluster.wake_after(FORMING_US, FAULT);
         let course = terms.course;
@@ -253,13 +253,13 @@ impl Run {
         // Only one directory is lost at a time, so the other directories prove which replica is complete. Only a power
         // cut can destroy that proof.
         let guessed = self.cluster.committed.guessed;
-        if self.course == Course::Outages && guessed > 0 && self.faults.counts.power_cuts == 0 {
+        if self.course == FaultMode::Outages && guessed > 0 && self.faults.counts.power_cuts == 0 {
             return Err(self.broken("no loss is accepted after outages", format!("{guessed} partitions")));
         }
-        if !self.mourned().is_empty() {
+        if !self.excused_partitions().is_empty() {
             self.drive(GIVEN_UP_US)?;
         }
-        let dead = self.mourned();
+        let dead = self.excused_partitions();
         self.workload.audit(&mut self.cluster, &dead)?;
         self.drive(2 * SECOND_US)?;
         if !self.workload.is_idle() {
@@ -269,9 +269,10 @@ impl Run {
         self.checks.across(&self.cluster)?;
         self.workload.check_reported(&self.cluster)?;
         // An eligible replica may have been found meanwhile.
-        let dead: Vec<PartitionId> = self.mourned().into_iter().filter(|id| dead.contains(id)).collect();
-        self.bury(&dead)?;
-        let (keys, undecided) = self.workload.explain(&self.cluster)?;
+        let dead: Vec<PartitionId> =
+            self.excused_partitions().into_iter().filter(|id| dead.contains(id)).collect();
+        self.accept_losses(&dead)?;
+        let (keys, undecided) = self.workload.check_linearizability(&self.cluster)?;
         Ok(Summary {
             trace: self.cluster.trace,
             virtual_us: self.cluster.now().mono_us,
@@ -311,18 +312,18 @@ impl Run {
         Violation { invariant, detail, at_us: self.cluster.now().mono_us }
     }
 
-    /// The partitions that are allowed to be offline. In `Course::Losses` runs, these are the partitions that lost all
-    /// their replicas. Other runs allow none.
-    fn mourned(&self) -> Vec<PartitionId> {
+    /// The partitions that are allowed to be offline. In `FaultMode::Losses` runs, these are the partitions that
+    /// lost all their replicas. Other runs allow none.
+    fn excused_partitions(&self) -> Vec<PartitionId> {
         match self.course {
-            Course::Losses => lost(&self.cluster),
-            Course::Survivable | Course::Pair | Course::Outages => Vec::new(),
+            FaultMode::Losses => lost(&self.cluster),
+            FaultMode::Survivable | FaultMode::Pair | FaultMode::Outages => Vec::new(),
         }
     }
 
     /// Accepts the loss of the offline partitions, as an operator would, and checks that all partitions soon become
     /// complete again.
-    fn bury(&mut self, dead: &[PartitionId]) -> Result<(), Violation> {
+    fn accept_losses(&mut self, dead: &[PartitionId]) -> Result<(), Violation> {
         self.dead = dead.len() as u64;
         if dead.is_empty() {
             return Ok(());
@@ -358,7 +359,7 @@ impl Run {
     fn settle(&mut self, healed_us: u64) -> Result<(), Violation> {
         loop {
             self.drive(SECOND_US / 4)?;
-            let dead = if self.dead == 0 { self.mourned() } else { Vec::new() };
+            let dead = if self.dead == 0 { self.excused_partitions() } else { Vec::new() };
             self.workload.give_up(&dead);
             let Some(reason) = unsettled(&self.cluster, &dead)
                 .or_else(|| (!self.workload.is_idle()).then(|| "operations are still under way".to_owned()))
@@ -381,11 +382,11 @@ impl Run {
             let touched = match self.cluster.step(end_us) {
                 Step::Idle => return Ok(()),
                 Step::Engine(node) => Some(node),
-                Step::Wake(LOOK) => {
+                Step::Wake(CHECK) => {
                     self.checks.across(&self.cluster)?;
                     self.faults.upgrade_outdated(&mut self.cluster);
-                    self.workload.look(&self.cluster);
-                    self.cluster.wake_after(LOOK_US, LOOK);
+                    self.workload.observe(&self.cluster);
+                    self.cluster.wake_after(CHECK_INTERVAL_US, CHECK);
                     None
                 }
                 Step::Wake(FAULT) => {
@@ -396,8 +397,8 @@ impl Run {
                     None
                 }
                 Step::Wake(ROGUE) => {
-                    let spoken = self.rogue.speak(&mut self.cluster, &mut self.rogue_random);
-                    spoken.map_err(|detail| self.broken("wrong messages are refused", detail))?;
+                    let sent = self.rogue.send_invalid(&mut self.cluster, &mut self.rogue_random);
+                    sent.map_err(|detail| self.broken("wrong messages are refused", detail))?;
                     self.cluster.wake_after(self.rogue_random.below(ROGUE_US_MAX), ROGUE);
                     None
                 }

@@ -1,7 +1,7 @@
 //! The parameters of a run, drawn from its seed before it begins.
 
 use crate::clock::Clock;
-use crate::cluster::Seat;
+use crate::cluster::NodeSpec;
 use crate::network::NetworkConfig;
 use crate::raft_log::LogConfig;
 use crate::random::Random;
@@ -60,7 +60,7 @@ impl Clocks {
 
 /// The kind of faults in a run, and the guarantees that clients check accordingly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Course {
+pub enum FaultMode {
     /// Faults that the cluster promises to survive: all acknowledged writes are kept, all partitions
     /// are served.
     Survivable,
@@ -75,12 +75,12 @@ pub enum Course {
     Outages,
 }
 
-impl Course {
-    fn draw(random: &mut Random) -> Course {
+impl FaultMode {
+    fn draw(random: &mut Random) -> FaultMode {
         match random.below(20) {
-            0..4 => Course::Losses,
-            4..7 => Course::Pair,
-            _ => Course::Survivable,
+            0..4 => FaultMode::Losses,
+            4..7 => FaultMode::Pair,
+            _ => FaultMode::Survivable,
         }
     }
 }
@@ -89,7 +89,7 @@ impl Course {
 #[derive(Clone, Debug)]
 pub struct Terms {
     /// The kind of faults.
-    pub course: Course,
+    pub course: FaultMode,
     /// The number of nodes at the start.
     pub nodes: usize,
     /// The number of witnesses (nodes without data): the first nodes that join.
@@ -111,10 +111,10 @@ pub struct Terms {
 impl Terms {
     /// Draws the parameters.
     pub fn draw(random: &mut Random) -> Terms {
-        let course = Course::draw(random);
+        let course = FaultMode::draw(random);
         let nodes = match (course, random.below(20)) {
-            (Course::Pair, _) => 2,
-            (Course::Losses, _) => random.between(4, 6) as usize,
+            (FaultMode::Pair, _) => 2,
+            (FaultMode::Losses, _) => random.between(4, 6) as usize,
             (_, 0) => 1,
             (_, 1 | 2) => 2,
             (_, _) => random.between(3, 6) as usize,
@@ -148,7 +148,7 @@ impl Terms {
             _ => Eviction::NoEviction,
         };
         // In `Losses` runs, snapshots may be throttled so that nodes die before replicas are rebuilt.
-        let lossy = course == Course::Losses;
+        let lossy = course == FaultMode::Losses;
         let snapshot_bytes_per_s = if lossy { [0, 5_000, 20_000][random.below(3) as usize] } else { 0 };
         let engine = EngineConfig {
             bytes_max: if scarce { 128 << 10 } else { 0 },
@@ -170,15 +170,15 @@ impl Terms {
             clock_spread_ms: clocks.spread_ms(),
             evicts: eviction != Eviction::NoEviction,
             evicts_all: eviction == Eviction::AllKeysLru,
-            splits: course == Course::Pair,
+            splits: course == FaultMode::Pair,
         };
         let witnesses = usize::from(nodes >= 3 && random.per_million(100_000));
         Terms { course, nodes, witnesses, settings, network, log, clocks, engine, workload }
     }
 
     /// Draws the parameters of a process on `machine`.
-    pub fn seat(&self, random: &mut Random, machine: u16) -> Seat {
+    pub fn node_spec(&self, random: &mut Random, machine: u16) -> NodeSpec {
         let is_witness = (1..=self.witnesses).contains(&usize::from(machine));
-        Seat { machine, weight: if is_witness { 0 } else { 100 }, clock: self.clocks.draw(random) }
+        NodeSpec { machine, weight: if is_witness { 0 } else { 100 }, clock: self.clocks.draw(random) }
     }
 }

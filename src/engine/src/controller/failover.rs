@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, VecDeque};
 #[derive(Debug, Default)]
 pub(super) struct Seals {
     asked: BTreeMap<PartitionId, SealRound>,
-    asking: Resender,
+    resender: Resender,
 }
 
 #[derive(Debug)]
@@ -80,28 +80,28 @@ impl Seals {
             }
             let epoch = assignment.epoch;
             let fresh = || SealRound { epoch, since_us: now.mono_us, answers: BTreeMap::new() };
-            let sealing = self.asked.entry(partition).or_insert_with(fresh);
-            if sealing.epoch != epoch {
-                *sealing = fresh();
+            let round = self.asked.entry(partition).or_insert_with(fresh);
+            if round.epoch != epoch {
+                *round = fresh();
             }
             for &node in assignment.isr.iter().filter(|&&node| table.is_live(node)) {
-                if !sealing.answers.contains_key(&node) {
+                if !round.answers.contains_key(&node) {
                     let order = orders.entry((node, assignment.primary)).or_default();
                     order.push((partition, epoch.next()));
                 }
             }
         }
         let order = |deposed, partitions| Order::Seal { deposed, partitions };
-        self.asking.send(now, config, orders, order, outputs);
+        self.resender.send(now, config, orders, order, outputs);
     }
 
     /// Records a member's answer to a `Seal` order.
     pub(super) fn answered(&mut self, from: NodeId, sealed: &Sealed) {
         for promise in &sealed.partitions {
-            if let Some(sealing) = self.asked.get_mut(&promise.partition)
-                && promise.epoch == sealing.epoch.next()
+            if let Some(round) = self.asked.get_mut(&promise.partition)
+                && promise.epoch == round.epoch.next()
             {
-                sealing.answers.insert(from, promise.last);
+                round.answers.insert(from, promise.last);
             }
         }
     }
@@ -110,10 +110,10 @@ impl Seals {
     /// all.
     pub(super) fn is_settled(&self, now: Now, config: &ControllerConfig, table: &Table) -> bool {
         let timeout_us = config.seal_timeout_ms * 1_000;
-        self.asked.iter().all(|(partition, sealing)| {
+        self.asked.iter().all(|(partition, round)| {
             table
                 .assignment(*partition)
-                .is_some_and(|assignment| sealing.outcome(now, timeout_us, table, assignment).is_some())
+                .is_some_and(|assignment| round.outcome(now, timeout_us, table, assignment).is_some())
         })
     }
 
@@ -126,13 +126,13 @@ impl Seals {
         for assignment in &draft.table.partitions {
             *led.entry(assignment.primary).or_default() += 1;
         }
-        for (&partition, sealing) in &self.asked {
+        for (&partition, round) in &self.asked {
             let Some(assignment) = draft.table.assignment(partition) else { continue };
-            if assignment.epoch != sealing.epoch || !is_orphaned(&draft.table, assignment) {
+            if assignment.epoch != round.epoch || !is_orphaned(&draft.table, assignment) {
                 continue;
             }
             let timeout_us = config.seal_timeout_ms * 1_000;
-            let Some(promised) = sealing.outcome(now, timeout_us, &draft.table, assignment) else {
+            let Some(promised) = round.outcome(now, timeout_us, &draft.table, assignment) else {
                 continue;
             };
             let stays = |node: NodeId| {
@@ -146,7 +146,7 @@ impl Seals {
             });
             let Some(&(primary, last)) = successor else { continue };
             let isr = promised.iter().map(|&(node, _)| node).collect();
-            let epoch = sealing.epoch;
+            let epoch = round.epoch;
             if draft.push(TableChange::Failover { partition, epoch, primary, isr, last }) {
                 *led.entry(primary).or_default() += 1;
             }
@@ -156,8 +156,8 @@ impl Seals {
     /// The deadlines for resending orders and for receiving promises.
     pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
         let timeout_us = config.seal_timeout_ms * 1_000;
-        self.asking
+        self.resender
             .alarms_us(config)
-            .chain(self.asked.values().map(move |sealing| sealing.since_us + timeout_us))
+            .chain(self.asked.values().map(move |round| round.since_us + timeout_us))
     }
 }

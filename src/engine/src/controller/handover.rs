@@ -15,14 +15,14 @@ const PAUSE_US: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
-    asked: BTreeMap<PartitionId, Asked>,
+    asked: BTreeMap<PartitionId, PendingHandover>,
     /// Partitions whose last handover failed, with the earliest time of the next attempt.
     paused_us: BTreeMap<PartitionId, u64>,
     pace: Pace,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct PendingHandover {
     epoch: Epoch,
     to: NodeId,
     since_us: u64,
@@ -114,7 +114,7 @@ impl Handovers {
                 {
                     break;
                 }
-                self.asked.insert(partition, Asked { epoch, to, since_us: now_us, sent_us: None });
+                self.asked.insert(partition, PendingHandover { epoch, to, since_us: now_us, sent_us: None });
             }
         }
 

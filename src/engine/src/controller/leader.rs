@@ -21,14 +21,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 /// How long a down member's replica stays in the in-sync set while the partition's primary is suspect too.
-const HESITATION_US: u64 = 3_000_000;
+const PRUNE_DELAY_US: u64 = 3_000_000;
 /// Before it removes a surplus replica, the leader waits for answers from the remaining owners. It checks for those
 /// answers at this interval.
 const ANSWERS_EVERY_US: u64 = 40_000;
 /// An answer older than this doesn't prove that a member is up now.
-const LATELY_US: u64 = 1_000_000;
+const ANSWER_AGE_US_MAX: u64 = 1_000_000;
 /// An upper bound on the time between the death of a member and its being declared down.
-const BURIED_US: u64 = 20_000_000;
+const DECLARED_DOWN_WITHIN_US: u64 = 20_000_000;
 
 /// The controller's state while this node is the Raft leader. The next leader starts afresh from the partition
 /// table.
@@ -286,7 +286,7 @@ impl LeaderState {
     fn decide(&mut self, now: Now, config: &ControllerConfig, observed: &Observed) -> TableEntry {
         let mut draft = Draft::new(&self.table);
         self.pauses.expire(now);
-        self.judge_members(now, config, observed, &mut draft);
+        self.update_member_statuses(now, config, observed, &mut draft);
         self.requests
             .joins
             .retain(|node, _| !observed.returns().contains_key(node) || observed.has_link(*node));
@@ -298,18 +298,20 @@ impl LeaderState {
         // An earlier leader may have removed the member that held an eligible replica. Only a data directory can bring
         // that replica back.
         let is_removed = |node| !self.table.members.contains_key(&node) && !observed.knows_directories();
-        self.recovery.mourn(now, &self.table, |node| observed.is_given_up(now, node) || is_removed(node));
+        self.recovery.accept_permanent_losses(now, &self.table, |node| {
+            observed.is_given_up(now, node) || is_removed(node)
+        });
         for (partition, epoch) in self.recovery.conclude(now, config, observed, &mut draft) {
             if let [primary, backups @ ..] = self.goal.of(partition) {
                 let (primary, backups) = (*primary, backups.to_vec());
                 draft.push(TableChange::AcceptLoss { partition, epoch, primary, backups });
             }
         }
-        let hesitates = |primary: NodeId, gone: NodeId| {
+        let should_delay = |primary: NodeId, gone: NodeId| {
             let since_us = self.since_us(now, gone, MemberStatus::Down);
-            primary != config.me && observed.is_suspect(primary) && now.mono_us < since_us + HESITATION_US
+            primary != config.me && observed.is_suspect(primary) && now.mono_us < since_us + PRUNE_DELAY_US
         };
-        prune(hesitates, &mut draft);
+        prune(should_delay, &mut draft);
         let pause_us = config.lagging_pause_ms * 1_000;
         let (goal, pauses) = (&mut self.goal, &mut self.pauses);
         self.requests.change_partitions(now, pause_us, goal, pauses, &self.stopping, &mut draft);
@@ -320,11 +322,11 @@ impl LeaderState {
         let have_all_answered = |partition: PartitionId, owners: &[NodeId]| {
             let since_us = known.get(&partition).copied().unwrap_or(now.mono_us);
             self.surplus_us.insert(partition, since_us);
-            let lately_us = since_us.max(now.mono_us.saturating_sub(LATELY_US));
-            let answers = |&node: &NodeId| node == config.me || observed.has_answered(node, lately_us);
-            // After `BURIED_US`, every dead node has been declared down. Owners that are still silent may just be
-            // unreachable from this node.
-            owners.iter().all(answers) || now.mono_us >= since_us + BURIED_US
+            let recent_us = since_us.max(now.mono_us.saturating_sub(ANSWER_AGE_US_MAX));
+            let answers = |&node: &NodeId| node == config.me || observed.has_answered(node, recent_us);
+            // After `DECLARED_DOWN_WITHIN_US`, every dead node has been declared down. Owners that are still silent
+            // may just be unreachable from this node.
+            owners.iter().all(answers) || now.mono_us >= since_us + DECLARED_DOWN_WITHIN_US
         };
         trim(&self.goal, have_all_answered, &mut draft);
         let awaits_return =
@@ -353,7 +355,13 @@ impl LeaderState {
     }
 
     /// Sets dead members to `Down`, and members that are back to `Up`.
-    fn judge_members(&self, now: Now, config: &ControllerConfig, observed: &Observed, draft: &mut Draft) {
+    fn update_member_statuses(
+        &self,
+        now: Now,
+        config: &ControllerConfig,
+        observed: &Observed,
+        draft: &mut Draft,
+    ) {
         let unheard_us = config.unheard_down_ms * 1_000;
         for (&node, member) in &self.table.members {
             let me = node == config.me;
@@ -365,7 +373,7 @@ impl LeaderState {
                     draft.push(TableChange::SetStatus(node, MemberStatus::Down));
                 }
             } else if me || observed.is_back(now, node) {
-                self.welcome_back(node, draft);
+                self.mark_up_again(node, draft);
             }
         }
     }
@@ -389,7 +397,7 @@ impl LeaderState {
     /// Marks a down member as up again. Each partition of which the member is still the primary continues with all
     /// live in-sync replicas, since no other node could have had a write acknowledged meanwhile. The epoch is
     /// raised because some replicas may already have promised the next one.
-    fn welcome_back(&self, node: NodeId, draft: &mut Draft) {
+    fn mark_up_again(&self, node: NodeId, draft: &mut Draft) {
         if !draft.push(TableChange::SetStatus(node, MemberStatus::Up)) {
             return;
         }
@@ -454,7 +462,7 @@ impl LeaderState {
                 true => None,
                 false => observed.alarm_us(node, since_us, unheard_us),
             };
-            let prune_us = down.then_some(since_us + HESITATION_US);
+            let prune_us = down.then_some(since_us + PRUNE_DELAY_US);
             [forget_us, judge_us, prune_us, observed.given_up_us(node)].into_iter().flatten()
         });
         members
@@ -488,10 +496,10 @@ impl LeaderState {
     }
 
     pub(super) fn status(&self) -> &ControllerStatus {
-        self.status.get_or_init(|| self.look_over())
+        self.status.get_or_init(|| self.compute_status())
     }
 
-    fn look_over(&self) -> ControllerStatus {
+    fn compute_status(&self) -> ControllerStatus {
         let table = &self.table;
         let wanted = table.replicas_wanted();
         let mut status = ControllerStatus::default();

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// A member whose link has been up for this long counts as alive even if gossip says that it is down, because
 /// gossip can be slow to notice that a member is back.
-const LINK_CONVINCES_US: u64 = 2_000_000;
+const LINK_OVERRIDES_GOSSIP_US: u64 = 2_000_000;
 
 /// A new process announces its data directory within this time, if it has one.
-const TELLS_WITHIN_US: u64 = 2_000_000;
+const DIRECTORY_ANNOUNCED_WITHIN_US: u64 = 2_000_000;
 
 /// For this long after a new process has taken a member's address, the member's data directory may still return at
 /// another address.
@@ -33,7 +33,7 @@ pub(super) struct Observed {
     /// Since when each member has been down in the tables that this node has installed.
     pub(super) down_us: BTreeMap<NodeId, u64>,
     /// Nodes that have data directories.
-    keepers: BTreeSet<NodeId>,
+    with_directory: BTreeSet<NodeId>,
     /// Members whose address now belongs to a node that moved there with a different directory. Their own directories
     /// may return elsewhere.
     displaced: BTreeSet<NodeId>,
@@ -85,7 +85,7 @@ impl Observed {
 
     /// Records that `node` has a data directory.
     pub(super) fn keeps_data(&mut self, node: NodeId) {
-        self.keepers.insert(node);
+        self.with_directory.insert(node);
     }
 
     /// Adds a member to `displaced`. Returns whether it was not there yet.
@@ -95,7 +95,7 @@ impl Observed {
 
     /// Whether a member that is down has a data directory, and may still return with it.
     pub(super) fn may_return(&self, now: Now, node: NodeId) -> bool {
-        self.keepers.contains(&node) && !self.returned.contains_key(&node) && !self.is_lost(now, node)
+        self.with_directory.contains(&node) && !self.returned.contains_key(&node) && !self.is_lost(now, node)
     }
 
     /// Records that `node` has returned with the data directory of the ended `processes`. Returns whether the
@@ -108,7 +108,7 @@ impl Observed {
             true => processes.contains(process),
             false => !processes.contains(other),
         });
-        let mut is_news = self.returned.len() < before;
+        let mut has_changed = self.returned.len() < before;
         match is_whole {
             true => self.shortened.remove(&node),
             false => self.shortened.insert(node),
@@ -119,9 +119,9 @@ impl Observed {
             if !self.links_us.contains_key(holder) && self.links_us.contains_key(&node) {
                 *holder = node;
             }
-            is_news |= *holder == node;
+            has_changed |= *holder == node;
         }
-        is_news
+        has_changed
     }
 
     /// Whether the data directory of a returned node may lack its last writes.
@@ -142,7 +142,7 @@ impl Observed {
     /// Whether a member's data is gone along with its process: another process has had its address for long enough to
     /// announce the member's directory, and no node has done so.
     pub(super) fn is_lost(&self, now: Now, node: NodeId) -> bool {
-        let is_late = |&since_us: &u64| now.mono_us >= since_us.saturating_add(TELLS_WITHIN_US);
+        let is_late = |&since_us: &u64| now.mono_us >= since_us.saturating_add(DIRECTORY_ANNOUNCED_WITHIN_US);
         self.is_replaced(node)
             && self.replaced_us.get(&node).is_some_and(is_late)
             && !self.returned.contains_key(&node)
@@ -151,7 +151,7 @@ impl Observed {
 
     /// Whether any node is known to have a data directory.
     pub(super) fn knows_directories(&self) -> bool {
-        !self.keepers.is_empty()
+        !self.with_directory.is_empty()
     }
 
     /// Whether a member's data may be given up even if it includes the last complete replicas. This waits longer than
@@ -222,7 +222,7 @@ impl Observed {
         !self.strays.contains(&node)
             && self.links_us.get(&node).is_some_and(|&since_us| {
                 self.gossip.get(&node) != Some(&false)
-                    || now.mono_us >= since_us.saturating_add(LINK_CONVINCES_US)
+                    || now.mono_us >= since_us.saturating_add(LINK_OVERRIDES_GOSSIP_US)
             })
     }
 
@@ -230,10 +230,10 @@ impl Observed {
     /// observation.
     pub(super) fn alarm_us(&self, node: NodeId, since_us: u64, unheard_us: u64) -> Option<u64> {
         if let Some(&replaced_us) = self.replaced_us.get(&node) {
-            return Some(replaced_us.saturating_add(TELLS_WITHIN_US));
+            return Some(replaced_us.saturating_add(DIRECTORY_ANNOUNCED_WITHIN_US));
         }
         match (self.links_us.get(&node), self.gossip.get(&node)) {
-            (Some(&link_us), Some(false)) => Some(link_us.saturating_add(LINK_CONVINCES_US)),
+            (Some(&link_us), Some(false)) => Some(link_us.saturating_add(LINK_OVERRIDES_GOSSIP_US)),
             (None, None) => Some(since_us.saturating_add(unheard_us)),
             _ => None,
         }

@@ -285,14 +285,14 @@ impl<'a> Layout<'a> {
     fn choose(&self, partition: usize, preference: &[Node]) -> Option<Node> {
         let open = |node: &Node| self.fits(partition, *node, None);
         let cost = |node: &Node| (self.neighbours(partition, *node), self.crowding(partition, *node, None));
-        let roomy = |node: &Node| open(node) && self.has_room(*node);
+        let below_quota = |node: &Node| open(node) && self.has_room(*node);
         let all = 0..self.nodes.len();
         preference
             .iter()
             .copied()
-            .filter(roomy)
+            .filter(below_quota)
             .min_by_key(cost)
-            .or_else(|| all.clone().filter(roomy).min_by_key(cost))
+            .or_else(|| all.clone().filter(below_quota).min_by_key(cost))
             .or_else(|| {
                 all.filter(open).min_by_key(|&node| (self.neighbours(partition, node), self.fullness(node)))
             })
@@ -337,9 +337,10 @@ impl<'a> Layout<'a> {
     /// The partition that `node` should give up, searched from `start` on, and the node below its
     /// quota that should get it.
     fn best_move(&self, node: Node, as_primary: bool, start: usize) -> Option<(usize, Node)> {
-        let mut roomy: Vec<Node> = (0..self.nodes.len()).filter(|&other| self.has_room(other)).collect();
-        roomy.sort_by_key(|&other| self.fullness(other));
-        roomy.into_iter().find_map(|to| {
+        let mut below_quota: Vec<Node> =
+            (0..self.nodes.len()).filter(|&other| self.has_room(other)).collect();
+        below_quota.sort_by_key(|&other| self.fullness(other));
+        below_quota.into_iter().find_map(|to| {
             let around = self.held[node].range(start..).chain(self.held[node].range(..start));
             around
                 .copied()

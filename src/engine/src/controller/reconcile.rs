@@ -29,9 +29,9 @@ pub(super) fn assign(goal: &Goal, draft: &mut Draft) {
 ///
 /// Down learners are removed even without a live primary, unless an eligible replica may need their records.
 ///
-/// An in-sync replica stays for now if `hesitates` says that its primary may be dead as well. When two members vanish
-/// together, the one that is declared down first may be the one that comes back.
-pub(super) fn prune(hesitates: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draft) {
+/// An in-sync replica stays for now if `should_delay` says that its primary may be dead as well. When two members
+/// vanish together, the one that is declared down first may be the one that comes back.
+pub(super) fn prune(should_delay: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draft) {
     for partition in draft.table.partition_ids() {
         let Some(assignment) = draft.table.assignment(partition) else { continue };
         let epoch = assignment.epoch;
@@ -45,7 +45,7 @@ pub(super) fn prune(hesitates: impl Fn(NodeId, NodeId) -> bool, draft: &mut Draf
         for node in learners {
             draft.push(TableChange::RemoveLearner { partition, epoch, node });
         }
-        for node in replicas.into_iter().filter(|&node| !hesitates(primary, node)) {
+        for node in replicas.into_iter().filter(|&node| !should_delay(primary, node)) {
             draft.push(TableChange::RemoveReplica { partition, epoch, node });
         }
     }
@@ -169,14 +169,14 @@ pub(super) fn retire(
     voters: &[NodeId],
     draft: &mut Draft,
 ) {
-    let deserted = !expects_successors && draft.table.successors().next().is_none();
+    let has_no_successors = !expects_successors && draft.table.successors().next().is_none();
     let candidates: Vec<NodeId> = draft
         .table
         .members
         .values()
         .filter(|member| match member.status {
             MemberStatus::Up => false,
-            MemberStatus::Leaving => deserted || !voters.contains(&member.node),
+            MemberStatus::Leaving => has_no_successors || !voters.contains(&member.node),
             MemberStatus::Down => expired(member.node),
         })
         .map(|member| member.node)
@@ -192,7 +192,7 @@ pub(super) fn retire(
         .flat_map(|assignment| assignment.ack_set().chain([assignment.primary]))
         .collect();
     for node in candidates {
-        if deserted || !named.contains(&node) {
+        if has_no_successors || !named.contains(&node) {
             draft.push(TableChange::RemoveMember(node));
         }
     }

@@ -1,23 +1,23 @@
-//! Recovers offline partitions, which have no live in-sync replica. Such a partition continues from an eligible replica
-//! if that provably loses nothing, from the data directory of an in-sync replica that has restarted, or from the best
-//! remaining replica if the loss was accepted.
+//! Recovers offline partitions, which have no live in-sync replica. Such a partition continues from an eligible
+//! replica if that provably loses nothing, from the data directory of an in-sync replica that has restarted, or
+//! from the best remaining replica if the loss was accepted.
 //!
 //! **Why an eligible replica loses nothing.** Let X be a replica that was removed from the in-sync set
-//! (`Assignment::eligible`) while P continued as primary. X has every write that was acknowledged before its removal.
-//! Each later write needed `replicas_needed` replicas, more than were left in sync, so a learner has it too. That learner
-//! is still listed, because removing a learner also removes X from `eligible`. Recovery makes all listed learners promise
-//! the next epoch, so P can acknowledge nothing more. They also let their leases to P expire, so P can serve no more
-//! reads (P needs the leases of all of them, see `Primary::leased`).
+//! (`Assignment::eligible`) while P continued as primary. X has every write that was acknowledged before its
+//! removal. Each later write needed `replicas_needed` replicas, more than were left in sync, so a learner has it
+//! too. That learner is still listed, because removing a learner also removes X from `eligible`. Recovery makes all
+//! listed learners promise the next epoch, so P can acknowledge nothing more. They also let their leases to P
+//! expire, so P can serve no more reads (P needs the leases of all of them, see `Primary::leased`).
 //!
-//! A learner that attached at `after` and whose last record is `last` has all records in between. Every acknowledged
-//! write is at or before the `last` of some learner, because P never attaches a learner before its commit position, and
-//! waits for at least one learner. X's log is valid up to `shared_until`, so X alone is enough if no `last` is beyond
-//! that. Otherwise X is extended with the records of a learner that attached no later than the end of X's valid log.
-//! That step is repeated from the new end until no `last` is beyond it.
+//! A learner that attached at `after` and whose last record is `last` has all records in between. Every
+//! acknowledged write is at or before the `last` of some learner, because P never attaches a learner before its
+//! commit position, and waits for at least one learner. X's log is valid up to `shared_until`, so X alone is enough
+//! if no `last` is beyond that. Otherwise X is extended with the records of a learner that attached no later than
+//! the end of X's valid log. That step is repeated from the new end until no `last` is beyond it.
 //!
-//! **Returning with a data directory.** The directory of an in-sync replica has every acknowledged write, because no
-//! write was acknowledged without that replica. A power cut may have lost its last seconds, though. Recovery therefore
-//! waits for the other in-sync replicas, and continues from the longest log.
+//! **Returning with a data directory.** The directory of an in-sync replica has every acknowledged write, because
+//! no write was acknowledged without that replica. A power cut may have lost its last seconds, though. Recovery
+//! therefore waits for the other in-sync replicas, and continues from the longest log.
 
 use super::draft::Draft;
 use super::message::{Held, Order, Taken};
@@ -37,12 +37,12 @@ const OFFLINE_US: u64 = 5_000_000;
 /// The offline partitions that are being recovered, with the members' reports of the data that they hold.
 #[derive(Debug, Default)]
 pub(super) struct OfflineRecovery {
-    asked: BTreeMap<PartitionId, Asked>,
-    asking: Resender,
+    asked: BTreeMap<PartitionId, RecoveryRound>,
+    resender: Resender,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct RecoveryRound {
     /// The dead primary's epoch.
     epoch: Epoch,
     since_us: u64,
@@ -51,7 +51,8 @@ struct Asked {
     answers: BTreeMap<NodeId, Held>,
     /// The orders to extend a replica with a learner's records, and whether each is done.
     merges: Vec<Merge>,
-    told: bool,
+    /// True once it was found, and logged, that no remaining replica is certain to be complete.
+    is_stuck: bool,
     /// Whether it was logged that the partition is offline.
     is_logged: bool,
 }
@@ -77,15 +78,15 @@ enum Verdict {
     Nothing,
 }
 
-impl Asked {
-    fn new(epoch: Epoch, since_us: u64, accepted: bool) -> Asked {
-        Asked {
+impl RecoveryRound {
+    fn new(epoch: Epoch, since_us: u64, accepted: bool) -> RecoveryRound {
+        RecoveryRound {
             epoch,
             since_us,
             accepted,
             answers: BTreeMap::new(),
             merges: Vec::new(),
-            told: false,
+            is_stuck: false,
             is_logged: false,
         }
     }
@@ -109,7 +110,7 @@ impl Asked {
     /// Compares the nodes that have restarted with in-sync replicas. Returns the nodes with the longest log, and
     /// the last sequence number of that log. Returns `None` if no such node has restarted, or while recovery waits
     /// for other in-sync replicas.
-    fn brought_back(
+    fn longest_returned_logs(
         &self,
         now: Now,
         config: &ControllerConfig,
@@ -256,18 +257,20 @@ fn holder(table: &Table, observed: &Observed, process: NodeId) -> Option<NodeId>
 impl OfflineRecovery {
     /// Accepts the loss without an operator where waiting can't help: the partition can't be recovered without loss,
     /// and all its in-sync replicas were in processes that are `gone` for good.
-    pub(super) fn mourn(&mut self, now: Now, table: &Table, gone: impl Fn(NodeId) -> bool) {
-        let hopeless = |id: PartitionId, assignment: &Assignment| {
+    pub(super) fn accept_permanent_losses(&mut self, now: Now, table: &Table, gone: impl Fn(NodeId) -> bool) {
+        let is_unrecoverable = |id: PartitionId, assignment: &Assignment| {
             let eligible = || assignment.eligible.iter().map(|eligible| eligible.node);
             table.is_dead(id)
                 && assignment.isr.iter().all(|&node| gone(node))
                 && eligible().all(|node| gone(node) || table.is_live(node))
-                && (eligible().all(&gone) || self.asked.get(&id).is_some_and(|asked| asked.told))
+                && (eligible().all(&gone) || self.asked.get(&id).is_some_and(|asked| asked.is_stuck))
                 && self.asked.get(&id).is_some_and(|asked| !asked.accepted)
         };
         let partitions = table.partition_ids().zip(&table.partitions);
-        let lost: BTreeSet<PartitionId> =
-            partitions.filter(|(id, assignment)| hopeless(*id, assignment)).map(|(id, _)| id).collect();
+        let lost: BTreeSet<PartitionId> = partitions
+            .filter(|(id, assignment)| is_unrecoverable(*id, assignment))
+            .map(|(id, _)| id)
+            .collect();
         if !lost.is_empty() {
             tracing::error!(
                 partitions = lost.len(),
@@ -286,12 +289,12 @@ impl OfflineRecovery {
             let asked = self
                 .asked
                 .entry(partition)
-                .or_insert_with(|| Asked::new(assignment.epoch, now.mono_us, true));
+                .or_insert_with(|| RecoveryRound::new(assignment.epoch, now.mono_us, true));
             if !asked.accepted || asked.epoch != assignment.epoch {
-                *asked = Asked::new(assignment.epoch, now.mono_us, true);
+                *asked = RecoveryRound::new(assignment.epoch, now.mono_us, true);
             }
         }
-        self.asking.restart();
+        self.resender.restart();
     }
 
     /// Updates the requests from the partition table and sends the orders that are due.
@@ -314,10 +317,10 @@ impl OfflineRecovery {
             let epoch = assignment.epoch;
             let asked = self.asked.entry(partition).or_insert_with(|| {
                 tracing::debug!(%partition, %epoch, eligible = ?assignment.eligible, "partition offline");
-                Asked::new(epoch, now_us, false)
+                RecoveryRound::new(epoch, now_us, false)
             });
             if asked.epoch != epoch {
-                *asked = Asked::new(epoch, now_us, false);
+                *asked = RecoveryRound::new(epoch, now_us, false);
             }
             if now_us >= asked.since_us + OFFLINE_US && !std::mem::replace(&mut asked.is_logged, true) {
                 died.push(partition);
@@ -354,7 +357,7 @@ impl OfflineRecovery {
                         outputs.push_back(ControllerOutput::Send { to: from, order });
                     }
                 }
-                Verdict::Nothing if !std::mem::replace(&mut asked.told, true) => {
+                Verdict::Nothing if !std::mem::replace(&mut asked.is_stuck, true) => {
                     tracing::debug!(%partition, answers = ?asked.answers, "partition stays offline");
                     stuck.push(partition);
                 }
@@ -382,7 +385,7 @@ impl OfflineRecovery {
             tracing::info!(partitions = revived, "partitions online again");
         }
         let order = |deposed, partitions| Order::SealEligible { deposed, partitions };
-        self.asking.send(now, config, orders, order, outputs);
+        self.resender.send(now, config, orders, order, outputs);
     }
 
     /// Records a member's answer to `Order::SealEligible`.
@@ -426,7 +429,8 @@ impl OfflineRecovery {
                 continue;
             }
             if !asked.accepted
-                && let Some((isr, last)) = asked.brought_back(now, config, &draft.table, assignment, observed)
+                && let Some((isr, last)) =
+                    asked.longest_returned_logs(now, config, &draft.table, assignment, observed)
                 && let [primary, ..] = *isr
             {
                 let is_absent = |process: &NodeId| match observed.returns().get(process) {
@@ -486,7 +490,7 @@ impl OfflineRecovery {
         let (return_us, shortened_us) = (config.return_ms * 1_000, config.shortened_return_ms * 1_000);
         let merges = self.asked.values().flat_map(|asked| &asked.merges).filter(|merge| !merge.done);
         let merges = merges.filter_map(|merge| merge.sent_us).map(move |sent_us| sent_us + resend_us);
-        self.asking
+        self.resender
             .alarms_us(config)
             .chain(merges)
             .chain(self.asked.values().map(move |asked| asked.since_us + timeout_us))
@@ -524,7 +528,7 @@ mod tests {
             since: learners.iter().map(|&node| (node, TableVersion(1))).collect(),
             eligible: vec![EligibleReplica { node: X, shared_until: Sequence(shared_until) }],
         };
-        let mut asked = Asked::new(Epoch(5), 0, false);
+        let mut asked = RecoveryRound::new(Epoch(5), 0, false);
         for &(node, last, taken) in answers {
             let replica = last.map(|last| (Epoch(5), Sequence(last)));
             let held = Held {
@@ -557,14 +561,14 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_that_no_record_is_beyond_goes_on() {
+    fn an_up_to_date_eligible_replica_is_recovered() {
         let x = (X, Some(10), Taken::Nothing);
         assert_eq!(verdict(u64::MAX, &[L], &[x, (L, None, Taken::Nothing)]), Verdict::Recover(X));
         assert_eq!(verdict(u64::MAX, &[L], &[x, (L, None, took(8, 10))]), Verdict::Recover(X));
     }
 
     #[test]
-    fn what_a_learner_took_since_is_added() {
+    fn the_delta_of_a_learner_is_merged() {
         let x = (X, Some(10), Taken::Nothing);
         assert_eq!(verdict(u64::MAX, &[L], &[x, (L, None, took(10, 15))]), merge(L));
         let both = [x, (L, None, took(9, 12)), (M, None, took(10, 15))];
@@ -584,7 +588,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_was_complete_needs_nobody() {
+    fn a_complete_learner_is_recovered_without_a_merge() {
         let learner = (L, Some(15), took(15, 15));
         assert_eq!(verdict(u64::MAX, &[L], &[(X, Some(10), Taken::Nothing), learner]), Verdict::Recover(L));
         let beyond = [(X, Some(10), Taken::Nothing), learner, (M, None, took(15, 16))];

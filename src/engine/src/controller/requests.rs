@@ -82,7 +82,9 @@ impl Requests {
                 self.leaves.insert(from);
                 Urgency::Soon
             }
-            Report::DefineMap(definition) if is_nameable(&definition) && is_news(&definition, table) => {
+            Report::DefineMap(definition)
+                if has_valid_name(&definition) && changes_table(&definition, table) =>
+            {
                 let is_wanted = self.maps.iter().any(|map| map.name == definition.name);
                 if is_wanted && definition.defaults == MapDefaults::default() {
                     // The earlier request may have defaults: keep it.
@@ -119,11 +121,11 @@ impl Requests {
 
     /// Records a join request. Returns false if too many requests are pending.
     pub(super) fn join(&mut self, member: Member) -> bool {
-        let room = self.joins.len() < JOINS_MAX || self.joins.contains_key(&member.node);
-        if room {
+        let is_accepted = self.joins.len() < JOINS_MAX || self.joins.contains_key(&member.node);
+        if is_accepted {
             self.joins.insert(member.node, member);
         }
-        room
+        is_accepted
     }
 
     /// Drops the requests that the table has granted or made void.
@@ -145,7 +147,7 @@ impl Requests {
             at(partition, epoch)
                 .is_some_and(|assignment| assignment.primary != node && assignment.holds(node))
         });
-        self.maps.retain(|map| is_news(map, table));
+        self.maps.retain(|map| changes_table(map, table));
     }
 
     /// Adds new members, records the data directories that `stores` names, and marks the members that leave.
@@ -231,12 +233,12 @@ impl Requests {
     }
 }
 
-fn is_nameable(definition: &MapDefinition) -> bool {
+fn has_valid_name(definition: &MapDefinition) -> bool {
     (1..=NAME_BYTES_MAX).contains(&definition.name.len())
 }
 
 /// Whether a definition changes the defaults of a map, or adds a map without exceeding `MAP_COUNT_MAX`.
-fn is_news(definition: &MapDefinition, table: &Table) -> bool {
+fn changes_table(definition: &MapDefinition, table: &Table) -> bool {
     match table.map_id(&definition.name) {
         // A definition without defaults comes from a node that doesn't know the map yet.
         Some(id) => {

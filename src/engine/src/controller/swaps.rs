@@ -24,7 +24,7 @@ pub(super) struct Swaps {
     wanted: BTreeMap<NodeId, (Swap, u64)>,
     /// The promises received for the next swap.
     promised: BTreeMap<PartitionId, Epoch>,
-    asking: Resender,
+    resender: Resender,
 }
 
 impl Swaps {
@@ -69,7 +69,7 @@ impl Swaps {
             self.promised.clear();
         }
         let order = |deposed, partitions| Order::Seal { deposed, partitions };
-        self.asking.send(now, config, orders, order, outputs);
+        self.resender.send(now, config, orders, order, outputs);
     }
 
     /// Records a primary's promise.
@@ -104,7 +104,7 @@ impl Swaps {
 
     /// When orders are to be sent again.
     pub(super) fn alarms_us(&self, config: &ControllerConfig) -> impl Iterator<Item = u64> {
-        self.asking.alarms_us(config)
+        self.resender.alarms_us(config)
     }
 }
 

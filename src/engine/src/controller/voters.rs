@@ -4,16 +4,16 @@ use ringdove_core::ids::{Epoch, NodeId, VoterId};
 use ringdove_core::table::{Assignment, Member, MemberStatus, Survival, Table};
 use std::collections::BTreeSet;
 
-/// The voters that Raft should have, given the `current` ones, the members that answer (`live`), and the absent voters that
-/// are `expected` back with their data directories.
+/// The voters that Raft should have, given the `current` ones, the members that answer (`live`), and the absent
+/// voters that are `expected` back with their data directories.
 ///
 /// The rules:
 /// - There is one voter below three members, three from three members on, and five from five on.
-/// - Current voters that are live or expected are kept, in the order of `current` (list the leader first). A lost voter
-///   is replaced if another member is available.
+/// - Current voters that are live or expected are kept, in the order of `current` (list the leader first). A lost
+///   voter is replaced if another member is available.
 /// - Members with a data directory replace voters without one.
-/// - Deaths never shrink the set below three, and deaths of voters with a directory never shrink it at all. Graceful
-///   leaves may shrink it.
+/// - Deaths never shrink the set below three, and deaths of voters with a directory never shrink it at all.
+///   Graceful leaves may shrink it.
 /// - A set is never chosen unless a majority of it answers, because an absent voter may be the one that is needed.
 /// - The result is never empty if `current` isn't.
 pub fn voters(
@@ -65,9 +65,9 @@ pub fn voters(
 
     // No live member can replace the remaining voters. Keep them although they are down: removing
     // them would shrink the quorum.
-    let dead_weight =
+    let is_staying =
         |node: &NodeId| table.members.get(node).is_some_and(|member| member.status != MemberStatus::Leaving);
-    for &node in current.iter().filter(|node| dead_weight(node)) {
+    for &node in current.iter().filter(|node| is_staying(node)) {
         if chosen.len() >= target {
             break;
         }

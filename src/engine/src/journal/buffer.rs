@@ -16,7 +16,7 @@ const RETAINED_BYTES_MAX: usize = 1 << 20;
 pub struct Buffer {
     frame_bytes_max: usize,
     bytes: Vec<u8>,
-    frames: SmallVec<[Begun; 1]>,
+    frames: SmallVec<[FrameStart; 1]>,
     /// True if the frames contain changes that other nodes may rely on. Notes about peers, compaction and other
     /// housekeeping don't count, because two idle nodes would otherwise keep reporting them to each other.
     has_changes: bool,
@@ -29,7 +29,7 @@ pub struct Buffer {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Begun {
+struct FrameStart {
     at: usize,
     /// True if the operation in the frame's last item continues in the next frame.
     goes_on: bool,
@@ -115,7 +115,7 @@ impl Buffer {
     }
 
     fn begin_frame(&mut self) {
-        self.frames.push(Begun { at: self.bytes.len(), goes_on: false });
+        self.frames.push(FrameStart { at: self.bytes.len(), goes_on: false });
         frame::open(&mut self.bytes);
     }
 
@@ -134,12 +134,12 @@ impl Buffer {
         if records.len() <= self.frame_bytes_max {
             return self.push(&Item::Records { partition, epoch, first, count, records });
         }
-        self.long_operation(partition, epoch, first, log, from);
+        self.large_operation(partition, epoch, first, log, from);
     }
 
     /// Appends an operation in several frames.
     #[cold]
-    fn long_operation(
+    fn large_operation(
         &mut self,
         partition: PartitionId,
         epoch: Epoch,
@@ -172,7 +172,7 @@ impl Buffer {
     /// already on disk.
     pub fn seal(&mut self, store: StoreId, at: Position, synced: Position) -> &[u8] {
         for index in 0..self.frames.len() {
-            let Begun { at: start, goes_on } = self.frames[index];
+            let FrameStart { at: start, goes_on } = self.frames[index];
             let end = self.frames.get(index + 1).map_or(self.bytes.len(), |next| next.at);
             debug_assert!(end - start > FRAME_HEAD_BYTES, "no frame is empty");
             frame::seal(&mut self.bytes[start..end], store, at.after(start), goes_on, synced);

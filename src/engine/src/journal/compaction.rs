@@ -140,7 +140,7 @@ impl Compaction {
             self.end_turn((!partition.needs_segments()).then_some(at));
             return false;
         };
-        if replica.is_used_up || (!self.reads() && partition.needs_segments()) {
+        if replica.is_consumed || (!self.reads() && partition.needs_segments()) {
             // The old segments must stay: the next replica refers to this replica's entries in them, or they hold a
             // learner's records, which are never rewritten.
             self.end_turn(None);

@@ -82,7 +82,7 @@ pub struct SegmentHead {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SegmentFault {
     /// The header is incomplete or damaged.
-    #[error("it has no valid head")]
+    #[error("it has no valid header")]
     Damaged,
     /// A newer build wrote the segment, in a newer format.
     #[error(
@@ -91,7 +91,7 @@ pub enum SegmentFault {
     Newer(u16),
     /// The segment was written at a cluster level that this build does not support.
     #[error(
-        "it is of a cluster at level {0}, and this program supports levels up to {max}: install the version that wrote it",
+        "it belongs to a cluster at level {0}, but this program supports levels up to {max}: install the version that wrote it",
         max = Level::NEWEST
     )]
     NewerLevel(Level),

@@ -214,10 +214,10 @@ pub enum Item<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ItemError {
     /// The bytes end before the item does.
-    #[error("an item is cut short")]
+    #[error("an item is truncated")]
     Truncated,
     /// A kind that this build doesn't know.
-    #[error("an item is of the unknown kind {0}: a later version wrote it")]
+    #[error("an item has the unknown kind {0}: a newer version of ringdove wrote it")]
     Unknown(u8),
 }
 

@@ -70,7 +70,7 @@ impl LearnerReplay {
     }
 
     /// Returns the learner's records, and the table version that identifies its attachment.
-    pub fn into_learnt(self) -> (Option<LearnerState>, Option<TableVersion>) {
+    pub fn into_state(self) -> (Option<LearnerState>, Option<TableVersion>) {
         (self.learner_state, self.since)
     }
 }

@@ -99,13 +99,13 @@ pub enum ReplayError {
     #[error(transparent)]
     Item(#[from] ItemError),
     /// A record doesn't decode.
-    #[error("a record of {0}: {1}")]
+    #[error("invalid record of {0}: {1}")]
     Record(PartitionId, RecordError),
     /// A partition table doesn't decode, or is impossible.
-    #[error("a partition table: {0}")]
+    #[error("invalid partition table: {0}")]
     Table(String),
     /// An item is about a partition that the table doesn't have, or precedes the first table.
-    #[error("{0} is in no partition table")]
+    #[error("{0} is not in the partition table")]
     Partition(PartitionId),
     /// Records are missing or duplicated.
     #[error("record {found} of {partition} follows record {last}")]
@@ -452,7 +452,7 @@ impl Replay {
             replica.commit = replica.last;
             // The journal ended while entries were still being moved out of a replaced replica.
             let replaced = replaced.map(|replica| (id, replica, false, (None, None)));
-            replaced.into_iter().chain([(id, replica, is_whole || accepts_gaps, learning.into_learnt())])
+            replaced.into_iter().chain([(id, replica, is_whole || accepts_gaps, learning.into_state())])
         })
     }
 }

@@ -26,7 +26,7 @@ const PARTITIONS: u16 = 4;
 type Contents = Vec<(usize, u64)>;
 
 /// A node alone, with its journal.
-struct Lone {
+struct SingleNode {
     engine: Engine,
     now: Now,
     raft: Option<Table>,
@@ -58,7 +58,7 @@ fn led_by(engine: &Engine, table: &Table) -> Leadership {
     }
 }
 
-impl Lone {
+impl SingleNode {
     fn engine(number: u64) -> Engine {
         let node = NodeId(number);
         let member = Member::up(node, format!("n{number}"), ([127, 0, 0, 1], 7_000).into());
@@ -66,9 +66,9 @@ impl Lone {
         Engine::new(member, config, MembershipConfig::default(), number)
     }
 
-    fn new(seed: u64) -> Lone {
-        let mut lone = Lone {
-            engine: Lone::engine(1),
+    fn new(seed: u64) -> SingleNode {
+        let mut lone = SingleNode {
+            engine: SingleNode::engine(1),
             now: Now { mono_us: 1_000_000, wall_ms: 1_700_000_000_000 },
             raft: None,
             disk: Vec::new(),
@@ -222,7 +222,7 @@ impl Lone {
         self.disk.truncate(end - self.base);
 
         let number = self.engine.me().0 + 1;
-        self.engine = Lone::engine(number);
+        self.engine = SingleNode::engine(number);
         self.raft = None;
         self.engine.begin_replay();
         for (at, items) in self.operations().0 {
@@ -275,7 +275,7 @@ impl Lone {
 fn a_journal_that_ends_anywhere_has_everything_before() {
     let mut dropped = 0;
     for seed in 1..=if cfg!(debug_assertions) { 25 } else { 500 } {
-        let mut lone = Lone::new(seed);
+        let mut lone = SingleNode::new(seed);
         for _ in 0..8 {
             for _ in 0..lone.random(150) {
                 lone.run_any();
@@ -346,7 +346,7 @@ fn entry(now: Now) -> (Vec<u8>, Item<'static>) {
 /// Regression: a segment begins with the partition table, and then names the earlier processes of the node.
 #[test]
 fn a_replica_of_an_earlier_process_has_its_epoch() {
-    let lone = Lone::new(1);
+    let lone = SingleNode::new(1);
     let assignment = &lone.engine.table().partitions[0];
     assert_eq!(epoch_of_replica(&lone, NodeId(1)), assignment.epoch);
     // Regression: the replica of an out-of-sync node was discarded as void, although it might be the only one left.
@@ -354,7 +354,7 @@ fn a_replica_of_an_earlier_process_has_its_epoch() {
 }
 
 /// The epoch that a compacted replica has after replay, if the journal contains the partition table of `lone`.
-fn epoch_of_replica(lone: &Lone, process: NodeId) -> Epoch {
+fn epoch_of_replica(lone: &SingleNode, process: NodeId) -> Epoch {
     let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
     let partition = PartitionId(0);
     let (records, ends) = entry(lone.now);
@@ -379,8 +379,8 @@ fn epoch_of_replica(lone: &Lone, process: NodeId) -> Epoch {
 /// Regression: a replica that had applied part of a delta was compacted. After a restart, a learner reused a hash
 /// from it that had the latest version but only half of the fields.
 #[test]
-fn a_inconsistent_replica_is_still_inconsistent_after_a_restart() {
-    let lone = Lone::new(1);
+fn an_inconsistent_replica_is_still_inconsistent_after_a_restart() {
+    let lone = SingleNode::new(1);
     let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
     let is_inconsistent_after = |mut buffer: Buffer| {
         let frame = Frame::read(buffer.seal(STORE, Position(0), Position(0)), STORE, Position(0));
@@ -409,7 +409,7 @@ fn a_inconsistent_replica_is_still_inconsistent_after_a_restart() {
 /// removed.
 #[test]
 fn entries_of_a_replica_in_a_removed_segment_follow_again() {
-    let lone = Lone::new(1);
+    let lone = SingleNode::new(1);
     let table = postcard::to_stdvec(lone.engine.table()).expect("a table");
     let (partition, as_of) = (PartitionId(0), Sequence(1));
     let (records, ends) = entry(lone.now);
@@ -425,7 +425,7 @@ fn entries_of_a_replica_in_a_removed_segment_follow_again() {
     ] {
         item.encode(&mut items);
     }
-    let mut engine = Lone::engine(2);
+    let mut engine = SingleNode::engine(2);
     engine.begin_replay();
     engine.replay(lone.now, Position(5_000), &items).expect("a sound journal");
     assert_eq!(engine.loaded_keys(), 1);
@@ -448,8 +448,8 @@ const ANSWERS: [(&str, &str); 9] = [
     ("EXISTS deleted", ":0 "),
 ];
 
-fn first_journal() -> Lone {
-    let mut lone = Lone::new(1);
+fn first_journal() -> SingleNode {
+    let mut lone = SingleNode::new(1);
     let fields: String = (0..100).map(|field| format!(" f{field} {field}-{}", "x".repeat(41))).collect();
     for command in [
         "SET string value PXAT 4102444800000",
@@ -485,10 +485,10 @@ fn first_journal() -> Lone {
 #[test]
 fn the_first_journal_is_read() {
     for journal in [FIRST, &first_journal().disk] {
-        let mut lone = Lone::new(2);
+        let mut lone = SingleNode::new(2);
         lone.disk = journal.to_vec();
         let frames = lone.operations().0;
-        lone.engine = Lone::engine(3);
+        lone.engine = SingleNode::engine(3);
         lone.engine.begin_replay();
         for (at, items) in &frames {
             let now = lone.now();

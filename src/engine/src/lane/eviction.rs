@@ -12,7 +12,7 @@ impl Lane {
     pub fn make_room_for_write(&mut self, bytes: usize) {
         self.free_cleared(bytes);
         self.delete_expired(bytes);
-        self.make_room(bytes);
+        self.evict_for(bytes);
     }
 
     /// Frees memory for a part of a replica that is being built here. The sender cannot do this, because it does
@@ -21,7 +21,7 @@ impl Lane {
         let bytes_max = self.state.view.config.bytes_max;
         if bytes_max > 0 && self.state.memory.bytes_held() + bytes as u64 > bytes_max {
             self.free_cleared(bytes);
-            self.make_room(bytes);
+            self.evict_for(bytes);
         }
     }
 
@@ -33,25 +33,28 @@ impl Lane {
     /// Frees cleared entries until `bytes` more fit, or none are left. Cleared entries already count as free, so that
     /// writes succeed immediately, but the memory actually held must not exceed the limit.
     fn free_cleared(&mut self, bytes: usize) {
-        while !self.state.room_now(bytes) && self.state.memory.reclaim(FREED_AT_A_TIME) {}
+        while !self.state.fits_without_freeing(bytes) && self.state.memory.reclaim(FREED_AT_A_TIME) {}
         // Freeing the memory of range deletes is slow, so skip it for a write that would not fit anyway.
-        while self.state.room_for(bytes) && !self.state.room_now(bytes) && self.lazy_free_step() {}
+        while self.state.fits_in_memory(bytes)
+            && !self.state.fits_without_freeing(bytes)
+            && self.lazy_free_step()
+        {}
         let arena = &self.state.memory.arena;
         if arena.bytes_held() == arena.bytes_used() {
             return;
         }
         let count = self.partitions.len();
-        let mut fruitless = 0;
-        while fruitless < count && !self.state.room_now(bytes) {
+        let mut misses = 0;
+        while misses < count && !self.state.fits_without_freeing(bytes) {
             let replica = self.partitions[self.cursor % count].replica.as_mut();
             match replica.filter(|replica| replica.shard.has_trash()) {
                 Some(replica) => {
                     replica.shard.free_some(&mut self.state.memory.arena, FREED_AT_A_TIME);
-                    fruitless = 0;
+                    misses = 0;
                 }
                 None => {
                     self.next_turn();
-                    fruitless += 1;
+                    misses += 1;
                 }
             }
         }
@@ -61,13 +64,13 @@ impl Lane {
     /// left.
     fn delete_expired(&mut self, bytes: usize) {
         let now_s = self.state.view.now.wall_ms / 1_000;
-        if self.state.room_for(bytes) || self.nothing_due_at_s == now_s {
+        if self.state.fits_in_memory(bytes) || self.nothing_due_at_s == now_s {
             return;
         }
         for _ in 0..self.partitions.len() {
             let turn = self.next_turn();
             while self.partitions[turn].sweep(&mut self.state, FREED_AT_A_TIME) > 0 {
-                if self.state.room_for(bytes) {
+                if self.state.fits_in_memory(bytes) {
                     return;
                 }
             }
@@ -77,26 +80,26 @@ impl Lane {
     }
 
     /// Evicts from the partitions in turn until `bytes` more fit, or nothing more can be evicted.
-    fn make_room(&mut self, bytes: usize) {
-        if !self.may_make_room(bytes) {
+    fn evict_for(&mut self, bytes: usize) {
+        if !self.can_fit_after_eviction(bytes) {
             return;
         }
         let count = self.partitions.len();
-        let mut fruitless = 0;
-        while fruitless < count && !self.state.room_for(bytes) {
+        let mut misses = 0;
+        while misses < count && !self.state.fits_in_memory(bytes) {
             let goal = self.state.eviction_goal(bytes);
             if goal == 0 {
                 break;
             }
             let turn = self.next_turn();
             let freed = self.partitions[turn].evict(&mut self.state, goal);
-            fruitless = if freed > 0 { 0 } else { fruitless + 1 };
+            misses = if freed > 0 { 0 } else { misses + 1 };
         }
     }
 
     /// Whether `bytes` would fit after evicting all entries of this node's primaries. Without this check, a large value
     /// could evict everything and still be refused.
-    fn may_make_room(&self, bytes: usize) -> bool {
+    fn can_fit_after_eviction(&self, bytes: usize) -> bool {
         let bytes_max = self.state.view.config.bytes_max;
         if bytes as u64 <= bytes_max / 64 {
             return true;
@@ -115,13 +118,13 @@ impl Lane {
 
     /// Evicts up to `bytes` from the partitions that `which` selects.
     pub fn evict_from(&mut self, bytes: u64, which: impl Fn(&Partition) -> bool) {
-        let (mut left, mut fruitless) = (bytes, 0);
-        while fruitless < self.partitions.len() && left > 0 {
+        let (mut left, mut misses) = (bytes, 0);
+        while misses < self.partitions.len() && left > 0 {
             let turn = self.next_turn();
             let partition = &mut self.partitions[turn];
             let freed = if which(partition) { partition.evict(&mut self.state, left) } else { 0 };
             left = left.saturating_sub(freed);
-            fruitless = if freed > 0 { 0 } else { fruitless + 1 };
+            misses = if freed > 0 { 0 } else { misses + 1 };
         }
     }
 }

@@ -48,7 +48,7 @@ pub struct Lane {
     /// The wall-clock second in which a search last found no expired entries left.
     nothing_due_at_s: u64,
     /// The index of the partition in which the memory of a range delete was last freed.
-    cut_cursor: usize,
+    lazy_free_cursor: usize,
     digest_cursor: usize,
     digest_owed_us: u64,
 }
@@ -60,7 +60,7 @@ impl Lane {
             state: LaneState::new(me, config, entropy),
             cursor: 0,
             nothing_due_at_s: 0,
-            cut_cursor: 0,
+            lazy_free_cursor: 0,
             digest_cursor: 0,
             digest_owed_us: 0,
         }
@@ -139,7 +139,7 @@ impl Lanes {
 
     /// Returns the index of a partition's lane, and the partition's index within that lane.
     #[inline(always)]
-    fn place(&self, index: usize) -> (usize, usize) {
+    fn locate(&self, index: usize) -> (usize, usize) {
         match self.lanes.len() {
             1 => (0, index),
             count => (index % count, index / count),
@@ -170,7 +170,7 @@ impl Lanes {
     /// The partition with this index, if it exists.
     #[inline(always)]
     pub fn get(&self, index: usize) -> Option<&Partition> {
-        let (lane, at) = self.place(index);
+        let (lane, at) = self.locate(index);
         self.lanes[lane].partitions.get(at)
     }
 
@@ -181,7 +181,7 @@ impl Lanes {
 
     /// A partition and its lane's shared state, for reading.
     pub fn look(&self, id: PartitionId) -> Option<(&Partition, &LaneState)> {
-        let (lane, at) = self.place(id.index());
+        let (lane, at) = self.locate(id.index());
         let Lane { partitions, state, .. } = &self.lanes[lane];
         Some((partitions.get(at)?, state))
     }
@@ -189,7 +189,7 @@ impl Lanes {
     /// A partition and its lane's shared state.
     #[inline(always)]
     pub fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
-        let (lane, at) = self.place(id.index());
+        let (lane, at) = self.locate(id.index());
         let Lane { partitions, state, .. } = &mut self.lanes[lane];
         Some((partitions.get_mut(at)?, state))
     }
@@ -197,14 +197,14 @@ impl Lanes {
     /// The lane of a partition.
     #[inline(always)]
     pub fn lane_of(&mut self, id: PartitionId) -> &mut Lane {
-        let (lane, _) = self.place(id.index());
+        let (lane, _) = self.locate(id.index());
         &mut self.lanes[lane]
     }
 
     /// The memory that holds the entries of a partition.
     #[inline(always)]
     pub fn arena_of(&self, id: PartitionId) -> &Arena {
-        let (lane, _) = self.place(id.index());
+        let (lane, _) = self.locate(id.index());
         &self.lanes[lane].state.memory.arena
     }
 
@@ -228,7 +228,7 @@ impl Index<usize> for Lanes {
     type Output = Partition;
 
     fn index(&self, index: usize) -> &Partition {
-        let (lane, at) = self.place(index);
+        let (lane, at) = self.locate(index);
         &self.lanes[lane].partitions[at]
     }
 }

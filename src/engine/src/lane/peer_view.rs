@@ -50,7 +50,7 @@ pub struct PeerViews {
 impl PeerViews {
     /// Updates a peer; `None` removes it.
     pub fn tell(&mut self, node: NodeId, peer_view: Option<PeerView>) {
-        match (self.place(node), peer_view) {
+        match (self.locate(node), peer_view) {
             (Ok(at), Some(peer_view)) => self.peers[at].1 = peer_view,
             (Err(at), Some(peer_view)) => self.peers.insert(at, (node, peer_view)),
             (Ok(at), None) => drop(self.peers.remove(at)),
@@ -59,7 +59,7 @@ impl PeerViews {
     }
 
     #[inline]
-    fn place(&self, node: NodeId) -> Result<usize, usize> {
+    fn locate(&self, node: NodeId) -> Result<usize, usize> {
         match &self.peers[..] {
             // Fast path for small clusters, which have only one or two peers.
             [(first, _), ..] if *first == node => Ok(0),
@@ -70,7 +70,7 @@ impl PeerViews {
     /// A peer, if it was ever linked.
     #[inline]
     pub fn get(&self, node: NodeId) -> Option<&PeerView> {
-        self.place(node).ok().map(|at| &self.peers[at].1)
+        self.locate(node).ok().map(|at| &self.peers[at].1)
     }
 
     /// The ids of all known peers, whether or not their links are up.
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_peer_is_known_as_it_was_last_told() {
+    fn each_peer_has_its_latest_view() {
         let mut peers = PeerViews::default();
         let peer_view = |until| PeerView { linked: true, lease_until_us: until, ..PeerView::default() };
         for node in [5, 1, 9, 3] {

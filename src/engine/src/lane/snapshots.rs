@@ -113,7 +113,7 @@ impl SnapshotPace {
     }
 
     /// Frees `bytes` of the window to `node`, because a chunk was applied there or was abandoned.
-    pub fn landed(&mut self, node: NodeId, bytes: usize) {
+    pub fn release_window(&mut self, node: NodeId, bytes: usize) {
         if let Some(in_flight) = self.in_flight.get_mut(&node) {
             *in_flight = in_flight.saturating_sub(bytes);
         }
@@ -139,7 +139,7 @@ mod tests {
             for node in [NodeId(2), NodeId(3)] {
                 while pace.has_room(now_us, &config, node) {
                     pace.sent(now_us, &config, node, 2 * chunk, chunk);
-                    pace.landed(node, 2 * chunk);
+                    pace.release_window(node, 2 * chunk);
                     sent += chunk as u64;
                 }
             }

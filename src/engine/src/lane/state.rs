@@ -195,15 +195,15 @@ impl LaneState {
 
     /// Whether a write of `bytes` fits within the memory limit.
     #[inline]
-    pub fn room_for(&self, bytes: usize) -> bool {
+    pub fn fits_in_memory(&self, bytes: usize) -> bool {
         let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
         (bytes_max == 0 || self.memory.bytes_used() + bytes <= self.view.bytes_writable(bytes_max))
             && self.memory.arena.bytes_left() > bytes
     }
 
-    /// Like [`LaneState::room_for`], but also counts cleared entries that are not freed yet.
+    /// Like [`LaneState::fits_in_memory`], but also counts cleared entries that are not freed yet.
     #[inline]
-    pub fn room_now(&self, bytes: usize) -> bool {
+    pub fn fits_without_freeing(&self, bytes: usize) -> bool {
         let (bytes, bytes_max) = (bytes as u64, self.view.config.bytes_max);
         (bytes_max == 0 || self.memory.bytes_held() + bytes <= bytes_max)
             && self.memory.arena.bytes_left() > bytes
@@ -235,9 +235,9 @@ impl LaneState {
     }
 
     /// Releases the send window that the follower's snapshot occupies, if the follower has one.
-    pub fn abandon_sending(&mut self, follower: &Follower) {
+    pub fn abandon_snapshot(&mut self, follower: &Follower) {
         if let Some(sending) = follower.sending() {
-            self.snapshots.landed(follower.node, sending.in_flight_bytes());
+            self.snapshots.release_window(follower.node, sending.in_flight_bytes());
         }
     }
 }

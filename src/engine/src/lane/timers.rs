@@ -40,7 +40,7 @@ impl Lane {
         for id in state.needs_tick.take() {
             let partition = &mut partitions[id.index() / lanes];
             partition.tick_primary(state);
-            partition.tick_passing(state);
+            partition.tick_delta_sender(state);
             if partition.wants_tick() {
                 state.needs_tick.insert(id);
             }
@@ -69,8 +69,8 @@ impl Lane {
                 replica.iter_mut().chain(staging.iter_mut().map(|staging| &mut staging.replica));
             replicas.any(|replica| replica.shard.lazy_free_step(arena))
         };
-        let found = (0..count).map(|step| (self.cut_cursor + step) % count).find(needs_lazy_free);
-        self.cut_cursor = found.unwrap_or(0);
+        let found = (0..count).map(|step| (self.lazy_free_cursor + step) % count).find(needs_lazy_free);
+        self.lazy_free_cursor = found.unwrap_or(0);
         arena.set_needs_lazy_free(found.is_some());
         found.is_some()
     }

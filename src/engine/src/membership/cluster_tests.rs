@@ -376,7 +376,7 @@ fn a_healed_split_becomes_one_cluster_again() {
 }
 
 #[test]
-fn leaving_is_told_and_final() {
+fn leaving_is_announced_and_final() {
     for (count, loss) in [(2, 0.0), (3, 0.2), (30, 0.1)] {
         let mut network = Network::formed(count, 5, loss);
         network.reports.clear();
@@ -554,8 +554,8 @@ fn a_member_cannot_speak_for_another_node_nor_about_our_identity() {
     let before = network.nodes[0].counters();
     let at = now(network.at_us);
     network.nodes[0].datagram(at, node_id(2), &heard[0]);
-    let lie = foca::Member::new(GossipId { generation: 9, ..gossip_id(0) }, 0, foca::State::Alive);
-    for bytes in wire::encode_exchange(CLUSTER, gossip_id(1), false, [lie].iter()) {
+    let is_false_claim = foca::Member::new(GossipId { generation: 9, ..gossip_id(0) }, 0, foca::State::Alive);
+    for bytes in wire::encode_exchange(CLUSTER, gossip_id(1), false, [is_false_claim].iter()) {
         network.nodes[0].datagram(at, node_id(1), &bytes);
     }
     let after = network.nodes[0].counters();

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn nonsense_settings_are_bent_into_ones_that_foca_accepts() {
+    fn invalid_settings_are_clamped_for_foca() {
         let config = MembershipConfig {
             probe_period_ms: 0,
             probe_rtt_ms: 9,

@@ -15,7 +15,7 @@ pub struct MembershipCounters {
     /// Datagrams refused because they would grow the list of known members beyond `members_max`.
     pub refused_full: u64,
     /// State exchanges refused because their sender isn't a live member (yet, or any more).
-    pub refused_stranger: u64,
+    pub refused_non_member: u64,
     /// Datagrams ignored because this node has left the cluster.
     pub refused_left: u64,
     /// Sends dropped because their target is unknown.
@@ -44,7 +44,7 @@ impl MembershipCounters {
         self.refused_malformed
             + self.refused_incarnation
             + self.refused_full
-            + self.refused_stranger
+            + self.refused_non_member
             + self.refused_left
     }
 }

@@ -21,40 +21,40 @@ pub(super) enum Effect {
 
 /// Collects foca's requests, to be carried out in order once the call is over.
 pub(super) struct Effects {
-    wishes: Vec<Effect>,
+    queued: Vec<Effect>,
     incarnation: Incarnation,
 }
 
 impl Effects {
     /// Creates the collector for one call into foca. Outgoing datagrams carry the cluster's `incarnation`.
     pub(super) fn new(incarnation: Incarnation) -> Effects {
-        Effects { wishes: Vec::new(), incarnation }
+        Effects { queued: Vec::new(), incarnation }
     }
 
     /// The requests, in foca's order.
-    pub(super) fn wishes(self) -> Vec<Effect> {
-        self.wishes
+    pub(super) fn queued(self) -> Vec<Effect> {
+        self.queued
     }
 }
 
 impl foca::Runtime<GossipId> for Effects {
     fn notify(&mut self, notification: Notification<'_, GossipId>) {
         match notification {
-            Notification::Active => self.wishes.push(Effect::Connected(true)),
+            Notification::Active => self.queued.push(Effect::Connected(true)),
             Notification::Idle | Notification::Defunct => {
-                self.wishes.push(Effect::Connected(false));
+                self.queued.push(Effect::Connected(false));
             }
-            Notification::Rejoin(_) => self.wishes.push(Effect::Renewed),
+            Notification::Rejoin(_) => self.queued.push(Effect::Renewed),
             // The roster detects these changes by comparing states, so that the reported changes are always consistent.
             Notification::MemberUp(_) | Notification::MemberDown(_) | Notification::Rename(_, _) => {}
         }
     }
 
     fn send_to(&mut self, to: GossipId, data: &[u8]) {
-        self.wishes.push(Effect::Send(to, wire::encode_swim(self.incarnation, data)));
+        self.queued.push(Effect::Send(to, wire::encode_swim(self.incarnation, data)));
     }
 
     fn submit_after(&mut self, event: Timer<GossipId>, after: Duration) {
-        self.wishes.push(Effect::Schedule(event, after));
+        self.queued.push(Effect::Schedule(event, after));
     }
 }

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn doubt_stretches_within_bounds_and_good_probes_heal() {
+    fn poor_health_lengthens_timeouts_until_probes_succeed() {
         let mut health = LocalHealth::default();
         assert_eq!(health.stretch_us(1_000), 1_000);
         for _ in 0..100 {

@@ -24,7 +24,7 @@ use std::time::Duration;
 /// The maximum number of seeds that this node remembers.
 const SEEDS_MAX: usize = 16;
 /// The number of nodes to which this node announces itself in each round while it knows no live member.
-const KNOCK_FANOUT: usize = 3;
+const ANNOUNCE_FANOUT: usize = 3;
 /// The number of gossip rounds in which this node announces that it is leaving.
 const LEAVE_ROUNDS: u8 = 5;
 
@@ -54,7 +54,7 @@ enum Due {
     /// Exchange the whole state with a random member.
     PushPull,
     /// Announce this node, if it has no live member to talk to.
-    Knock,
+    Announce,
     /// Announce once more that this node leaves.
     Leave {
         rounds_left: u8,
@@ -68,16 +68,16 @@ enum KnownIncarnation {
     Unknown,
     /// Adopted from the first datagram addressed to this node. This keeps a joining node from mixing the members of two
     /// clusters before its incarnation is set.
-    Overheard(Incarnation),
+    Adopted(Incarnation),
     /// Set by [`Membership::set_incarnation`].
-    Told(Incarnation),
+    Confirmed(Incarnation),
 }
 
 impl KnownIncarnation {
     fn get(self) -> Incarnation {
         match self {
             KnownIncarnation::Unknown => Incarnation(0),
-            KnownIncarnation::Overheard(known) | KnownIncarnation::Told(known) => known,
+            KnownIncarnation::Adopted(known) | KnownIncarnation::Confirmed(known) => known,
         }
     }
 }
@@ -136,7 +136,7 @@ impl Membership {
             counters: MembershipCounters::default(),
         };
         membership.timers.submit(0, Due::PushPull);
-        membership.timers.submit(0, Due::Knock);
+        membership.timers.submit(0, Due::Announce);
         membership
     }
 
@@ -187,22 +187,22 @@ impl Membership {
             self.counters.refused_incarnation += 1;
             return;
         }
-        let news = match &datagram.body {
+        let member_updates = match &datagram.body {
             Body::Swim { updates, .. } => updates,
             Body::Exchange { members, .. } => members,
         };
-        if !self.admit_news(now, source, news) {
+        if !self.admit_updates(now, source, member_updates) {
             return;
         }
         // As with gossip, accept a state exchange only from a member that is not down.
         let known = self.roster.get(source.node);
         let member = known.is_some_and(|entry| entry.is_active() && entry.id == source);
         if matches!(datagram.body, Body::Exchange { .. }) && !member {
-            self.counters.refused_stranger += 1;
+            self.counters.refused_non_member += 1;
             return;
         }
         self.counters.datagrams_in += 1;
-        self.hear(now);
+        self.note_datagram(now);
         if self.wrongly_alone(source) {
             self.start_over(now);
             self.join(now, source);
@@ -254,7 +254,7 @@ impl Membership {
                     }
                 }
                 Due::PushPull => self.push_pull(now),
-                Due::Knock => self.knock(now),
+                Due::Announce => self.announce_if_alone(now),
                 Due::Leave { rounds_left } => {
                     self.foca_call(now, |foca, effects| foca.gossip(effects));
                     self.schedule_leave(now, rounds_left);
@@ -285,8 +285,8 @@ impl Membership {
     /// incarnation while joining, it forgets that cluster's members.
     pub fn set_incarnation(&mut self, now: Now, incarnation: Incarnation) {
         let before = self.incarnation;
-        self.incarnation = KnownIncarnation::Told(incarnation);
-        if matches!(before, KnownIncarnation::Overheard(heard) if heard != incarnation) {
+        self.incarnation = KnownIncarnation::Confirmed(incarnation);
+        if matches!(before, KnownIncarnation::Adopted(heard) if heard != incarnation) {
             self.start_over(now);
         }
     }
@@ -295,7 +295,8 @@ impl Membership {
     /// old cluster. It also takes the next generation, because some of those members may be in the new cluster too, and
     /// may have declared this node down.
     pub fn change_cluster(&mut self, now: Now, incarnation: Incarnation) {
-        let belonged = matches!(self.incarnation, KnownIncarnation::Told(before) if before != incarnation);
+        let belonged =
+            matches!(self.incarnation, KnownIncarnation::Confirmed(before) if before != incarnation);
         if belonged {
             self.start_over(now);
         }
@@ -346,7 +347,7 @@ impl Membership {
     fn admit_incarnation(&mut self, theirs: Incarnation, announce: bool, to_me: bool) -> bool {
         let unknown = Incarnation(0);
         if self.incarnation == KnownIncarnation::Unknown && theirs != unknown && to_me {
-            self.incarnation = KnownIncarnation::Overheard(theirs);
+            self.incarnation = KnownIncarnation::Adopted(theirs);
         }
         let ours = self.incarnation.get();
         theirs == ours || ours == unknown || (theirs == unknown && announce)
@@ -354,15 +355,16 @@ impl Membership {
 
     /// Returns true if the membership updates are acceptable: they must contain nothing false about this node, and must
     /// not grow the roster beyond `members_max`. Forgets members that are down if that makes room.
-    fn admit_news(&mut self, now: Now, source: GossipId, news: &[Member<GossipId>]) -> bool {
+    fn admit_updates(&mut self, now: Now, source: GossipId, member_updates: &[Member<GossipId>]) -> bool {
         let me = self.identity();
         // Only this node raises its generation, and it knows its own address.
-        let lie = |id: &GossipId| id.node == me.node && (id.generation > me.generation || id.quic != me.quic);
-        if news.iter().any(|member| lie(member.id())) {
+        let is_false_claim =
+            |id: &GossipId| id.node == me.node && (id.generation > me.generation || id.quic != me.quic);
+        if member_updates.iter().any(|member| is_false_claim(member.id())) {
             self.counters.refused_malformed += 1;
             return false;
         }
-        let ids = || news.iter().map(|member| member.id().node).chain([source.node]);
+        let ids = || member_updates.iter().map(|member| member.id().node).chain([source.node]);
         let unknown = ids().filter(|&node| self.roster.get(node).is_none()).count();
         while self.roster.len() + unknown > self.config.members_max {
             let Some(dead) = self.roster.longest_down() else {
@@ -376,7 +378,7 @@ impl Membership {
                 return false;
             }
         }
-        for member in news.iter().filter(|member| *member.id() == me) {
+        for member in member_updates.iter().filter(|member| *member.id() == me) {
             if member.state() == State::Suspect && member.incarnation() >= self.refuted_up_to {
                 self.refuted_up_to = member.incarnation().saturating_add(1);
                 self.health.doubt();
@@ -385,7 +387,7 @@ impl Membership {
         true
     }
 
-    fn hear(&mut self, now: Now) {
+    fn note_datagram(&mut self, now: Now) {
         let gap_us = now.mono_us.saturating_sub(self.heard_us);
         if gap_us > self.config.deaf_after_ms.saturating_mul(1_000) {
             self.hearing_since_us = now.mono_us;
@@ -416,7 +418,7 @@ impl Membership {
         self.connected = false;
         self.suspicions.clear();
         self.timers.retain(|due| !matches!(due, Due::Foca(_)));
-        self.look(now);
+        self.update_roster(now);
     }
 
     fn suspicion_due(&mut self, now: Now, due_us: u64, suspect: GossipId, timer: Timer<GossipId>) {
@@ -424,7 +426,7 @@ impl Membership {
             self.counters.dropped_refuted += 1;
             return;
         };
-        let senses = Evidence {
+        let evidence = Evidence {
             now_us: now.mono_us,
             due_us,
             heard_us: self.heard_us,
@@ -434,7 +436,7 @@ impl Membership {
             active: self.foca.num_members(),
         };
         let entry = self.roster.get(suspect.node);
-        let again_us = match suspicion.judge(&self.config, entry, senses) {
+        let again_us = match suspicion.judge(&self.config, entry, evidence) {
             Verdict::Declare => {
                 self.suspicions.remove(&suspect.node);
                 self.foca_call(now, |foca, effects| foca.handle_timer(timer, effects));
@@ -450,7 +452,7 @@ impl Membership {
                 self.counters.dropped_refuted += 1;
                 return;
             }
-            Verdict::Deaf { again_us } => {
+            Verdict::Isolated { again_us } => {
                 self.health.doubt();
                 self.counters.postponed_deaf += 1;
                 again_us
@@ -489,16 +491,16 @@ impl Membership {
 
     /// If this node has no live member to talk to, announces it to some seeds and known members. If there are none,
     /// announces it to members that are down. Always schedules the next round.
-    fn knock(&mut self, now: Now) {
+    fn announce_if_alone(&mut self, now: Now) {
         let mut after_ms = self.config.join_period_ms;
         if !self.connected {
             let targets = self.seeds.iter().copied();
             let targets = targets.chain(self.roster.active().map(|entry| entry.id));
-            let mut chosen = targets.sample(&mut self.random, KNOCK_FANOUT);
+            let mut chosen = targets.sample(&mut self.random, ANNOUNCE_FANOUT);
             if chosen.is_empty() {
                 after_ms = self.config.announce_down_period_ms;
                 let dead = self.roster.down().map(|entry| entry.id);
-                chosen = dead.sample(&mut self.random, KNOCK_FANOUT);
+                chosen = dead.sample(&mut self.random, ANNOUNCE_FANOUT);
             }
             for target in chosen {
                 self.foca_call(now, |foca, effects| foca.announce(target, effects));
@@ -508,7 +510,7 @@ impl Membership {
             self.foca_call(now, |foca, effects| foca.apply_many(std::iter::empty(), false, effects));
         }
         let after_us = after_ms.max(1).saturating_mul(1_000);
-        self.timers.submit(now.mono_us.saturating_add(after_us), Due::Knock);
+        self.timers.submit(now.mono_us.saturating_add(after_us), Due::Announce);
     }
 
     fn schedule_leave(&mut self, now: Now, rounds: u8) {
@@ -532,8 +534,8 @@ impl Membership {
             self.counters.protocol_errors += 1;
         }
         let mut sends = Vec::new();
-        for wish in effects.wishes() {
-            match wish {
+        for effect in effects.queued() {
+            match effect {
                 Effect::Send(to, bytes) => sends.push((to, bytes)),
                 Effect::Schedule(timer, after) => self.schedule(now, timer, after),
                 Effect::Connected(connected) => {
@@ -550,7 +552,7 @@ impl Membership {
                 }
             }
         }
-        self.look(now);
+        self.update_roster(now);
         for (to, bytes) in sends {
             self.send(to, bytes);
         }
@@ -597,11 +599,11 @@ impl Membership {
     }
 
     /// Updates the roster from foca's state, and queues an output for each member that is newly up, suspect or down.
-    fn look(&mut self, now: Now) {
+    fn update_roster(&mut self, now: Now) {
         let Membership { foca, roster, outputs, counters, .. } = self;
         let mut settled = false;
         let me = foca.identity().node;
-        roster.look(me, now.mono_us, foca.iter_membership_state(), |change| match change {
+        roster.update(me, now.mono_us, foca.iter_membership_state(), |change| match change {
             Change::Up(node, quic) => outputs.push_back(MembershipOutput::Up(node, quic)),
             Change::Suspect(node) => {
                 counters.suspicions += 1;

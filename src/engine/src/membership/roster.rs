@@ -45,7 +45,7 @@ pub(super) struct Entry {
     pub(super) down_since_us: u64,
     /// True if this node declared the member down itself, rather than learning it through gossip.
     pub(super) declared_by_us: bool,
-    seen_at_look: u64,
+    seen_in_update: u64,
 }
 
 impl Entry {
@@ -58,19 +58,19 @@ impl Entry {
 #[derive(Debug, Default)]
 pub(super) struct Roster {
     entries: BTreeMap<NodeId, Entry>,
-    looks: u64,
+    update_count: u64,
 }
 
 impl Roster {
     /// Updates the roster from foca's state, and calls `changed` for each difference, in foca's order.
-    pub(super) fn look<'m>(
+    pub(super) fn update<'m>(
         &mut self,
         me: NodeId,
         now_us: u64,
         state: impl Iterator<Item = &'m Member<GossipId>>,
         mut changed: impl FnMut(Change),
     ) {
-        self.looks += 1;
+        self.update_count += 1;
         let mut seen = 0;
         for member in state.filter(|member| member.id().node != me) {
             seen += 1;
@@ -81,12 +81,12 @@ impl Roster {
                 state: member.state(),
                 down_since_us: now_us,
                 declared_by_us: false,
-                seen_at_look: self.looks,
+                seen_in_update: self.update_count,
             };
             let before = self.entries.get(&node).map(|entry| entry.state);
             if let (Some(State::Down), State::Down) = (before, fresh.state) {
                 if let Some(entry) = self.entries.get_mut(&node) {
-                    (entry.id, entry.seen_at_look) = (fresh.id, fresh.seen_at_look);
+                    (entry.id, entry.seen_in_update) = (fresh.id, fresh.seen_in_update);
                 }
                 continue;
             }
@@ -104,9 +104,9 @@ impl Roster {
             }
         }
         if seen < self.entries.len() {
-            let looks = self.looks;
+            let update_count = self.update_count;
             self.entries.retain(|&node, entry| {
-                let known = entry.seen_at_look == looks;
+                let known = entry.seen_in_update == update_count;
                 if !known && entry.is_active() {
                     changed(Change::Down(node));
                 }
@@ -154,9 +154,9 @@ mod tests {
         Member::new(GossipId { node: NodeId(node), generation, quic }, 0, state)
     }
 
-    fn look(roster: &mut Roster, now_us: u64, state: &[Member<GossipId>]) -> Vec<Change> {
+    fn update_roster(roster: &mut Roster, now_us: u64, state: &[Member<GossipId>]) -> Vec<Change> {
         let mut changes = Vec::new();
-        roster.look(NodeId(0), now_us, state.iter(), |change| changes.push(change));
+        roster.update(NodeId(0), now_us, state.iter(), |change| changes.push(change));
         changes
     }
 
@@ -165,16 +165,19 @@ mod tests {
         let mut roster = Roster::default();
         let (me, quic) = (member(0, 0, State::Down), ([127, 0, 0, 1], 1).into());
         let up = Change::Up(NodeId(1), quic);
-        assert_eq!(look(&mut roster, 1, &[me.clone(), member(1, 0, State::Alive)]), [up]);
+        assert_eq!(update_roster(&mut roster, 1, &[me.clone(), member(1, 0, State::Alive)]), [up]);
         assert_eq!(
-            look(&mut roster, 2, &[me.clone(), member(1, 0, State::Suspect)]),
+            update_roster(&mut roster, 2, &[me.clone(), member(1, 0, State::Suspect)]),
             [Change::Suspect(NodeId(1))]
         );
-        assert_eq!(look(&mut roster, 3, &[me.clone(), member(1, 0, State::Down)]), [Change::Down(NodeId(1))]);
-        assert_eq!(look(&mut roster, 4, &[me.clone(), member(1, 0, State::Down)]), []);
+        assert_eq!(
+            update_roster(&mut roster, 3, &[me.clone(), member(1, 0, State::Down)]),
+            [Change::Down(NodeId(1))]
+        );
+        assert_eq!(update_roster(&mut roster, 4, &[me.clone(), member(1, 0, State::Down)]), []);
         assert_eq!(roster.get(NodeId(1)).map(|entry| entry.down_since_us), Some(3));
-        assert_eq!(look(&mut roster, 5, &[me.clone(), member(1, 1, State::Alive)]), [up]);
-        assert_eq!(look(&mut roster, 6, &[me]), [Change::Down(NodeId(1))]);
+        assert_eq!(update_roster(&mut roster, 5, &[me.clone(), member(1, 1, State::Alive)]), [up]);
+        assert_eq!(update_roster(&mut roster, 6, &[me]), [Change::Down(NodeId(1))]);
         assert_eq!(roster.len(), 0);
     }
 }

@@ -42,7 +42,7 @@ pub(super) enum Verdict {
     /// The suspicion was refuted or is otherwise obsolete: forget it.
     Refuted,
     /// This node receives no datagrams or was paused: check again after this many microseconds.
-    Deaf { again_us: u64 },
+    Isolated { again_us: u64 },
     /// The link to the member is live: check again after this many microseconds.
     Linked { again_us: u64 },
 }
@@ -63,27 +63,27 @@ impl Suspicion {
         &self,
         config: &MembershipConfig,
         suspect: Option<&Entry>,
-        senses: Evidence,
+        evidence: Evidence,
     ) -> Verdict {
-        let since_us = |then_us: u64| senses.now_us.saturating_sub(then_us);
+        let since_us = |then_us: u64| evidence.now_us.saturating_sub(then_us);
         let ms = |ms: u64| ms.saturating_mul(1_000);
         if !self.still_holds(suspect) {
             return Verdict::Refuted;
         }
-        if senses.link_heard_us.is_some_and(|at| since_us(at) <= ms(config.link_live_ms)) {
+        if evidence.link_heard_us.is_some_and(|at| since_us(at) <= ms(config.link_live_ms)) {
             return Verdict::Linked { again_us: ms(config.probe_period_ms).max(1) };
         }
         // This node was paused, so a refutation may be waiting unread. Give the suspect the full timeout again.
-        if since_us(senses.due_us) > ms(config.stall_ms) {
-            return Verdict::Deaf { again_us: senses.suspect_us.max(1) };
+        if since_us(evidence.due_us) > ms(config.stall_ms) {
+            return Verdict::Isolated { again_us: evidence.suspect_us.max(1) };
         }
-        // This node is deaf if no datagrams arrive, or if they resumed too recently for a refutation to have arrived.
-        // With only one other member, silence says nothing about this node's own network.
-        let silent = since_us(senses.heard_us) > ms(config.deaf_after_ms);
-        let listening_us = since_us(senses.hearing_since_us);
-        let deaf = senses.active > 1 && (silent || listening_us < senses.suspect_us);
-        if deaf && since_us(self.first_due_us) < ms(config.deaf_postpone_ms_max) {
-            return Verdict::Deaf { again_us: ms(config.probe_period_ms).max(1) };
+        // This node counts as isolated if no datagrams arrive, or if they resumed too recently for a refutation to
+        // have arrived. With only one other member, silence says nothing about this node's own network.
+        let silent = since_us(evidence.heard_us) > ms(config.deaf_after_ms);
+        let listening_us = since_us(evidence.hearing_since_us);
+        let is_isolated = evidence.active > 1 && (silent || listening_us < evidence.suspect_us);
+        if is_isolated && since_us(self.first_due_us) < ms(config.deaf_postpone_ms_max) {
+            return Verdict::Isolated { again_us: ms(config.probe_period_ms).max(1) };
         }
         Verdict::Declare
     }
@@ -100,7 +100,7 @@ mod tests {
     const SECOND_US: u64 = 1_000_000;
 
     /// A suspicion of node 1 at incarnation 4, due at 100 s, while datagrams arrive as usual.
-    fn senses() -> Evidence {
+    fn evidence() -> Evidence {
         Evidence {
             now_us: 100 * SECOND_US,
             due_us: 100 * SECOND_US,
@@ -112,42 +112,42 @@ mod tests {
         }
     }
 
-    fn judge(senses: Evidence, state: State, incarnation: u16) -> Verdict {
+    fn judge(evidence: Evidence, state: State, incarnation: u16) -> Verdict {
         let quic = ([127, 0, 0, 1], 1).into();
         let id = GossipId { node: NodeId(1), generation: 0, quic };
         let mut roster = Roster::default();
         let member = Member::new(id, incarnation, state);
-        roster.look(NodeId(0), 0, [member].iter(), |_| {});
+        roster.update(NodeId(0), 0, [member].iter(), |_| {});
         let suspicion = Suspicion { generation: 0, incarnation: 4, first_due_us: 100 * SECOND_US };
-        suspicion.judge(&MembershipConfig::default(), roster.get(NodeId(1)), senses)
+        suspicion.judge(&MembershipConfig::default(), roster.get(NodeId(1)), evidence)
     }
 
     #[test]
     fn a_standing_suspicion_is_carried_out() {
-        assert_eq!(judge(senses(), State::Suspect, 4), Verdict::Declare);
+        assert_eq!(judge(evidence(), State::Suspect, 4), Verdict::Declare);
     }
 
     #[test]
     fn a_refuted_or_settled_one_is_dropped() {
-        assert_eq!(judge(senses(), State::Alive, 5), Verdict::Refuted);
-        assert_eq!(judge(senses(), State::Suspect, 5), Verdict::Refuted);
-        assert_eq!(judge(senses(), State::Down, 4), Verdict::Refuted);
+        assert_eq!(judge(evidence(), State::Alive, 5), Verdict::Refuted);
+        assert_eq!(judge(evidence(), State::Suspect, 5), Verdict::Refuted);
+        assert_eq!(judge(evidence(), State::Down, 4), Verdict::Refuted);
     }
 
     #[test]
     fn a_live_link_postpones() {
-        let live = Evidence { link_heard_us: Some(100 * SECOND_US - 300_000), ..senses() };
+        let live = Evidence { link_heard_us: Some(100 * SECOND_US - 300_000), ..evidence() };
         assert!(matches!(judge(live, State::Suspect, 4), Verdict::Linked { .. }));
-        let stale = Evidence { link_heard_us: Some(98 * SECOND_US), ..senses() };
+        let stale = Evidence { link_heard_us: Some(98 * SECOND_US), ..evidence() };
         assert_eq!(judge(stale, State::Suspect, 4), Verdict::Declare);
     }
 
     #[test]
-    fn deafness_postpones_until_we_have_listened_for_a_whole_period_again() {
-        let silent = Evidence { heard_us: 98 * SECOND_US, ..senses() };
-        assert!(matches!(judge(silent, State::Suspect, 4), Verdict::Deaf { .. }));
-        let just_back = Evidence { hearing_since_us: 99 * SECOND_US, ..senses() };
-        assert!(matches!(judge(just_back, State::Suspect, 4), Verdict::Deaf { .. }));
+    fn isolation_postpones_suspicions_until_datagrams_arrive_for_a_full_period() {
+        let silent = Evidence { heard_us: 98 * SECOND_US, ..evidence() };
+        assert!(matches!(judge(silent, State::Suspect, 4), Verdict::Isolated { .. }));
+        let just_back = Evidence { hearing_since_us: 99 * SECOND_US, ..evidence() };
+        assert!(matches!(judge(just_back, State::Suspect, 4), Verdict::Isolated { .. }));
         let given_up = Evidence { now_us: 111 * SECOND_US, due_us: 111 * SECOND_US, ..silent };
         assert_eq!(judge(given_up, State::Suspect, 4), Verdict::Declare);
         let of_two = Evidence { active: 1, ..silent };
@@ -155,8 +155,8 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_of_ours_gives_the_suspect_its_whole_time_again() {
-        let paused = Evidence { due_us: 95 * SECOND_US, active: 1, ..senses() };
-        assert_eq!(judge(paused, State::Suspect, 4), Verdict::Deaf { again_us: 1_500_000 });
+    fn a_local_pause_restarts_the_suspicion_timeout() {
+        let paused = Evidence { due_us: 95 * SECOND_US, active: 1, ..evidence() };
+        assert_eq!(judge(paused, State::Suspect, 4), Verdict::Isolated { again_us: 1_500_000 });
     }
 }

@@ -77,10 +77,10 @@ impl Datagram<'_> {
 fn decode_swim(bytes: &[u8]) -> Option<Body<'_>> {
     let (header, rest) = postcard::take_from_bytes::<Header<GossipId>>(bytes).ok()?;
     let header_bytes = bytes.len() - rest.len();
-    let carries_news =
+    let carries_updates =
         !matches!(header.message, Message::Announce | Message::TurnUndead | Message::Broadcast);
     let updates = match rest.split_first_chunk::<2>() {
-        Some((count, rest)) if carries_news => {
+        Some((count, rest)) if carries_updates => {
             let updates = decode_members(rest)?;
             (updates.len() == usize::from(u16::from_be_bytes(*count))).then_some(updates)?
         }

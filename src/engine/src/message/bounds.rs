@@ -13,7 +13,7 @@ use ringdove_core::limits::NUMBER_MAX;
 /// The upper limit for each figure in a node's load. It keeps sums over all members from overflowing.
 const LOAD_MAX: u64 = 1 << 48;
 
-fn can_be(numbers: &[u64]) -> bool {
+fn all_in_range(numbers: &[u64]) -> bool {
     numbers.iter().all(|&number| number <= NUMBER_MAX)
 }
 
@@ -24,22 +24,24 @@ impl Message<'_> {
         match self {
             Message::Batch(batch) => batch.is_possible(),
             Message::Ack(ack) => ack.is_possible(),
-            Message::Attach { epoch, attempt, after, .. } => can_be(&[epoch.0, *attempt, after.0]),
-            Message::SnapshotChunk { as_of, .. } | Message::Manifest { as_of, .. } => can_be(&[as_of.0]),
-            Message::SnapshotEnd { sequence, clock, .. } => can_be(&[sequence.0, clock.0]),
-            Message::Delta { epoch, end, .. } => {
-                can_be(&[epoch.0]) && end.is_none_or(|end| can_be(&[end.last.0, end.clock.0]))
+            Message::Attach { epoch, attempt, after, .. } => all_in_range(&[epoch.0, *attempt, after.0]),
+            Message::SnapshotChunk { as_of, .. } | Message::Manifest { as_of, .. } => {
+                all_in_range(&[as_of.0])
             }
-            Message::Order { term, order } => can_be(&[*term]) && is_possible_order(order),
+            Message::SnapshotEnd { sequence, clock, .. } => all_in_range(&[sequence.0, clock.0]),
+            Message::Delta { epoch, end, .. } => {
+                all_in_range(&[epoch.0]) && end.is_none_or(|end| all_in_range(&[end.last.0, end.clock.0]))
+            }
+            Message::Order { term, order } => all_in_range(&[*term]) && is_possible_order(order),
             Message::Report { report, .. } => match &**report {
-                Report::Held(held) => held.iter().all(is_possible_copy),
+                Report::Held(held) => held.iter().all(is_possible_held),
                 _ => true,
             },
             Message::Sealed(Sealed { partitions, .. }) => {
-                partitions.iter().all(|promise| can_be(&[promise.epoch.0, promise.last.0]))
+                partitions.iter().all(|promise| all_in_range(&[promise.epoch.0, promise.last.0]))
             }
-            Message::Publish { number, .. } | Message::Events { number, .. } => can_be(&[*number]),
-            Message::Published { number, receivers } => can_be(&[*number]) && *receivers <= LOAD_MAX,
+            Message::Publish { number, .. } | Message::Events { number, .. } => all_in_range(&[*number]),
+            Message::Published { number, receivers } => all_in_range(&[*number]) && *receivers <= LOAD_MAX,
             Message::Databases(databases) => databases.iter().all(|database| {
                 let DatabaseLoad { number, keys, bytes, room } = *database;
                 u16::from(number) < DATABASES
@@ -48,10 +50,10 @@ impl Message<'_> {
             Message::Returned(returned) => returned.processes.len() <= PROCESSES_MAX,
             Message::Build { .. } | Message::DiskLate(_) | Message::DiskFull(_) | Message::Store(_) => true,
             Message::TimePull { asked_us } | Message::ProposeIncarnation { asked_us, .. } => {
-                can_be(&[*asked_us])
+                all_in_range(&[*asked_us])
             }
             Message::Time { asked_us, wall_ms, .. } => {
-                can_be(&[*asked_us]) && *wall_ms <= Version::MAX.wall_ms()
+                all_in_range(&[*asked_us]) && *wall_ms <= Version::MAX.wall_ms()
             }
             Message::Records(_)
             | Message::Forward { .. }
@@ -77,7 +79,7 @@ impl Message<'_> {
 
 impl Batch {
     fn is_possible(&self) -> bool {
-        can_be(&[self.number, self.sent_us, self.table_version.0, self.term])
+        all_in_range(&[self.number, self.sent_us, self.table_version.0, self.term])
             && self.load.as_ref().is_none_or(|load| load.is_possible())
     }
 }
@@ -93,10 +95,10 @@ impl Load {
 
 impl Ack {
     fn is_possible(&self) -> bool {
-        can_be(&[self.number, self.echo_us, self.table_version.0])
+        all_in_range(&[self.number, self.echo_us, self.table_version.0])
             && self.refused.iter().all(|(_, refusal)| match refusal {
-                AppendError::Gap(Sequence(number)) => can_be(&[*number]),
-                AppendError::Fenced(epoch) => can_be(&[epoch.0]),
+                AppendError::Gap(Sequence(number)) => all_in_range(&[*number]),
+                AppendError::Fenced(epoch) => all_in_range(&[epoch.0]),
                 AppendError::Unknown => true,
             })
     }
@@ -105,17 +107,17 @@ impl Ack {
 fn is_possible_order(order: &Order) -> bool {
     match order {
         Order::Seal { partitions, .. } | Order::SealEligible { partitions, .. } => {
-            partitions.iter().all(|(_, epoch)| can_be(&[epoch.0]))
+            partitions.iter().all(|(_, epoch)| all_in_range(&[epoch.0]))
         }
-        Order::Handover { epoch, .. } | Order::Merge { epoch, .. } => can_be(&[epoch.0]),
-        Order::Stop(version) => can_be(&[version.0]),
+        Order::Handover { epoch, .. } | Order::Merge { epoch, .. } => all_in_range(&[epoch.0]),
+        Order::Stop(version) => all_in_range(&[version.0]),
     }
 }
 
-fn is_possible_copy(held: &Held) -> bool {
+fn is_possible_held(held: &Held) -> bool {
     let taken = match held.taken {
-        Taken::Records { after, last } => can_be(&[after.0, last.0]),
+        Taken::Records { after, last } => all_in_range(&[after.0, last.0]),
         Taken::Nothing | Taken::Lost => true,
     };
-    taken && held.replica.is_none_or(|(epoch, last)| can_be(&[epoch.0, last.0]))
+    taken && held.replica.is_none_or(|(epoch, last)| all_in_range(&[epoch.0, last.0]))
 }

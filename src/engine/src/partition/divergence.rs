@@ -42,12 +42,12 @@ impl Replica {
     }
 
     /// Notes that `node` has every record up to `acked`, and receives no more writes from this node.
-    pub(super) fn part_from(&mut self, node: NodeId, acked: Sequence) {
-        let parted = self.parting(acked);
-        self.parted.entry(node).or_insert(parted);
+    pub(super) fn note_divergence(&mut self, node: NodeId, acked: Sequence) {
+        let divergence = self.divergence_point(acked);
+        self.divergence.entry(node).or_insert(divergence);
     }
 
-    fn parting(&self, acked: Sequence) -> DivergencePoint {
+    fn divergence_point(&self, acked: Sequence) -> DivergencePoint {
         let first = self.tail.from(acked.next()).and_then(|mut groups| groups.next()).and_then(|group| {
             let mut rest = &group.records[..];
             record::decode(&mut rest).ok().map(|effect| effect.version())
@@ -67,32 +67,33 @@ impl Partition {
         // A node that never followed this one has none of the records executed here.
         let apart = DivergencePoint { sequence: led.from, version: led.version };
         let is_meant = |node: NodeId| survivor.is_none_or(|survivor| survivor == node);
-        let known = replica.parted.iter().filter(|(node, _)| is_meant(**node)).map(|(_, parted)| *parted);
-        let known = known.min_by_key(|parted| parted.sequence);
-        let (parted, until) = match &self.role {
+        let known =
+            replica.divergence.iter().filter(|(node, _)| is_meant(**node)).map(|(_, divergence)| *divergence);
+        let known = known.min_by_key(|divergence| divergence.sequence);
+        let (divergence, until) = match &self.role {
             Role::Primary(primary) => {
                 let mut followers = primary.followers.iter();
                 let followed = followers.find(|it| it.is_in_sync() && survivor == Some(it.node));
-                let parting = followed.map(|it| replica.parting(it.acked));
-                (known.or(parting).unwrap_or(apart), replica.last)
+                let divergence_point = followed.map(|it| replica.divergence_point(it.acked));
+                (known.or(divergence_point).unwrap_or(apart), replica.last)
             }
             // The current primary reports the records that this node did not execute.
             Role::Follower { .. } | Role::Unassigned => {
                 let assignment = lane.view.table.assignment(self.id);
                 let in_sync = assignment.is_some_and(|known| known.isr.iter().any(|node| is_meant(*node)));
                 match known {
-                    Some(parted) => (parted, led.until),
+                    Some(divergence) => (divergence, led.until),
                     None if in_sync => return 0,
                     None => (apart, led.until),
                 }
             }
         };
-        let count = until.0.saturating_sub(parted.sequence.0);
+        let count = until.0.saturating_sub(divergence.sequence.0);
         if count > 0 && tracing::enabled!(tracing::Level::DEBUG) {
             let mut cursor = 0;
             loop {
                 cursor = replica.shard.scan(&lane.memory.arena, cursor, 1_024, |entry| {
-                    if entry.version > parted.version {
+                    if entry.version > divergence.version {
                         let key = entry.key.escape_ascii();
                         tracing::debug!(partition = %self.id, map = %entry.map, %key, "divergent write dropped");
                     }

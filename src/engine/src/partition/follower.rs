@@ -52,7 +52,7 @@ impl Partition {
             lane.stats.refused.sequence += 1;
             return Err(AppendError::Unknown);
         }
-        if message.goes_on || !self.unfinished.is_empty() {
+        if message.goes_on || !self.partial_group.is_empty() {
             return self.take_part(lane, frame, message);
         }
         self.take_whole(lane, frame, message)
@@ -121,7 +121,7 @@ impl Partition {
             (_, Some(replica)) if replica.is_current(self.epoch) => replica,
             _ => return Err(AppendError::Unknown),
         };
-        let held = self.unfinished.last().unwrap_or(replica.last);
+        let held = self.partial_group.last().unwrap_or(replica.last);
         let last = Sequence(message.first.0.saturating_add(u64::from(message.count)).saturating_sub(1));
         let is_probe = message.count == 0;
         if message.first > held.next() || (is_probe && last < held) {
@@ -134,15 +134,15 @@ impl Partition {
             return Err(AppendError::Gap(held.next()));
         }
         check_records(message.count, message.records).inspect_err(|_| lane.stats.refused.malformed += 1)?;
-        if (self.unfinished.bytes() + message.records.len()) as u64 > lane.memory.arena.bytes_left() {
+        if (self.partial_group.bytes() + message.records.len()) as u64 > lane.memory.arena.bytes_left() {
             lane.stats.refused.oversize += 1;
             return Err(AppendError::Unknown);
         }
-        self.unfinished.push(Group { records: kept(message.records, frame), ..Group::of(message) });
+        self.partial_group.push(Group { records: kept(message.records, frame), ..Group::of(message) });
         if message.goes_on {
             return Ok(());
         }
-        for group in self.unfinished.take() {
+        for group in self.partial_group.take() {
             let frame = group.records.clone();
             self.take_whole(lane, &frame, &group.message(self.id, self.epoch, message.commit))?;
         }
@@ -164,7 +164,7 @@ impl Partition {
         }
         if self.promised < epoch {
             // The remaining parts of a buffered operation would be refused.
-            self.unfinished.clear();
+            self.partial_group.clear();
             self.flush(lane);
             self.promised = epoch;
             self.stop_serving(lane);

@@ -15,13 +15,13 @@ use ringdove_core::mutants::Mutant;
 pub struct Handover {
     to: NodeId,
     started_us: u64,
-    told: Option<Told>,
+    last_report: Option<LastReport>,
     cancelled: bool,
 }
 
 /// When the last report was sent to the controller, and the Raft leader at that time.
 #[derive(Clone, Copy, Debug)]
-struct Told {
+struct LastReport {
     at_us: u64,
     leader: Option<NodeId>,
 }
@@ -29,13 +29,13 @@ struct Told {
 impl Handover {
     /// Whether a report to the controller is due, either the first or a repeated one.
     fn is_due(&self, lane: &LaneState) -> bool {
-        self.told.is_none_or(|told| {
-            lane.view.now.mono_us >= told.at_us + REPEAT_US || told.leader != lane.peers.leader
+        self.last_report.is_none_or(|last_report| {
+            lane.view.now.mono_us >= last_report.at_us + REPEAT_US || last_report.leader != lane.peers.leader
         })
     }
 
-    fn note_told(&mut self, lane: &LaneState) {
-        self.told = Some(Told { at_us: lane.view.now.mono_us, leader: lane.peers.leader });
+    fn note_reported(&mut self, lane: &LaneState) {
+        self.last_report = Some(LastReport { at_us: lane.view.now.mono_us, leader: lane.peers.leader });
     }
 }
 
@@ -60,7 +60,8 @@ impl Partition {
             lane.outbox.send_heartbeat_now(to);
             return;
         }
-        let handover = Handover { to, started_us: lane.view.now.mono_us, told: None, cancelled: false };
+        let handover =
+            Handover { to, started_us: lane.view.now.mono_us, last_report: None, cancelled: false };
         primary.handover = Some(Box::new(handover));
         tracing::debug!(partition = %self.id, %epoch, %to, "handover started");
         lane.mark_for_tick(self.id);
@@ -82,7 +83,7 @@ impl Partition {
         if handover.cancelled || !drained || !handover.is_due(lane) {
             return;
         }
-        handover.note_told(lane);
+        handover.note_reported(lane);
         tracing::debug!(%partition, %epoch, "drained; another replica may take over");
         let report = Report::HandoverReady { partition, epoch, to: handover.to };
         lane.outbox.report(report);
@@ -130,7 +131,7 @@ impl Partition {
         if now_us < handover.started_us + lane.view.config.handover_us_max {
             return;
         }
-        if handover.told.is_none() {
+        if handover.last_report.is_none() {
             // The controller has not been told that the handover is ready, so it can be abandoned locally.
             primary.handover = None;
             lane.outbox.wake(partition);
@@ -138,7 +139,7 @@ impl Partition {
         }
         if !handover.cancelled || handover.is_due(lane) {
             handover.cancelled = true;
-            handover.note_told(lane);
+            handover.note_reported(lane);
             lane.outbox.report(Report::HandoverCancel { partition, epoch });
         }
     }

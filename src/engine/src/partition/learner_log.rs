@@ -39,15 +39,15 @@ pub(super) fn counts_instead(earlier: Taken, own: Taken) -> bool {
     }
 }
 
-/// The records that a learner reported to the controller: those of the earlier process if `is_learnt`, otherwise its
-/// own.
+/// The records that a learner reported to the controller: those of the earlier process if
+/// `is_from_earlier_process`, otherwise its own.
 pub(super) fn reported<'a>(
     staging: &'a Option<Box<Staging>>,
     learner_state: &'a Option<LearnerState>,
-    is_learnt: bool,
+    is_from_earlier_process: bool,
 ) -> Option<&'a Staging> {
     match learner_state {
-        Some(LearnerState::Records(earlier)) if is_learnt => Some(earlier),
+        Some(LearnerState::Records(earlier)) if is_from_earlier_process => Some(earlier),
         _ => staging.as_deref(),
     }
 }
@@ -82,7 +82,7 @@ impl Partition {
     /// received, or an old replica whose entries a learner has reused.
     pub(crate) fn needs_segments(&self) -> bool {
         self.received().is_some_and(|staging| staging.is_journaled)
-            || self.replica.as_ref().is_some_and(|replica| replica.is_used_up)
+            || self.replica.as_ref().is_some_and(|replica| replica.is_consumed)
     }
 
     /// Stops keeping the learner's records in the journal, because the journal has grown too long. The records would no
@@ -111,13 +111,13 @@ impl Partition {
     }
 
     /// Drops what an earlier process received, once the partition table no longer lists that process as a learner.
-    pub(super) fn forget_learnt(&mut self, lane: &mut LaneState, assignment: &Assignment) {
+    pub(super) fn prune_learner_state(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         if self.learner_state.is_some() && attachments(lane, assignment).next().is_none() {
-            self.drop_learnt(lane);
+            self.drop_learner_state(lane);
         }
     }
 
-    pub(super) fn drop_learnt(&mut self, lane: &mut LaneState) {
+    pub(super) fn drop_learner_state(&mut self, lane: &mut LaneState) {
         let Some(learner_state) = self.learner_state.take() else { return };
         if let LearnerState::Records(staging) = learner_state {
             lane.condemn(staging.replica.shard);

@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_of_a_write_travels_with_it() {
+    fn a_write_and_its_stored_reply_share_a_group() {
         let delete = Effect::Delete { map: MapId(0), key: b"k", version: Version(1) };
         let remember = Effect::Remember(DedupUpdate {
             client: ClientId(1),
@@ -244,7 +244,7 @@ mod tests {
 
     /// Regression: RENAME's new key arrived without the delete of the old one if a group was full between them.
     #[test]
-    fn what_one_operation_did_travels_in_one_group() {
+    fn the_records_of_one_operation_share_a_group() {
         let delete = Effect::Delete { map: MapId(0), key: b"k", version: Version(1) };
         let mut log = RecordLog::new();
         for operation in [1, 3, 1, 1, 2] {
@@ -260,7 +260,7 @@ mod tests {
 
     /// Regression: after a failover, only half of an MSET was there if it was too large for one message.
     #[test]
-    fn what_no_message_holds_spans_groups_and_is_committed_as_a_whole() {
+    fn an_oversized_operation_spans_groups_and_commits_atomically() {
         let delete = Effect::Delete { map: MapId(0), key: b"k", version: Version(1) };
         let mut log = RecordLog::new();
         let mut take = |limits| {
@@ -292,7 +292,7 @@ mod tests {
 
     /// Regression: an operation that fits into a group was split because of the records in front of it.
     #[test]
-    fn what_does_not_fit_behind_others_has_a_group_of_its_own() {
+    fn an_operation_that_does_not_fit_starts_a_new_group() {
         let delete = Effect::Delete { map: MapId(0), key: b"k", version: Version(1) };
         let mut log = RecordLog::new();
         for operation in [1, 1, 3, 1] {

@@ -23,12 +23,12 @@ impl Partition {
             Message::SnapshotDone { attempt, verdict, .. } => {
                 self.snapshot_done(lane, from, attempt, verdict)
             }
-            Message::Base { attempt, .. } => self.has_base(lane, from, attempt),
+            Message::Base { attempt, .. } => self.handle_base(lane, from, attempt),
             Message::Manifest { attempt, number, as_of, entries, .. } => {
                 self.manifest(lane, from, attempt, number, as_of, entries);
             }
             Message::MissingKeys { attempt, number, hashes, .. } => {
-                self.lacks(lane, from, attempt, number, hashes)
+                self.handle_missing_keys(lane, from, attempt, number, hashes)
             }
             Message::Delta { epoch, number, crc, records, end, .. } => {
                 self.delta(lane, from, epoch, DeltaPart { number, crc, records, end });

@@ -21,6 +21,7 @@ pub(crate) mod learner_log;
 pub mod log;
 mod messages;
 mod mutant;
+mod partial_group;
 pub(crate) mod partition_set;
 pub(crate) mod persistence;
 pub mod primary;
@@ -28,13 +29,13 @@ pub(crate) mod queues;
 pub mod recovery;
 pub mod snapshot;
 mod stand_in;
-mod unfinished;
 
 use crate::lane::LaneState;
 use crate::message::AppendError;
 use divergence::{DivergencePoint, Led};
 use learner_log::LearnerState;
 use log::Tail;
+use partial_group::PartialGroup;
 use primary::{OldLease, Primary};
 use recovery::{DeltaReceiver, DeltaSender, EarlyPart};
 use ringdove_core::dedup::{DedupLimits, DedupTable};
@@ -47,7 +48,6 @@ use ringdove_store::{Arena, Shard};
 use snapshot::Staging;
 use stand_in::{Absences, Attachment};
 use std::collections::BTreeMap;
-use unfinished::PartialGroup;
 
 /// A node's replica of one partition, and the node's role in that partition.
 ///
@@ -72,9 +72,9 @@ pub struct Partition {
     /// The table version that identifies the learner attachment that the earlier process knew of.
     pub learnt_since: Option<TableVersion>,
     /// True if the recovery report to the controller described `learner_state` instead of `staging`.
-    reports_learnt: bool,
+    reports_learner_state: bool,
     /// The parts received so far of an operation that spans several messages.
-    unfinished: PartialGroup,
+    partial_group: PartialGroup,
     /// True if this node has attached since the table made it a learner, so writes may have depended on its acks.
     took: bool,
     /// What this learner knows about the records that it has received.
@@ -82,11 +82,11 @@ pub struct Partition {
     /// When each eligible replica left the in-sync set.
     absences: Absences,
     /// The delta that this eligible replica is receiving.
-    merging: Option<DeltaReceiver>,
+    delta_receiver: Option<DeltaReceiver>,
     /// Delta parts that arrived out of order, by part number.
     early_parts: BTreeMap<u32, EarlyPart>,
     /// The delta that this learner is sending to an eligible replica.
-    passing: Option<Box<DeltaSender>>,
+    delta_sender: Option<Box<DeltaSender>>,
     /// The primary according to this node's current partition table.
     primary: NodeId,
     /// Earlier primaries that may not know yet that their epoch is over, and may hold leases from this node.
@@ -155,7 +155,7 @@ pub struct Replica {
     /// True if this replica was restored from disk and has not taken part in replication since.
     pub is_back: bool,
     /// True if a learner has moved entries out of this old replica, which is therefore incomplete.
-    pub is_used_up: bool,
+    pub is_consumed: bool,
     /// True if some of the entries that were moved out can no longer be returned.
     pub has_lost: bool,
     /// True if a learner must not reuse entries of this old replica, because their values may not match their versions.
@@ -167,7 +167,7 @@ pub struct Replica {
     pub kept: Option<Box<Kept>>,
     /// In-sync replicas that were removed from this primary's ack set, each with the last record
     /// that it acknowledged.
-    parted: BTreeMap<NodeId, DivergencePoint>,
+    divergence: BTreeMap<NodeId, DivergencePoint>,
     /// The records that this node executed as primary, from the start of its first term with this replica to the end of
     /// its last term.
     led: Option<Led>,
@@ -189,10 +189,10 @@ impl Replica {
             is_back: false,
             has_lost: false,
             is_inconsistent: false,
-            is_used_up: false,
+            is_consumed: false,
             is_saved: true,
             kept: None,
-            parted: BTreeMap::new(),
+            divergence: BTreeMap::new(),
             led: None,
         }
     }
@@ -294,14 +294,14 @@ impl Partition {
             staging: None,
             learner_state: None,
             learnt_since: None,
-            reports_learnt: false,
-            unfinished: PartialGroup::default(),
+            reports_learner_state: false,
+            partial_group: PartialGroup::default(),
             took: false,
             attachment: Attachment::default(),
             absences: Absences::default(),
-            merging: None,
+            delta_receiver: None,
             early_parts: BTreeMap::new(),
-            passing: None,
+            delta_sender: None,
             primary: NodeId(0),
             earlier_leases: Vec::new(),
         }
@@ -326,7 +326,7 @@ impl Partition {
         let new_epoch = assignment.epoch != self.epoch;
         // True if the partition started empty in an epoch that this node has not seen yet. If this node is in sync, no
         // write was acknowledged without it, so an empty replica is complete.
-        let is_news = self.epoch < assignment.origin;
+        let is_new_origin = self.epoch < assignment.origin;
         let has_restarted = assignment.isr.contains(&lane.view.me)
             && self.replica.as_ref().is_some_and(|replica| replica.is_back);
         self.absences.update(assignment, lane.view.now.mono_us, has_restarted);
@@ -334,10 +334,10 @@ impl Partition {
         if new_epoch {
             self.enter_epoch(lane, assignment);
         }
-        self.keep_or_void_replica(lane, assignment, is_news);
-        self.merging = None;
+        self.keep_or_void_replica(lane, assignment, is_new_origin);
+        self.delta_receiver = None;
         self.early_parts.clear();
-        self.forget_learnt(lane, assignment);
+        self.prune_learner_state(lane, assignment);
         self.take_role(lane, assignment, new_epoch);
         self.drop_surplus(lane, assignment);
     }
@@ -348,13 +348,13 @@ impl Partition {
         self.note_earlier_leases(lane, assignment);
         self.epoch = assignment.epoch;
         self.promised = self.promised.max(assignment.epoch);
-        self.drop_passing(lane);
-        self.unfinished.clear();
+        self.drop_delta_sender(lane);
+        self.partial_group.clear();
     }
 
     /// Keeps, retires or discards the local replica according to the new assignment. An in-sync node without a replica
     /// gets an empty one.
-    fn keep_or_void_replica(&mut self, lane: &mut LaneState, assignment: &Assignment, is_news: bool) {
+    fn keep_or_void_replica(&mut self, lane: &mut LaneState, assignment: &Assignment, is_new_origin: bool) {
         // If the partition has restarted empty, replicas from earlier epochs are invalid.
         if self.replica.as_ref().is_some_and(|replica| replica.epoch < assignment.origin) {
             self.discard_replica(lane);
@@ -363,14 +363,14 @@ impl Partition {
         let was_in_sync = matches!(self.role, Role::Follower { in_sync: true, .. } | Role::Primary(_));
         if !in_sync && (was_in_sync || !assignment.holds(lane.view.me)) {
             // From now on, writes are acknowledged without this replica, possibly in the same epoch.
-            self.unfinished.clear();
+            self.partial_group.clear();
             self.replica.iter_mut().for_each(|replica| replica.eligible = true);
         }
         // A replica restored from disk is also out of sync if the first table that this node sees already lists it as a
         // learner.
         self.replica.iter_mut().for_each(|replica| replica.eligible |= replica.is_back && !in_sync);
         if in_sync && self.replica.is_none() {
-            if !is_news {
+            if !is_new_origin {
                 tracing::error!(
                     partition = %self.id,
                     epoch = %assignment.epoch,
@@ -485,23 +485,23 @@ impl Partition {
     /// Treats the replica as if it had been restored from disk after a restart. Called when the other nodes have
     /// continued from a partition table that does not include this process.
     pub fn return_in_place(&mut self, lane: &mut LaneState) {
-        self.unfinished.clear();
-        self.drop_passing(lane);
+        self.partial_group.clear();
+        self.drop_delta_sender(lane);
         self.drop_staging(lane);
         (self.role, self.epoch, self.promised) = (Role::Unassigned, Epoch(0), Epoch(0));
         if let Some(replica) = &mut self.replica {
-            replica.is_back = !replica.is_used_up;
+            replica.is_back = !replica.is_consumed;
         }
     }
 
     /// Drops all state, because the node is joining another incarnation.
     pub fn reset(&mut self, lane: &mut LaneState) {
-        self.unfinished.clear();
+        self.partial_group.clear();
         self.step_down(lane);
         self.role = Role::Unassigned;
-        self.drop_passing(lane);
+        self.drop_delta_sender(lane);
         self.drop_staging(lane);
-        self.drop_learnt(lane);
+        self.drop_learner_state(lane);
         self.discard_replica(lane);
         (self.attachment, self.absences) = Default::default();
         self.epoch = Epoch(0);

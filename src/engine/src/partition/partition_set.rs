@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_put_in_comes_out_once_and_in_order() {
+    fn take_returns_each_partition_once_in_order() {
         let mut set = PartitionSet::default();
         assert!(set.is_empty());
         for id in [16_383, 0, 64, 63, 64, 1_000] {

@@ -84,7 +84,7 @@ impl Partition {
     /// Replaces the local replica with one received from another node, and queues it to be written to the journal.
     pub(super) fn take_replica(&mut self, lane: &mut LaneState, mut replica: Replica) {
         // If the old replica that supplied the reused entries is gone, the whole new replica must be written.
-        replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !old.is_used_up));
+        replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !old.is_consumed));
         if let Some(old) = self.replica.take() {
             lane.condemn(old.shard);
         }

@@ -197,7 +197,7 @@ impl Partition {
 
     /// Removes expired entries and elements, up to about `budget`. Returns the amount of work done.
     pub fn sweep(&mut self, lane: &mut LaneState, budget: usize) -> usize {
-        let Some((primary, mut cx)) = self.keeps_house(lane) else { return 0 };
+        let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
         let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| {
             let entries = keys.sweep_expired(budget);
             (entries, keys.sweep_elements(budget.saturating_sub(entries)))
@@ -212,7 +212,7 @@ impl Partition {
     /// Evicts `goal` bytes, or as many as one step can free in this partition, and trims maps that exceed their own
     /// limits. Returns the number of bytes freed.
     pub fn evict(&mut self, lane: &mut LaneState, goal: u64) -> u64 {
-        let Some((primary, mut cx)) = self.keeps_house(lane) else { return 0 };
+        let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
         let policy = cx.lane.view.config.eviction;
         let (logged, freed) = primary.with_keyspace(&mut cx, |keys| keys.evict(policy, goal));
         cx.lane.stats.evicted += logged as u64;
@@ -222,7 +222,10 @@ impl Partition {
     }
 
     /// The primary and its context, if it may expire or evict entries now.
-    fn keeps_house<'a>(&'a mut self, lane: &'a mut LaneState) -> Option<(&'a mut Primary, Context<'a>)> {
+    fn as_writable_primary<'a>(
+        &'a mut self,
+        lane: &'a mut LaneState,
+    ) -> Option<(&'a mut Primary, Context<'a>)> {
         let is_sealed = self.promised > self.epoch;
         let (primary, cx) = self.as_primary(lane)?;
         let may = !is_sealed && primary.handover.is_none() && !primary.is_short(cx.lane);
@@ -283,7 +286,7 @@ impl Partition {
                 !follower.is_in_sync()
                     || follower.lagging_since_us.is_some()
                     || (follower.is_attached()
-                        && (follower.acked < replica.last || follower.commit_told < replica.commit))
+                        && (follower.acked < replica.last || follower.commit_sent < replica.commit))
             })
     }
 }
@@ -388,13 +391,13 @@ impl Primary {
     #[inline(always)]
     fn has_room(&self, lane: &LaneState, op: &Op<'_>) -> bool {
         let bytes = op.bytes();
-        lane.room_for(bytes)
-            && (lane.has_made_room || lane.room_now(bytes))
-            && (!lane.view.is_tight || self.has_room_elsewhere(lane, op))
+        lane.fits_in_memory(bytes)
+            && (lane.has_made_room || lane.fits_without_freeing(bytes))
+            && (!lane.view.is_tight || self.fits_other_limits(lane, op))
     }
 
     #[cold]
-    fn has_room_elsewhere(&self, lane: &LaneState, op: &Op<'_>) -> bool {
+    fn fits_other_limits(&self, lane: &LaneState, op: &Op<'_>) -> bool {
         let is_full = |follower: &Follower| lane.view.full.contains(&follower.node);
         self.out_of_disk(lane, op).is_none()
             && !self.followers.iter().any(is_full)

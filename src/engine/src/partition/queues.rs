@@ -4,8 +4,9 @@
 /// the number of queued elements, not on the number of queues.
 #[derive(Debug)]
 pub(crate) struct Queues<T> {
-    places: Vec<QueueSlot<T>>,
-    /// The head of the free list, which is the most recently freed slot. [`QueueSlot::next`] links the other free slots.
+    slots: Vec<QueueSlot<T>>,
+    /// The head of the free list, which is the most recently freed slot. [`QueueSlot::next`] links the other free
+    /// slots.
     free: u32,
     taken: usize,
 }
@@ -25,7 +26,7 @@ struct QueueSlot<T> {
 
 const NONE: u32 = u32::MAX;
 /// When all queues become empty, the array is freed if it has more slots than this.
-const PLACES_KEPT_MAX: usize = 4_096;
+const RETAINED_SLOTS_MAX: usize = 4_096;
 
 impl Default for Queue {
     fn default() -> Queue {
@@ -42,61 +43,61 @@ impl Queue {
 
 impl<T> Default for Queues<T> {
     fn default() -> Queues<T> {
-        Queues { places: Vec::new(), free: NONE, taken: 0 }
+        Queues { slots: Vec::new(), free: NONE, taken: 0 }
     }
 }
 
 impl<T> Queues<T> {
     /// Appends an element, and returns a mutable reference to it.
     pub(crate) fn push_back(&mut self, queue: &mut Queue, value: T) -> &mut T {
-        let at = match self.places.get(self.free as usize) {
-            Some(place) => std::mem::replace(&mut self.free, place.next),
+        let at = match self.slots.get(self.free as usize) {
+            Some(slot) => std::mem::replace(&mut self.free, slot.next),
             None => {
-                self.places.push(QueueSlot { value: None, next: NONE });
-                (self.places.len() - 1) as u32
+                self.slots.push(QueueSlot { value: None, next: NONE });
+                (self.slots.len() - 1) as u32
             }
         };
-        match self.places.get_mut(queue.last as usize) {
+        match self.slots.get_mut(queue.last as usize) {
             Some(last) => last.next = at,
             None => queue.first = at,
         }
         queue.last = at;
         self.taken += 1;
-        let place = &mut self.places[at as usize];
-        place.next = NONE;
-        place.value.insert(value)
+        let slot = &mut self.slots[at as usize];
+        slot.next = NONE;
+        slot.value.insert(value)
     }
 
     /// The first element.
     #[inline]
     pub(crate) fn front(&self, queue: &Queue) -> Option<&T> {
-        self.places.get(queue.first as usize)?.value.as_ref()
+        self.slots.get(queue.first as usize)?.value.as_ref()
     }
 
     /// The last element.
     #[inline]
     pub(crate) fn back(&self, queue: &Queue) -> Option<&T> {
-        self.places.get(queue.last as usize)?.value.as_ref()
+        self.slots.get(queue.last as usize)?.value.as_ref()
     }
 
     /// All elements, in order.
     pub(crate) fn iter(&self, queue: &Queue) -> impl Iterator<Item = &T> {
-        let at = |at: u32| self.places.get(at as usize);
-        std::iter::successors(at(queue.first), move |place| at(place.next)).filter_map(|it| it.value.as_ref())
+        let at = |at: u32| self.slots.get(at as usize);
+        std::iter::successors(at(queue.first), move |slot| at(slot.next)).filter_map(|it| it.value.as_ref())
     }
 
     /// Takes the first element.
     pub(crate) fn pop_front(&mut self, queue: &mut Queue) -> Option<T> {
         let at = queue.first;
-        let place = self.places.get_mut(at as usize)?;
-        let value = place.value.take();
-        queue.first = std::mem::replace(&mut place.next, self.free);
+        let slot = self.slots.get_mut(at as usize)?;
+        let value = slot.value.take();
+        queue.first = std::mem::replace(&mut slot.next, self.free);
         if queue.first == NONE {
             queue.last = NONE;
         }
         self.free = at;
         self.taken -= 1;
-        if self.taken == 0 && self.places.len() > PLACES_KEPT_MAX {
+        if self.taken == 0 && self.slots.len() > RETAINED_SLOTS_MAX {
             *self = Queues::default();
         }
         value
@@ -109,7 +110,7 @@ mod tests {
     use std::collections::VecDeque;
 
     #[test]
-    fn many_queues_in_one_are_as_many_apart() {
+    fn shared_queues_behave_like_separate_queues() {
         let mut random = 1u64;
         let mut below = |bound: u64| {
             random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
@@ -130,11 +131,11 @@ mod tests {
             assert_eq!(queue.is_empty(), apart.is_empty());
             assert!(queues.iter(queue).eq(apart.iter()));
         }
-        assert!(queues.places.len() < 2_000, "{}", queues.places.len());
+        assert!(queues.slots.len() < 2_000, "{}", queues.slots.len());
     }
 
     #[test]
-    fn much_room_that_nobody_needs_is_given_back() {
+    fn a_large_unused_array_is_freed() {
         let (mut queues, mut queue) = (Queues::default(), Queue::default());
         for number in 0..10_000 {
             queues.push_back(&mut queue, number);
@@ -142,7 +143,7 @@ mod tests {
         for number in 0..10_000 {
             assert_eq!(queues.pop_front(&mut queue), Some(number));
         }
-        assert!(queues.places.is_empty() && queue.is_empty());
+        assert!(queues.slots.is_empty() && queue.is_empty());
         queues.push_back(&mut queue, 7);
         assert_eq!(queues.front(&queue), Some(&7));
     }

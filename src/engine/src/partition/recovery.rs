@@ -90,7 +90,7 @@ impl Partition {
             _ => Taken::Lost,
         };
         let earlier = earlier.filter(|&earlier| counts_instead(earlier, own));
-        self.reports_learnt = earlier.is_some();
+        self.reports_learner_state = earlier.is_some();
         let (taken, current) = (earlier.unwrap_or(own), current || was_complete);
         Some(Held {
             partition: self.id,
@@ -98,7 +98,7 @@ impl Partition {
             replica: self
                 .replica
                 .as_ref()
-                .filter(|replica| !replica.is_used_up)
+                .filter(|replica| !replica.is_consumed)
                 .map(|replica| (replica.epoch, replica.last)),
             current,
             taken,
@@ -111,17 +111,20 @@ impl Partition {
         if epoch != self.promised || epoch <= self.epoch {
             return;
         }
-        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learnt) else { return };
+        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learner_state) else {
+            return;
+        };
         let now_us = lane.view.now.mono_us;
-        let under_way = self.passing.as_ref().is_some_and(|passing| {
-            (passing.epoch, passing.to) == (epoch, to) && now_us < passing.progress_us + REPEAT_US
+        let in_flight = self.delta_sender.as_ref().is_some_and(|delta_sender| {
+            (delta_sender.epoch, delta_sender.to) == (epoch, to)
+                && now_us < delta_sender.progress_us + REPEAT_US
         });
-        if under_way {
+        if in_flight {
             return;
         }
         let changes = staging.delta_changes(&lane.memory.arena, lane.view.config.chunk_bytes);
-        self.drop_passing(lane);
-        self.passing = Some(Box::new(DeltaSender {
+        self.drop_delta_sender(lane);
+        self.delta_sender = Some(Box::new(DeltaSender {
             epoch,
             to,
             changes,
@@ -137,33 +140,38 @@ impl Partition {
     /// Sends the next part of the delta if the delta has a turn to send, and otherwise queues for a turn. If the
     /// receiver is this node's own replica, all parts are applied at once.
     pub(super) fn pump_delta(&mut self, lane: &mut LaneState, node: NodeId) {
-        let Some(passing) = self.passing.as_mut().filter(|passing| passing.to == node) else { return };
-        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learnt) else { return };
-        let (partition, epoch, me) = (self.id, passing.epoch, lane.view.me);
-        while !passing.ended {
+        let Some(delta_sender) = self.delta_sender.as_mut().filter(|delta_sender| delta_sender.to == node)
+        else {
+            return;
+        };
+        let Some(staging) = reported(&self.staging, &self.learner_state, self.reports_learner_state) else {
+            return;
+        };
+        let (partition, epoch, me) = (self.id, delta_sender.epoch, lane.view.me);
+        while !delta_sender.ended {
             if node != me && !lane.snapshots.may_send_delta(node, partition) {
                 return;
             }
-            let mut records = passing.changes.pop_front().unwrap_or_default();
-            if passing.changes.is_empty() {
+            let mut records = delta_sender.changes.pop_front().unwrap_or_default();
+            if delta_sender.changes.is_empty() {
                 let part_bytes = lane.view.config.chunk_bytes;
-                staging.delta_entries(&lane.memory.arena, &mut passing.reader, part_bytes, &mut records);
-                passing.ended = passing.reader.is_at_end();
+                staging.delta_entries(&lane.memory.arena, &mut delta_sender.reader, part_bytes, &mut records);
+                delta_sender.ended = delta_sender.reader.is_at_end();
             }
             let mut dedup = Vec::new();
-            let end = passing.ended.then(|| {
+            let end = delta_sender.ended.then(|| {
                 staging.replica.dedup.encode(&mut dedup);
                 DeltaEnd { last: staging.replica.last, clock: staging.replica.hlc.last(), dedup: &dedup }
             });
-            let (number, crc) = (passing.next, crc32fast::hash(&records));
-            passing.next += 1;
+            let (number, crc) = (delta_sender.next, crc32fast::hash(&records));
+            delta_sender.next += 1;
             if node == me {
                 let part = DeltaPart { number, crc, records: &records, end };
-                merge_into(partition, &mut self.replica, &mut self.merging, lane, me, part);
+                merge_into(partition, &mut self.replica, &mut self.delta_receiver, lane, me, part);
                 continue;
             }
             let bytes = records.len() + end.map_or(0, |end| end.dedup.len());
-            passing.unacked.insert(number, bytes);
+            delta_sender.unacked.insert(number, bytes);
             lane.snapshot_sent(node, bytes, bytes);
             lane.mark_for_tick(partition);
             let records = &records[..];
@@ -174,45 +182,47 @@ impl Partition {
             );
         }
         if node == me {
-            self.passing = None;
+            self.delta_sender = None;
             lane.outbox.report(Report::Merged { partition, epoch, learner: me });
         }
     }
 
     /// Handles the acknowledgement of a delta part, which frees room in the send window.
     pub fn delta_acked(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, number: u32) {
-        let Some(passing) = &mut self.passing else { return };
-        if (passing.to, passing.epoch) != (from, epoch) {
+        let Some(delta_sender) = &mut self.delta_sender else { return };
+        if (delta_sender.to, delta_sender.epoch) != (from, epoch) {
             return;
         }
-        if let Some(bytes) = passing.unacked.remove(&number) {
-            passing.progress_us = lane.view.now.mono_us;
-            lane.snapshots.landed(from, bytes);
+        if let Some(bytes) = delta_sender.unacked.remove(&number) {
+            delta_sender.progress_us = lane.view.now.mono_us;
+            lane.snapshots.release_window(from, bytes);
             self.pump_delta(lane, from);
         }
     }
 
     /// Bytes of a delta sent and not yet acknowledged.
     pub fn delta_in_flight_bytes(&self) -> usize {
-        self.passing.as_ref().map_or(0, |passing| passing.unacked.values().sum())
+        self.delta_sender.as_ref().map_or(0, |delta_sender| delta_sender.unacked.values().sum())
     }
 
     /// Abandons a delta that has stalled and that the controller no longer orders. Otherwise its unacknowledged
     /// parts would occupy the send window and block all snapshots to that node.
-    pub fn tick_passing(&mut self, lane: &mut LaneState) {
-        let Some(passing) = self.passing.as_ref().filter(|passing| !passing.unacked.is_empty()) else {
+    pub fn tick_delta_sender(&mut self, lane: &mut LaneState) {
+        let Some(delta_sender) =
+            self.delta_sender.as_ref().filter(|delta_sender| !delta_sender.unacked.is_empty())
+        else {
             return;
         };
-        match lane.view.now.mono_us < passing.progress_us + lane.view.config.snapshot_timeout_us {
+        match lane.view.now.mono_us < delta_sender.progress_us + lane.view.config.snapshot_timeout_us {
             true => lane.mark_for_tick(self.id),
-            false => self.drop_passing(lane),
+            false => self.drop_delta_sender(lane),
         }
     }
 
     /// Stops sending a delta.
-    pub(super) fn drop_passing(&mut self, lane: &mut LaneState) {
-        if let Some(passing) = self.passing.take() {
-            lane.snapshots.landed(passing.to, passing.unacked.values().sum());
+    pub(super) fn drop_delta_sender(&mut self, lane: &mut LaneState) {
+        if let Some(delta_sender) = self.delta_sender.take() {
+            lane.snapshots.release_window(delta_sender.to, delta_sender.unacked.values().sum());
         }
     }
 
@@ -232,7 +242,10 @@ impl Partition {
             lane.stats.refused.sender += 1;
             return;
         }
-        let next = self.merging.filter(|merging| merging.from == from).map_or(0, |merging| merging.next);
+        let next = self
+            .delta_receiver
+            .filter(|delta_receiver| delta_receiver.from == from)
+            .map_or(0, |delta_receiver| delta_receiver.next);
         self.early_parts.retain(|_, part| part.from == from);
         if part.number > next {
             let kept_bytes: usize = self.early_parts.values().map(|part| part.records.len()).sum();
@@ -246,7 +259,7 @@ impl Partition {
             return;
         }
         self.take_delta(lane, from, epoch, part);
-        while let Some(number) = self.merging.map(|merging| merging.next)
+        while let Some(number) = self.delta_receiver.map(|delta_receiver| delta_receiver.next)
             && let Some(EarlyPart { crc, records, end, dedup, .. }) = self.early_parts.remove(&number)
         {
             let end = end.map(|(last, clock)| DeltaEnd { last, clock, dedup: &dedup });
@@ -257,7 +270,7 @@ impl Partition {
     /// Applies the next part of a delta, and acknowledges it.
     fn take_delta(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: DeltaPart<'_>) {
         let number = part.number;
-        let merged = merge_into(self.id, &mut self.replica, &mut self.merging, lane, from, part);
+        let merged = merge_into(self.id, &mut self.replica, &mut self.delta_receiver, lane, from, part);
         let Some(ended) = merged else { return };
         lane.outbox.send(from, &Message::DeltaAck { partition: self.id, epoch, number });
         if ended {
@@ -286,17 +299,19 @@ impl Replica {
 fn merge_into(
     id: PartitionId,
     replica: &mut Option<Replica>,
-    merging: &mut Option<DeltaReceiver>,
+    delta_receiver: &mut Option<DeltaReceiver>,
     lane: &mut LaneState,
     from: NodeId,
     DeltaPart { number, crc, records, end }: DeltaPart<'_>,
 ) -> Option<bool> {
     let replica = replica.as_mut()?;
     if number == 0 {
-        *merging = Some(DeltaReceiver { from, next: 0 });
+        *delta_receiver = Some(DeltaReceiver { from, next: 0 });
     }
     let next = DeltaReceiver { from, next: number };
-    if !merging.is_some_and(|merging| merging.from == next.from && merging.next == next.next) {
+    if !delta_receiver
+        .is_some_and(|delta_receiver| delta_receiver.from == next.from && delta_receiver.next == next.next)
+    {
         // An earlier part is missing. The controller will order the whole delta again.
         return None;
     }
@@ -319,7 +334,7 @@ fn merge_into(
         replica.is_inconsistent = true;
     }
     replica.delta(lane, id, records);
-    *merging = Some(DeltaReceiver { from, next: number.saturating_add(1) });
+    *delta_receiver = Some(DeltaReceiver { from, next: number.saturating_add(1) });
     let (Some(end), Some(Ok(dedup))) = (end, dedup) else { return Some(false) };
     replica.dedup.merge(&dedup);
     replica.hlc.observe(end.clock);
@@ -360,7 +375,7 @@ mod tests {
     /// The eligible replica stored the reply 53 for an increment that no other replica acknowledged. The delta
     /// contains another client's increment, which also returned 53.
     #[test]
-    fn a_reply_to_a_write_that_an_delta_overwrites_is_in_doubt() {
+    fn a_reply_to_a_write_that_a_delta_overwrites_is_in_doubt() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
         let mut replica = Replica::empty(Epoch(1));
         replica.dedup.record(&DedupUpdate::of(&tag(3), 5, b":53\r\n"));
@@ -369,14 +384,14 @@ mod tests {
         let mut dedup = Vec::new();
         learner.encode(&mut dedup);
         let end = DeltaEnd { last: Sequence(9), clock: Version(7), dedup: &dedup };
-        let (mut eligible, mut merging) = (Some(replica), None);
+        let (mut eligible, mut delta_receiver) = (Some(replica), None);
         for _again in 0..2 {
-            let part = |merging: &mut _, eligible: &mut _, lane: &mut _, number, end| {
+            let part = |delta_receiver: &mut _, eligible: &mut _, lane: &mut _, number, end| {
                 let part = DeltaPart { number, crc: crc32fast::hash(&[]), records: &[], end };
-                merge_into(PartitionId(0), eligible, merging, lane, NodeId(2), part)
+                merge_into(PartitionId(0), eligible, delta_receiver, lane, NodeId(2), part)
             };
-            assert_eq!(part(&mut merging, &mut eligible, &mut lane, 0, None), Some(false));
-            assert_eq!(part(&mut merging, &mut eligible, &mut lane, 1, Some(end)), Some(true));
+            assert_eq!(part(&mut delta_receiver, &mut eligible, &mut lane, 0, None), Some(false));
+            assert_eq!(part(&mut delta_receiver, &mut eligible, &mut lane, 1, Some(end)), Some(true));
         }
         let replica = eligible.expect("it is kept");
         assert_eq!(replica.last, Sequence(9));

@@ -6,12 +6,12 @@
 //! **Invariant.** A snapshot is deferred only while the learner has every record that it has acknowledged since the
 //! partition table made it a learner. Three rules maintain this:
 //!
-//! 1. A new attempt to attach the learner continues from the records that the learner has, if they are a prefix of the
-//!    primary's log and reach the sequence at which the attempt begins ([`Partition::can_continue_after`]).
-//! 2. While there are eligible replicas, the primary commits nothing without a learner that it is attaching again. So the
-//!    attempt never begins beyond the learner's last record (`Primary::may_commit`).
-//! 3. A learner that has to drop records asks for its snapshot at once ([`Partition::needs_snapshot_now`]). Builds before
-//!    level 4 drop their records silently, so below that level the primary defers only the first attempt.
+//! 1. A new attempt to attach the learner continues from the records that the learner has, if they are a prefix of
+//!    the primary's log and reach the sequence at which the attempt begins ([`Partition::can_continue_after`]).
+//! 2. While there are eligible replicas, the primary commits nothing without a learner that it is attaching again.
+//!    So the attempt never begins beyond the learner's last record (`Primary::may_commit`).
+//! 3. A learner that has to drop records asks for its snapshot at once ([`Partition::needs_snapshot_now`]). Builds
+//!    before level 4 drop their records silently, so below that level the primary defers only the first attempt.
 
 use super::{Partition, Replica};
 use crate::lane::LaneState;
@@ -31,8 +31,8 @@ pub(super) struct Attachment {
     dropped_until: Option<Sequence>,
 }
 
-/// When this node saw each eligible replica of a partition leave the in-sync set. Every node keeps track of this, so the
-/// delay before a rebuild does not begin again with a new primary.
+/// When this node saw each eligible replica of a partition leave the in-sync set. Every node keeps track of this,
+/// so the delay before a rebuild does not begin again with a new primary.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     /// The time is `None` for a replica that is not worth waiting for.
@@ -88,13 +88,14 @@ impl Partition {
         if assignment.eligible.is_empty() {
             self.attachment.dropped_until = None;
         }
-        if self.merging.is_some() && self.staging.is_none() {
+        if self.delta_receiver.is_some() && self.staging.is_none() {
             // A delta has changed the complete replica, so it no longer corresponds to a prefix of any log.
             self.give_up_records(lane, Sequence::MAX);
         }
     }
 
-    /// Decides whether the records of this learner stay valid in the epoch of `assignment`. Call it before the epoch changes.
+    /// Decides whether the records of this learner stay valid in the epoch of `assignment`. Call it before the
+    /// epoch changes.
     pub(super) fn carry_records_over(&mut self, lane: &mut LaneState, assignment: &Assignment) {
         let shared_until = self.log_shared_until(lane, assignment);
         let last = self.continuable().map(|replica| replica.last);

@@ -2,7 +2,7 @@
 //!
 //! The `commits` module checks that a partition's clock does not go back when another replica becomes primary.
 
-use super::{Finding, Seen};
+use super::{Finding, Observation};
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Version};
 use std::collections::BTreeMap;
 
@@ -13,8 +13,8 @@ pub(super) struct Clocks {
 }
 
 impl Clocks {
-    pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
-        let Seen { node, incarnation, partition, .. } = seen;
+    pub(super) fn check(&mut self, seen: Observation<'_>) -> Finding {
+        let Observation { node, incarnation, partition, .. } = seen;
         let Some(replica) = &partition.replica else {
             self.latest.remove(&(node, partition.id));
             return Ok(());

@@ -1,7 +1,7 @@
 //! Invariant (c): every in-sync replica and every attached learner has every committed write. Invariant (d): a new
 //! primary has every committed write.
 
-use super::{Finding, Seen};
+use super::{Finding, Observation};
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId, Sequence, Version};
 use ringdove_core::table::Table;
@@ -51,23 +51,23 @@ impl Commits {
         self.carried.insert(table.incarnation, base);
     }
 
-    /// How far a partition was committed in the epochs up to and including `reign`. Later epochs are excluded because a
-    /// paused node may become primary for an epoch that ended long ago, and need not have later commits.
-    pub(super) fn until(&self, partition: PartitionId, reign: (Incarnation, Epoch)) -> Committed {
-        let carried = self.carried.get(&reign.0);
+    /// How far a partition was committed in the epochs up to and including `full_epoch`. Later epochs are excluded
+    /// because a paused node may become primary for an epoch that ended long ago, and need not have later commits.
+    pub(super) fn until(&self, partition: PartitionId, full_epoch: (Incarnation, Epoch)) -> Committed {
+        let carried = self.carried.get(&full_epoch.0);
         let base = carried.and_then(|carried| carried.get(&partition)).copied().unwrap_or_default();
-        let from = if carried.is_some() { reign.0 } else { Incarnation(0) };
-        let reigns = self.reached.get(&partition).into_iter();
-        let reigns = reigns.flat_map(|reigns| reigns.range((from, Epoch(0))..=reign));
-        reigns.fold(base, |most, (_, committed)| Committed {
+        let from = if carried.is_some() { full_epoch.0 } else { Incarnation(0) };
+        let epochs = self.reached.get(&partition).into_iter();
+        let epochs = epochs.flat_map(|epochs| epochs.range((from, Epoch(0))..=full_epoch));
+        epochs.fold(base, |most, (_, committed)| Committed {
             sequence: most.sequence.max(committed.sequence),
             version: most.version.max(committed.version),
         })
     }
 
     /// Checks that a primary's new commits are present on all replicas that must have them.
-    pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
-        let Seen { cluster, node, incarnation, partition, .. } = seen;
+    pub(super) fn check(&mut self, seen: Observation<'_>) -> Finding {
+        let Observation { cluster, node, incarnation, partition, .. } = seen;
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else {
             return Ok(());
         };
@@ -121,8 +121,8 @@ impl Commits {
     }
 
     /// Checks that a new primary has every write committed so far, and that its clock is not behind those writes.
-    pub(super) fn promoted(&self, seen: Seen<'_>) -> Finding {
-        let Seen { node, incarnation, partition, .. } = seen;
+    pub(super) fn promoted(&self, seen: Observation<'_>) -> Finding {
+        let Observation { node, incarnation, partition, .. } = seen;
         let (true, Some(replica)) = (partition.is_primary(), &partition.replica) else { return Ok(()) };
         let (id, epoch) = (partition.id, partition.epoch);
         let known = self.seen.get(&(node, id));
@@ -150,8 +150,8 @@ impl Commits {
 
 /// Every attached learner has every committed write, too: if all in-sync replicas are lost, the learners'
 /// records decide whether an eligible replica is complete.
-fn learners_hold(seen: Seen<'_>, primary: &Primary, replica: &Replica) -> Finding {
-    let Seen { cluster, node, incarnation, partition, .. } = seen;
+fn learners_hold(seen: Observation<'_>, primary: &Primary, replica: &Replica) -> Finding {
+    let Observation { cluster, node, incarnation, partition, .. } = seen;
     for learner in
         primary.followers.iter().filter(|follower| follower.is_attached() && !follower.is_in_sync())
     {

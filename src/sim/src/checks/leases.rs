@@ -3,7 +3,7 @@
 //! Clients notice a stale read only if one of them reads the right key at the right moment. This checks the
 //! leases themselves.
 
-use super::{Finding, Seen};
+use super::{Finding, Observation};
 use ringdove_core::ids::{Epoch, Incarnation, PartitionId, Sequence};
 use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
@@ -16,8 +16,8 @@ pub(super) struct Leases {
 
 impl Leases {
     /// A primary that has committed a write of its own epoch must be the only node that serves reads.
-    pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
-        let Seen { incarnation, partition, .. } = seen;
+    pub(super) fn check(&mut self, seen: Observation<'_>) -> Finding {
+        let Observation { incarnation, partition, .. } = seen;
         let (Role::Primary(_), Some(replica)) = (&partition.role, &partition.replica) else { return Ok(()) };
         let now = (incarnation, partition.epoch, replica.last);
         let began = self.began.entry(partition.id).or_insert(now);
@@ -33,8 +33,8 @@ impl Leases {
     }
 }
 
-fn alone(seen: Seen<'_>, committed: Sequence) -> Finding {
-    let Seen { cluster, node, incarnation, partition, .. } = seen;
+fn alone(seen: Observation<'_>, committed: Sequence) -> Finding {
+    let Observation { cluster, node, incarnation, partition, .. } = seen;
     for (&other, sim) in &cluster.nodes {
         let engine = &sim.engine;
         let theirs = (engine.table().incarnation, engine.partitions().get(partition.id.index()));

@@ -8,7 +8,9 @@ use ringdove_engine::partition::Replica;
 use smallvec::SmallVec;
 
 /// The in-sync replicas of each partition in its current epoch, with the primary's replica first.
-fn primaries_of(cluster: &Cluster) -> impl Iterator<Item = (PartitionId, SmallVec<[(NodeId, &Replica); 4]>)> {
+fn in_sync_replicas(
+    cluster: &Cluster,
+) -> impl Iterator<Item = (PartitionId, SmallVec<[(NodeId, &Replica); 4]>)> {
     let table = cluster.agreed();
     table.into_iter().flat_map(move |table| {
         table.partition_ids().map(move |id| {
@@ -31,7 +33,7 @@ fn primaries_of(cluster: &Cluster) -> impl Iterator<Item = (PartitionId, SmallVe
 
 /// Checks that no follower is ahead of its primary, and that the uncommitted records that both have are equal.
 pub(super) fn prefixes(cluster: &Cluster) -> Finding {
-    for (id, replicas) in primaries_of(cluster) {
+    for (id, replicas) in in_sync_replicas(cluster) {
         let Some(((primary, first), others)) = replicas.split_first() else { continue };
         if !cluster.engine(*primary).partitions()[id.index()].is_primary() {
             continue;
@@ -66,7 +68,7 @@ pub(super) fn prefixes(cluster: &Cluster) -> Finding {
 
 /// Checks that replicas at the same sequence number have equal contents.
 pub(super) fn digests(cluster: &Cluster) -> Finding {
-    for (id, replicas) in primaries_of(cluster) {
+    for (id, replicas) in in_sync_replicas(cluster) {
         let Some(((primary, first), others)) = replicas.split_first() else { continue };
         if !cluster.engine(*primary).partitions()[id.index()].is_primary() {
             continue;

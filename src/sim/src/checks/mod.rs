@@ -1,10 +1,11 @@
 //! The invariants that must hold in every run. Each file checks one invariant or a few related ones.
 //!
-//! [`Checks::after_input`] checks the node that has just received an input, and [`Checks::across`] periodically checks
-//! all nodes together. The checks never modify the cluster. Dead nodes are checked in the state in which they died.
+//! [`Checks::after_input`] checks the node that has just received an input, and [`Checks::across`] periodically
+//! checks all nodes together. The checks never modify the cluster. Dead nodes are checked in the state in which
+//! they died.
 //!
-//! Most inputs change very little, so a partition is only checked if its `Glance`, a summary of the values that the
-//! invariants concern, has changed.
+//! Most inputs change very little, so a partition is only checked if its `PartitionSummary`, a summary of the
+//! values that the invariants concern, has changed.
 
 mod alarms;
 mod clocks;
@@ -52,7 +53,7 @@ pub(crate) type Finding = Result<(), String>;
 
 /// A partition at a node, to be checked because it has changed.
 #[derive(Clone, Copy)]
-pub(crate) struct Seen<'c> {
+pub(crate) struct Observation<'c> {
     pub(crate) cluster: &'c Cluster,
     pub(crate) node: NodeId,
     pub(crate) engine: &'c Engine,
@@ -67,12 +68,12 @@ pub(crate) struct Seen<'c> {
 #[derive(Default)]
 struct Known {
     table: (Incarnation, TableVersion),
-    glances: Vec<Option<Glance>>,
+    summaries: Vec<Option<PartitionSummary>>,
 }
 
 /// The values of a partition that the checkers use.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Glance {
+struct PartitionSummary {
     incarnation: Incarnation,
     epoch: Epoch,
     promised: Epoch,
@@ -80,10 +81,10 @@ struct Glance {
     replica: Option<(Sequence, Sequence, u64, Version)>,
 }
 
-impl Glance {
-    fn at(incarnation: Incarnation, partition: &Partition) -> Glance {
+impl PartitionSummary {
+    fn at(incarnation: Incarnation, partition: &Partition) -> PartitionSummary {
         let replica = partition.replica.as_ref();
-        Glance {
+        PartitionSummary {
             incarnation,
             epoch: partition.epoch,
             promised: partition.promised,
@@ -125,19 +126,19 @@ impl Checks {
         let engine = cluster.engine(node);
         let incarnation = engine.table().incarnation;
         self.commits.carried(cluster, node, engine.table());
-        let Known { table, glances } = self.known.entry(node).or_default();
+        let Known { table, summaries } = self.known.entry(node).or_default();
         let latest = engine.latest_table();
         let version = (latest.incarnation, latest.version);
         let before = std::mem::replace(table, version);
         if before != version {
             self.tables.entry(version).or_insert_with(|| latest.clone());
         }
-        glances.resize(engine.partitions().len(), None);
+        summaries.resize(engine.partitions().len(), None);
         let mut changed: Vec<&Partition> = Vec::new();
-        for (partition, known) in engine.partitions().iter().zip(glances) {
-            let glance = Some(Glance::at(incarnation, partition));
-            if *known != glance {
-                *known = glance;
+        for (partition, known) in engine.partitions().iter().zip(summaries) {
+            let summary = Some(PartitionSummary::at(incarnation, partition));
+            if *known != summary {
+                *known = summary;
                 changed.push(partition);
             }
         }
@@ -147,26 +148,26 @@ impl Checks {
         let tables = self.tables.range(before.min(version)..=version).map(|(_, table)| table.clone());
         let tables: Vec<_> = tables.filter(|table| table.incarnation == version.0).collect();
         for partition in changed {
-            self.look(Seen { cluster, node, engine, incarnation, partition, tables: &tables })?;
+            self.check(Observation { cluster, node, engine, incarnation, partition, tables: &tables })?;
         }
         Ok(())
     }
 
-    fn look(&mut self, seen: Seen<'_>) -> Result<(), Violation> {
+    fn check(&mut self, seen: Observation<'_>) -> Result<(), Violation> {
         let at_us = seen.cluster.now().mono_us;
         let named =
             |invariant, finding: Finding| finding.map_err(|detail| Violation { invariant, detail, at_us });
-        named("(a) one active primary per epoch", self.primaries.look(seen))?;
-        named("(b) a promised epoch never decreases", self.promises.look(seen))?;
+        named("(a) one active primary per epoch", self.primaries.check(seen))?;
+        named("(b) a promised epoch never decreases", self.promises.check(seen))?;
         if self.excused.contains(&seen.partition.id) {
             return Ok(());
         }
         named("(d) a new primary has every committed write", self.commits.promoted(seen))?;
-        named("(c) all in-sync replicas have every committed write", self.commits.look(seen))?;
-        named("(j) no read lease is valid after a later epoch commits", self.leases.look(seen))?;
-        named("(f) no complete copy is given up early", self.replicas.look(seen, &self.commits))?;
-        named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.look(seen))?;
-        named("(i) clocks never go back", self.clocks.look(seen))
+        named("(c) all in-sync replicas have every committed write", self.commits.check(seen))?;
+        named("(j) no read lease is valid after a later epoch commits", self.leases.check(seen))?;
+        named("(f) no complete copy is given up early", self.replicas.check(seen, &self.commits))?;
+        named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.check(seen))?;
+        named("(i) clocks never go back", self.clocks.check(seen))
     }
 
     /// Checks all nodes together.

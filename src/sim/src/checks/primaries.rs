@@ -1,6 +1,6 @@
 //! Invariant (a): each partition has at most one active primary per epoch.
 
-use super::{Finding, Seen};
+use super::{Finding, Observation};
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use std::collections::BTreeMap;
 
@@ -11,13 +11,13 @@ pub(super) struct Primaries {
 }
 
 impl Primaries {
-    pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
-        let Seen { node, incarnation, partition, .. } = seen;
+    pub(super) fn check(&mut self, seen: Observation<'_>) -> Finding {
+        let Observation { node, incarnation, partition, .. } = seen;
         if !partition.is_primary() {
             return Ok(());
         }
-        let reign = (incarnation, partition.id, partition.epoch);
-        let first = *self.seen.entry(reign).or_insert(node);
+        let full_epoch = (incarnation, partition.id, partition.epoch);
+        let first = *self.seen.entry(full_epoch).or_insert(node);
         match first == node {
             true => Ok(()),
             false => Err(format!("{} {}: {first} and {node}", partition.id, partition.epoch)),

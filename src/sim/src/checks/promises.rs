@@ -2,7 +2,7 @@
 //! grants the deposed primary no lease until the node has the partition table of that epoch. The other safeguards for
 //! reads rely on this.
 
-use super::{Finding, Seen};
+use super::{Finding, Observation};
 use crate::cluster::Cluster;
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, PartitionId};
 use std::collections::BTreeMap;
@@ -27,8 +27,8 @@ struct Sealed {
 }
 
 impl Promises {
-    pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
-        let Seen { node, incarnation, partition, .. } = seen;
+    pub(super) fn check(&mut self, seen: Observation<'_>) -> Finding {
+        let Observation { node, incarnation, partition, .. } = seen;
         let now = (incarnation, partition.promised, partition.epoch);
         let before = self.latest.insert((node, partition.id), now).unwrap_or(now);
         let same_life = before.0 == incarnation;

@@ -1,7 +1,7 @@
 //! Invariant (f): the cluster itself never reduces the number of complete replicas below the configured number.
 
 use super::commits::Commits;
-use super::{Finding, Seen};
+use super::{Finding, Observation};
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId};
 use ringdove_core::table::Table;
 use ringdove_engine::node::Engine;
@@ -17,8 +17,8 @@ pub(super) struct Replicas {
 
 impl Replicas {
     /// If the node has dropped a replica since the last check, enough other nodes must have complete replicas.
-    pub(super) fn look(&mut self, seen: Seen<'_>, commits: &Commits) -> Finding {
-        let Seen { cluster, node, incarnation, partition, tables, .. } = seen;
+    pub(super) fn check(&mut self, seen: Observation<'_>, commits: &Commits) -> Finding {
+        let Observation { cluster, node, incarnation, partition, tables, .. } = seen;
         let Some(table) = tables.last() else { return Ok(()) };
         let key = (node, partition.id, incarnation);
         if partition.replica.is_some() {

@@ -19,7 +19,7 @@ pub fn lost(cluster: &Cluster) -> Vec<PartitionId> {
 }
 
 /// Why the cluster is not fully replicated, judging by the partition tables of its nodes, or `None` if it is.
-pub fn uncopied(cluster: &Cluster) -> Option<&'static str> {
+pub fn under_replicated(cluster: &Cluster) -> Option<&'static str> {
     let live = cluster.live();
     let Some(table) = cluster.agreed() else { return Some(UNFORMED) };
     let is_current = |&node: &NodeId| {

@@ -1,7 +1,7 @@
 //! Invariant (k): a stand-in's snapshot may be deferred, in the hope that an eligible replica returns, only while the
 //! stand-in still has all committed records that it received. Those records are the second copy of the writes.
 
-use super::{Finding, Seen};
+use super::{Finding, Observation};
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Sequence, TableVersion};
 use ringdove_engine::partition::Role;
 use std::collections::BTreeMap;
@@ -18,8 +18,8 @@ pub(super) struct StandIns {
 
 impl StandIns {
     /// Checks the learners of a primary whose snapshots are deferred.
-    pub(super) fn look(&mut self, seen: Seen<'_>) -> Finding {
-        let Seen { cluster, node, engine, incarnation, partition, .. } = seen;
+    pub(super) fn check(&mut self, seen: Observation<'_>) -> Finding {
+        let Observation { cluster, node, engine, incarnation, partition, .. } = seen;
         let (Role::Primary(primary), Some(replica)) = (&partition.role, &partition.replica) else {
             return Ok(());
         };

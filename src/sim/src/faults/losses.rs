@@ -8,7 +8,7 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::table::MemberStatus;
 
 /// The interval at which to look for a primary that is the only in-sync replica.
-const LURK_US: u64 = 100_000;
+const POLL_US: u64 = 100_000;
 
 impl Faults {
     pub(super) fn act_with_losses(&mut self, cluster: &mut Cluster) -> u64 {
@@ -17,32 +17,32 @@ impl Faults {
         let left_us = self.end_us.saturating_sub(now_us);
         let exposed = exposed(cluster);
         if !exposed.is_empty() && cluster.random.per_million(150_000) {
-            let doomed: Vec<NodeId> = cluster.random.pick(&exposed).into_iter().collect();
-            if may_die(cluster, &doomed) {
+            let victims: Vec<NodeId> = cluster.random.pick(&exposed).into_iter().collect();
+            if may_die(cluster, &victims) {
                 self.counts.ambushes += 1;
-                self.kill(cluster, doomed);
+                self.kill(cluster, victims);
             }
-            return LURK_US;
+            return POLL_US;
         }
         if !exposed.is_empty() && cluster.random.per_million(900_000) {
-            return LURK_US;
+            return POLL_US;
         }
         let by_majority = cluster.agreed().is_some_and(|table| table.ever_three);
         // A node that leaves also takes a voter away, so further losses at the same time could leave too few voters.
         let leaving = live.iter().any(|&node| cluster.engine(node).is_leaving());
         if leaving {
-            self.nuisance(cluster, &live);
+            self.minor_fault(cluster, &live);
             return cluster.random.between(300_000, 3_000_000);
         }
         let calm = now_us >= self.calm_from_us && now_us >= self.crashed_us + NOTICED_US;
         match cluster.random.below(100) {
             0..16 if by_majority => {
-                let mut doomed: Vec<NodeId> = cluster.random.pick(&live).into_iter().collect();
+                let mut victims: Vec<NodeId> = cluster.random.pick(&live).into_iter().collect();
                 if cluster.random.per_million(300_000) {
-                    doomed.extend(cluster.random.pick(&live).filter(|second| !doomed.contains(second)));
+                    victims.extend(cluster.random.pick(&live).filter(|second| !victims.contains(second)));
                 }
-                if may_die(cluster, &doomed) {
-                    self.kill(cluster, doomed);
+                if may_die(cluster, &victims) {
+                    self.kill(cluster, victims);
                 }
             }
             16..40 if live.len() < NODES_MAX && left_us > 0 => {
@@ -57,7 +57,7 @@ impl Faults {
                 self.pause(cluster, &live, us);
             }
             72..88 if by_majority && self.cuts_until_us == 0 => self.cut(cluster, &live, left_us),
-            88..98 => self.nuisance(cluster, &live),
+            88..98 => self.minor_fault(cluster, &live),
             _ => {}
         }
         cluster.random.between(300_000, 3_000_000)
@@ -73,16 +73,16 @@ fn exposed(cluster: &Cluster) -> Vec<NodeId> {
     alone.map(|assignment| assignment.primary).filter(|&node| cluster.lives(node)).collect()
 }
 
-/// Whether the cluster can continue without `doomed`, whatever data it loses with them.
-fn may_die(cluster: &Cluster, doomed: &[NodeId]) -> bool {
+/// Whether the cluster can continue without `victims`, whatever data it loses with them.
+fn may_die(cluster: &Cluster, victims: &[NodeId]) -> bool {
     let up = |node: &NodeId| {
         let table = cluster.agreed();
         let member = table.and_then(|table| table.members.get(node));
         member.is_some_and(|member| member.status == MemberStatus::Up)
     };
-    let stay = cluster.live().into_iter().filter(|node| !doomed.contains(node) && up(node)).count();
-    !doomed.is_empty()
+    let stay = cluster.live().into_iter().filter(|node| !victims.contains(node) && up(node)).count();
+    !victims.is_empty()
         && stay >= 2
-        && has_majority_without(cluster, doomed)
-        && is_writable_without(cluster, doomed)
+        && has_majority_without(cluster, victims)
+        && is_writable_without(cluster, victims)
 }

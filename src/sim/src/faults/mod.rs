@@ -5,9 +5,9 @@ mod losses;
 mod outages;
 mod pair;
 
-use crate::cluster::{Cluster, Seat};
+use crate::cluster::{Cluster, NodeSpec};
 use crate::counts::counts;
-use crate::terms::{Clocks, Course, JUMP_MS_MAX, Terms};
+use crate::terms::{Clocks, FaultMode, JUMP_MS_MAX, Terms};
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::{MemberStatus, Table};
 
@@ -79,9 +79,9 @@ pub struct Faults {
     crashed_us: u64,
     /// Machines used so far.
     machines: u16,
-    seats: Vec<(NodeId, Seat)>,
+    node_specs: Vec<(NodeId, NodeSpec)>,
     /// Machines whose process was killed, and when it is started again.
-    restarts: Vec<(u64, Seat)>,
+    restarts: Vec<(u64, NodeSpec)>,
     operator: outages::Operator,
     /// The number of faults so far.
     pub counts: FaultCounts,
@@ -97,7 +97,7 @@ impl Faults {
             calm_from_us: 0,
             crashed_us: 0,
             machines: 0,
-            seats: Vec::new(),
+            node_specs: Vec::new(),
             restarts: Vec::new(),
             operator: outages::Operator::default(),
             counts: FaultCounts::default(),
@@ -111,14 +111,14 @@ impl Faults {
 
     /// Starts a node on a machine of its own.
     pub fn start(&mut self, cluster: &mut Cluster) -> NodeId {
-        let seat = self.terms.seat(&mut cluster.random, self.machines);
+        let node_spec = self.terms.node_spec(&mut cluster.random, self.machines);
         self.machines += 1;
-        self.start_on(cluster, seat)
+        self.start_on(cluster, node_spec)
     }
 
-    fn start_on(&mut self, cluster: &mut Cluster, seat: Seat) -> NodeId {
-        let node = cluster.start_on(seat);
-        self.seats.push((node, seat));
+    fn start_on(&mut self, cluster: &mut Cluster, node_spec: NodeSpec) -> NodeId {
+        let node = cluster.start_on(node_spec);
+        self.node_specs.push((node, node_spec));
         node
     }
 
@@ -132,10 +132,10 @@ impl Faults {
         }
         self.restart(cluster);
         let next_us = match self.terms.course {
-            Course::Survivable => self.act_survivably(cluster),
-            Course::Losses => self.act_with_losses(cluster),
-            Course::Pair => self.act_on_pair(cluster),
-            Course::Outages => self.act_with_outages(cluster),
+            FaultMode::Survivable => self.act_survivably(cluster),
+            FaultMode::Losses => self.act_with_losses(cluster),
+            FaultMode::Pair => self.act_on_pair(cluster),
+            FaultMode::Outages => self.act_with_outages(cluster),
         };
         let due = std::iter::once(self.cuts_until_us).filter(|&until_us| until_us != 0);
         let due = due.chain(self.restarts.iter().map(|&(at_us, _)| at_us));
@@ -175,19 +175,19 @@ impl Faults {
             64..86 if by_majority && crash_noticed && !leaving && self.cuts_until_us == 0 => {
                 self.cut(cluster, &live, left_us);
             }
-            86..98 => self.nuisance(cluster, &live),
+            86..98 => self.minor_fault(cluster, &live),
             _ => {}
         }
         cluster.random.between(300_000, 4_000_000)
     }
 
     /// Injects a fault that destroys no replica: a clock step, an outage of the Raft log, or a change of its leader.
-    fn nuisance(&mut self, cluster: &mut Cluster, live: &[NodeId]) {
+    fn minor_fault(&mut self, cluster: &mut Cluster, live: &[NodeId]) {
         let now_us = cluster.now().mono_us;
         match cluster.random.below(12) {
             // No clock steps in runs with outages, because a cluster that restarts has only its machines' clocks to
             // rely on.
-            0..4 if self.terms.clocks == Clocks::Jumping && self.terms.course != Course::Outages => {
+            0..4 if self.terms.clocks == Clocks::Jumping && self.terms.course != FaultMode::Outages => {
                 if let Some(node) = cluster.random.pick(live) {
                     let ahead_ms = cluster.random.below(2 * JUMP_MS_MAX + 1) as i64 - JUMP_MS_MAX as i64;
                     cluster.step_wall_clock(node, ahead_ms);
@@ -236,9 +236,9 @@ impl Faults {
     /// Restarts nodes with the current build if their earlier build can no longer join the upgraded cluster.
     pub fn upgrade_outdated(&mut self, cluster: &mut Cluster) {
         for node in cluster.outdated() {
-            if let Some(seat) = self.seat_of(node) {
+            if let Some(node_spec) = self.spec_of(node) {
                 cluster.crash(node);
-                self.start_on(cluster, seat);
+                self.start_on(cluster, node_spec);
             }
         }
     }
@@ -247,49 +247,49 @@ impl Faults {
         let now_us = cluster.now().mono_us;
         let (due, later) = self.restarts.iter().copied().partition(|&(at_us, _)| at_us <= now_us);
         self.restarts = later;
-        let due: Vec<(u64, Seat)> = due;
-        for (_, seat) in due {
+        let due: Vec<(u64, NodeSpec)> = due;
+        for (_, node_spec) in due {
             if cluster.live().len() < NODES_MAX {
-                let node = self.start_on(cluster, seat);
+                let node = self.start_on(cluster, node_spec);
                 self.counts.restarts += 1;
-                tracing::info!(at_us = now_us, %node, machine = seat.machine, "fault: restart");
+                tracing::info!(at_us = now_us, %node, machine = node_spec.machine, "fault: restart");
             }
         }
     }
 
     fn crash(&mut self, cluster: &mut Cluster, live: &[NodeId]) {
-        let mut doomed: Vec<NodeId> = cluster.random.pick(live).into_iter().collect();
+        let mut victims: Vec<NodeId> = cluster.random.pick(live).into_iter().collect();
         // With three replicas, two nodes may die at once.
         if cluster.settings().replicas > 2 && cluster.random.per_million(400_000) {
-            doomed.extend(cluster.random.pick(live).filter(|second| !doomed.contains(second)));
+            victims.extend(cluster.random.pick(live).filter(|second| !victims.contains(second)));
         }
-        if may_lose(cluster, &doomed) {
-            self.kill(cluster, doomed);
+        if may_lose(cluster, &victims) {
+            self.kill(cluster, victims);
         }
     }
 
-    fn kill(&mut self, cluster: &mut Cluster, doomed: Vec<NodeId>) {
-        self.counts.double_crashes += u64::from(doomed.len() == 2);
+    fn kill(&mut self, cluster: &mut Cluster, victims: Vec<NodeId>) {
+        self.counts.double_crashes += u64::from(victims.len() == 2);
         let now_us = cluster.now().mono_us;
-        for node in doomed {
-            let seat = self.kill_one(cluster, node);
-            if let Some(seat) = seat.filter(|_| cluster.random.per_million(400_000)) {
-                self.restarts.push((now_us + cluster.random.between(50_000, 5_000_000), seat));
+        for node in victims {
+            let node_spec = self.kill_one(cluster, node);
+            if let Some(node_spec) = node_spec.filter(|_| cluster.random.per_million(400_000)) {
+                self.restarts.push((now_us + cluster.random.between(50_000, 5_000_000), node_spec));
             }
         }
         self.crashed_us = now_us;
     }
 
-    /// Kills a process. Returns its `Seat`, with which a replacement can be started.
-    fn kill_one(&mut self, cluster: &mut Cluster, node: NodeId) -> Option<Seat> {
+    /// Kills a process. Returns its `NodeSpec`, with which a replacement can be started.
+    fn kill_one(&mut self, cluster: &mut Cluster, node: NodeId) -> Option<NodeSpec> {
         tracing::info!(at_us = cluster.now().mono_us, %node, "fault: crash");
         cluster.crash(node);
         self.counts.crashes += 1;
-        self.seat_of(node)
+        self.spec_of(node)
     }
 
-    fn seat_of(&self, node: NodeId) -> Option<Seat> {
-        self.seats.iter().find(|(known, _)| *known == node).map(|&(_, seat)| seat)
+    fn spec_of(&self, node: NodeId) -> Option<NodeSpec> {
+        self.node_specs.iter().find(|(known, _)| *known == node).map(|&(_, node_spec)| node_spec)
     }
 
     fn leave(&mut self, cluster: &mut Cluster, live: &[NodeId]) {
@@ -373,13 +373,13 @@ fn status_of(table: &Table, node: NodeId) -> Option<MemberStatus> {
     table.members.get(&node).map(|member| member.status)
 }
 
-/// Whether the cluster promises to survive the loss of `doomed` now. Every partition must have all its replicas, at
+/// Whether the cluster promises to survive the loss of `victims` now. Every partition must have all its replicas, at
 /// least one of them on a surviving node, and the voters must keep a majority unless the cluster has never needed one.
-fn may_lose(cluster: &Cluster, doomed: &[NodeId]) -> bool {
+fn may_lose(cluster: &Cluster, victims: &[NodeId]) -> bool {
     let Some(log) = cluster.latest_log() else { return false };
     let table = &log.table;
     let live = cluster.live();
-    let stays = |node: NodeId| cluster.lives(node) && !doomed.contains(&node);
+    let stays = |node: NodeId| cluster.lives(node) && !victims.contains(&node);
     let owners = live.iter().filter(|node| cluster.engine(**node).member().weight > 0).count();
     let wanted = usize::from(table.settings.replicas).min(owners);
     let copied = table.partitions.iter().all(|assignment| {
@@ -394,15 +394,15 @@ fn may_lose(cluster: &Cluster, doomed: &[NodeId]) -> bool {
         && other.is_some_and(|&other| {
             cluster.runs(other) && cluster.engine(other).has_table(table.incarnation, table.version)
         });
-    let writable = is_writable_without(cluster, doomed) || !table.ever_three;
-    let decides = has_majority_without(cluster, doomed) || may_take_over;
-    !doomed.is_empty() && live.len() > doomed.len() && copied && writable && decides
+    let writable = is_writable_without(cluster, victims) || !table.ever_three;
+    let decides = has_majority_without(cluster, victims) || may_take_over;
+    !victims.is_empty() && live.len() > victims.len() && copied && writable && decides
 }
 
 /// Whether a majority of the voters remains.
-fn has_majority_without(cluster: &Cluster, doomed: &[NodeId]) -> bool {
+fn has_majority_without(cluster: &Cluster, victims: &[NodeId]) -> bool {
     cluster.latest_log().is_some_and(|log| {
-        let stays = |node: NodeId| cluster.lives(node) && !doomed.contains(&node);
+        let stays = |node: NodeId| cluster.lives(node) && !victims.contains(&node);
         let decides =
             |voters: &[NodeId]| voters.iter().filter(|&&voter| stays(voter)).count() * 2 > voters.len();
         decides(&log.voters) && (log.outgoing_voters.is_empty() || decides(&log.outgoing_voters))
@@ -411,8 +411,8 @@ fn has_majority_without(cluster: &Cluster, doomed: &[NodeId]) -> bool {
 
 /// Whether at least `min_copies` nodes with data remain, not counting leaving nodes. With fewer, the cluster can only
 /// refuse writes.
-fn is_writable_without(cluster: &Cluster, doomed: &[NodeId]) -> bool {
-    let stays = |node: &NodeId| !doomed.contains(node) && !cluster.engine(*node).is_leaving();
+fn is_writable_without(cluster: &Cluster, victims: &[NodeId]) -> bool {
+    let stays = |node: &NodeId| !victims.contains(node) && !cluster.engine(*node).is_leaving();
     let stay = cluster.live().into_iter().filter(stays);
     let holders = stay.filter(|&node| cluster.engine(node).member().weight > 0).count();
     holders >= usize::from(cluster.settings().min_copies)

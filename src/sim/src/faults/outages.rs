@@ -6,8 +6,8 @@
 //! be lost, and the cluster must recover by itself.
 
 use super::Faults;
-use crate::checks::settled::uncopied;
-use crate::cluster::{Cluster, Seat};
+use crate::checks::settled::under_replicated;
+use crate::cluster::{Cluster, NodeSpec};
 use crate::disk::Disk;
 use ringdove_core::ids::{NodeId, Sequence};
 use ringdove_core::table::EligibleReplica;
@@ -21,12 +21,12 @@ const MACHINES_MAX: usize = 6;
 const STOP_STEP_US: u64 = 20_000;
 /// The maximum time that a stopping node waits for its handovers.
 const STOP_US_MAX: u64 = 3 * SECOND_US;
-/// The duration of one step of a [`Succession`]. It is long enough for the cluster to continue without the node
+/// The duration of one step of a [`RollingOutage`]. It is long enough for the cluster to continue without the node
 /// that went down.
 const TURN_US: u64 = 8 * SECOND_US;
 /// How often the operator checks whether all partitions are served again, so as to cause the second loss while replicas
 /// are still being rebuilt.
-const LOOK_US: u64 = 2_000;
+const POLL_US: u64 = 2_000;
 /// The minimum age of a backup that is restored. A power cut may destroy the most recent records that distinguish the
 /// backup from the original.
 const BACKUP_AGE_US_MIN: u64 = 4 * SECOND_US;
@@ -47,20 +47,20 @@ pub(super) struct Operator {
     /// While a node is away, a second one is about to lose its directory. No other fault happens meanwhile.
     second_loss: Option<SecondLoss>,
     /// Nodes go down one after the other. No other fault happens meanwhile.
-    succession: Option<Succession>,
+    rolling_outage: Option<RollingOutage>,
 }
 
 /// A sequence in which nodes go down one after another while the cluster may keep running, so that their directories
 /// hold partition tables of different ages. Then the remaining nodes go down too, and the directories with the older
 /// tables return first.
 #[derive(Clone, Debug)]
-struct Succession {
-    away: Vec<Seat>,
+struct RollingOutage {
+    away: Vec<NodeSpec>,
     /// The remaining steps, in reverse order.
     turns: Vec<Turn>,
 }
 
-/// What happens after one more node of a [`Succession`] has gone down.
+/// What happens after one more node of a [`RollingOutage`] has gone down.
 #[derive(Clone, Copy, Debug)]
 enum Turn {
     /// The node that just went down restarts.
@@ -74,7 +74,7 @@ enum Turn {
 /// One node is away, and another loses its directory before the first one's replicas are rebuilt.
 #[derive(Clone, Copy, Debug)]
 struct SecondLoss {
-    away: Seat,
+    away: NodeSpec,
     /// The number of steps left before the second loss. Each step may break a link.
     steps: u64,
 }
@@ -82,12 +82,12 @@ struct SecondLoss {
 impl Faults {
     pub(super) fn act_with_outages(&mut self, cluster: &mut Cluster) -> u64 {
         let now_us = cluster.now().mono_us;
-        self.tend(cluster, now_us);
+        self.advance_operations(cluster, now_us);
         if now_us >= self.operator.due_us {
             self.operator.due_us = now_us
-                + match (self.operator.second_loss, self.operator.succession.take()) {
+                + match (self.operator.second_loss, self.operator.rolling_outage.take()) {
                     (Some(second), _) => self.approach_second_loss(cluster, second),
-                    (None, Some(succession)) => self.continue_succession(cluster, succession),
+                    (None, Some(rolling_outage)) => self.continue_rolling_outage(cluster, rolling_outage),
                     (None, None) => self.operate(cluster),
                 };
         }
@@ -97,14 +97,15 @@ impl Faults {
 
     /// Ends everything that the operator has begun.
     pub(super) fn end_operations(&mut self, cluster: &mut Cluster) {
-        self.tend(cluster, u64::MAX);
+        self.advance_operations(cluster, u64::MAX);
         self.restarts.extend(self.operator.second_loss.take().map(|second| (0, second.away)));
-        let away = self.operator.succession.take().into_iter().flat_map(|succession| succession.away);
-        self.restarts.extend(away.map(|seat| (0, seat)));
+        let away =
+            self.operator.rolling_outage.take().into_iter().flat_map(|rolling_outage| rolling_outage.away);
+        self.restarts.extend(away.map(|node_spec| (0, node_spec)));
     }
 
     /// Advances the graceful stops, and ends the faults that have expired at `now_us`.
-    fn tend(&mut self, cluster: &mut Cluster, now_us: u64) {
+    fn advance_operations(&mut self, cluster: &mut Cluster, now_us: u64) {
         for (node, until_us) in std::mem::take(&mut self.operator.stopping) {
             if !cluster.lives(node) {
                 continue;
@@ -119,7 +120,7 @@ impl Faults {
                 engine.says_goodbye(now);
                 engine.end_journal();
             });
-            self.end_for_a_while(cluster, node);
+            self.kill_temporarily(cluster, node);
             cluster.close_links(node);
         }
         for (node, _) in self.operator.full.extract_if(.., |(_, until_us)| *until_us <= now_us) {
@@ -153,7 +154,8 @@ impl Faults {
                     1 => vec![Turn::Return],
                     _ => vec![Turn::Join, Turn::Restart],
                 };
-                self.operator.succession = Some(Succession { away: away.into_iter().collect(), turns });
+                self.operator.rolling_outage =
+                    Some(RollingOutage { away: away.into_iter().collect(), turns });
                 return TURN_US;
             }
             0..25 if is_calm && live.len() > 1 && cluster.settings().replicas > 1 => {
@@ -185,7 +187,7 @@ impl Faults {
                 self.operator.joint_until_us = now_us + cluster.random.below(15 * SECOND_US);
                 tracing::info!(at_us = now_us, "fault: changes of the voters stop halfway");
             }
-            94..100 => self.nuisance(cluster, &live),
+            94..100 => self.minor_fault(cluster, &live),
             _ => {}
         }
         let us_max = [1, 3, 8][cluster.random.below(3) as usize] * SECOND_US;
@@ -200,7 +202,7 @@ impl Faults {
             && self.operator.stopping.is_empty()
             && cluster.latest_log().is_some_and(|log| !log.is_joint && pending_voters(&log.table).is_none())
             && cluster.live().iter().all(|&node| !cluster.engine(node).is_leaving())
-            && uncopied(cluster).is_none()
+            && under_replicated(cluster).is_none()
     }
 
     /// Kills or stops some of the nodes, or all.
@@ -219,7 +221,7 @@ impl Faults {
                 self.counts.stops += 1;
                 continue;
             }
-            self.end_for_a_while(cluster, node);
+            self.kill_temporarily(cluster, node);
             if lose_power {
                 cluster.cut_power(node);
                 self.counts.power_cuts += 1;
@@ -228,41 +230,42 @@ impl Faults {
     }
 
     /// Kills a process, and schedules its restart.
-    fn end_for_a_while(&mut self, cluster: &mut Cluster, node: NodeId) {
+    fn kill_temporarily(&mut self, cluster: &mut Cluster, node: NodeId) {
         let now_us = cluster.now().mono_us;
         self.crashed_us = now_us;
-        let seat = self.kill_one(cluster, node);
+        let node_spec = self.kill_one(cluster, node);
         let away_us = [1, 5, 25][cluster.random.below(3) as usize] * SECOND_US;
         let back_us = now_us + cluster.random.between(10_000, away_us);
-        self.restarts.extend(seat.map(|seat| (back_us, seat)));
+        self.restarts.extend(node_spec.map(|node_spec| (back_us, node_spec)));
     }
 
     /// Takes the next step of a rolling outage, or ends the outage. Returns the time until the next fault.
-    fn continue_succession(&mut self, cluster: &mut Cluster, mut succession: Succession) -> u64 {
+    fn continue_rolling_outage(&mut self, cluster: &mut Cluster, mut rolling_outage: RollingOutage) -> u64 {
         let (now_us, live) = (cluster.now().mono_us, cluster.live());
-        if let Some(turn) = succession.turns.pop() {
-            let seat = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
+        if let Some(turn) = rolling_outage.turns.pop() {
+            let node_spec = cluster.random.pick(&live).and_then(|node| self.kill_one(cluster, node));
             let returning = match turn {
-                Turn::Restart => seat,
-                Turn::Return => std::mem::replace(&mut succession.away, Vec::from_iter(seat)).pop(),
+                Turn::Restart => node_spec,
+                Turn::Return => std::mem::replace(&mut rolling_outage.away, Vec::from_iter(node_spec)).pop(),
                 Turn::Join => {
-                    succession.away.extend(seat);
+                    rolling_outage.away.extend(node_spec);
                     let node = self.start(cluster);
                     self.counts.joins += 1;
                     tracing::info!(at_us = now_us, %node, "fault: join");
                     None
                 }
             };
-            self.restarts.extend(returning.map(|seat| (now_us + SECOND_US, seat)));
-            self.operator.succession = Some(succession);
+            self.restarts.extend(returning.map(|node_spec| (now_us + SECOND_US, node_spec)));
+            self.operator.rolling_outage = Some(rolling_outage);
             return TURN_US;
         }
         for node in live {
             let back_us = now_us + cluster.random.between(10 * SECOND_US, 14 * SECOND_US);
-            let seat = self.kill_one(cluster, node);
-            self.restarts.extend(seat.map(|seat| (back_us, seat)));
+            let node_spec = self.kill_one(cluster, node);
+            self.restarts.extend(node_spec.map(|node_spec| (back_us, node_spec)));
         }
-        self.restarts.extend(succession.away.into_iter().map(|seat| (now_us + SECOND_US, seat)));
+        self.restarts
+            .extend(rolling_outage.away.into_iter().map(|node_spec| (now_us + SECOND_US, node_spec)));
         if cluster.random.per_million(500_000) {
             self.swap_addresses(cluster);
         }
@@ -287,20 +290,22 @@ impl Faults {
         let others: Vec<NodeId> = live.iter().copied().filter(|&other| other != node).collect();
         let has_outage = cluster.random.per_million(500_000);
         let is_plain = live.iter().all(|&node| cluster.engine(node).member().weight > 0);
-        let Some(seat) = self.kill_one(cluster, node) else { return SECOND_US };
+        let Some(node_spec) = self.kill_one(cluster, node) else { return SECOND_US };
         if live.len() > 2 && is_plain && cluster.random.per_million(500_000) {
             let steps = cluster.random.below(if has_outage { 2 } else { 3 });
-            self.operator.second_loss = Some(SecondLoss { away: seat, steps });
+            self.operator.second_loss = Some(SecondLoss { away: node_spec, steps });
             // Restart the other nodes together, so that the cluster makes no decision while one of them is missing.
             for other in others.into_iter().filter(|_| has_outage) {
-                let seat = self.kill_one(cluster, other);
-                self.restarts.extend(seat.map(|seat| (cluster.now().mono_us + SECOND_US, seat)));
+                let node_spec = self.kill_one(cluster, other);
+                self.restarts
+                    .extend(node_spec.map(|node_spec| (cluster.now().mono_us + SECOND_US, node_spec)));
             }
             return 5 * SECOND_US;
         }
-        self.spoil(cluster, seat.machine);
-        self.restarts.push((cluster.now().mono_us + cluster.random.between(10_000, 5 * SECOND_US), seat));
-        others.into_iter().filter(|_| has_outage).for_each(|other| self.end_for_a_while(cluster, other));
+        self.lose_directory(cluster, node_spec.machine);
+        self.restarts
+            .push((cluster.now().mono_us + cluster.random.between(10_000, 5 * SECOND_US), node_spec));
+        others.into_iter().filter(|_| has_outage).for_each(|other| self.kill_temporarily(cluster, other));
         match live.len() {
             // A two-node cluster gets no further fault until it has had time to reunite.
             2 => 40 * SECOND_US,
@@ -321,7 +326,7 @@ impl Faults {
                 .all(|held| held.ack_set().chain([held.primary]).all(|node| live.contains(&node)))
         });
         if !is_served || (second.steps == 0 && has_unshared_write(cluster, one)) {
-            return LOOK_US;
+            return POLL_US;
         }
         if second.steps > 0 {
             self.operator.second_loss = Some(SecondLoss { steps: second.steps - 1, ..second });
@@ -333,9 +338,9 @@ impl Faults {
         }
         self.operator.second_loss = None;
         let now_us = cluster.now().mono_us;
-        if let Some(seat) = self.kill_one(cluster, one) {
-            self.spoil(cluster, seat.machine);
-            self.restarts.push((now_us + cluster.random.between(10_000, 10 * SECOND_US), seat));
+        if let Some(node_spec) = self.kill_one(cluster, one) {
+            self.lose_directory(cluster, node_spec.machine);
+            self.restarts.push((now_us + cluster.random.between(10_000, 10 * SECOND_US), node_spec));
             self.counts.second_losses += 1;
         }
         self.restarts.push((now_us + cluster.random.between(10_000, 5 * SECOND_US), second.away));
@@ -343,7 +348,7 @@ impl Faults {
     }
 
     /// Empties the directory of a machine whose process has ended, or restores its backup.
-    fn spoil(&mut self, cluster: &mut Cluster, machine: u16) {
+    fn lose_directory(&mut self, cluster: &mut Cluster, machine: u16) {
         let now_us = cluster.now().mono_us;
         cluster.disks.remove(&machine);
         match self
@@ -367,9 +372,9 @@ impl Faults {
     }
 }
 
-/// Whether `node` has resumed a partition with a write that was in flight at the outage and that no other replica received.
-/// Clients may have read that write since. Losing its only copy therefore needs an operator: see "Partitions that stay offline"
-/// in `docs/recovery.md`.
+/// Whether `node` has resumed a partition with a write that was in flight at the outage and that no other replica
+/// received. Clients may have read that write since. Losing its only copy therefore needs an operator: see
+/// "Partitions that stay offline" in `docs/recovery.md`.
 fn has_unshared_write(cluster: &Cluster, node: NodeId) -> bool {
     let Some(table) = cluster.agreed() else { return false };
     table.partitions.iter().enumerate().any(|(index, held)| {

@@ -16,7 +16,7 @@ impl Faults {
         let up = |table: &ringdove_core::table::Table| {
             table.members.values().filter(|member| member.status != MemberStatus::Down).count()
         };
-        let room = cluster.agreed().is_some_and(|table| up(table) < 2) && live.len() < 3;
+        let may_join = cluster.agreed().is_some_and(|table| up(table) < 2) && live.len() < 3;
         match cluster.random.below(100) {
             0..30 if live.len() > 1 && self.cuts_until_us == 0 => self.part(cluster, &live, left_us),
             30..45 if live.len() > 1 => {
@@ -24,9 +24,9 @@ impl Faults {
                 self.pause(cluster, &live, us);
             }
             45..60 if calm => {
-                let doomed: Vec<NodeId> = cluster.random.pick(&live).into_iter().collect();
-                if may_lose(cluster, &doomed) {
-                    self.kill(cluster, doomed);
+                let victims: Vec<NodeId> = cluster.random.pick(&live).into_iter().collect();
+                if may_lose(cluster, &victims) {
+                    self.kill(cluster, victims);
                 }
             }
             60..66 if calm && live.len() == 2 && may_leave(cluster, &live) => {
@@ -36,12 +36,12 @@ impl Faults {
                     self.counts.leaves += 1;
                 }
             }
-            66..92 if room && left_us > 0 && self.restarts.is_empty() => {
+            66..92 if may_join && left_us > 0 && self.restarts.is_empty() => {
                 let node = self.start(cluster);
                 self.counts.joins += 1;
                 tracing::info!(at_us = now_us, %node, "fault: join");
             }
-            92..98 => self.nuisance(cluster, &live),
+            92..98 => self.minor_fault(cluster, &live),
             _ => {}
         }
         cluster.random.between(300_000, 4_000_000)

@@ -244,7 +244,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn whatever_one_replica_answers_is_accepted(plan in any_plan(0..60)) {
+    fn every_history_of_a_single_server_is_accepted(plan in any_plan(0..60)) {
         // Many lost answers may exhaust the step limit, but a correct history must never be reported as not
         // linearizable.
         let checked = check(&served(plan), STEPS);

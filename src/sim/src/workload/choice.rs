@@ -1,7 +1,7 @@
 //! The choice of a simulated client's next operation.
 
-use super::built::{self, Built};
-use super::{Intent, Pending, Shape, WINDOW_US, Workload, pairs, several, some_of};
+use super::staged_hash::{self, StagedHash};
+use super::{Intent, Pending, Shape, WINDOW_US, Workload, multi_key, pairs, some_of};
 use crate::cluster::Cluster;
 use crate::linearizability as lin;
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use ringdove_core::ids::{ClientId, Level, NodeId, Slot};
 use std::collections::BTreeMap;
 
 /// The percentage of commands with several keys.
-const SEVERAL_PERCENT: u64 = 10;
+const MULTI_KEY_PERCENT: u64 = 10;
 /// The percentage of commands that build or read the hashes of the rename test.
 const BUILT_PERCENT: u64 = 6;
 /// The number of time windows for which clients keep the same destination key for built hashes.
@@ -38,10 +38,10 @@ impl Workload {
         let fresh = format!("{index}:{}", self.next_number);
         if let Some((key, seen, version)) = self.clients[index].swap.take() {
             let op = lin::Op::CompareAndSwap { expected: seen, value: Bytes::from(fresh.clone()) };
-            let request_id = self.history.invoke(index as u64, Bytes::from(key.clone()), op, now.mono_us);
+            let history_id = self.history.invoke(index as u64, Bytes::from(key.clone()), op, now.mono_us);
             return pending(
                 &["RD.CAS", &key, &version.to_string(), &fresh],
-                Intent::Recorded(request_id, Shape::Swapped),
+                Intent::Recorded(history_id, Shape::Swapped),
             );
         }
         if let Some((key, owner)) = self.clients[index].holds.take() {
@@ -52,8 +52,8 @@ impl Workload {
         // No multi-key commands if the cluster may split, because different sides could answer different keys, and the
         // client could not tell which.
         if !self.config.splits
-            && random.below(100) < SEVERAL_PERCENT
-            && let Some(pending) = self.choose_several(cluster, index, node)
+            && random.below(100) < MULTI_KEY_PERCENT
+            && let Some(pending) = self.choose_multi_key(cluster, index, node)
         {
             return pending;
         }
@@ -84,7 +84,7 @@ impl Workload {
                 let value = String::from_utf8_lossy(&self.uniques.value(&key)).into_owned();
                 pending(&["SET", &key, &value], Intent::StoreUnique(key.clone()))
             }
-            16..18 if let Some(key) = self.uniques.doom(random.next()) => {
+            16..18 if let Some(key) = self.uniques.begin_delete(random.next()) => {
                 pending(&["DEL", &key], Intent::DeleteUnique(key.clone()))
             }
             18..22 if let Some(key) = some_of(random, self.uniques.stored()) => {
@@ -100,8 +100,8 @@ impl Workload {
                         pending(&["GET", &key], Intent::Recorded(record(&key, lin::Op::Get), Shape::Value))
                     }
                     4..6 => {
-                        let request_id = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
-                        pending(&["SET", &key, &fresh], Intent::Recorded(request_id, Shape::Done))
+                        let history_id = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
+                        pending(&["SET", &key, &fresh], Intent::Recorded(history_id, Shape::Done))
                     }
                     6 => pending(
                         &["DEL", &key],
@@ -118,10 +118,10 @@ impl Workload {
                     0 => in_hash(&["GET", &key], Intent::Recorded(record(&key, lin::Op::Get), Shape::Value)),
                     _ => {
                         let delta = random.between(1, 9) as i64;
-                        let request_id = record(&key, lin::Op::Add(delta));
+                        let history_id = record(&key, lin::Op::Add(delta));
                         in_hash(
                             &["INCRBY", &key, &delta.to_string()],
-                            Intent::Recorded(request_id, Shape::Sum),
+                            Intent::Recorded(history_id, Shape::Sum),
                         )
                     }
                 }
@@ -130,8 +130,8 @@ impl Workload {
                 let key = format!("private-{index}-{}", window % 1_000);
                 match random.below(4) {
                     0 => {
-                        let request_id = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
-                        in_hash(&["SET", &key, &fresh], Intent::Recorded(request_id, Shape::Done))
+                        let history_id = record(&key, lin::Op::Set(Bytes::from(fresh.clone())));
+                        in_hash(&["SET", &key, &fresh], Intent::Recorded(history_id, Shape::Done))
                     }
                     1 => in_hash(
                         &["DEL", &key],
@@ -161,7 +161,7 @@ impl Workload {
             82..86 => {
                 let key = format!("mortal-{fresh}");
                 let ttl_ms = random.between(200, 6_000);
-                let intent = Intent::StoreMortal(key.clone(), ttl_ms);
+                let intent = Intent::StoreExpiring(key.clone(), ttl_ms);
                 pending(&["SET", &key, "mortal", "PX", &ttl_ms.to_string()], intent)
             }
             86..89 => {
@@ -175,8 +175,8 @@ impl Workload {
             89..95 if !self.expiring_keys.is_empty() => {
                 let recent = self.expiring_keys.len().min(20) as u64;
                 let at = self.expiring_keys.len() - 1 - random.below(recent) as usize;
-                let mortal = self.expiring_keys[at].clone();
-                pending(&["GET", &mortal.key], Intent::LoadMortal(mortal.clone()))
+                let expiring = self.expiring_keys[at].clone();
+                pending(&["GET", &expiring.key], Intent::LoadExpiring(expiring.clone()))
             }
             _ => {
                 let key = format!("lock-{}", random.below(2));
@@ -210,27 +210,28 @@ impl Workload {
         };
         let random = &mut cluster.random;
         let client = &mut self.clients[index];
-        let (args, intent) = if let Some(built) = client.built.take() {
-            let args = built.give(random.below(2) == 0, invoke_us)?;
-            let request_id = record(&built.key, lin::Op::Set(Bytes::from(built.value)));
-            (args, Intent::Recorded(request_id, Shape::Moved))
+        let (args, intent) = if let Some(staged_hash) = client.staged_hash.take() {
+            let args = staged_hash.move_args(random.below(2) == 0, invoke_us)?;
+            let history_id = record(&staged_hash.key, lin::Op::Set(Bytes::from(staged_hash.value)));
+            (args, Intent::Recorded(history_id, Shape::Moved))
         } else if random.below(100) >= BUILT_PERCENT {
             return None;
         } else if random.below(2) == 0 {
-            let place = format!("{index}.{}", client.doubts);
-            let built = Built::new(invoke_us / WINDOW_US / BUILT_WINDOWS, &place, fresh, invoke_us);
-            (built.build(), Intent::Build(built))
+            let suffix = format!("{index}.{}", client.doubts);
+            let staged_hash =
+                StagedHash::new(invoke_us / WINDOW_US / BUILT_WINDOWS, &suffix, fresh, invoke_us);
+            (staged_hash.build(), Intent::Build(staged_hash))
         } else {
-            let key = built::key_of(invoke_us / WINDOW_US / BUILT_WINDOWS);
-            let request_id = record(&key, lin::Op::Get);
-            (vec![b"HVALS".to_vec(), key.into_bytes()], Intent::Recorded(request_id, Shape::Fields))
+            let key = staged_hash::key_of(invoke_us / WINDOW_US / BUILT_WINDOWS);
+            let history_id = record(&key, lin::Op::Get);
+            (vec![b"HVALS".to_vec(), key.into_bytes()], Intent::Recorded(history_id, Shape::Fields))
         };
         Some(Pending { node, invoke_us, args, intent })
     }
 
     /// Chooses an `MSET`, `MGET` or `DEL` whose keys can be checked as if each had been sent alone. Returns `None` if
     /// no suitable key exists.
-    fn choose_several(&mut self, cluster: &mut Cluster, index: usize, node: NodeId) -> Option<Pending> {
+    fn choose_multi_key(&mut self, cluster: &mut Cluster, index: usize, node: NodeId) -> Option<Pending> {
         let now = cluster.now();
         let random = &mut cluster.random;
         let name = ["MSET", "MGET", "MGET", "DEL"][random.below(4) as usize];
@@ -249,8 +250,8 @@ impl Workload {
             let fresh = format!("{index}:{}", self.next_number);
             let (key, value, intent) = match (name, is_register) {
                 ("MSET", true) => {
-                    let request_id = record(lin::Op::Set(Bytes::from(fresh.clone())));
-                    (register, Some(fresh), Intent::Recorded(request_id, Shape::Done))
+                    let history_id = record(lin::Op::Set(Bytes::from(fresh.clone())));
+                    (register, Some(fresh), Intent::Recorded(history_id, Shape::Done))
                 }
                 ("MSET", false) => {
                     let key = format!("unique-{fresh}");
@@ -258,11 +259,11 @@ impl Workload {
                     (key.clone(), Some(value), Intent::StoreUnique(key))
                 }
                 (_, true) => {
-                    let request_id = record(lin::Op::Get);
-                    (register, None, Intent::Recorded(request_id, Shape::Value))
+                    let history_id = record(lin::Op::Get);
+                    (register, None, Intent::Recorded(history_id, Shape::Value))
                 }
                 ("DEL", _) => {
-                    let Some(key) = self.uniques.doom(random.next()) else { break };
+                    let Some(key) = self.uniques.begin_delete(random.next()) else { break };
                     (key.clone(), None, Intent::DeleteUnique(key))
                 }
                 _ => {
@@ -272,6 +273,6 @@ impl Workload {
             };
             parts.insert(key, (value, intent));
         }
-        several::ask(name, node, now.mono_us, parts)
+        multi_key::ask(name, node, now.mono_us, parts)
     }
 }

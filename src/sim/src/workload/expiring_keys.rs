@@ -4,7 +4,7 @@ use crate::branches::Mark;
 
 /// A value that was stored with a time to live. Times are true wall time.
 #[derive(Clone, Debug)]
-pub(super) struct Mortal {
+pub(super) struct ExpiringKey {
     pub(super) key: String,
     /// The value must exist at least until this time.
     pub(super) lives_until_ms: u64,
@@ -14,23 +14,23 @@ pub(super) struct Mortal {
     pub(super) mark: Mark,
 }
 
-impl Mortal {
-    /// Checks a read that was sent at `asked_ms` and answered at `told_ms`. Clocks may differ by up to `spread_ms`. If
-    /// `evicts` is true, the value may be missing before it expires.
+impl ExpiringKey {
+    /// Checks a read that was sent at `asked_ms` and answered at `answered_ms`. Clocks may differ by up to
+    /// `spread_ms`. If `evicts` is true, the value may be missing before it expires.
     pub(super) fn check(
         &self,
         found: bool,
         asked_ms: u64,
-        told_ms: u64,
+        answered_ms: u64,
         spread_ms: u64,
         evicts: bool,
     ) -> Result<(), String> {
-        let Mortal { key, lives_until_ms, gone_from_ms, .. } = self;
+        let ExpiringKey { key, lives_until_ms, gone_from_ms, .. } = self;
         if found && asked_ms > gone_from_ms + spread_ms {
             return Err(format!("{key} was served at {asked_ms}, expired since {gone_from_ms}"));
         }
-        if !found && !evicts && told_ms + spread_ms < *lives_until_ms {
-            return Err(format!("{key} was gone at {told_ms}, expires at {lives_until_ms}"));
+        if !found && !evicts && answered_ms + spread_ms < *lives_until_ms {
+            return Err(format!("{key} was gone at {answered_ms}, expires at {lives_until_ms}"));
         }
         Ok(())
     }

@@ -6,7 +6,7 @@
 use super::answer::Reply;
 use super::redis::RedisConnection;
 use super::requests::PendingRequests;
-use super::watched::Watched;
+use super::tracked_engine::TrackedEngine;
 use super::{Intent, Pending};
 use crate::cluster::Cluster;
 use ringdove_commands::op::ReplyBytes;
@@ -18,18 +18,18 @@ use std::collections::BTreeMap;
 
 /// How a command is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Transport {
     /// As a call, which is answered as soon as it is done.
     Call,
     /// In a RESP pipeline.
     Pipeline,
 }
 
-impl Way {
+impl Transport {
     fn sink(self) -> u64 {
         match self {
-            Way::Call => 1,
-            Way::Pipeline => 2,
+            Transport::Call => 1,
+            Transport::Pipeline => 2,
         }
     }
 }
@@ -55,7 +55,7 @@ impl FrontEnds {
         cluster: &mut Cluster,
         number: u64,
         pending: &Pending,
-        way: Way,
+        transport: Transport,
     ) -> Option<Reply> {
         let args: Vec<&[u8]> = pending.args.iter().map(Vec::as_slice).collect();
         let exactly_once = match &pending.intent {
@@ -65,13 +65,14 @@ impl FrontEnds {
         let FrontEnds { calls, connections, operations, commands } = self;
         let node = pending.node;
         let reply = cluster.input(node, |engine, now| {
-            let mut watched = Watched { sink: EngineSink { engine, now, sink: way.sink() }, operations };
-            if way == Way::Pipeline {
+            let mut tracked_engine =
+                TrackedEngine { sink: EngineSink { engine, now, sink: transport.sink() }, operations };
+            if transport == Transport::Pipeline {
                 let connection = connections.entry(node).or_insert_with(|| RedisConnection::new(now));
-                return Some(connection.ask(number, &args, watched));
+                return Some(connection.ask(number, &args, tracked_engine));
             }
             let (call, mut out) = (Call { number, map: MapId(0), exactly_once, args: &args }, Vec::new());
-            let submitted = calls.entry(node).or_default().submit(&call, &mut watched, &mut out);
+            let submitted = calls.entry(node).or_default().submit(&call, &mut tracked_engine, &mut out);
             Some(submitted.outcome().map(|outcome| Reply::decode(outcome, &out)))
         });
         // A node that isn't running refuses everything.
@@ -93,15 +94,16 @@ impl FrontEnds {
         let FrontEnds { calls, connections, operations, commands } = self;
         operations.answered(node, request_id)?;
         let answered = cluster.input(node, |engine, now| {
-            let mut watched = Watched { sink: EngineSink { engine, now, sink: request_id.sink }, operations };
-            if request_id.sink == Way::Pipeline.sink() {
+            let mut tracked_engine =
+                TrackedEngine { sink: EngineSink { engine, now, sink: request_id.sink }, operations };
+            if request_id.sink == Transport::Pipeline.sink() {
                 let connection = connections.get_mut(&node);
                 return connection
-                    .map(|connection| connection.take(request_id.number, &reply, watched))
+                    .map(|connection| connection.take(request_id.number, &reply, tracked_engine))
                     .unwrap_or_default();
             }
             let calls = calls.entry(node).or_default();
-            let answered = calls.reply(request_id.number, reply, &mut watched);
+            let answered = calls.reply(request_id.number, reply, &mut tracked_engine);
             answered.map(|(call, reply)| (call, Reply::decode(reply.outcome(), &reply))).into_iter().collect()
         });
         for &(number, _) in &answered {

@@ -10,19 +10,19 @@
 //! - Hashes that are built under one name, and then renamed or copied.
 
 mod answer;
-mod built;
 mod choice;
 mod counters;
 mod expiring_keys;
 mod front_ends;
 mod locks;
+mod multi_key;
 mod pairs;
 mod redis;
 mod requests;
-mod several;
+mod staged_hash;
+mod tracked_engine;
 mod uniques;
 mod verdicts;
-mod watched;
 
 use crate::branches::{Branches, Mark};
 use crate::checks::Violation;
@@ -32,14 +32,14 @@ use crate::linearizability as lin;
 use crate::linearizability::History;
 use crate::random::Random;
 use answer::Reply;
-use built::Built;
 use bytes::Bytes;
 use counters::Counter;
-use expiring_keys::Mortal;
-use front_ends::{FrontEnds, Way};
+use expiring_keys::ExpiringKey;
+use front_ends::{FrontEnds, Transport};
 use locks::{Locks, Token};
 use ringdove_core::dedup::RequestTag;
 use ringdove_core::ids::{Incarnation, NodeId, PartitionId, Slot};
+use staged_hash::StagedHash;
 use std::collections::{BTreeMap, BTreeSet};
 use uniques::Uniques;
 
@@ -69,13 +69,13 @@ enum Intent {
         first_us: u64,
         in_doubt: bool,
     },
-    StoreMortal(String, u64),
-    LoadMortal(Mortal),
+    StoreExpiring(String, u64),
+    LoadExpiring(ExpiringKey),
     /// Writes two keys with the same hash tag in one transaction.
     StorePair,
     LoadPair(String),
     /// Builds a hash under a temporary key, to be moved to its destination key later.
-    Build(Built),
+    Build(StagedHash),
     Lock {
         key: String,
         owner: String,
@@ -86,9 +86,9 @@ enum Intent {
     AuditCounter(String),
     /// Reads a key of an offline partition. The node must refuse, and may neither return a value nor report the key as
     /// missing.
-    Mourn(String),
+    ReadOffline(String),
     /// One command for several keys that could be sent one by one.
-    Several(Vec<Pending>),
+    MultiKey(Vec<Pending>),
 }
 
 /// The kind of reply that a recorded operation gets.
@@ -138,7 +138,7 @@ struct Client {
     /// The second half of a compare-and-swap: the key, the value that was read, its version.
     swap: Option<(String, Option<Bytes>, u64)>,
     /// A hash that was built and not yet moved.
-    built: Option<Built>,
+    staged_hash: Option<StagedHash>,
     /// The number of this client's operations that ended in doubt. Any of them may still be executed.
     doubts: u64,
     /// The key and the owner name of the lock that the client holds.
@@ -188,7 +188,7 @@ pub struct Workload {
     history: History,
     uniques: Uniques,
     counters: BTreeMap<String, Counter>,
-    expiring_keys: Vec<Mortal>,
+    expiring_keys: Vec<ExpiringKey>,
     locks: Locks,
     front_ends: FrontEnds,
     /// The incarnations of a split cluster, and which operations each of them must have.
@@ -249,9 +249,9 @@ impl Workload {
     }
 
     /// Notes the incarnations of a split cluster.
-    pub fn look(&mut self, cluster: &Cluster) {
+    pub fn observe(&mut self, cluster: &Cluster) {
         if self.config.splits {
-            self.branches.look(cluster);
+            self.branches.observe(cluster);
         }
     }
 
@@ -378,8 +378,8 @@ impl Workload {
         let number = self.next_number;
         // Only calls support exactly-once tags; Redis connections do not.
         let is_redis = self.clients[index].is_redis && !matches!(pending.intent, Intent::CountOnce { .. });
-        let way = if is_redis { Way::Pipeline } else { Way::Call };
-        match self.front_ends.send(cluster, number, &pending, way) {
+        let transport = if is_redis { Transport::Pipeline } else { Transport::Call };
+        match self.front_ends.send(cluster, number, &pending, transport) {
             Some(reply) => {
                 self.settle(cluster, Some(index), &pending, reply)?;
                 self.pause(cluster, index);
@@ -417,7 +417,7 @@ impl Workload {
             ?reply,
             "operation answered"
         );
-        self.judge(cluster, index, pending, reply).map_err(|(invariant, detail)| Violation {
+        self.check_reply(cluster, index, pending, reply).map_err(|(invariant, detail)| Violation {
             invariant,
             detail: format!("{detail} (asked {} at {} us)", pending.node, pending.invoke_us),
             at_us: cluster.now().mono_us,
@@ -469,15 +469,15 @@ impl Workload {
         let live = cluster.live();
         if !dead.is_empty() {
             let count = cluster.settings().partitions;
-            let mut mourned = BTreeSet::new();
+            let mut audited = BTreeSet::new();
             questions.retain_mut(|(key, intent)| {
                 let partition = partition_of(key, count);
                 let is_dead = dead.contains(&partition);
                 if is_dead {
-                    *intent = Intent::Mourn(key.clone());
+                    *intent = Intent::ReadOffline(key.clone());
                 }
                 // One key for each offline partition is enough.
-                !is_dead || mourned.insert(partition)
+                !is_dead || audited.insert(partition)
             });
         }
         for (key, intent) in questions {
@@ -486,7 +486,7 @@ impl Workload {
             let pending = Pending { node, invoke_us: cluster.now().mono_us, args, intent };
             self.next_number += 1;
             let number = self.next_number;
-            match self.front_ends.send(cluster, number, &pending, Way::Call) {
+            match self.front_ends.send(cluster, number, &pending, Transport::Call) {
                 Some(reply) => self.settle(cluster, None, &pending, reply)?,
                 None => drop(self.audits.insert(number, pending)),
             }
@@ -528,7 +528,7 @@ impl Workload {
     ///
     /// # Errors
     /// Names the first key whose history isn't linearizable.
-    pub fn explain(&mut self, cluster: &Cluster) -> Result<(u64, u64), Violation> {
+    pub fn check_linearizability(&mut self, cluster: &Cluster) -> Result<(u64, u64), Violation> {
         let (mut keys, mut undecided) = (0, 0);
         if self.config.evicts_all {
             // Any value may have been evicted at any time.

@@ -20,7 +20,7 @@ pub(super) fn ask(
     let parts: Vec<Pending> = parts.collect();
     let mut args = vec![name.as_bytes().to_vec()];
     args.extend(parts.iter().flat_map(|part| &part.args[1..]).cloned());
-    (!parts.is_empty()).then_some(Pending { node, invoke_us, args, intent: Intent::Several(parts) })
+    (!parts.is_empty()).then_some(Pending { node, invoke_us, args, intent: Intent::MultiKey(parts) })
 }
 
 /// The part of the reply for each of the `count` keys. None if the reply doesn't have `count`

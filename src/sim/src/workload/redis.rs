@@ -1,7 +1,7 @@
 //! Redis clients of a simulated node: their commands share one pipeline, and are answered in order.
 
 use super::answer::Reply;
-use super::watched::Watched;
+use super::tracked_engine::TrackedEngine;
 use ringdove_commands::op::ReplyBytes;
 use ringdove_commands::session::{
     Backend, ClientInfo, ConfigSetError, Connection, ConnectionId, ConnectionLimits, Host, NodeInfo, OpId,
@@ -33,7 +33,7 @@ impl RedisConnection {
 
     /// Sends a command. Returns its reply if it came at once; then all earlier commands have been
     /// answered.
-    pub(super) fn ask(&mut self, number: u64, args: &[&[u8]], node: Watched<'_>) -> Option<Reply> {
+    pub(super) fn ask(&mut self, number: u64, args: &[&[u8]], node: TrackedEngine<'_>) -> Option<Reply> {
         let mut bytes = format!("*{}\r\n", args.len()).into_bytes();
         for arg in args {
             bytes.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
@@ -54,7 +54,7 @@ impl RedisConnection {
         &mut self,
         operation: u64,
         reply: &ReplyBytes,
-        node: Watched<'_>,
+        node: TrackedEngine<'_>,
     ) -> Vec<(u64, Reply)> {
         let now = node.sink.now;
         self.connection.complete_as(OpId(operation), reply.outcome(), reply, &mut Node(node));
@@ -72,7 +72,8 @@ impl RedisConnection {
             };
             let (reply, behind) = rest.split_at(length);
             rest = behind;
-            // A reply without a command gets number 0, which no command has, so that `PendingRequests` reports it as an error.
+            // A reply without a command gets number 0, which no command has, so that `PendingRequests` reports it
+            // as an error.
             let number = self.asked.pop_front().unwrap_or_default();
             answered.push((number, Reply::by_its_code(reply)));
         }
@@ -86,7 +87,7 @@ impl RedisConnection {
 }
 
 /// A node as the connection sees it. Only operations on partitions reach it.
-struct Node<'a>(Watched<'a>);
+struct Node<'a>(TrackedEngine<'a>);
 
 impl NodeInfo for Node<'_> {
     fn now(&self) -> Now {

@@ -16,7 +16,7 @@ const MOVED_US_MAX: u64 = 5_000_000;
 
 /// A hash that was built, or is about to be.
 #[derive(Clone, Debug)]
-pub(super) struct Built {
+pub(super) struct StagedHash {
     /// The destination key.
     pub(super) key: String,
     /// The value of every field of the hash.
@@ -26,18 +26,18 @@ pub(super) struct Built {
     asked_us: u64,
 }
 
-impl Built {
-    /// A hash destined for the key of time window `window`. `place` is the suffix of the temporary key, and no other
+impl StagedHash {
+    /// A hash destined for the key of time window `window`. `suffix` is the suffix of the temporary key, and no other
     /// hash may use that suffix at the same time.
-    pub(super) fn new(window: u64, place: &str, value: &str, asked_us: u64) -> Built {
+    pub(super) fn new(window: u64, suffix: &str, value: &str, asked_us: u64) -> StagedHash {
         let key = key_of(window);
-        let from = format!("{key}{place}");
-        Built { key, value: format!("{value:_>VALUE_BYTES$}"), from, asked_us }
+        let from = format!("{key}{suffix}");
+        StagedHash { key, value: format!("{value:_>VALUE_BYTES$}"), from, asked_us }
     }
 
     /// The arguments of the command that builds the hash.
     pub(super) fn build(&self) -> Vec<Vec<u8>> {
-        let Built { key, value, from, .. } = self;
+        let StagedHash { key, value, from, .. } = self;
         let slot = Slot::of(key.as_bytes()).0;
         let fields: String = (0..FIELDS).map(|field| format!(" {field} {value}")).collect();
         let hset = format!("{} HSET {from}{fields}", 2 + 2 * FIELDS);
@@ -45,10 +45,10 @@ impl Built {
     }
 
     /// The arguments that copy or rename the hash to its destination key, or `None` if the hash is too old.
-    pub(super) fn give(&self, replicas: bool, now_us: u64) -> Option<Vec<Vec<u8>>> {
-        let Built { key, from, asked_us, .. } = self;
+    pub(super) fn move_args(&self, is_copy: bool, now_us: u64) -> Option<Vec<Vec<u8>>> {
+        let StagedHash { key, from, asked_us, .. } = self;
         let command =
-            if replicas { format!("COPY {from} {key} REPLACE") } else { format!("RENAME {from} {key}") };
+            if is_copy { format!("COPY {from} {key} REPLACE") } else { format!("RENAME {from} {key}") };
         (now_us < asked_us + MOVED_US_MAX).then(|| words(&command))
     }
 }

@@ -9,12 +9,12 @@ use ringdove_core::pubsub::Publication;
 use ringdove_engine::sink::EngineSink;
 
 /// An engine, and the operations that it has not answered yet.
-pub(super) struct Watched<'a> {
+pub(super) struct TrackedEngine<'a> {
     pub sink: EngineSink<'a>,
     pub operations: &'a mut PendingRequests,
 }
 
-impl Watched<'_> {
+impl TrackedEngine<'_> {
     fn note(&mut self, request_id: OpId, submitted: Submitted) -> Submitted {
         if submitted.outcome().is_none() {
             let request_id = ringdove_core::outcome::RequestId { sink: self.sink.sink, number: request_id.0 };
@@ -24,7 +24,7 @@ impl Watched<'_> {
     }
 }
 
-impl Backend for Watched<'_> {
+impl Backend for TrackedEngine<'_> {
     fn partition_count(&self) -> u16 {
         self.sink.partition_count()
     }

@@ -10,7 +10,7 @@ pub(super) struct Uniques {
     /// Keys whose write was acknowledged, and whose deletion has not been requested.
     stored: Vec<String>,
     /// Keys whose deletion was requested. They may or may not exist.
-    doomed: BTreeSet<String>,
+    deleting: BTreeSet<String>,
     /// Keys whose deletion was acknowledged.
     deleted: Vec<String>,
     /// The minimum length of the values.
@@ -38,19 +38,19 @@ impl Uniques {
     }
 
     /// Takes one of the stored keys to be deleted.
-    pub(super) fn doom(&mut self, choice: u64) -> Option<String> {
+    pub(super) fn begin_delete(&mut self, choice: u64) -> Option<String> {
         let count = self.stored.len() as u64;
         if count == 0 {
             return None;
         }
         let key = self.stored.swap_remove((choice % count) as usize);
-        self.doomed.insert(key.clone());
+        self.deleting.insert(key.clone());
         Some(key)
     }
 
     /// Records that the delete of `key` was refused, so the key must still exist.
-    pub(super) fn spare(&mut self, key: String) {
-        self.doomed.remove(&key);
+    pub(super) fn cancel_delete(&mut self, key: String) {
+        self.deleting.remove(&key);
         self.stored.push(key);
     }
 
@@ -63,7 +63,7 @@ impl Uniques {
     pub(super) fn check_stored(&self, key: &str, found: Option<&Bytes>, excused: bool) -> Result<(), String> {
         match found {
             Some(value) if *value == self.value(key) => Ok(()),
-            None if excused || self.doomed.contains(key) => Ok(()),
+            None if excused || self.deleting.contains(key) => Ok(()),
             found => Err(format!("{key} is {found:?}")),
         }
     }

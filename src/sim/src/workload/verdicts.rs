@@ -2,11 +2,11 @@
 
 use super::answer::Reply;
 use super::counters::Counter;
-use super::expiring_keys::Mortal;
+use super::expiring_keys::ExpiringKey;
 use super::locks::Token;
 use super::{
-    Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, built, has_recovered, lin, pairs,
-    several,
+    Intent, Mark, Pending, REFUSED_US_MAX, Shape, Workload, WorkloadConfig, has_recovered, lin, multi_key,
+    pairs, staged_hash,
 };
 use crate::clock::Clock;
 use crate::cluster::Cluster;
@@ -19,19 +19,19 @@ const WHOLE: &str = "collections are renamed and copied whole";
 const ANSWERS: &str = "replies fit their commands";
 
 /// The result of checking a reply. An error names the violated guarantee and describes the violation.
-type Judged = Result<(), (&'static str, String)>;
+type CheckResult = Result<(), (&'static str, String)>;
 
 /// An operation that was answered.
 #[derive(Clone, Copy)]
-struct Asked<'a> {
+struct AnsweredOp<'a> {
     cluster: &'a Cluster,
     /// The index of the client that sent the operation, or `None` for a read of the final audit.
     index: Option<usize>,
     pending: &'a Pending,
 }
 
-impl Asked<'_> {
-    fn odd(&self, reply: &Reply) -> (&'static str, String) {
+impl AnsweredOp<'_> {
+    fn unexpected(&self, reply: &Reply) -> (&'static str, String) {
         (ANSWERS, format!("{:?} to {}", reply, self.pending.args.join(&b' ').escape_ascii()))
     }
 }
@@ -43,20 +43,20 @@ fn wall_ms(us: u64) -> u64 {
 
 impl Workload {
     /// Checks a reply, and records what it implies for later replies.
-    pub(super) fn judge(
+    pub(super) fn check_reply(
         &mut self,
         cluster: &Cluster,
         index: Option<usize>,
         pending: &Pending,
         reply: Reply,
-    ) -> Judged {
-        let asked = Asked { cluster, index, pending };
+    ) -> CheckResult {
+        let asked = AnsweredOp { cluster, index, pending };
         match (&pending.intent, &reply) {
-            (_, Reply::Unexpected(_)) => return Err(asked.odd(&reply)),
-            (Intent::Several(parts), reply) => {
-                let replies = several::split(reply, parts.len()).ok_or_else(|| asked.odd(reply))?;
+            (_, Reply::Unexpected(_)) => return Err(asked.unexpected(&reply)),
+            (Intent::MultiKey(parts), reply) => {
+                let replies = multi_key::split(reply, parts.len()).ok_or_else(|| asked.unexpected(reply))?;
                 for (part, reply) in parts.iter().zip(replies) {
-                    self.judge(cluster, index, part, reply)?;
+                    self.check_reply(cluster, index, part, reply)?;
                 }
                 return Ok(());
             }
@@ -66,7 +66,7 @@ impl Workload {
                 self.counters.entry(key.clone()).or_default().in_doubt += 1;
                 return Ok(());
             }
-            (_, Reply::Full) => return self.judge(cluster, index, pending, Reply::Refused),
+            (_, Reply::Full) => return self.check_reply(cluster, index, pending, Reply::Refused),
             _ => {}
         }
         match pending.intent {
@@ -74,22 +74,22 @@ impl Workload {
             | Intent::LoadUnique(_)
             | Intent::DeleteUnique(_)
             | Intent::LoadDeleted(_)
-            | Intent::Mourn(_) => self.judge_unique(&asked, &reply),
-            Intent::Recorded(..) | Intent::Observe(..) => self.judge_recorded(&asked, &reply),
+            | Intent::ReadOffline(_) => self.check_unique(&asked, &reply),
+            Intent::Recorded(..) | Intent::Observe(..) => self.check_recorded(&asked, &reply),
             Intent::Count(_) | Intent::CountOnce { .. } | Intent::AuditCounter(_) => {
-                self.judge_counter(&asked, &reply)
+                self.check_counter(&asked, &reply)
             }
-            Intent::StoreMortal(..) | Intent::LoadMortal(_) => self.judge_expiring(&asked, &reply),
-            Intent::StorePair | Intent::LoadPair(_) => self.judge_pair(&asked, &reply),
-            Intent::Build(_) => self.judge_built(&asked, &reply),
-            Intent::Lock { .. } | Intent::Unlock => self.judge_lock(&asked, &reply),
-            Intent::Several(_) => Ok(()),
+            Intent::StoreExpiring(..) | Intent::LoadExpiring(_) => self.check_expiring(&asked, &reply),
+            Intent::StorePair | Intent::LoadPair(_) => self.check_pair(&asked, &reply),
+            Intent::Build(_) => self.check_staged_hash(&asked, &reply),
+            Intent::Lock { .. } | Intent::Unlock => self.check_lock(&asked, &reply),
+            Intent::MultiKey(_) => Ok(()),
         }
     }
 
     /// Checks a reply about a unique key, which is written once and may be deleted once.
-    fn judge_unique(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
-        let Asked { cluster, index, pending } = *asked;
+    fn check_unique(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
+        let AnsweredOp { cluster, index, pending } = *asked;
         let now = cluster.now();
         match (&pending.intent, reply) {
             (Intent::StoreUnique(key), Reply::Simple) => {
@@ -120,45 +120,46 @@ impl Workload {
                     return Err((LOST, format!("{key} was not there to be deleted")));
                 }
             }
-            (Intent::DeleteUnique(key), Reply::Refused) => self.uniques.spare(key.clone()),
+            (Intent::DeleteUnique(key), Reply::Refused) => self.uniques.cancel_delete(key.clone()),
             (Intent::LoadDeleted(key), Reply::Bulk(value)) => {
                 let checked = self.uniques.check_deleted(key, value.as_ref());
                 if self.is_known(cluster, self.deleted.get(key), pending.node) {
                     checked.map_err(|detail| (BACK, detail))?;
                 }
             }
-            (Intent::Mourn(_), Reply::Refused) if now.mono_us <= pending.invoke_us + REFUSED_US_MAX => {}
-            (Intent::Mourn(key), Reply::Refused) => {
+            (Intent::ReadOffline(_), Reply::Refused) if now.mono_us <= pending.invoke_us + REFUSED_US_MAX => {
+            }
+            (Intent::ReadOffline(key), Reply::Refused) => {
                 let waited_ms = (now.mono_us - pending.invoke_us) / 1_000;
                 return Err((
                     "an offline partition is refused at once",
                     format!("{key} after {waited_ms} ms"),
                 ));
             }
-            (Intent::Mourn(key), _) => {
+            (Intent::ReadOffline(key), _) => {
                 return Err(("offline partitions are reported", format!("{key} is said to be {reply:?}")));
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
-            _ => return Err(asked.odd(reply)),
+            _ => return Err(asked.unexpected(reply)),
         }
         Ok(())
     }
 
     /// Adds a reply to its key's history, which is checked for linearizability at the end of the run.
-    fn judge_recorded(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
-        let Asked { cluster, index, pending } = *asked;
+    fn check_recorded(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
+        let AnsweredOp { cluster, index, pending } = *asked;
         let now = cluster.now();
         match (&pending.intent, reply) {
-            (Intent::Recorded(request_id, _) | Intent::Observe(request_id, _), Reply::Refused) => {
-                self.history.refused(request_id.clone())
+            (Intent::Recorded(history_id, _) | Intent::Observe(history_id, _), Reply::Refused) => {
+                self.history.refused(history_id.clone())
             }
             // A recorded operation is in doubt until its answer is recorded.
             (Intent::Recorded(..) | Intent::Observe(..), Reply::InDoubt) => {}
-            (Intent::Recorded(request_id, shape), reply) => {
+            (Intent::Recorded(history_id, shape), reply) => {
                 let outcome = match (shape, reply) {
                     (Shape::Value, Reply::Bulk(value)) => lin::Outcome::Value(value.clone()),
                     (Shape::Fields, Reply::Array(Some(fields))) => {
-                        lin::Outcome::Value(built::value_of(fields).map_err(|detail| (WHOLE, detail))?)
+                        lin::Outcome::Value(staged_hash::value_of(fields).map_err(|detail| (WHOLE, detail))?)
                     }
                     (Shape::Moved, Reply::Simple | Reply::Integer(1)) => lin::Outcome::Done,
                     (Shape::Done, Reply::Simple | Reply::Integer(_)) => lin::Outcome::Done,
@@ -166,36 +167,36 @@ impl Workload {
                     (Shape::Sum, Reply::Integer(sum)) => lin::Outcome::Sum(*sum),
                     (Shape::Swapped, Reply::Bulk(None)) => lin::Outcome::Swapped(false),
                     (Shape::Swapped, reply) if reply.number().is_some() => lin::Outcome::Swapped(true),
-                    _ => return Err(asked.odd(reply)),
+                    _ => return Err(asked.unexpected(reply)),
                 };
-                self.history.answered(request_id.clone(), outcome, now.mono_us);
-                self.note_branch(cluster, pending, request_id);
+                self.history.answered(history_id.clone(), outcome, now.mono_us);
+                self.note_branch(cluster, pending, history_id);
             }
-            (Intent::Observe(request_id, key), reply) => {
+            (Intent::Observe(history_id, key), reply) => {
                 let seen = match reply {
                     Reply::Bulk(None) => (None, Some(0)),
                     Reply::Array(Some(parts)) => match &parts[..] {
                         [Reply::Bulk(value), version] => (value.clone(), version.number()),
-                        _ => return Err(asked.odd(reply)),
+                        _ => return Err(asked.unexpected(reply)),
                     },
-                    _ => return Err(asked.odd(reply)),
+                    _ => return Err(asked.unexpected(reply)),
                 };
-                let (value, Some(version)) = seen else { return Err(asked.odd(reply)) };
-                self.history.answered(request_id.clone(), lin::Outcome::Value(value.clone()), now.mono_us);
-                self.note_branch(cluster, pending, request_id);
+                let (value, Some(version)) = seen else { return Err(asked.unexpected(reply)) };
+                self.history.answered(history_id.clone(), lin::Outcome::Value(value.clone()), now.mono_us);
+                self.note_branch(cluster, pending, history_id);
                 if let Some(index) = index {
                     self.clients[index].swap = Some((key.clone(), value, version));
                 }
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
-            _ => return Err(asked.odd(reply)),
+            _ => return Err(asked.unexpected(reply)),
         }
         Ok(())
     }
 
     /// Checks a reply about a counter.
-    fn judge_counter(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
-        let Asked { cluster, index, pending } = *asked;
+    fn check_counter(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
+        let AnsweredOp { cluster, index, pending } = *asked;
         match (&pending.intent, reply) {
             (Intent::Count(key) | Intent::CountOnce { key, .. }, Reply::Integer(value)) => {
                 let mark = self.mark(cluster, pending, key);
@@ -236,41 +237,41 @@ impl Workload {
                 checked.map_err(|detail| (COUNTS, detail))?;
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
-            _ => return Err(asked.odd(reply)),
+            _ => return Err(asked.unexpected(reply)),
         }
         Ok(())
     }
 
     /// Checks a reply about a key with a time to live.
-    fn judge_expiring(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
-        let Asked { cluster, pending, .. } = *asked;
+    fn check_expiring(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
+        let AnsweredOp { cluster, pending, .. } = *asked;
         let now = cluster.now();
         match (&pending.intent, reply) {
-            (Intent::StoreMortal(key, ttl_ms), Reply::Simple) => {
+            (Intent::StoreExpiring(key, ttl_ms), Reply::Simple) => {
                 let mark = self.mark(cluster, pending, key);
-                self.expiring_keys.push(Mortal {
+                self.expiring_keys.push(ExpiringKey {
                     key: key.clone(),
                     lives_until_ms: wall_ms(pending.invoke_us) + ttl_ms,
                     gone_from_ms: now.wall_ms + ttl_ms,
                     mark,
                 });
             }
-            (Intent::LoadMortal(mortal), Reply::Bulk(value)) => {
+            (Intent::LoadExpiring(expiring), Reply::Bulk(value)) => {
                 let WorkloadConfig { clock_spread_ms, evicts, .. } = self.config;
-                let evicts = evicts || !self.is_known(cluster, Some(&mortal.mark), pending.node);
+                let evicts = evicts || !self.is_known(cluster, Some(&expiring.mark), pending.node);
                 let asked_ms = wall_ms(pending.invoke_us);
-                let checked = mortal.check(value.is_some(), asked_ms, now.wall_ms, clock_spread_ms, evicts);
+                let checked = expiring.check(value.is_some(), asked_ms, now.wall_ms, clock_spread_ms, evicts);
                 checked.map_err(|detail| ("keys expire on time", detail))?;
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
-            _ => return Err(asked.odd(reply)),
+            _ => return Err(asked.unexpected(reply)),
         }
         Ok(())
     }
 
     /// Checks a reply about a pair of keys that are written in one transaction.
-    fn judge_pair(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
-        let Asked { pending, .. } = *asked;
+    fn check_pair(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
+        let AnsweredOp { pending, .. } = *asked;
         match (&pending.intent, reply) {
             (Intent::StorePair, Reply::Array(Some(_))) => {}
             // One of the two keys may have been evicted without the other.
@@ -279,33 +280,33 @@ impl Workload {
                 pairs::check(tag, values).map_err(|detail| ("transactions are seen whole", detail))?;
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
-            _ => return Err(asked.odd(reply)),
+            _ => return Err(asked.unexpected(reply)),
         }
         Ok(())
     }
 
     /// Checks the reply to a command that builds a hash, which the client will then rename or copy.
-    fn judge_built(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
+    fn check_staged_hash(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
         match (&asked.pending.intent, reply) {
-            (Intent::Build(built), Reply::Array(Some(_))) => {
+            (Intent::Build(staged_hash), Reply::Array(Some(_))) => {
                 if let Some(index) = asked.index {
-                    self.clients[index].built = Some(built.clone());
+                    self.clients[index].staged_hash = Some(staged_hash.clone());
                 }
             }
             (_, Reply::Refused | Reply::InDoubt) => {}
-            _ => return Err(asked.odd(reply)),
+            _ => return Err(asked.unexpected(reply)),
         }
         Ok(())
     }
 
     /// Checks a reply about a lock.
-    fn judge_lock(&mut self, asked: &Asked<'_>, reply: &Reply) -> Judged {
-        let Asked { cluster, index, pending } = *asked;
+    fn check_lock(&mut self, asked: &AnsweredOp<'_>, reply: &Reply) -> CheckResult {
+        let AnsweredOp { cluster, index, pending } = *asked;
         let now = cluster.now();
         match (&pending.intent, reply) {
             (Intent::Lock { key, owner, lease_ms, latest }, Reply::Array(Some(parts))) => {
                 let token: Option<Vec<u64>> = parts.iter().map(Reply::number).collect();
-                let Some(Ok(token)) = token.map(Token::try_from) else { return Err(asked.odd(reply)) };
+                let Some(Ok(token)) = token.map(Token::try_from) else { return Err(asked.unexpected(reply)) };
                 let until_ms = match self.config {
                     // With eviction, a lock may disappear before its lease ends.
                     WorkloadConfig { evicts: true, .. } => 0,
@@ -332,7 +333,7 @@ impl Workload {
             (Intent::Lock { .. }, Reply::Array(None) | Reply::Bulk(None)) => {}
             (Intent::Unlock, Reply::Integer(_)) => {}
             (_, Reply::Refused | Reply::InDoubt) => {}
-            _ => return Err(asked.odd(reply)),
+            _ => return Err(asked.unexpected(reply)),
         }
         Ok(())
     }

@@ -6,7 +6,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::unsettled;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, call, formed, whole};
 
@@ -16,7 +16,7 @@ const SETTINGS: ClusterSettings =
 /// Starts a node that forms a cluster while it reaches no other node.
 fn start_alone(cluster: &mut Cluster, machine: u16) -> NodeId {
     let others = cluster.live();
-    let node = cluster.start_unlinked(Seat { machine, weight: 100, clock: Clock::TRUE }, true);
+    let node = cluster.start_unlinked(NodeSpec { machine, weight: 100, clock: Clock::TRUE }, true);
     for other in others {
         cluster.network.cut(node, other);
     }
@@ -30,7 +30,7 @@ fn settle(cluster: &mut Cluster, one: impl Fn(&Cluster) -> bool) {
 }
 
 #[test]
-fn a_first_node_restarted_as_it_was_first_started_joins_those_that_went_on() {
+fn a_restarted_first_node_rejoins_the_surviving_cluster() {
     for seed in 0..20 {
         let (mut cluster, nodes) = formed(seed, SETTINGS, 3);
         let all_vote = |cluster: &Cluster| cluster.latest_log().is_some_and(|log| log.voters.len() == 3);
@@ -55,7 +55,7 @@ fn a_first_node_restarted_as_it_was_first_started_joins_those_that_went_on() {
 }
 
 #[test]
-fn of_nodes_that_form_clusters_at_once_all_but_one_give_theirs_up() {
+fn clusters_that_form_at_once_merge_into_one() {
     for seed in 0..20 {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let nodes: Vec<NodeId> = (0..4).map(|machine| start_alone(&mut cluster, machine)).collect();
@@ -99,7 +99,7 @@ fn the_first_node_dies_while_one_voter_becomes_three() {
         cluster.log_config.stays_joint = false;
         cluster.crash(nodes[0]);
         let again = match seed % 2 {
-            0 => cluster.start_on(Seat { machine: 0, weight: 100, clock: Clock::TRUE }),
+            0 => cluster.start_on(NodeSpec { machine: 0, weight: 100, clock: Clock::TRUE }),
             _ => {
                 let is_accepted = |cluster: &mut Cluster, node| {
                     cluster.input(node, |engine, now| engine.accept_loss(now, Loss::Members).is_ok())

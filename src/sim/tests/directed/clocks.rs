@@ -4,7 +4,7 @@ use ringdove_core::ids::{NodeId, Slot};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, call, submit, whole};
 
@@ -15,15 +15,15 @@ const TTL_S: u64 = 600;
 const KEYS: u64 = 40;
 
 /// A machine whose wall clock is ahead by `wall_ahead_ms`.
-fn seat(machine: u16, wall_ahead_ms: i64) -> Seat {
+fn node_spec(machine: u16, wall_ahead_ms: i64) -> NodeSpec {
     let boot_us = 1_000 * SECOND_US * u64::from(machine + 1);
-    Seat { machine, weight: 100, clock: Clock { boot_us, wall_ahead_ms, ..Clock::TRUE } }
+    NodeSpec { machine, weight: 100, clock: Clock { boot_us, wall_ahead_ms, ..Clock::TRUE } }
 }
 
 fn started(seed: u64, config: EngineConfig, ahead_ms: &[i64]) -> (Cluster, Vec<NodeId>) {
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
-    let seats = (0..).zip(ahead_ms).map(|(machine, &ahead_ms)| seat(machine, ahead_ms));
-    let nodes = seats.map(|seat| cluster.start_on(seat)).collect();
+    let node_specs = (0..).zip(ahead_ms).map(|(machine, &ahead_ms)| node_spec(machine, ahead_ms));
+    let nodes = node_specs.map(|node_spec| cluster.start_on(node_spec)).collect();
     settle(&mut cluster);
     (cluster, nodes)
 }
@@ -99,7 +99,7 @@ fn survive(seed: u64, config: EngineConfig, ahead_ms: &[i64]) -> Option<String> 
     }
     cluster.crash(nodes[seed as usize % nodes.len()]);
     cluster.run(10 * SECOND_US);
-    cluster.start_on(seat(7, 2 * HOUR_MS));
+    cluster.start_on(node_spec(7, 2 * HOUR_MS));
     settle(&mut cluster);
     if let Some(wrong) = caller.wrong(&mut cluster, stored_us) {
         return Some(wrong);
@@ -136,7 +136,7 @@ fn a_node_that_gives_its_cluster_up_goes_by_the_time_of_the_other() {
     for seed in 0..8 {
         let mut cluster = Cluster::new(seed, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
         let alone = |cluster: &mut Cluster, machine, ahead_ms| {
-            let node = cluster.start_unlinked(seat(machine, ahead_ms), true);
+            let node = cluster.start_unlinked(node_spec(machine, ahead_ms), true);
             assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(node).is_ready()));
             node
         };

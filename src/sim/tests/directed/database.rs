@@ -41,7 +41,7 @@ fn call(cluster: &mut Cluster, node: NodeId, database: u16, number: u64, args: &
 /// A database must not outgrow the free memory of the other nodes, because its replica could then not be rebuilt
 /// after a crash.
 #[test]
-fn a_database_that_no_other_node_has_room_for_takes_no_more() {
+fn a_database_too_large_for_other_nodes_refuses_writes() {
     const DATABASE: u16 = 3;
     let config = EngineConfig { bytes_max: 40 << 20, ..EngineConfig::default() };
     let settings = ClusterSettings { partitions: 16, replicas: 2, min_copies: 2, survival: Survival::Auto };

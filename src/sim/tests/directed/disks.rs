@@ -5,7 +5,7 @@ use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::disk::Disk;
 use ringdove_sim::faults::sever;
 use ringdove_sim::network::NetworkConfig;
@@ -14,8 +14,8 @@ use std::collections::BTreeMap;
 
 pub(super) const KEYS: u64 = 60;
 
-pub(super) fn seat(machine: u16) -> Seat {
-    Seat { machine, weight: 100, clock: Clock::TRUE }
+pub(super) fn node_spec(machine: u16) -> NodeSpec {
+    NodeSpec { machine, weight: 100, clock: Clock::TRUE }
 }
 
 /// A cluster with data directories and some keys.
@@ -41,7 +41,7 @@ pub(super) fn cluster_with(
     mutation: Mutation,
 ) -> (Cluster, Vec<NodeId>) {
     let mut cluster = empty_cluster(seed, replicas, mutation);
-    let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(seat(machine))).collect();
+    let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(node_spec(machine))).collect();
     assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
     write(&mut cluster, nodes[0], 0);
     (cluster, nodes)
@@ -81,7 +81,7 @@ fn a_cluster_returns_with_everything_after_all_its_nodes_were_killed() {
                 nodes = (0..count)
                     .map(|machine| {
                         cluster.run(between_us);
-                        cluster.start_on(seat(machine))
+                        cluster.start_on(node_spec(machine))
                     })
                     .collect();
                 assert!(cluster.run_until(40 * SECOND_US, whole), "{seed} {count}: {:?}", cluster.agreed());
@@ -133,7 +133,7 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
         assert_eq!(call(&mut cluster, nodes[0], 600 + i, &[b"SET", key.as_bytes(), b"new"]), b"+OK\r\n");
     }
     cluster.run(5 * SECOND_US);
-    let returned = cluster.start_on(seat(2));
+    let returned = cluster.start_on(node_spec(2));
     if is_interrupted {
         while cluster.engine(returned).stats().snapshot_bytes_received < 2_000 {
             cluster.run(100);
@@ -156,7 +156,7 @@ fn sent_to_one_that_returns(seed: u64, is_interrupted: bool) -> u64 {
 /// sets and its being declared down. If only one link is cut, the node is never declared down, and the rebuild
 /// starts after a short delay.
 #[test]
-fn what_a_node_may_return_with_is_not_copied_at_once() {
+fn the_replicas_of_a_node_that_may_return_are_not_rebuilt_at_once() {
     for seed in 0..5 {
         let (mut cluster, nodes) = cluster(seed, 3);
         let before = sent_bytes(&cluster);
@@ -177,7 +177,7 @@ fn a_power_cut_takes_only_the_last_moments() {
         write(&mut cluster, nodes[0], 1);
         cluster.run(lost_us);
         nodes.iter().for_each(|&node| cluster.cut_power(node));
-        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(seat(machine))).collect();
+        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
         assert!(cluster.run_until(60 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         for i in 0..KEYS {
             let key = format!("k{i}");
@@ -194,7 +194,7 @@ fn writes_behind_a_hole(seed: u64, mutation: Mutation) -> usize {
     cluster.run(2 * SECOND_US);
     write(&mut cluster, nodes[0], 1);
     cluster.cut_power(nodes[0]);
-    let node = cluster.start_on(seat(0));
+    let node = cluster.start_on(node_spec(0));
     assert!(cluster.run_until(60 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
     let is_new =
         |i| call(&mut cluster, node, 5_000_000 + i, &[b"GET", format!("k{i}").as_bytes()]) == b"$2\r\nv1\r\n";
@@ -216,7 +216,7 @@ fn a_node_that_returns_at_once_keeps_its_replicas() {
         cluster.crash(nodes[0]);
         cluster.crash(nodes[1]);
         cluster.run(SECOND_US / 10);
-        cluster.start_on(seat(0));
+        cluster.start_on(node_spec(0));
         cluster.run(60 * SECOND_US);
         audit(&mut cluster, nodes[2], 0);
     }
@@ -229,10 +229,10 @@ fn the_first_to_die_returns_first(seed: u64, mutation: Mutation) -> usize {
     cluster.run(15 * SECOND_US);
     write(&mut cluster, nodes[1], 1);
     nodes[1..].iter().for_each(|&node| cluster.crash(node));
-    let first = cluster.start_on(seat(0));
+    let first = cluster.start_on(node_spec(0));
     cluster.run(20 * SECOND_US);
     for machine in 1..3 {
-        cluster.start_on(seat(machine));
+        cluster.start_on(node_spec(machine));
     }
     cluster.run(40 * SECOND_US);
     missing(&mut cluster, first, 1)
@@ -261,7 +261,7 @@ fn another_is_lost_meanwhile(seed: u64, count: u16, mutation: Mutation) -> usize
     cluster.crash(nodes[1]);
     let away_us = cluster.random.below(20 * SECOND_US);
     cluster.run(away_us);
-    cluster.start_on(seat(0));
+    cluster.start_on(node_spec(0));
     cluster.run(45 * SECOND_US);
     missing(&mut cluster, nodes[2], 1)
 }
@@ -276,14 +276,14 @@ fn a_node_that_returns_makes_up_for_one_that_is_lost() {
     }
 }
 
-/// A node is away while the others write. Then all stop, and one of the others never returns. Returns how many of the later
-/// writes are missing.
+/// A node is away while the others write. Then all stop, and one of the others never returns. Returns how many of
+/// the later writes are missing.
 fn a_directory_is_lost(seed: u64, mutation: Mutation) -> usize {
     let lost = 1 + (seed % 2) as u16;
     let (mut cluster, nodes) = writes_without_the_first(seed, 3, mutation);
     nodes[1..].iter().for_each(|&node| cluster.crash(node));
     let returns = (0..3).filter(|&machine| machine != lost);
-    let nodes: Vec<NodeId> = returns.map(|machine| cluster.start_on(seat(machine))).collect();
+    let nodes: Vec<NodeId> = returns.map(|machine| cluster.start_on(node_spec(machine))).collect();
     cluster.run(45 * SECOND_US);
     missing(&mut cluster, nodes[0], 1)
 }
@@ -311,7 +311,7 @@ fn a_node_that_fetches_what_it_missed_still_has_its_old_replicas() {
         cluster.crash(nodes[0]);
         cluster.run(12 * SECOND_US);
         write(&mut cluster, nodes[1], 1);
-        let returned = cluster.start_on(seat(0));
+        let returned = cluster.start_on(node_spec(0));
         while cluster.engine(returned).stats().snapshot_bytes_received == 0 {
             cluster.run(100);
         }
@@ -348,7 +348,7 @@ fn three_disks() -> Cluster {
         cluster.run(12 * SECOND_US);
         write(&mut cluster, nodes[1], round);
         if round == 1 {
-            nodes[0] = cluster.start_on(seat(0));
+            nodes[0] = cluster.start_on(node_spec(0));
             assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
         }
     }
@@ -367,14 +367,14 @@ fn the_disks_of_an_earlier_build_are_read() {
                 cluster.disks = earlier.clone();
             }
             let returns = (0..3).filter(|&machine| machine != missing);
-            let nodes: Vec<NodeId> = returns.map(|machine| cluster.start_on(seat(machine))).collect();
+            let nodes: Vec<NodeId> = returns.map(|machine| cluster.start_on(node_spec(machine))).collect();
             // Connect the nodes, as dialling a seed would.
             cluster.connect(nodes[0], nodes[1]);
             cluster.run(45 * SECOND_US);
             // Without Raft logs, only the node that the newest table lists as down is known to have no newer table.
             if !is_durable && missing != 0 {
                 assert!(cluster.engine(nodes[0]).is_loading());
-                let last = cluster.start_on(seat(missing));
+                let last = cluster.start_on(node_spec(missing));
                 cluster.connect(nodes[0], last);
                 cluster.run(45 * SECOND_US);
             }
@@ -385,20 +385,21 @@ fn the_disks_of_an_earlier_build_are_read() {
 
 /// Two of four nodes die, and the others soon after the cluster has begun to replace the lost replicas.
 #[test]
-fn a_learner_that_never_knew_has_lost_nothing() {
+fn a_learner_that_never_saw_its_assignment_has_lost_no_records() {
     let mut without_primary = 0;
     for seed in 0..30 {
         let (mut cluster, nodes) = cluster(seed, 4);
         [0, 2].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
         cluster.run(SECOND_US + seed * 150_000);
         [1, 3].into_iter().for_each(|index: usize| cluster.crash(nodes[index]));
-        // Once a learner has been removed, nothing shows what it had acknowledged, and the partition waits for its primary.
+        // Once a learner has been removed, nothing shows what it had acknowledged, and the partition waits for its
+        // primary.
         let table = cluster.agreed().expect("a table");
         let needs_primary =
             table.partitions.iter().any(|held| held.isr == [nodes[1]] && held.eligible.is_empty());
-        let nodes = [0, 2, 3].map(|machine| cluster.start_on(seat(machine)));
+        let nodes = [0, 2, 3].map(|machine| cluster.start_on(node_spec(machine)));
         if needs_primary {
-            cluster.start_on(seat(1));
+            cluster.start_on(node_spec(1));
         }
         without_primary += usize::from(!needs_primary);
         cluster.run(45 * SECOND_US);
@@ -416,10 +417,10 @@ fn killed_right_after_copying(seed: u64, mutation: Mutation) -> usize {
     for i in large.clone() {
         call(&mut cluster, nodes[0], i, &[b"SET", format!("large{i}").as_bytes(), value.as_bytes()]);
     }
-    cluster.start_on(seat(2));
+    cluster.start_on(node_spec(2));
     cluster.run_until(30 * SECOND_US, whole);
     cluster.live().into_iter().for_each(|node| cluster.crash(node));
-    let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(seat(machine))).collect();
+    let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
     cluster.run(40 * SECOND_US);
     let mut is_missing = |i: &u64| {
         call(&mut cluster, nodes[0], 1_000 + i, &[b"STRLEN", format!("large{i}").as_bytes()]) != b":50000\r\n"
@@ -443,10 +444,10 @@ fn directories_return_at_the_addresses_of_others() {
         let late = cluster.disks.remove(&3).expect("a disk");
         let disk = cluster.disks.remove(&4).expect("a disk");
         cluster.disks.insert(3, disk);
-        cluster.start_on(seat(3));
+        cluster.start_on(node_spec(3));
         cluster.run(100 * SECOND_US);
         cluster.disks.insert(4, late);
-        cluster.start_on(seat(4));
+        cluster.start_on(node_spec(4));
         assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         audit(&mut cluster, nodes[0], 0);
     }
@@ -460,10 +461,10 @@ fn a_new_node_at_the_address_of_another_proves_no_loss() {
         let (mut cluster, nodes) = cluster_with(seed, 3, 1, Mutation::default());
         cluster.crash(nodes[2]);
         let disk = cluster.disks.remove(&2).expect("a disk");
-        cluster.start_on(seat(2));
+        cluster.start_on(node_spec(2));
         cluster.run(20 * SECOND_US);
         cluster.disks.insert(3, disk);
-        cluster.start_on(seat(3));
+        cluster.start_on(node_spec(3));
         assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         audit(&mut cluster, nodes[0], 0);
     }
@@ -471,7 +472,7 @@ fn a_new_node_at_the_address_of_another_proves_no_loss() {
 
 /// All nodes are killed. One node returns with an old copy of its directory, and another node stays away. Returns how
 /// many of the later writes are missing.
-fn an_old_replica_returns(seed: u64, mutation: Mutation) -> usize {
+fn an_old_directory_returns(seed: u64, mutation: Mutation) -> usize {
     let (mut cluster, nodes) = cluster_with(seed, 3, 2, mutation);
     let mut old = cluster.disks[&0].clone();
     old.is_copy = true;
@@ -479,18 +480,20 @@ fn an_old_replica_returns(seed: u64, mutation: Mutation) -> usize {
     nodes.iter().for_each(|&node| cluster.crash(node));
     cluster.disks.insert(0, old);
     let away = 1 + (seed % 2) as u16;
-    let nodes: Vec<NodeId> =
-        (0..3).filter(|&machine| machine != away).map(|machine| cluster.start_on(seat(machine))).collect();
+    let nodes: Vec<NodeId> = (0..3)
+        .filter(|&machine| machine != away)
+        .map(|machine| cluster.start_on(node_spec(machine)))
+        .collect();
     cluster.run(60 * SECOND_US);
-    cluster.start_on(seat(away));
+    cluster.start_on(node_spec(away));
     cluster.run(45 * SECOND_US);
     missing(&mut cluster, nodes[1], 1)
 }
 
 #[test]
-fn an_old_replica_of_a_directory_never_replaces_later_data() {
+fn an_old_copy_of_a_directory_never_replaces_later_data() {
     for seed in 0..10 {
-        assert_eq!(an_old_replica_returns(seed, Mutation::default()), 0, "seed {seed}");
+        assert_eq!(an_old_directory_returns(seed, Mutation::default()), 0, "seed {seed}");
     }
 }
 
@@ -509,7 +512,7 @@ fn a_broken_disk_costs_nothing_that_others_have() {
             assert!(disk.flip(&mut cluster.random), "seed {seed}: nobody notices it");
             // An operator gives the node an empty directory.
         }
-        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(seat(machine))).collect();
+        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
         assert!(cluster.run_until(90 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         audit(&mut cluster, nodes[0], 0);
     }
@@ -523,7 +526,7 @@ fn a_clone_ends_and_changes_nothing() {
         let clone = cluster.disks[&0].clone();
         cluster.disks.insert(3, clone);
         write(&mut cluster, nodes[0], 1);
-        let clone = cluster.start_on(seat(3));
+        let clone = cluster.start_on(node_spec(3));
         cluster.run(20 * SECOND_US);
         assert!(!cluster.lives(clone) && cluster.lives(nodes[0]), "seed {seed}");
         audit(&mut cluster, nodes[0], 1);
@@ -548,7 +551,7 @@ fn a_full_disk_refuses_writes_and_loses_none() {
         }
         assert!(expected.iter().any(|value| value.contains(&b'0')), "seed {seed}: nothing was refused");
         nodes.iter().for_each(|&node| cluster.crash(node));
-        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(seat(machine))).collect();
+        let nodes: Vec<NodeId> = (0..3).map(|machine| cluster.start_on(node_spec(machine))).collect();
         assert!(cluster.run_until(40 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         for (i, expected) in (0..).zip(expected) {
             let reply = call(&mut cluster, nodes[2], 2_000 + i, &[b"GET", format!("k{i}").as_bytes()]);
@@ -577,7 +580,7 @@ fn a_failed_sync_ends_the_node_and_loses_nothing() {
         audit(&mut cluster, nodes[1], 1);
 
         cluster.disks.get_mut(&0).expect("a disk").fails = false;
-        let returned = cluster.start_on(seat(0));
+        let returned = cluster.start_on(node_spec(0));
         assert!(cluster.run_until(40 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         audit(&mut cluster, returned, 1);
     }
@@ -590,7 +593,7 @@ fn outage_us(seed: u64, fault: fn(&mut Cluster, NodeId), count: u16) -> u64 {
     cluster.run(2 * SECOND_US);
     nodes.iter().for_each(|&node| fault(&mut cluster, node));
     let since_us = cluster.now().mono_us;
-    let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(seat(machine))).collect();
+    let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(node_spec(machine))).collect();
     let has_primaries = |cluster: &Cluster| {
         nodes.iter().map(|&node| cluster.engine(node).table()).all(|table| {
             table.incarnation.0 != 0 && table.partitions.iter().all(|held| nodes.contains(&held.primary))
@@ -643,7 +646,7 @@ fn the_mutants_lose_writes() {
     assert!(loses(the_first_to_die_returns_first, Mutant::ReturnAlone));
     assert!(loses(killed_right_after_copying, Mutant::ReportUnsaved));
     assert!(loses(a_directory_is_lost, Mutant::ForgetReceived));
-    assert!(loses(an_old_replica_returns, Mutant::TrustReplicas));
+    assert!(loses(an_old_directory_returns, Mutant::TrustReplicas));
     // The bug also counts as detected if the replay notices the hole and fails.
     let past_hole =
         |seed| std::panic::catch_unwind(|| writes_behind_a_hole(seed, Mutation::of(Mutant::ReplayPastHole)));

@@ -33,7 +33,7 @@ fn filled(seed: u64, held_replicas: u8, keys: u64) -> (Cluster, Vec<NodeId>) {
 /// Regression: two nodes held the same partitions. The node that was full first kept evicting the keys of its own
 /// primaries to fit the other node's keys, until it had nothing left to evict and refused all writes.
 #[test]
-fn nodes_that_hold_the_same_make_room_together() {
+fn nodes_with_the_same_partitions_share_the_eviction() {
     let (mut cluster, nodes) = filled(63, 2, 0);
     cluster.input(nodes[1], |engine, _| engine.configure(|config| config.bytes_max = 9 << 20));
     let small = vec![b'v'; 1_000];
@@ -86,7 +86,7 @@ fn a_large_value_pushes_out_small_ones() {
 /// Regression: to change one byte at a high offset of a large value, a full node evicted half of its keys or
 /// refused the write.
 #[test]
-fn a_patch_needs_room_for_itself_only() {
+fn a_partial_write_needs_memory_only_for_its_own_bytes() {
     let (mut cluster, nodes) = filled(62, 1, 0);
     let node = nodes[0];
     let long = vec![b'v'; 3 << 20];
@@ -112,7 +112,7 @@ fn a_patch_needs_room_for_itself_only() {
 
 /// Regression: keys were evicted although evicting all of them would not have freed enough memory.
 #[test]
-fn what_replicas_of_others_leave_no_room_for_evicts_nothing() {
+fn a_value_that_cannot_fit_beside_follower_replicas_evicts_nothing() {
     let (mut cluster, nodes) = filled(62, 2, 6_000);
     let evicted = |cluster: &Cluster| -> Vec<u64> {
         nodes.iter().map(|&node| cluster.engine(node).stats().evicted).collect()
@@ -145,7 +145,7 @@ fn fill(cluster: &mut Cluster, node: NodeId, label: &str, options: &[&[u8]]) -> 
 /// Regression: cleared entries counted as used memory until they were freed, and expired ones until they were
 /// deleted. So writes were refused although the memory was unused.
 #[test]
-fn what_is_gone_makes_room_at_once() {
+fn cleared_and_expired_entries_count_as_free_at_once() {
     // Housekeeping is practically disabled.
     let config = EngineConfig { bytes_max: 8 << 20, sweep_budget: 1, ..EngineConfig::default() };
     let settings = ClusterSettings { partitions: 16, replicas: 1, min_copies: 1, survival: Survival::Auto };
@@ -221,7 +221,7 @@ fn collections_are_evicted_whole() {
 
 /// Regression: the memory of a range delete counted as free, and once more as memory that eviction could free.
 #[test]
-fn a_value_that_cannot_fit_evicts_nothing_after_a_cut() {
+fn a_value_that_cannot_fit_evicts_nothing_after_a_range_delete() {
     let (mut cluster, _) = filled(64, 2, 3_600);
     let node =
         cluster.agreed().map(|table| table.partitions[table.partition_of(Slot::of(b"t")).index()].primary);

@@ -4,7 +4,7 @@ use ringdove_core::resp::{Reply, ReplyLimits};
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::random::Random;
 use ringdove_sim::testing::{SECOND_US, call, whole};
@@ -28,8 +28,8 @@ struct Field {
 impl Field {
     /// Whether a command that ran between these two times must see the field. Returns `None` if either result is
     /// correct.
-    fn is_seen(&self, asked_us: u64, told_us: u64) -> Option<bool> {
-        if told_us.saturating_add(SPREAD_US) < self.lives_until_us {
+    fn is_seen(&self, asked_us: u64, answered_us: u64) -> Option<bool> {
+        if answered_us.saturating_add(SPREAD_US) < self.lives_until_us {
             Some(true)
         } else {
             (asked_us > self.gone_from_us.saturating_add(SPREAD_US)).then_some(false)
@@ -67,7 +67,7 @@ impl Run {
         let (value, ttl_s) = (self.number.to_string(), [2, 20, 60, 300][self.random.below(4) as usize]);
         let ttl = (ttl_s * 1_000).to_string();
         let choice = self.random.below(12);
-        let (reply, asked_us, told_us) = match choice {
+        let (reply, asked_us, answered_us) = match choice {
             0..3 => self.ask(&["HSET", &key, &name, &value]),
             3..6 => self.ask(&["HSETEX", &key, "PX", &ttl, "FIELDS", "1", &name, &value]),
             6..8 => self.ask(&["HPEXPIRE", &key, &ttl, "FIELDS", "1", &name]),
@@ -77,7 +77,7 @@ impl Run {
         };
         let (never, fields) = (u64::MAX, self.hashes.entry(hash).or_default());
         let held = fields.get(&name).cloned();
-        let expected = held.as_ref().map_or(Some(false), |field| field.is_seen(asked_us, told_us));
+        let expected = held.as_ref().map_or(Some(false), |field| field.is_seen(asked_us, answered_us));
         let found = match &reply {
             // HSET replies with the number of new fields.
             Reply::Integer(added) if choice < 3 => *added == 0,
@@ -99,7 +99,7 @@ impl Run {
         self.found_gone += u64::from(held.is_some() && !found);
         let expiring = |value: String| {
             let ttl_us = ttl_s * SECOND_US;
-            Field { value, lives_until_us: asked_us + ttl_us, gone_from_us: told_us + ttl_us }
+            Field { value, lives_until_us: asked_us + ttl_us, gone_from_us: answered_us + ttl_us }
         };
         let lasting = |value: String| Field { value, lives_until_us: never, gone_from_us: never };
         match (choice, held) {
@@ -118,14 +118,14 @@ impl Run {
     fn check(&mut self, when: &str) {
         for (hash, fields) in self.hashes.clone() {
             let key = format!("h{hash}");
-            let (reply, asked_us, told_us) = self.ask(&["HGETALL", &key]);
+            let (reply, asked_us, answered_us) = self.ask(&["HGETALL", &key]);
             let Reply::Array(all) = reply else { panic!("{when}: {key}: {reply:?}") };
             let text = |reply: &Reply| match reply {
                 Reply::Bulk(text) => String::from_utf8(text.clone()).expect("a text"),
                 other => panic!("{other:?}"),
             };
             let found: BTreeMap<_, _> = all.chunks(2).map(|pair| (text(&pair[0]), text(&pair[1]))).collect();
-            let seen = fields.iter().map(|(name, field)| (name, field, field.is_seen(asked_us, told_us)));
+            let seen = fields.iter().map(|(name, field)| (name, field, field.is_seen(asked_us, answered_us)));
             for (name, field, is_seen) in seen {
                 let read = found.get(name);
                 assert!(
@@ -140,11 +140,11 @@ impl Run {
 }
 
 /// A machine whose wall clock is up to an hour wrong.
-fn seat(machine: u16, random: &mut Random) -> Seat {
+fn node_spec(machine: u16, random: &mut Random) -> NodeSpec {
     let wall_ahead_ms = random.below(7_200_000).cast_signed() - 3_600_000;
     let rate_ppm = random.below(200).cast_signed() - 100;
     let boot_us = SECOND_US * u64::from(machine);
-    Seat { machine, weight: 100, clock: Clock { boot_us, rate_ppm, wall_ahead_ms } }
+    NodeSpec { machine, weight: 100, clock: Clock { boot_us, rate_ppm, wall_ahead_ms } }
 }
 
 fn started(seed: u64, config: EngineConfig) -> Run {
@@ -157,7 +157,7 @@ fn started(seed: u64, config: EngineConfig) -> Run {
     let mut random = Random::new(seed);
     let mut cluster = Cluster::new(seed, NetworkConfig::default(), config, SETTINGS);
     for machine in 0..3 {
-        cluster.start_on(seat(machine, &mut random));
+        cluster.start_on(node_spec(machine, &mut random));
     }
     assert!(cluster.run_until(60 * SECOND_US, whole));
     Run { cluster, random, hashes: BTreeMap::new(), number: 0, found_gone: 0 }
@@ -177,7 +177,7 @@ fn fields_expire_whichever_node_is_the_primary() {
         let mut run = started(seed, EngineConfig::default());
         for round in 0..4 {
             let oldest = run.cluster.live()[0];
-            let newest = seat(3 + round as u16, &mut run.random);
+            let newest = node_spec(3 + round as u16, &mut run.random);
             run.cluster.start_on(newest);
             (0..500).for_each(|_| run.step());
             assert!(run.cluster.run_until(60 * SECOND_US, whole), "seed {seed}, round {round}");

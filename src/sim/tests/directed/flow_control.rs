@@ -66,7 +66,7 @@ fn operations_wait_while_many_replies_are_on_their_way() {
 }
 
 #[test]
-fn what_no_frame_can_hold_is_refused() {
+fn an_operation_too_large_for_a_frame_is_refused() {
     let (mut cluster, _, other) = pair(3);
     let mget: Vec<&[u8]> = [&b"MGET"[..]].into_iter().chain([&b"k"[..]; 80]).collect();
     let refused = |reply: Vec<u8>| reply.starts_with(b"-ERR ") && reply.ends_with(b" at a time\r\n");

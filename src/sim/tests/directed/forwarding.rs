@@ -16,7 +16,7 @@ fn example(spec: &CommandSpec) -> Vec<&[u8]> {
 /// Regression: forwarded subcommands were looked up by the name of their container command, which
 /// can't be executed.
 #[test]
-fn every_command_runs_wherever_it_comes_to() {
+fn every_command_can_be_forwarded() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(1, settings, 2);
     let primary = cluster.engine(nodes[0]).table().partitions[0].primary;

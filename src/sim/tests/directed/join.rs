@@ -6,7 +6,7 @@ use ringdove_core::table::{ClusterSettings, MemberStatus, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::checks::unsettled;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat, SimSeeds};
+use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::operations::{self, OperationCounts};
 use ringdove_sim::testing::{SECOND_US, call, formed, whole};
@@ -20,8 +20,8 @@ fn empty(seed: u64) -> Cluster {
     cluster
 }
 
-fn seat(machine: u16) -> Seat {
-    Seat { machine, weight: 100, clock: Clock::TRUE }
+fn node_spec(machine: u16) -> NodeSpec {
+    NodeSpec { machine, weight: 100, clock: Clock::TRUE }
 }
 
 fn seeds(machines: impl IntoIterator<Item = u16>) -> SimSeeds {
@@ -64,7 +64,7 @@ fn nodes_started_together_form_one_cluster() {
         let count = 2 + (seed % 6) as u16;
         let mut cluster = empty(seed);
         for machine in 0..count {
-            cluster.start_seeded(seat(machine), seeds(0..count));
+            cluster.start_seeded(node_spec(machine), seeds(0..count));
             let us = cluster.random.below(400_000);
             cluster.run(us);
         }
@@ -83,7 +83,7 @@ fn names_that_resolve_late_or_to_the_node_itself_make_no_second_cluster() {
                     1 => seeds([machine]),
                     _ => seeds([]),
                 };
-                cluster.start_seeded(seat(machine), late)
+                cluster.start_seeded(node_spec(machine), late)
             })
             .collect();
         cluster.run(6 * SECOND_US);
@@ -111,7 +111,7 @@ fn lists_of_seeds_may_differ_and_have_mistakes() {
                 2 => vec![99, (machine + 1) % 3, (machine + 2) % 3],
                 _ => vec![(machine + 1) % 3],
             };
-            cluster.start_seeded(seat(machine), seeds(list));
+            cluster.start_seeded(node_spec(machine), seeds(list));
             let us = cluster.random.below(300_000);
             cluster.run(us);
         }
@@ -124,13 +124,13 @@ fn a_restarted_node_that_reaches_no_other_forms_no_cluster() {
     for seed in 0..20 {
         let mut cluster = empty(seed);
         let nodes: Vec<NodeId> =
-            (0..3).map(|machine| cluster.start_seeded(seat(machine), seeds(0..3))).collect();
+            (0..3).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..3))).collect();
         expect_one(&mut cluster, 10, "formed");
         assert_eq!(call(&mut cluster, nodes[0], 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
         let gone = nodes[(seed % 3) as usize];
         cluster.crash(gone);
         cluster.run(SECOND_US * (seed % 5));
-        let again = cluster.start_seeded(seat((seed % 3) as u16), seeds(0..3));
+        let again = cluster.start_seeded(node_spec((seed % 3) as u16), seeds(0..3));
         for &other in nodes.iter().filter(|&&node| node != gone) {
             cluster.network.cut(again, other);
             cluster.network.cut(other, again);
@@ -151,14 +151,14 @@ fn a_cluster_exists_again_after_all_nodes_were_restarted_in_a_row() {
         let count = 3 + (seed % 3) as u16;
         let mut cluster = empty(seed);
         let mut nodes: Vec<NodeId> =
-            (0..count).map(|machine| cluster.start_seeded(seat(machine), seeds(0..count))).collect();
+            (0..count).map(|machine| cluster.start_seeded(node_spec(machine), seeds(0..count))).collect();
         expect_one(&mut cluster, 10, "formed");
         let us = cluster.random.between(50_000, 2_000_000);
         for machine in 0..count {
             cluster.crash(nodes[usize::from(machine)]);
             let down_us = cluster.random.below(200_000);
             cluster.run(down_us);
-            nodes[usize::from(machine)] = cluster.start_seeded(seat(machine), seeds(0..count));
+            nodes[usize::from(machine)] = cluster.start_seeded(node_spec(machine), seeds(0..count));
             cluster.run(us);
         }
         expect_one(&mut cluster, 15, &format!("seed {seed}, interval {us} us"));
@@ -172,17 +172,17 @@ fn a_cluster_exists_again_after_all_nodes_were_restarted_in_a_row() {
 fn a_joining_node_prefers_the_cluster_that_its_neighbours_are_in_to_that_of_a_restarted_seed() {
     for seed in 0..40 {
         let mut cluster = empty(seed);
-        let first = cluster.start_unlinked(seat(0), true);
-        let second = cluster.start_seeded(seat(1), seeds([0]));
+        let first = cluster.start_unlinked(node_spec(0), true);
+        let second = cluster.start_seeded(node_spec(1), seeds([0]));
         expect_one(&mut cluster, 10, "two");
         assert_eq!(call(&mut cluster, second, 1, &[b"SET", b"kept", b"1"]), b"+OK\r\n");
-        cluster.start_seeded(seat(2), seeds([0]));
+        cluster.start_seeded(node_spec(2), seeds([0]));
         let us = cluster.random.below(400_000);
         cluster.run(us);
         cluster.crash(first);
         let us = cluster.random.between(1_000_000, 12_000_000);
         cluster.run(us);
-        let again = cluster.start_unlinked(seat(0), true);
+        let again = cluster.start_unlinked(node_spec(0), true);
         expect_one(&mut cluster, 20, &format!("seed {seed}"));
         assert_eq!(call(&mut cluster, again, 2, &[b"GET", b"kept"]), b"$1\r\n1\r\n", "seed {seed}");
     }
@@ -211,6 +211,6 @@ fn a_member_that_was_away_for_hours_ends_and_joins_as_a_new_one() {
     cluster.run(3_690 * SECOND_US);
     assert!(!cluster.engine(nodes[0]).table().members.contains_key(&nodes[3]), "it is forgotten");
     assert!(cluster.run_until(30 * SECOND_US, |cluster| !cluster.live().contains(&nodes[3])), "it goes on");
-    cluster.start_on(seat(3));
+    cluster.start_on(node_spec(3));
     assert!(cluster.run_until(30 * SECOND_US, |cluster| whole(cluster) && cluster.live().len() == 4));
 }

@@ -9,7 +9,7 @@ use ringdove_sim::testing::{SECOND_US, call, formed, submit};
 
 /// Four nodes with distinct roles for one partition: a primary that isn't a voter, a backup that isn't the Raft
 /// leader, a node without a replica, and the Raft leader.
-struct Cast {
+struct Roles {
     cluster: Cluster,
     partition: PartitionId,
     key: String,
@@ -19,7 +19,7 @@ struct Cast {
     fourth: NodeId,
 }
 
-fn cast(seed: u64) -> Cast {
+fn roles(seed: u64) -> Roles {
     let settings = ClusterSettings { partitions: 32, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(seed, settings, 4);
     cluster.run(5 * SECOND_US);
@@ -37,10 +37,10 @@ fn cast(seed: u64) -> Cast {
     let third = *others.iter().find(|&&node| node != leader).expect("two others");
     let mut keys = (0..).map(|number| format!("key:{number}"));
     let key = keys.find(|key| table.partition_of(Slot::of(key.as_bytes())) == partition).expect("a key");
-    Cast { cluster, partition, key, primary, backup, third, fourth: leader }
+    Roles { cluster, partition, key, primary, backup, third, fourth: leader }
 }
 
-impl Cast {
+impl Roles {
     fn assignment(&self) -> Assignment {
         let table = self.cluster.agreed().expect("a table");
         table.assignment(self.partition).expect("the partition").clone()
@@ -87,23 +87,23 @@ impl Cast {
 /// as that node was primary. The next primary, which had granted none, committed writes while the earlier one could
 /// still read.
 #[test]
-fn an_earlier_primary_reads_no_more_once_a_later_reign_commits() {
-    let mut cast = cast(51);
-    let Cast { partition, primary, backup, third, fourth, .. } = cast;
-    let key = cast.key.clone();
+fn an_earlier_primary_serves_no_reads_once_a_later_epoch_commits() {
+    let mut roles = roles(51);
+    let Roles { partition, primary, backup, third, fourth, .. } = roles;
+    let key = roles.key.clone();
     let key = key.as_bytes();
-    assert_eq!(call(&mut cast.cluster, primary, 1, &[b"SET", key, b"old"]), b"+OK\r\n");
+    assert_eq!(call(&mut roles.cluster, primary, 1, &[b"SET", key, b"old"]), b"+OK\r\n");
     // No lease that the third node granted to the primary is valid any more.
-    cast.cut(third, primary);
-    cast.cluster.run(2 * SECOND_US);
-    cast.hand_over(backup);
+    roles.cut(third, primary);
+    roles.cluster.run(2 * SECOND_US);
+    roles.hand_over(backup);
     // The primary is not notified of the end of its epoch, either.
-    let heard = cast.cluster.engine(primary).table().assignment(partition).expect("it").primary;
+    let heard = roles.cluster.engine(primary).table().assignment(partition).expect("it").primary;
     assert_eq!(heard, primary, "too late");
-    cast.cut(primary, backup);
-    cast.cut(primary, fourth);
-    let Assignment { epoch, .. } = cast.assignment();
-    cast.propose(vec![
+    roles.cut(primary, backup);
+    roles.cut(primary, fourth);
+    let Assignment { epoch, .. } = roles.assignment();
+    roles.propose(vec![
         TableChange::RemoveLagging { partition, epoch, node: primary, sound: true },
         TableChange::AddLearner { partition, epoch, node: third },
     ]);
@@ -112,11 +112,11 @@ fn an_earlier_primary_reads_no_more_once_a_later_reign_commits() {
         table.and_then(|it| it.assignment(partition)).is_some_and(|it| it.isr.contains(&third))
     };
     // This wait is shorter than the lease that the old primary holds from its backup.
-    if cast.cluster.run_until(SECOND_US, complete) {
-        cast.hand_over(third);
-        assert_eq!(call(&mut cast.cluster, third, 2, &[b"SET", key, b"new"]), b"+OK\r\n");
-        let read = submit(&mut cast.cluster, primary, 3, &[b"GET", key]);
+    if roles.cluster.run_until(SECOND_US, complete) {
+        roles.hand_over(third);
+        assert_eq!(call(&mut roles.cluster, third, 2, &[b"SET", key, b"new"]), b"+OK\r\n");
+        let read = submit(&mut roles.cluster, primary, 3, &[b"GET", key]);
         assert_eq!(read.map(|read| read.escape_ascii().to_string()), None, "a stale read");
     }
-    assert_eq!(call(&mut cast.cluster, backup, 4, &[b"SET", key, b"newer"]), b"+OK\r\n");
+    assert_eq!(call(&mut roles.cluster, backup, 4, &[b"SET", key, b"newer"]), b"+OK\r\n");
 }

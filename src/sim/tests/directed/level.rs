@@ -5,7 +5,7 @@ use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_engine::node::LevelObstacle;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::random::Random;
 use ringdove_sim::testing::{SECOND_US, call, formed_with, whole};
 
@@ -133,7 +133,7 @@ fn a_first_node_that_is_upgraded_finds_the_cluster_that_it_was_in() {
         assert!(cluster.run_until(30 * SECOND_US, |cluster| cluster.nodes[&earlier[0]].left));
         cluster.crash(earlier[0]);
         cluster.level_max = Level::NEWEST;
-        let again = cluster.start_unlinked(Seat { machine: 0, weight: 100, clock: Clock::TRUE }, true);
+        let again = cluster.start_unlinked(NodeSpec { machine: 0, weight: 100, clock: Clock::TRUE }, true);
         assert!(cluster.run_until(5 * SECOND_US, |cluster| cluster.engine(again).is_ready()));
         cluster.connect(earlier[1], again);
         let is_back = |cluster: &Cluster| cluster.engine(again).table().members.len() == 3 && whole(cluster);

@@ -61,7 +61,7 @@ fn counts(cluster: &mut Cluster, node: NodeId) -> [usize; 3] {
 }
 
 #[test]
-fn the_survivors_of_most_members_go_on_with_all_that_any_of_them_holds() {
+fn a_surviving_minority_continues_with_all_its_data() {
     for (seed, members, survivors) in [(1, 3, 1), (2, 5, 2), (3, 5, 2), (4, 7, 3)] {
         let (mut cluster, nodes) = cluster(seed, members);
         let (left, lost) = nodes.split_at(survivors);

@@ -1,7 +1,7 @@
 //! Compares the replies to random commands on hashes, lists, sets and sorted sets with a simple model, while nodes
 //! crash, leave and join.
 
-use crate::disks::{empty_cluster, seat};
+use crate::disks::{empty_cluster, node_spec};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_core::resp::{Reply, ReplyLimits};
@@ -18,7 +18,7 @@ const SETTINGS: ClusterSettings =
 /// The initial numbers of elements of the collections. The large ones take many chunks of a snapshot.
 const SIZES: [u64; 2] = [4, 1_200];
 /// Removing this many adjacent members of a sorted set is replicated as a range delete.
-const CUT_LEN: usize = 520;
+const RANGE_DELETE_LEN: usize = 520;
 
 /// The model of a collection. Each element has a name and a number. The number is the value of a hash field, the
 /// score in a sorted set, and otherwise 0.
@@ -83,21 +83,24 @@ impl Model {
     /// Removes a long range of a list or a sorted set.
     fn cut(&mut self, random: &mut Random) -> (String, Reply) {
         let (key, len) = (self.key.clone(), self.elements.len());
-        let first = random.below((len - CUT_LEN) as u64) as usize;
+        let first = random.below((len - RANGE_DELETE_LEN) as u64) as usize;
         match (self.kind, random.below(2)) {
             (List, 0) => {
-                let kept = first..len - CUT_LEN;
+                let kept = first..len - RANGE_DELETE_LEN;
                 self.elements = self.elements[kept.clone()].to_vec();
                 (format!("LTRIM,{key},{},{}", kept.start, kept.end - 1), Reply::Simple("OK".into()))
             }
             (SortedSet, 0) => {
-                self.elements.drain(first..first + CUT_LEN);
-                (format!("ZREMRANGEBYRANK,{key},{first},{}", first + CUT_LEN - 1), count(CUT_LEN))
+                self.elements.drain(first..first + RANGE_DELETE_LEN);
+                (
+                    format!("ZREMRANGEBYRANK,{key},{first},{}", first + RANGE_DELETE_LEN - 1),
+                    count(RANGE_DELETE_LEN),
+                )
             }
             (kind, _) => {
-                let popped: Vec<_> = self.elements.drain(..CUT_LEN).collect();
+                let popped: Vec<_> = self.elements.drain(..RANGE_DELETE_LEN).collect();
                 (
-                    format!("{},{key},{CUT_LEN}", if kind == List { "LPOP" } else { "ZPOPMIN" }),
+                    format!("{},{key},{RANGE_DELETE_LEN}", if kind == List { "LPOP" } else { "ZPOPMIN" }),
                     self.listed(&popped),
                 )
             }
@@ -136,7 +139,7 @@ impl Model {
                 self.elements.clear();
                 (format!("DEL,{key}"), count(1))
             }
-            (List | SortedSet, _) if len > 2 * CUT_LEN && random.below(8) == 0 => self.cut(random),
+            (List | SortedSet, _) if len > 2 * RANGE_DELETE_LEN && random.below(8) == 0 => self.cut(random),
             (List | SortedSet, _) if len < self.size as usize && len > 10 && random.below(8) == 0 => {
                 self.refill()
             }
@@ -346,7 +349,7 @@ fn collections_behave_as_their_model_while_nodes_come_and_go() {
 fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
     for seed in 0..4 {
         let (mut cluster, count) = (empty_cluster(seed, 2, Mutation::default()), 1 + seed as u16 % 2 * 2);
-        (0..count).for_each(|machine| _ = cluster.start_on(seat(machine)));
+        (0..count).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
         let model = |kind| Model { key: format!("{kind:?}"), kind, size: SIZES[1], elements: Vec::new() };
         let (models, random) = ([List, SortedSet].map(model).into(), Random::new(seed));
         let mut run = Run { cluster, random, models, victim: NodeId(0), number: 0, in_doubt: 0, seed };
@@ -357,7 +360,7 @@ fn lists_and_sorted_sets_return_from_the_disks_as_their_model() {
                 run.step(|cluster| cluster.run(50_000));
             }
             run.cluster.live().into_iter().for_each(|node| run.cluster.crash(node));
-            (0..count).for_each(|machine| _ = run.cluster.start_on(seat(machine)));
+            (0..count).for_each(|machine| _ = run.cluster.start_on(node_spec(machine)));
         }
     }
 }

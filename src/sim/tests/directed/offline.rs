@@ -4,7 +4,7 @@ use ringdove_core::ids::Slot;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::partial::{answers, keys};
 use ringdove_sim::testing::{SECOND_US, call, formed};
@@ -69,8 +69,9 @@ fn requests_wait_for_a_failover() {
 #[test]
 fn writes_that_lack_a_replica_are_refused_at_once_and_reads_served() {
     let mut cluster = Cluster::new(3, NetworkConfig::default(), EngineConfig::default(), SETTINGS);
-    let seat = |machine, weight| Seat { machine, weight, clock: Clock::TRUE };
-    let nodes = [(0, 100), (1, 100), (2, 0)].map(|(machine, weight)| cluster.start_on(seat(machine, weight)));
+    let node_spec = |machine, weight| NodeSpec { machine, weight, clock: Clock::TRUE };
+    let nodes =
+        [(0, 100), (1, 100), (2, 0)].map(|(machine, weight)| cluster.start_on(node_spec(machine, weight)));
     assert!(cluster.run_until(30 * SECOND_US, ringdove_sim::testing::whole), "{:?}", cluster.agreed());
     cluster.run(5 * SECOND_US);
     let keys = keys(&cluster);

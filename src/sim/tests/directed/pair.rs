@@ -1,7 +1,7 @@
 //! Tests clusters in which a single node may acknowledge writes: two-node clusters, and clusters with one replica
 //! per partition.
 
-use crate::disks::{audit, cluster, cluster_with, empty_cluster, seat, write};
+use crate::disks::{audit, cluster, cluster_with, empty_cluster, node_spec, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutation;
 use ringdove_sim::cluster::Cluster;
@@ -24,7 +24,7 @@ fn the_only_replicas_return_with_the_leader_of_two() {
         let lost = leader(&cluster, &nodes);
         cluster.crash(nodes[lost]);
         cluster.run(seed * 5 * SECOND_US);
-        cluster.start_on(seat(lost as u16));
+        cluster.start_on(node_spec(lost as u16));
         recovers(&mut cluster, seed);
         audit(&mut cluster, nodes[1 - lost], 0);
     }
@@ -36,22 +36,22 @@ fn the_only_replicas_return_with_two_nodes_of_three() {
         let (mut cluster, nodes) = cluster_with(seed, 3, 1, Mutation::default());
         nodes[..2].iter().for_each(|&node| cluster.crash(node));
         cluster.run(seed * 5 * SECOND_US);
-        (0..2).for_each(|machine| _ = cluster.start_on(seat(machine)));
+        (0..2).for_each(|machine| _ = cluster.start_on(node_spec(machine)));
         recovers(&mut cluster, seed);
         audit(&mut cluster, nodes[2], 0);
     }
 }
 
 /// Kills and restarts a node with keys just after a second node has joined it. Returns the second node.
-fn first_restarts_while_second_replicas(cluster: &mut Cluster, seed: u64) -> NodeId {
-    let first = cluster.start_on(seat(0));
+fn first_restarts_while_second_syncs(cluster: &mut Cluster, seed: u64) -> NodeId {
+    let first = cluster.start_on(node_spec(0));
     recovers(cluster, seed);
     write(cluster, first, 0);
-    let second = cluster.start_on(seat(1));
+    let second = cluster.start_on(node_spec(1));
     assert!(cluster.run_until(15 * SECOND_US, |cluster| cluster.engine(second).table().is_live(second)));
     cluster.crash(first);
     cluster.run(seed * 3 * SECOND_US);
-    cluster.start_on(seat(0));
+    cluster.start_on(node_spec(0));
     recovers(cluster, seed);
     second
 }
@@ -61,17 +61,17 @@ fn first_restarts_while_second_replicas(cluster: &mut Cluster, seed: u64) -> Nod
 fn a_node_without_complete_replicas_lets_the_other_of_two_in_again() {
     for seed in 0..5 {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
-        let second = first_restarts_while_second_replicas(&mut cluster, seed);
+        let second = first_restarts_while_second_syncs(&mut cluster, seed);
         audit(&mut cluster, second, 0);
     }
 }
 
 #[test]
-fn without_data_directories_it_needs_no_operator_either() {
+fn a_pair_without_data_directories_needs_no_operator_either() {
     for seed in 0..5 {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         cluster.sync_us = None;
-        let second = first_restarts_while_second_replicas(&mut cluster, seed);
+        let second = first_restarts_while_second_syncs(&mut cluster, seed);
         write(&mut cluster, second, 1);
         audit(&mut cluster, second, 1);
     }
@@ -80,14 +80,14 @@ fn without_data_directories_it_needs_no_operator_either() {
 /// Regression: a node with an old copy of its directory continued the cluster alone, because the table in that copy
 /// listed the other node as down.
 #[test]
-fn a_replica_from_while_the_other_of_two_was_down_replaces_nothing() {
+fn a_directory_copied_while_the_peer_was_down_replaces_nothing() {
     for seed in 0..8 {
         let (mut cluster, nodes) = cluster(seed, 2);
         cluster.crash(nodes[1]);
         cluster.run(15 * SECOND_US);
         cluster.crash(nodes[0]);
         let old = cluster.disks[&0].clone();
-        let nodes = [0, 1].map(|machine| cluster.start_on(seat(machine)));
+        let nodes = [0, 1].map(|machine| cluster.start_on(node_spec(machine)));
         recovers(&mut cluster, seed);
         write(&mut cluster, nodes[0], 1);
         cluster.crash(nodes[0]);
@@ -97,11 +97,11 @@ fn a_replica_from_while_the_other_of_two_was_down_replaces_nothing() {
         restored.is_copy = true;
         // Each start may begin another incarnation.
         for _ in 0..4 {
-            let node = cluster.start_on(seat(0));
+            let node = cluster.start_on(node_spec(0));
             cluster.run(10 * SECOND_US);
             cluster.crash(node);
         }
-        let nodes = [0, 1].map(|machine| cluster.start_on(seat(machine)));
+        let nodes = [0, 1].map(|machine| cluster.start_on(node_spec(machine)));
         recovers(&mut cluster, seed);
         audit(&mut cluster, nodes[0], 1);
     }
@@ -110,11 +110,11 @@ fn a_replica_from_while_the_other_of_two_was_down_replaces_nothing() {
 /// Regression: after several restarts, an old copy of a directory had a higher incarnation than the other nodes,
 /// which then adopted its stale data.
 #[test]
-fn a_replica_from_while_a_node_was_alone_replaces_nothing() {
+fn a_directory_copied_while_the_node_was_alone_replaces_nothing() {
     for seed in 0..5 {
         let (mut cluster, mut nodes) = cluster(seed, 1);
         let old = cluster.disks[&0].clone();
-        nodes.extend([1, 2].map(|machine| cluster.start_on(seat(machine))));
+        nodes.extend([1, 2].map(|machine| cluster.start_on(node_spec(machine))));
         cluster.run(15 * SECOND_US);
         write(&mut cluster, nodes[0], 1);
         nodes.iter().for_each(|&node| cluster.crash(node));
@@ -123,11 +123,11 @@ fn a_replica_from_while_a_node_was_alone_replaces_nothing() {
         let mut alone = nodes[0];
         for _ in 0..3 {
             cluster.crash(alone);
-            alone = cluster.start_on(seat(0));
+            alone = cluster.start_on(node_spec(0));
             cluster.run(5 * SECOND_US);
             audit(&mut cluster, alone, 0);
         }
-        let others = [1, 2].map(|machine| cluster.start_on(seat(machine)));
+        let others = [1, 2].map(|machine| cluster.start_on(node_spec(machine)));
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, others[0], 1);
     }

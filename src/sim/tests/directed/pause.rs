@@ -90,7 +90,7 @@ fn a_partition_under_constant_writes_moves() {
 /// Regression: after a handover, the first write waited 400 ms for a backup that didn't know the new epoch
 /// yet. The backup refused the record, and the resend timer had to run out.
 #[test]
-fn a_backup_that_hears_late_of_a_reign_delays_no_write_for_long() {
+fn a_backup_that_learns_of_an_epoch_late_delays_no_write_for_long() {
     let settings = ClusterSettings { partitions: 64, replicas: 3, min_copies: 2, survival: Survival::Auto };
     let (mut cluster, nodes) = formed(22, settings, 4);
     let settled =
@@ -139,7 +139,7 @@ fn a_busy_partition_gets_a_replica_on_a_distant_node() {
 /// Regression: in a two-node cluster, a primary that had been paused mistook its own pause for the other node's
 /// silence. It removed that node and served stale values, although the other node had taken over.
 #[test]
-fn a_pause_is_no_silence_of_others() {
+fn a_paused_primary_does_not_remove_its_follower() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     for seed in 0..10 {
         let network = NetworkConfig { delay_us_max: 60_000, ..NetworkConfig::default() };

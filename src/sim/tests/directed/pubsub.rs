@@ -103,7 +103,7 @@ fn count(reply: &[u8]) -> u64 {
 }
 
 #[test]
-fn a_death_ends_no_publication_and_loses_none_of_the_living() {
+fn live_nodes_lose_no_publications_when_a_node_dies() {
     for seed in 0..20 {
         let (cluster, nodes) = formed(seed, SETTINGS, 5);
         let mut channel = Channel::open(cluster, &nodes);
@@ -134,7 +134,7 @@ fn a_death_ends_no_publication_and_loses_none_of_the_living() {
 }
 
 #[test]
-fn it_needs_no_majority() {
+fn publishing_needs_no_majority() {
     let (cluster, nodes) = formed(1, SETTINGS, 3);
     let mut channel = Channel::open(cluster, &nodes);
     channel.cluster.crash(nodes[0]);
@@ -147,7 +147,7 @@ fn it_needs_no_majority() {
 /// A subscriber whose node was cut off can't know which messages it missed. It gets a warning about the gap as soon
 /// as its node is connected again.
 #[test]
-fn who_was_out_of_reach_is_told() {
+fn a_subscriber_that_was_cut_off_is_warned() {
     let (cluster, nodes) = formed(1, SETTINGS, 3);
     let mut channel = Channel::open(cluster, &nodes);
     for other in [nodes[1], nodes[2]] {
@@ -165,7 +165,7 @@ fn who_was_out_of_reach_is_told() {
 
 /// The network duplicates frames, but no subscriber may receive a message twice.
 #[test]
-fn what_arrives_twice_is_heard_once() {
+fn a_duplicated_publication_is_delivered_once() {
     let network = NetworkConfig { duplicate_per_million: 300_000, ..NetworkConfig::default() };
     let mut cluster = Cluster::new(3, network, EngineConfig::default(), SETTINGS);
     let nodes: Vec<NodeId> = (0..3).map(|_| cluster.start()).collect();

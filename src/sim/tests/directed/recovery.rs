@@ -6,7 +6,7 @@ use ringdove_core::loss::Loss;
 use ringdove_core::table::{ClusterSettings, Survival};
 use ringdove_engine::config::EngineConfig;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::testing::{SECOND_US, call, formed, submit, whole};
 use std::collections::BTreeMap;
@@ -212,7 +212,7 @@ fn a_primary_dies_while_its_backup_is_away_and_writes_went_on() {
 }
 
 #[test]
-fn an_accepted_loss_goes_on_from_the_best_replica_there_is() {
+fn an_accepted_loss_recovers_the_best_remaining_replica() {
     let mut stage = Stage::new(3);
     let (away, dies) = pairs(&stage).expect("four nodes have a bystander");
     let at = stage.bystander(&[away, dies]);
@@ -258,7 +258,7 @@ fn an_accepted_loss_goes_on_from_the_best_replica_there_is() {
 /// Regression: a node crashed repeatedly and restarted at a new address each time. Its replica replaced that of a
 /// healthy node before its latest crash was noticed.
 #[test]
-fn whoever_keeps_dying_takes_nothing_with_it() {
+fn a_crash_loop_at_changing_addresses_loses_no_data() {
     let settings = ClusterSettings { partitions: 64, replicas: 2, min_copies: 2, survival: Survival::Auto };
     for seed in 0..10 {
         let (mut cluster, nodes) = formed(seed, settings, 3);
@@ -266,7 +266,7 @@ fn whoever_keeps_dying_takes_nothing_with_it() {
         let mut weak = nodes[2];
         for round in 0..12u16 {
             cluster.crash(weak);
-            weak = cluster.start_on(Seat { machine: 100 + round, weight: 100, clock: Clock::TRUE });
+            weak = cluster.start_on(NodeSpec { machine: 100 + round, weight: 100, clock: Clock::TRUE });
             cluster.run(SECOND_US + u64::from(round) % 5 * SECOND_US / 2);
             let table = cluster.agreed().expect("a table");
             let dead: Vec<PartitionId> = table.partition_ids().filter(|&id| table.is_dead(id)).collect();

@@ -10,7 +10,7 @@ use ringdove_engine::node::Output;
 use ringdove_engine::partition::Role;
 use ringdove_engine::stats::Refused;
 use ringdove_sim::clock::Clock;
-use ringdove_sim::cluster::{Cluster, Seat, SimSeeds};
+use ringdove_sim::cluster::{Cluster, NodeSpec, SimSeeds};
 use ringdove_sim::network::NetworkConfig;
 use ringdove_sim::scenario::Scenario;
 use ringdove_sim::testing::{SECOND_US, call, formed, whole};
@@ -31,7 +31,7 @@ fn fill(cluster: &mut Cluster, node: NodeId) {
 }
 
 /// A backup, its primary, a third node, and a partition of theirs.
-struct Cast {
+struct Roles {
     partition: PartitionId,
     epoch: Epoch,
     primary: NodeId,
@@ -39,7 +39,7 @@ struct Cast {
     third: NodeId,
 }
 
-fn cast(cluster: &Cluster, nodes: &[NodeId]) -> Cast {
+fn roles(cluster: &Cluster, nodes: &[NodeId]) -> Roles {
     let table = cluster.agreed().expect("a table");
     let (partition, assignment) = table
         .partition_ids()
@@ -48,7 +48,7 @@ fn cast(cluster: &Cluster, nodes: &[NodeId]) -> Cast {
         .expect("two copies");
     let backup = *assignment.isr.iter().find(|&&node| node != assignment.primary).expect("a backup");
     let third = *nodes.iter().find(|node| !assignment.isr.contains(node)).expect("three nodes");
-    Cast { partition, epoch: assignment.epoch, primary: assignment.primary, backup, third }
+    Roles { partition, epoch: assignment.epoch, primary: assignment.primary, backup, third }
 }
 
 fn refused(cluster: &Cluster, node: NodeId) -> Refused {
@@ -81,7 +81,7 @@ fn forge(
 fn well_formed_but_wrong_messages_are_refused_and_counted() {
     let (mut cluster, nodes) = cluster(11, 3, Survival::Auto);
     fill(&mut cluster, nodes[0]);
-    let Cast { partition, epoch, primary, backup, third } = cast(&cluster, &nodes);
+    let Roles { partition, epoch, primary, backup, third } = roles(&cluster, &nodes);
     let mut record = Vec::new();
     record::encode(
         &Effect::Put {
@@ -233,7 +233,7 @@ fn a_verdict_on_a_snapshot_that_has_not_ended_is_refused() {
 fn a_promise_is_given_for_the_next_epoch_and_to_the_leader_only() {
     let (mut cluster, nodes) = cluster(17, 3, Survival::Auto);
     fill(&mut cluster, nodes[0]);
-    let Cast { partition, epoch, primary, backup, .. } = cast(&cluster, &nodes);
+    let Roles { partition, epoch, primary, backup, .. } = roles(&cluster, &nodes);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
     let other = *nodes.iter().find(|&&node| node != leader && node != backup).expect("three nodes");
     let term = cluster.engine(backup).peers().term;
@@ -255,7 +255,7 @@ fn a_promise_is_given_for_the_next_epoch_and_to_the_leader_only() {
 }
 
 #[test]
-fn a_member_that_says_wrong_things_all_the_time_harms_nobody() {
+fn a_rogue_member_does_no_harm() {
     let mut refused = 0;
     for seed in 0..12 {
         let scenario = Scenario { fault_s: 15, rogue: true, ..Scenario::new(seed) };
@@ -271,7 +271,7 @@ fn a_member_that_says_wrong_things_all_the_time_harms_nobody() {
 fn digests_find_a_corrupted_replica_and_it_is_rebuilt() {
     let (mut cluster, nodes) = cluster(12, 3, Survival::Auto);
     fill(&mut cluster, nodes[0]);
-    let Cast { partition, primary, backup, .. } = cast(&cluster, &nodes);
+    let Roles { partition, primary, backup, .. } = roles(&cluster, &nodes);
     cluster.input(backup, |engine, now| {
         let (partition, lane) = engine.partition_mut(partition);
         let replica = partition.replica.as_mut().expect("a copy");
@@ -303,7 +303,7 @@ fn digests_find_a_corrupted_replica_and_it_is_rebuilt() {
 fn a_fenced_read_waits_for_the_replicas_and_an_ordinary_one_does_not() {
     let (mut cluster, nodes) = cluster(13, 3, Survival::Auto);
     fill(&mut cluster, nodes[0]);
-    let Cast { partition, primary, backup, .. } = cast(&cluster, &nodes);
+    let Roles { partition, primary, backup, .. } = roles(&cluster, &nodes);
     let table = cluster.agreed().expect("a table").clone();
     let key = (0..64u64)
         .map(|i| format!("k{i}"))
@@ -323,7 +323,7 @@ fn a_fenced_read_waits_for_the_replicas_and_an_ordinary_one_does_not() {
 }
 
 #[test]
-fn writes_apart_from_the_cluster_are_counted_and_dropped() {
+fn divergent_writes_are_counted_and_dropped() {
     let (mut cluster, nodes) = cluster(14, 2, Survival::Auto);
     fill(&mut cluster, nodes[0]);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
@@ -356,7 +356,7 @@ fn writes_apart_from_the_cluster_are_counted_and_dropped() {
 }
 
 #[test]
-fn large_values_fit_the_frames_that_replica_them() {
+fn large_values_fit_the_frames_that_replicate_them() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let mut cluster = Cluster::new(15, NetworkConfig::default(), EngineConfig::default(), settings);
     let first = cluster.start();
@@ -375,7 +375,7 @@ fn large_values_fit_the_frames_that_replica_them() {
 #[test]
 fn a_batch_whose_frame_breaks_off_is_not_acknowledged() {
     let (mut cluster, nodes) = cluster(12, 3, Survival::Auto);
-    let Cast { primary, backup, .. } = cast(&cluster, &nodes);
+    let Roles { primary, backup, .. } = roles(&cluster, &nodes);
     for (rest, acknowledged) in [(&[][..], 1), (&[0xFF; 16][..], 0)] {
         let mut frame = Vec::new();
         message::begin(cluster.engine(backup).table().incarnation, &mut frame);
@@ -401,7 +401,7 @@ fn a_batch_whose_frame_breaks_off_is_not_acknowledged() {
 
 /// The last survivor is a node that the old primary never had as a follower.
 #[test]
-fn writes_apart_are_counted_from_the_first_of_several_takeovers() {
+fn divergent_writes_are_counted_from_the_first_of_several_takeovers() {
     let (mut cluster, nodes) = cluster(14, 2, Survival::Auto);
     fill(&mut cluster, nodes[0]);
     let leader = cluster.latest_log().and_then(|log| log.leader).expect("a leader");
@@ -423,7 +423,7 @@ fn writes_apart_are_counted_from_the_first_of_several_takeovers() {
     }
     let machine = nodes.iter().position(|&node| node == first).expect("one of them") as u16;
     let seeds = SimSeeds { machines: vec![machine], ..SimSeeds::default() };
-    let last = cluster.start_seeded(Seat { machine: 7, weight: 100, clock: Clock::TRUE }, seeds);
+    let last = cluster.start_seeded(NodeSpec { machine: 7, weight: 100, clock: Clock::TRUE }, seeds);
     part(&mut cluster, last);
     let has_replicas = |cluster: &Cluster| {
         let table = cluster.engine(last).table();

@@ -22,7 +22,7 @@ fn is_copying(cluster: &Cluster) -> bool {
 /// set. A learner acknowledges these writes, but has not received the hash when the primary dies. The partition
 /// must be recovered from the backup's replica and the learner's records.
 #[test]
-fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
+fn a_rename_while_the_backup_is_away_survives_the_primary() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 2, survival: Survival::Auto };
     let config = EngineConfig {
         chunk_bytes: 500,
@@ -94,7 +94,7 @@ fn what_is_renamed_while_a_backup_is_away_outlives_the_primary() {
 }
 
 #[test]
-fn a_learner_frees_the_memory_of_cuts_before_its_replica_is_complete() {
+fn a_learner_frees_deleted_ranges_before_its_replica_is_complete() {
     let settings = ClusterSettings { partitions: 1, replicas: 2, min_copies: 1, survival: Survival::Auto };
     let config = EngineConfig { chunk_bytes: 500, snapshot_bytes_per_s: 1_000, ..EngineConfig::default() };
     let (mut cluster, nodes) = formed_with(1, config, settings, 1);

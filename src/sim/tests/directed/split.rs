@@ -149,7 +149,7 @@ fn a_forwarded_write_that_is_refused_at_last_is_not_in_doubt() {
 /// Regression: if only the primary could not reach a backup, the partition's writes were blocked until the link was
 /// restored.
 #[test]
-fn a_backup_that_only_its_primary_misses_is_replaced_and_not_buried() {
+fn a_backup_cut_off_from_its_primary_is_replaced_but_not_marked_down() {
     let (mut cluster, nodes) = cluster(8);
     let primary = nodes[1];
     let (key, backup) = key(&cluster, primary, |_| true).expect("such a partition");

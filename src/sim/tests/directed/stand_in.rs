@@ -1,7 +1,7 @@
 //! Tests that acknowledged writes stay replicated while a member with a data directory is away and learners stand
 //! in for it.
 
-use crate::disks::{KEYS, audit, empty_cluster, seat, write};
+use crate::disks::{KEYS, audit, empty_cluster, node_spec, write};
 use ringdove_core::ids::{Level, NodeId, PartitionId};
 use ringdove_core::mutants::Mutation;
 use ringdove_core::table::{Assignment, TableChange};
@@ -28,7 +28,7 @@ impl Absence {
     }
 
     fn of(mut cluster: Cluster, count: u16) -> Absence {
-        let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(seat(machine))).collect();
+        let nodes: Vec<NodeId> = (0..count).map(|machine| cluster.start_on(node_spec(machine))).collect();
         assert!(cluster.run_until(30 * SECOND_US, whole), "{:?}", cluster.agreed());
         write(&mut cluster, nodes[0], 0);
         cluster.run(3 * SECOND_US);
@@ -118,7 +118,7 @@ impl Absence {
     /// Kills the second node for good, lets the first one return, and reads the writes of a round.
     fn lose_the_second_node(&mut self, round: u64) {
         self.cluster.crash(self.nodes[1]);
-        self.cluster.start_on(seat(0));
+        self.cluster.start_on(node_spec(0));
         // The cluster waits for the second node, too, before it replaces that node's replicas.
         let us_max = EngineConfig::default().rebuild_after_us + 45 * SECOND_US;
         assert!(self.cluster.run_until(us_max, whole), "{:?}", self.cluster.agreed());
@@ -232,7 +232,7 @@ fn the_records_of_several_attempts_survive_an_outage() {
         absence.cluster.run(SECOND_US);
         absence.cluster.crash(absence.nodes[2]);
         absence.cluster.crash(absence.nodes[1]);
-        absence.cluster.start_on(seat(2));
+        absence.cluster.start_on(node_spec(2));
         absence.lose_the_second_node(1);
     }
 }
@@ -298,7 +298,7 @@ fn a_stand_in_that_restarts_is_rebuilt_at_once() {
             let (id, held) = absence.short().remove(0);
             let machine = absence.nodes.iter().position(|&node| node == held.learners[0]).expect("a node");
             absence.cluster.crash(held.learners[0]);
-            absence.cluster.start_on(seat(machine as u16));
+            absence.cluster.start_on(node_spec(machine as u16));
             let has_two_replicas = |cluster: &Cluster| {
                 cluster.agreed().is_some_and(|table| table.partitions[id.index()].isr.len() >= 2)
             };

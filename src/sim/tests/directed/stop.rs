@@ -1,6 +1,6 @@
 //! Tests graceful restarts of nodes with data directories.
 
-use crate::disks::{cluster, seat};
+use crate::disks::{cluster, node_spec};
 use ringdove_core::ids::NodeId;
 use ringdove_sim::cluster::Cluster;
 use ringdove_sim::testing::{SECOND_US, submit, whole};
@@ -62,7 +62,7 @@ fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
             (0..20).for_each(|_| writers.step(&mut cluster));
             writers.wait(&mut cluster, SECOND_US);
             assert_eq!(writers.answered, writers.sent, "{case}: writes wait");
-            nodes[usize::from(machine)] = cluster.start_on(seat(machine));
+            nodes[usize::from(machine)] = cluster.start_on(node_spec(machine));
             // The next node stops while primaries are still being moved for balance.
             let has_replicas = |cluster: &Cluster| {
                 let table = cluster.engine(nodes[usize::from(machine)]).table();

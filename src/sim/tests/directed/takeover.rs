@@ -1,10 +1,10 @@
 //! Tests which nodes continue a cluster after an outage of all or most of them.
 
-use crate::disks::{KEYS, audit, cluster, empty_cluster, missing, seat, write};
+use crate::disks::{KEYS, audit, cluster, empty_cluster, missing, node_spec, write};
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::Loss;
 use ringdove_core::mutants::Mutation;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
 use ringdove_sim::testing::{SECOND_US, call, whole};
 use std::ops::Range;
@@ -17,7 +17,7 @@ fn after_outage(seed: u64) -> Cluster {
 }
 
 fn start(cluster: &mut Cluster, machines: Range<u16>) -> Vec<NodeId> {
-    machines.map(|machine| cluster.start_on(seat(machine))).collect()
+    machines.map(|machine| cluster.start_on(node_spec(machine))).collect()
 }
 
 #[test]
@@ -40,7 +40,7 @@ fn a_node_that_is_not_heard_does_not_continue() {
         let (first, other) = (returned[0].min(returned[1]), returned[0].max(returned[1]));
         cluster.network.cut(first, other);
         cluster.run(3 * SECOND_US);
-        let third = cluster.start_on(seat(2));
+        let third = cluster.start_on(node_spec(2));
         cluster.network.cut(first, third);
         cluster.run(30 * SECOND_US);
         write(&mut cluster, other, 1);
@@ -72,7 +72,7 @@ fn a_return_that_is_interrupted_loses_nothing() {
         write(&mut cluster, returned[0], 1);
         returned.iter().for_each(|&node| cluster.crash(node));
         // The node that continued the cluster first may also be the first to restart.
-        cluster.start_on(seat(2));
+        cluster.start_on(node_spec(2));
         cluster.run((seed % 2) * 15 * SECOND_US);
         returned = start(&mut cluster, 0..2);
         cluster.run(45 * SECOND_US);
@@ -98,7 +98,7 @@ fn a_node_that_continues_the_cluster_writes_nothing_with_new_ones_alone() {
         let returned = start(&mut cluster, 0..3);
         let founder = founder(&mut cluster, &returned);
         let others: Vec<NodeId> = returned.iter().copied().filter(|&node| node != founder).collect();
-        let new = cluster.start_on(seat(3));
+        let new = cluster.start_on(node_spec(3));
         sever(&mut cluster, &[founder, new], &others);
         cluster.run(20 * SECOND_US);
         let mut written = Vec::new();
@@ -129,7 +129,7 @@ fn a_node_that_is_lost_as_it_continues_the_cluster_is_no_missing_member() {
         let founder = founder(&mut cluster, &returned);
         cluster.crash(founder);
         cluster.run((seed % 3) * 10 * SECOND_US);
-        cluster.start_on(seat(2));
+        cluster.start_on(node_spec(2));
         cluster.run(45 * SECOND_US);
         let other = returned.into_iter().find(|&node| node != founder).expect("two nodes");
         audit(&mut cluster, other, 0);
@@ -148,7 +148,7 @@ fn a_node_that_returns_out_of_reach_does_not_continue() {
         cluster.crash(nodes[0]);
         cluster.run(40 * SECOND_US);
         write(&mut cluster, nodes[1], 1);
-        let returned = cluster.start_on(seat(0));
+        let returned = cluster.start_on(node_spec(0));
         sever(&mut cluster, &[returned], &nodes[1..]);
         cluster.run(20 * SECOND_US);
         cluster.network.heal();
@@ -166,7 +166,7 @@ fn a_node_that_kept_running_continues_with_those_that_return() {
         let away_us = cluster.random.below(20 * SECOND_US);
         cluster.run(away_us);
         for machine in 1..3 {
-            cluster.start_on(seat(machine));
+            cluster.start_on(node_spec(machine));
         }
         assert!(cluster.run_until(20 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         audit(&mut cluster, nodes[0], 0);
@@ -175,13 +175,13 @@ fn a_node_that_kept_running_continues_with_those_that_return() {
 
 /// Two nodes can't reach each other, and a third node restarts and reaches both. Returns how many acknowledged
 /// writes are missing at either of the two nodes, during or after the split.
-fn one_side_goes_on(seed: u64) -> usize {
+fn one_side_continues(seed: u64) -> usize {
     let (mut cluster, nodes) = cluster(seed, 3);
     cluster.crash(nodes[0]);
     sever(&mut cluster, &nodes[1..2], &nodes[2..]);
     let away_us = cluster.random.below(20 * SECOND_US);
     cluster.run(away_us);
-    cluster.start_on(seat(0));
+    cluster.start_on(node_spec(0));
     cluster.run(40 * SECOND_US);
     let mut number = 1_000_000;
     let mut ask_both = |cluster: &mut Cluster, args: &[&[u8]]| {
@@ -212,7 +212,7 @@ fn one_side_goes_on(seed: u64) -> usize {
 #[test]
 fn a_node_that_returns_continues_with_one_of_two_sides() {
     for seed in 0..10 {
-        assert_eq!(one_side_goes_on(seed), 0, "seed {seed}");
+        assert_eq!(one_side_continues(seed), 0, "seed {seed}");
     }
 }
 
@@ -224,7 +224,7 @@ fn a_replaced_directory_is_no_missing_member() {
         let (mut cluster, mut nodes) = cluster(seed, 3);
         cluster.crash(nodes[0]);
         cluster.disks.remove(&0);
-        nodes[0] = cluster.start_on(seat(0));
+        nodes[0] = cluster.start_on(node_spec(0));
         assert!(cluster.run_until(90 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         cluster.run(5 * SECOND_US);
         let (missing, runs) = ((seed % 3) as u16, seed >= 6);
@@ -232,28 +232,29 @@ fn a_replaced_directory_is_no_missing_member() {
         let killed: Vec<u16> = killed.collect();
         killed.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
         for &machine in killed.iter().filter(|&&machine| machine != missing) {
-            nodes[usize::from(machine)] = cluster.start_on(seat(machine));
+            nodes[usize::from(machine)] = cluster.start_on(node_spec(machine));
         }
         cluster.run(45 * SECOND_US);
         audit(&mut cluster, nodes[(usize::from(missing) + 1) % 3], 0);
     }
 }
 
-/// A node was replaced by one with an empty directory and another address, long before all nodes are killed and one stays away.
+/// A node was replaced by one with an empty directory and another address, long before all nodes are killed and one
+/// stays away.
 #[test]
 fn a_node_that_was_replaced_is_no_missing_member() {
     for seed in 0..18 {
         let (mut cluster, nodes) = cluster(seed, 3);
         cluster.crash(nodes[1]);
         cluster.run(SECOND_US);
-        cluster.start_on(seat(3));
+        cluster.start_on(node_spec(3));
         assert!(cluster.run_until(90 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         cluster.live().into_iter().for_each(|node| cluster.crash(node));
         let away = [0, 2, 3][seed as usize % 3];
         let returns = [0, 2, 3].into_iter().filter(|&machine| machine != away);
         let mut nodes = Vec::new();
         for machine in returns {
-            nodes.push(cluster.start_on(seat(machine)));
+            nodes.push(cluster.start_on(node_spec(machine)));
             cluster.run(seed * 130_000);
         }
         cluster.run(20 * SECOND_US);
@@ -266,12 +267,12 @@ fn a_node_that_was_replaced_is_no_missing_member() {
 fn what_is_left_is_served_once_an_operator_has_given_up_the_rest() {
     for seed in 0..6 {
         let mut cluster = after_outage(seed);
-        let returned = cluster.start_on(seat(0));
+        let returned = cluster.start_on(node_spec(0));
         cluster.run(8 * SECOND_US);
         let accepted = cluster.input(returned, |engine, now| Some(engine.accept_loss(now, Loss::Members)));
         assert_eq!(accepted, Some(Ok(2)), "seed {seed}");
         for machine in 3..5 {
-            cluster.start_on(seat(machine));
+            cluster.start_on(node_spec(machine));
         }
         cluster.run(30 * SECOND_US);
         let missing = missing(&mut cluster, returned, 0);
@@ -287,7 +288,7 @@ fn a_witness_and_one_node_may_have_continued() {
     for seed in 0..12 {
         let mut cluster = empty_cluster(seed, 2, Mutation::default());
         let weight = |machine| if machine == 4 { 0 } else { 100 };
-        let place = |machine| Seat { weight: weight(machine), ..seat(machine) };
+        let place = |machine| NodeSpec { weight: weight(machine), ..node_spec(machine) };
         let nodes: Vec<NodeId> = (0..5).map(|machine| cluster.start_on(place(machine))).collect();
         assert!(cluster.run_until(30 * SECOND_US, whole), "seed {seed}: {:?}", cluster.agreed());
         cluster.crash(nodes[3]);
@@ -351,7 +352,7 @@ fn a_node_that_was_admitted_without_hearing_of_it_is_not_missing() {
     let (mut cluster, nodes) = cluster(1, 2);
     cluster.crash(nodes[1]);
     cluster.run(10 * SECOND_US);
-    let again = cluster.start_on(seat(1));
+    let again = cluster.start_on(node_spec(1));
     cluster.network.slow_down(again, SECOND_US / 5);
     let is_admitted = |cluster: &Cluster| cluster.agreed().is_some_and(|table| table.is_live(again));
     assert!(cluster.run_until(10 * SECOND_US, is_admitted));
@@ -359,7 +360,7 @@ fn a_node_that_was_admitted_without_hearing_of_it_is_not_missing() {
     cluster.run(SECOND_US / 2);
     cluster.crash(nodes[0]);
     assert_eq!(cluster.engine(again).table().incarnation.0, 0);
-    cluster.start_on(seat(0));
+    cluster.start_on(node_spec(0));
     assert!(cluster.run_until(30 * SECOND_US, whole));
     audit(&mut cluster, again, 0);
 }

@@ -55,7 +55,7 @@ fn primary(cluster: &Cluster) -> NodeId {
 
 /// Regression: after a failover, the value was at both keys.
 #[test]
-fn what_is_renamed_is_at_one_place() {
+fn rename_is_atomic_across_a_failover() {
     for seed in 0..20 {
         let mut cluster = stage(seed, Mutation::default());
         let dies = primary(&cluster);
@@ -147,7 +147,7 @@ fn are_seen_apart(seed: u64, mutation: Mutation) -> bool {
 }
 
 #[test]
-fn what_is_written_together_is_never_seen_apart() {
+fn a_transaction_is_never_seen_in_part() {
     for seed in 0..20 {
         assert!(!are_seen_apart(seed, Mutation::default()), "seed {seed}");
     }
@@ -167,7 +167,7 @@ fn hits_and_misses_in_transactions_are_counted() {
 
 /// Reads are served where writes are refused, except reads that would delete an expired key.
 #[test]
-fn who_lacks_replicas_reads_in_transactions_what_is_alive() {
+fn transactions_read_unexpired_keys_without_enough_replicas() {
     let settings = ClusterSettings { partitions: 1, replicas: 3, min_copies: 3, survival: Survival::Auto };
     let (mut cluster, _) = formed_with(2, EngineConfig::default(), settings, 3);
     settle(&mut cluster);

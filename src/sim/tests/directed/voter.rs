@@ -1,11 +1,11 @@
 //! Tests voters with data directories. They keep their votes across restarts, a majority of them can continue, and
 //! stale directories don't count.
 
-use crate::disks::{audit, cluster, empty_cluster, missing, seat, write};
+use crate::disks::{audit, cluster, empty_cluster, missing, node_spec, write};
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::mutants::Mutation;
 use ringdove_engine::controller::pending_voters;
-use ringdove_sim::cluster::{Cluster, Seat};
+use ringdove_sim::cluster::{Cluster, NodeSpec};
 use ringdove_sim::faults::sever;
 use ringdove_sim::testing::{SECOND_US, call, whole};
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ fn settled(seed: u64, count: u16) -> (Cluster, Vec<NodeId>) {
 }
 
 fn start(cluster: &mut Cluster, machines: &[u16]) -> Vec<NodeId> {
-    machines.iter().map(|&machine| cluster.start_on(seat(machine))).collect()
+    machines.iter().map(|&machine| cluster.start_on(node_spec(machine))).collect()
 }
 
 fn kill_all(cluster: &mut Cluster) {
@@ -45,7 +45,7 @@ fn restarts_change_neither_the_voters_nor_the_incarnation() {
         for machine in 0..count {
             cluster.crash(nodes[usize::from(machine)]);
             cluster.run(5 * SECOND_US);
-            nodes[usize::from(machine)] = cluster.start_on(seat(machine));
+            nodes[usize::from(machine)] = cluster.start_on(node_spec(machine));
             recovers(&mut cluster, seed);
         }
         kill_all(&mut cluster);
@@ -190,16 +190,16 @@ fn a_member_of_a_pair_waits_for_its_peer_unless_it_had_continued_alone() {
         let (first, second) = (seed as u16 % 2, 1 - seed as u16 % 2);
         let (mut cluster, _) = settled(seed, 2);
         kill_all(&mut cluster);
-        let waiting = cluster.start_on(seat(first));
+        let waiting = cluster.start_on(node_spec(first));
         cluster.run(60 * SECOND_US);
         assert!(cluster.engine(waiting).is_loading(), "seed {seed}");
-        let other = cluster.start_on(seat(second));
+        let other = cluster.start_on(node_spec(second));
         recovers(&mut cluster, seed);
         cluster.crash(other);
         cluster.run(15 * SECOND_US);
         write(&mut cluster, waiting, 1);
         cluster.crash(waiting);
-        let alone = cluster.start_on(seat(first));
+        let alone = cluster.start_on(node_spec(first));
         cluster.run(10 * SECOND_US);
         audit(&mut cluster, alone, 1);
     }
@@ -220,7 +220,7 @@ fn a_member_of_a_pair_that_returns_sets_aside_what_only_it_has() {
         cluster.crash(nodes[voter]);
         cluster.network.heal();
         cluster.run(20 * SECOND_US);
-        let returned = cluster.start_on(seat(voter as u16));
+        let returned = cluster.start_on(node_spec(voter as u16));
         recovers(&mut cluster, seed);
         assert_eq!(cluster.nodes[&returned].gave_way, u64::from(writes_alone), "seed {seed}");
     }
@@ -237,13 +237,13 @@ fn a_backup_that_continued_alone_gives_way_to_a_peer_that_knows_better() {
         write(&mut cluster, nodes[0], 1);
         kill_all(&mut cluster);
         cluster.disks.insert(0, backup);
-        let mut alone = cluster.start_on(seat(0));
+        let mut alone = cluster.start_on(node_spec(0));
         cluster.run(10 * SECOND_US);
         write(&mut cluster, alone, 2);
         // Restarts without a peer don't make the directory look newer.
         for _ in 0..seed {
             cluster.crash(alone);
-            alone = cluster.start_on(seat(0));
+            alone = cluster.start_on(node_spec(0));
             cluster.run(10 * SECOND_US);
         }
         let others = start(&mut cluster, &[1, 2]);
@@ -260,10 +260,10 @@ fn a_crash_loop_costs_a_node_nothing() {
     let (mut cluster, _) = settled(1, 2);
     for _ in 0..300 {
         kill_all(&mut cluster);
-        cluster.start_on(seat(0));
+        cluster.start_on(node_spec(0));
         cluster.run(10_000);
     }
-    let other = cluster.start_on(seat(1));
+    let other = cluster.start_on(node_spec(1));
     recovers(&mut cluster, 1);
     audit(&mut cluster, other, 0);
 }
@@ -271,8 +271,8 @@ fn a_crash_loop_costs_a_node_nothing() {
 #[test]
 fn a_witness_restarts_while_a_data_node_is_down() {
     let mut cluster = empty_cluster(1, 2, Mutation::default());
-    let witness = Seat { weight: 0, ..seat(2) };
-    let nodes = [seat(0), seat(1), witness].map(|seat| cluster.start_on(seat));
+    let witness = NodeSpec { weight: 0, ..node_spec(2) };
+    let nodes = [node_spec(0), node_spec(1), witness].map(|node_spec| cluster.start_on(node_spec));
     recovers(&mut cluster, 1);
     write(&mut cluster, nodes[0], 0);
     cluster.crash(nodes[1]);
@@ -344,7 +344,7 @@ fn kills_at_any_moment_of_the_switch_to_level_4_lose_nothing() {
         dead.iter().for_each(|&machine| cluster.crash(nodes[usize::from(machine)]));
         let mut returned = Vec::new();
         for &machine in &dead {
-            returned.push(cluster.start_on(seat(machine)));
+            returned.push(cluster.start_on(node_spec(machine)));
             cluster.run(seed % 3 * 4 * SECOND_US);
         }
         recovers(&mut cluster, seed);

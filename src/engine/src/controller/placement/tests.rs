@@ -141,7 +141,7 @@ fn a_leave_moves_only_what_the_leaver_held() {
 }
 
 #[test]
-fn a_dead_nodes_load_falls_on_all_alike() {
+fn the_load_of_a_dead_node_is_spread_evenly() {
     for count in [4, 5, 8, 16] {
         let members = nodes(count);
         let before = desired(&members, PARTITIONS, 2, &[]);

@@ -184,9 +184,9 @@ impl Cluster {
     fn succeed(&mut self) {
         let stays = |id: &NodeId| self.status(id.0) == Some(MemberStatus::Up);
         if self.status(self.config.me.0) == Some(MemberStatus::Leaving)
-            && let Some((&heir, _)) = self.nodes.iter().find(|(id, fake)| fake.alive && stays(id))
+            && let Some((&successor, _)) = self.nodes.iter().find(|(id, fake)| fake.alive && stays(id))
         {
-            self.lead(heir.0);
+            self.lead(successor.0);
         }
     }
 
@@ -295,7 +295,7 @@ impl Cluster {
                 self.after(us, Event::Report(to, Report::Held(held)));
             }
             Order::Merge { .. } => {}
-            Order::Handover { partition, epoch, to: heir } => {
+            Order::Handover { partition, epoch, to: successor } => {
                 let assignment = &self.table.partitions[partition.index()];
                 if assignment.epoch != epoch || assignment.primary != to {
                     return;
@@ -305,10 +305,10 @@ impl Cluster {
                 } else {
                     // The primary has drained: its successor has all writes.
                     let last = self.replica(to, partition);
-                    if let Some(fake) = self.nodes.get_mut(&heir) {
+                    if let Some(fake) = self.nodes.get_mut(&successor) {
                         fake.replicas.insert(partition, last);
                     }
-                    Report::HandoverReady { partition, epoch, to: heir }
+                    Report::HandoverReady { partition, epoch, to: successor }
                 };
                 let us = MS + self.below(5 * MS);
                 self.after(us, Event::Report(to, report));

@@ -41,8 +41,8 @@ fn history(seed: u64, replicas: u8) {
                 cluster.settle();
                 cluster.kill(one);
                 if leads {
-                    let heir = alive(&cluster)[0];
-                    cluster.lead(heir);
+                    let successor = alive(&cluster)[0];
+                    cluster.lead(successor);
                 }
             }
             3 if up.len() > 3 => cluster.report(one, Report::Leave),
@@ -68,7 +68,7 @@ fn history(seed: u64, replicas: u8) {
 }
 
 #[test]
-fn random_histories_come_to_rest() {
+fn random_histories_converge() {
     for seed in 0..12 {
         history(seed, 2);
     }

@@ -58,7 +58,7 @@ fn replicas_for_balance_are_attached_a_few_at_a_time() {
 }
 
 #[test]
-fn gossip_alone_or_the_link_alone_buries_nobody() {
+fn neither_gossip_nor_a_lost_link_alone_marks_a_member_down() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     cluster.controller.member_heard(cluster.now, NodeId(2), false);
     cluster.controller.link(cluster.now, NodeId(3), false);
@@ -68,7 +68,7 @@ fn gossip_alone_or_the_link_alone_buries_nobody() {
 }
 
 #[test]
-fn a_member_nobody_ever_heard_of_is_buried_at_last() {
+fn a_member_that_is_never_heard_from_is_eventually_marked_down() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     cluster.controller = crate::controller::Controller::new(cluster.config);
     for id in [1, 2] {
@@ -83,7 +83,7 @@ fn a_member_nobody_ever_heard_of_is_buried_at_last() {
 }
 
 #[test]
-fn a_restart_at_the_same_address_buries_the_process_before() {
+fn a_restart_at_the_same_address_marks_the_old_process_down() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     cluster.node(2).alive = false;
     cluster.node(2).replicas.clear();
@@ -101,7 +101,7 @@ fn a_restart_at_the_same_address_buries_the_process_before() {
 }
 
 #[test]
-fn a_death_is_two_entries_and_one_seal_a_survivor() {
+fn a_failover_takes_two_entries_and_one_seal_per_survivor() {
     let mut cluster = Cluster::formed(settings(64, 2), 4);
     let (entries, orders) = (cluster.entries.len(), cluster.orders.len());
     let led = cluster.primaries(3);
@@ -271,7 +271,7 @@ fn handovers_wait_for_the_replicas_and_are_few_at_a_time() {
 }
 
 #[test]
-fn a_handover_to_a_lost_heir_is_withdrawn_for_the_primary() {
+fn a_handover_to_a_lost_successor_is_cancelled() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     let before = cluster.table.partitions[0].clone();
     let (partition, epoch) = (PartitionId(0), before.epoch);
@@ -330,7 +330,7 @@ fn a_leaver_hands_over_before_replicas_move() {
 /// Regression: the Raft log ended when the leader left, before the other member, which was briefly cut off, had
 /// received the last entries.
 #[test]
-fn a_leader_that_leaves_is_seen_off_by_the_next_one() {
+fn a_leaving_leader_is_removed_by_the_next_leader() {
     let mut cluster = Cluster::formed(settings(16, 2), 2);
     assert_eq!(cluster.config.me, NodeId(1));
     cluster.report(1, Report::Leave);
@@ -451,7 +451,7 @@ fn the_dead_are_forgotten_once_nothing_names_them() {
 }
 
 #[test]
-fn a_cluster_that_has_been_small_for_long_is_one() {
+fn a_cluster_that_stays_small_is_marked_as_shrunk() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
     cluster.report(3, Report::Leave);
     cluster.converge();

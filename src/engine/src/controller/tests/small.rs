@@ -95,7 +95,7 @@ fn assigned(count: u64, survival: Survival) -> Table {
 }
 
 #[test]
-fn of_two_either_survivor_goes_on() {
+fn either_of_two_nodes_may_take_over() {
     let table = assigned(2, Survival::Auto);
     for me in [1, 2] {
         assert!(may_take_over(&table, NodeId(me), |_| false, |_| false));
@@ -107,7 +107,7 @@ fn of_two_either_survivor_goes_on() {
 }
 
 #[test]
-fn once_there_were_three_only_a_majority_goes_on() {
+fn a_cluster_that_had_three_members_needs_a_majority() {
     let mut table = assigned(3, Survival::Auto);
     assert!(!may_take_over(&table, NodeId(1), |_| false, |_| false));
     set(&mut table, 3, MemberStatus::Down);
@@ -115,7 +115,7 @@ fn once_there_were_three_only_a_majority_goes_on() {
 }
 
 #[test]
-fn who_lacks_replicas_or_was_buried_does_not_take_over() {
+fn a_member_that_lacks_replicas_or_is_down_does_not_take_over() {
     let mut table = assigned(2, Survival::Auto);
     let epoch = table.partitions[0].epoch;
     set(&mut table, 2, MemberStatus::Down);

@@ -18,7 +18,7 @@ impl Partition {
             return;
         }
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        let Some(index) = primary.place_of(node) else { return };
+        let Some(index) = primary.follower_index(node) else { return };
         let follower = &mut primary.followers[index];
         follower.confirmed = follower.confirmed.max(fence);
         if follower.is_of(attempt) || cx.lane.view.config.mutation.is(Mutant::CountStaleAcks) {
@@ -28,8 +28,8 @@ impl Partition {
             }
             follower.progress_us = cx.lane.view.now.mono_us;
             follower.lagging_since_us = None;
-            let under_way = follower.sent > follower.acked;
-            if !under_way && cx.replica.tail.last().is_some_and(|last| sequence < last) {
+            let in_flight = follower.sent > follower.acked;
+            if !in_flight && cx.replica.tail.last().is_some_and(|last| sequence < last) {
                 // All in-flight records are acknowledged and the follower still lags: send the next range.
                 primary.resend(&mut cx, index);
             }
@@ -47,7 +47,7 @@ impl Partition {
     /// Handles the refusal by `node` of records that were sent under `attempt`.
     pub fn refused(&mut self, lane: &mut LaneState, node: NodeId, attempt: u64, refusal: AppendError) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        let Some(index) = primary.place_of(node) else { return };
+        let Some(index) = primary.follower_index(node) else { return };
         let is_current = primary.followers[index].is_of(attempt);
         match refusal {
             AppendError::Gap(_) | AppendError::Unknown if !is_current => {}
@@ -110,7 +110,7 @@ impl Partition {
     /// learner's snapshot restarts.
     pub fn relinked(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        let Some(index) = primary.place_of(node) else { return };
+        let Some(index) = primary.follower_index(node) else { return };
         let follower = &mut primary.followers[index];
         follower.lagging_since_us = None;
         if follower.is_bound() {
@@ -136,7 +136,7 @@ impl Partition {
 
 impl Primary {
     /// The index of a replica among the followers.
-    pub(in crate::partition) fn place_of(&self, node: NodeId) -> Option<usize> {
+    pub(in crate::partition) fn follower_index(&self, node: NodeId) -> Option<usize> {
         self.followers.iter().position(|follower| follower.node == node)
     }
 
@@ -197,14 +197,14 @@ impl Primary {
                 follower.lagging_since_us = Some(now_us);
                 cx.lane.outbox.report(lagging);
             }
-            if follower.has_learned(cx.lane) || follower.may_have_lost(cx.lane) {
+            if follower.has_received_table(cx.lane) || follower.may_have_lost(cx.lane) {
                 follower.progress_us = now_us;
                 follower.sent = follower.acked;
                 self.resend(cx, index);
             }
-        } else if follower.is_attached() && follower.commit_told < cx.replica.commit && self.log.count() == 0
+        } else if follower.is_attached() && follower.commit_sent < cx.replica.commit && self.log.count() == 0
         {
-            follower.commit_told = cx.replica.commit;
+            follower.commit_sent = cx.replica.commit;
             self.probe(cx, index);
         }
         self.tick_snapshot(cx, index);

@@ -57,11 +57,14 @@ impl Primary {
         let keys: SmallVec<[u64; 1]> = awaited.map(|key| KeyRef::new(op.map, key).hash).collect();
         let is_behind = pops.is_some()
             && Primary::may_wait(cx.lane, deadline_us)
-            && self.blocked.as_ref().is_some_and(|blocked| keys.iter().any(|&key| blocked.is_kept(cx, key)));
+            && self
+                .blocked
+                .as_ref()
+                .is_some_and(|blocked| keys.iter().any(|&key| blocked.is_reserved(cx, key)));
         let sources = if is_behind { Sources::None } else { Sources::All };
-        let look = match self.run(cx, op, reply_to, deadline_us, sources, out) {
+        let retry = match self.run(cx, op, reply_to, deadline_us, sources, out) {
             Ok(executed) => return executed,
-            Err(look) => look,
+            Err(retry) => retry,
         };
         let blocked = self.blocked.get_or_insert_default();
         // Locks are granted in the order in which the requests reached this primary.
@@ -69,7 +72,7 @@ impl Primary {
             blocked.new_position(if pops.is_some() { arrived_us(cx.lane, op, deadline_us) } else { 0 });
         let presence = if is_behind { Presence::heard(cx.lane.view.now.mono_us) } else { Presence::Unknown };
         let (op, again_us) =
-            (OwnedOp::new(op, &cx.lane.view.table.places), again_us(cx.lane, deadline_us, look));
+            (OwnedOp::new(op, &cx.lane.view.table.places), again_us(cx.lane, deadline_us, retry));
         blocked.push(position, BlockedOp { reply_to, op, deadline_us, keys, pops, presence, again_us });
         if is_behind {
             blocked.note_keys_of(position);
@@ -96,7 +99,7 @@ impl Primary {
                 return;
             }
             served += 1;
-            let next = blocked.next_pop(cx, key).or_else(|| blocked.line(key, None).next());
+            let next = blocked.next_pop(cx, key).or_else(|| blocked.wait_queue(key, None).next());
             if next.is_none_or(|position| !self.run_again(cx, position, Sources::Only(key)))
                 && let Some(blocked) = &mut self.blocked
             {
@@ -106,7 +109,7 @@ impl Primary {
     }
 
     /// Runs an operation without first freeing memory for it. If memory is short, the reply is an error.
-    fn run_with_room(
+    fn run_without_eviction(
         &mut self,
         cx: &mut Context<'_>,
         op: &Op<'_>,
@@ -141,11 +144,11 @@ impl Primary {
         let opened = waiting.op.encoded().open(&cx.lane.view.table.places)?;
         let (op, mut out) = (opened.as_op(), Vec::new());
         match self.obstacle_to(cx, &op) {
-            None => match self.run_with_room(cx, &op, reply_to, deadline_us, sources, &mut out) {
+            None => match self.run_without_eviction(cx, &op, reply_to, deadline_us, sources, &mut out) {
                 Ok(Executed::Done) => deliver(cx.lane, reply_to, out.into()),
                 Ok(Executed::Failed(outcome)) => deliver(cx.lane, reply_to, ReplyBytes::of(outcome, out)),
                 Ok(Executed::Waiting(_) | Executed::NotNow(_) | Executed::Full) => {}
-                Err(look) => return Some(again_us(cx.lane, deadline_us, look)),
+                Err(retry) => return Some(again_us(cx.lane, deadline_us, retry)),
             },
             Some(reason) if now_us >= deadline_us => {
                 refuse_waiter(cx.lane, cx.id, reply_to, ReleaseCondition::Leases, reason);
@@ -156,13 +159,13 @@ impl Primary {
     }
 
     /// Checks a blocked operation whose timer has expired.
-    fn look_at(&mut self, cx: &mut Context<'_>, position: Position) {
+    fn recheck(&mut self, cx: &mut Context<'_>, position: Position) {
         let Some(blocked) = &mut self.blocked else { return };
         let Some(waiting) = blocked.ops.get(&position) else { return };
         if waiting.pops.is_some() && Primary::may_wait(cx.lane, waiting.deadline_us) {
-            return blocked.look_at_pop(cx.lane, position);
+            return blocked.recheck_pop(cx.lane, position);
         }
-        let sources = blocked.last_chance(cx, position);
+        let sources = blocked.sources_at_timeout(cx, position);
         self.run_again(cx, position, sources);
     }
 }
@@ -176,10 +179,10 @@ fn arrived_us(lane: &LaneState, op: &Op<'_>, deadline_us: u64) -> i64 {
 
 /// When to retry an operation even if its keys are not written: at the wall time that the command requested, or at its
 /// timeout if that is earlier.
-fn again_us(lane: &LaneState, deadline_us: u64, look: Recheck) -> u64 {
+fn again_us(lane: &LaneState, deadline_us: u64, retry: Recheck) -> u64 {
     let now = lane.view.now;
-    let look_us = now.mono_us.saturating_add(look.at_ms.saturating_sub(now.wall_ms).saturating_mul(1_000));
-    look_us.min(lane.view.waits_until_us(deadline_us))
+    let retry_us = now.mono_us.saturating_add(retry.at_ms.saturating_sub(now.wall_ms).saturating_mul(1_000));
+    retry_us.min(lane.view.waits_until_us(deadline_us))
 }
 
 /// Hands a reply to its receiver.
@@ -200,7 +203,7 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(blocked) = &mut primary.blocked else { return };
         for position in blocked.take_due(cx.lane.view.now.mono_us) {
-            primary.look_at(&mut cx, position);
+            primary.recheck(&mut cx, position);
         }
         primary.serve(&mut cx);
         if primary.blocked.as_ref().is_some_and(|blocked| blocked.ops.is_empty()) {

@@ -30,7 +30,7 @@ pub struct Follower {
     /// The last table for which records were sent again.
     pub(super) sent_again_for: TableVersion,
     /// The last commit position that was sent to the follower.
-    pub commit_told: Sequence,
+    pub commit_sent: Sequence,
     /// The last round of fenced reads in which the follower confirmed the epoch.
     pub(super) confirmed: u64,
 }
@@ -80,7 +80,7 @@ impl Follower {
             lagging_since_us: None,
             lacks_table: None,
             sent_again_for: TableVersion(0),
-            commit_told: Sequence(0),
+            commit_sent: Sequence(0),
             confirmed: 0,
         }
     }
@@ -137,7 +137,7 @@ impl Follower {
 
     /// Whether the follower now has the table that it lacked when it refused records. If it still lacks the table,
     /// sends it a heartbeat.
-    pub(super) fn has_learned(&mut self, lane: &mut LaneState) -> bool {
+    pub(super) fn has_received_table(&mut self, lane: &mut LaneState) -> bool {
         let Some(version) = self.lacks_table else { return false };
         let learned = lane.peers.has_table(self.node, version);
         if learned {

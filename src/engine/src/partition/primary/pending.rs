@@ -92,15 +92,15 @@ mod tests {
 
     /// Regression: keys stayed until all writes of a partition were committed at one moment, which may never come.
     #[test]
-    fn what_is_committed_makes_room_for_what_is_not() {
+    fn committed_keys_are_removed_under_steady_load() {
         const UNDER_WAY: u64 = 50;
         let mut pending = Pending::default();
         for last in 1..=100_000 {
             let commit = Sequence(last.max(UNDER_WAY) - UNDER_WAY);
             pending.insert(last % 9_973, Sequence(last), commit);
-            for under_way in commit.0 + 1..=last {
-                let found = pending.get(under_way % 9_973);
-                assert!(found >= Some(Sequence(under_way)), "{found:?} for {under_way} of {last}");
+            for in_flight in commit.0 + 1..=last {
+                let found = pending.get(in_flight % 9_973);
+                assert!(found >= Some(Sequence(in_flight)), "{found:?} for {in_flight} of {last}");
             }
             assert!(pending.more.len() <= 10 * UNDER_WAY as usize, "{} kept", pending.more.len());
         }

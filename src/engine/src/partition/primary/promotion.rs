@@ -20,7 +20,7 @@ impl Partition {
         if let Role::Follower { primary: before, .. } = self.role
             && !assignment.isr.contains(&before)
         {
-            replica.part_from(before, replica.last);
+            replica.note_divergence(before, replica.last);
         }
         // Records that are not known to be committed stay pending until the whole in-sync set has them.
         for group in replica.tail.groups() {
@@ -52,7 +52,7 @@ impl Partition {
         primary.handover = None;
         primary.sealed_us = None;
         for follower in std::mem::take(&mut primary.followers) {
-            cx.lane.abandon_sending(&follower);
+            cx.lane.abandon_snapshot(&follower);
         }
         // Moves the log into the tail, from which it is sent to the followers in the new epoch.
         primary.send_log(&mut cx);
@@ -127,7 +127,7 @@ impl Partition {
             }
         }
         for follower in &primary.followers {
-            lane.abandon_sending(follower);
+            lane.abandon_snapshot(follower);
         }
         // Effects that were executed but never sent exist only here, so this replica has diverged.
         if primary.log.count() > 0 && primary.has_subscribers() {
@@ -143,7 +143,7 @@ impl Primary {
         let Context { lane, replica, .. } = cx;
         for follower in self.followers.iter().filter(|follower| follower.is_in_sync()) {
             if !assignment.holds(follower.node) {
-                replica.part_from(follower.node, follower.acked);
+                replica.note_divergence(follower.node, follower.acked);
             }
         }
         // A learner that was removed and added again meanwhile has lost the records of its earlier attachment.
@@ -154,22 +154,22 @@ impl Primary {
         self.followers.retain(|follower| {
             let stays = stays(follower);
             if !stays {
-                lane.abandon_sending(follower);
+                lane.abandon_snapshot(follower);
             }
             stays
         });
-        replica.parted.retain(|node, _| !assignment.isr.contains(node));
+        replica.divergence.retain(|node, _| !assignment.isr.contains(node));
     }
 
     /// Adds or updates the follower for `node`, which the table lists as in sync.
     fn follow_in_sync(&mut self, cx: &mut Context<'_>, node: NodeId) {
-        let Some(index) = self.place_of(node) else {
+        let Some(index) = self.follower_index(node) else {
             let (commit, last, now_us) = (cx.replica.commit, cx.replica.last, cx.lane.view.now.mono_us);
             self.followers.push(Follower::in_sync(node, commit, last, now_us));
             return self.probe(cx, self.followers.len() - 1);
         };
         let follower = &mut self.followers[index];
-        cx.lane.abandon_sending(follower);
+        cx.lane.abandon_snapshot(follower);
         if !follower.is_attached() {
             // This primary never reported the node as complete, so the node's last record is unknown.
             follower.attempt = cx.lane.next_attempt();
@@ -188,7 +188,7 @@ impl Primary {
         is_sealed: bool,
         is_new_epoch: bool,
     ) {
-        if self.place_of(node).is_some() {
+        if self.follower_index(node).is_some() {
             return;
         }
         let shared = Shared::uncommitted(cx.replica);
@@ -199,7 +199,7 @@ impl Primary {
         let since = assignment.attachment(node).unwrap_or_default();
         self.followers.push(Follower::learner(node, since, cx.replica.last, cx.lane.view.now.mono_us));
         if let Some(shared) = shared {
-            self.spell_out(cx, &shared);
+            self.log_shared_elements(cx, &shared);
         }
         // A learner that an earlier table added may have been attached in an earlier epoch.
         let is_repeated = is_new_epoch && since < cx.lane.view.table.version;

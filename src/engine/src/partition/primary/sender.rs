@@ -38,7 +38,7 @@ impl Primary {
                         follower.progress_us = lane.view.now.mono_us;
                     }
                     follower.sent = last;
-                    follower.commit_told = replica.commit;
+                    follower.commit_sent = replica.commit;
                     lane.outbox.send_records(follower.node, group.mark(*id, *epoch, follower.attempt));
                 }
             }
@@ -113,7 +113,7 @@ impl Partition {
     pub fn pump_to(&mut self, lane: &mut LaneState, node: NodeId) {
         self.pump_delta(lane, node);
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
-        if let Some(index) = primary.place_of(node) {
+        if let Some(index) = primary.follower_index(node) {
             primary.pump(&mut cx, index);
         }
     }

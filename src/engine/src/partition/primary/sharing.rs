@@ -52,7 +52,7 @@ impl Primary {
 
     /// Logs the elements of the shared collections, so that learners receive them. All earlier records must have been
     /// sent.
-    pub(super) fn spell_out(&mut self, cx: &mut Context<'_>, shared: &Shared) {
+    pub(super) fn log_shared_elements(&mut self, cx: &mut Context<'_>, shared: &Shared) {
         debug_assert!(self.log.is_empty(), "the elements follow the records that share them");
         for (map, key) in &shared.keys {
             let key = KeyRef::new(*map, key);

@@ -1,9 +1,9 @@
-//! Incremental snapshots for a learner that has an old replica (the *base*), for example after a restart with its data
-//! directory.
+//! Incremental snapshots for a learner that has an old replica (the *base*), for example after a restart with its
+//! data directory.
 //!
-//! Instead of the entries, the primary sends their *manifest*: the key hash and version of each entry. The learner moves
-//! matching entries from its old replica to the staging replica, and asks for the others. At the end, the entry count
-//! and digest are compared as for any snapshot. If they differ, the old replica is not used again.
+//! Instead of the entries, the primary sends their *manifest*: the key hash and version of each entry. The learner
+//! moves matching entries from its old replica to the staging replica, and asks for the others. At the end, the
+//! entry count and digest are compared as for any snapshot. If they differ, the old replica is not used again.
 
 use super::source::Reader;
 use super::staging::Staging;
@@ -20,14 +20,14 @@ const MANIFEST_ENTRY_BYTES: usize = 16;
 /// The maximum number of entries in one manifest.
 const ENTRIES_MAX: usize = 1_024;
 /// The maximum number of keys that a learner has requested and that are not sent yet.
-const LACKED_MAX: usize = 1 << 20;
+const MISSING_KEYS_MAX: usize = 1 << 20;
 
 /// The primary's state of an incremental snapshot: how much of its replica the manifests have listed, and which
 /// keys the learner has requested.
 #[derive(Debug, Default)]
 pub struct ManifestSender {
     cursor: u64,
-    lacked: VecDeque<u64>,
+    missing_keys: VecDeque<u64>,
 }
 
 /// Decodes the little-endian `u64` at the start of `bytes`.
@@ -38,12 +38,12 @@ fn number(bytes: &[u8]) -> u64 {
 impl ManifestSender {
     /// Whether the manifests have listed all entries, and all entries that the learner requested have been read.
     pub fn is_at_end(&self) -> bool {
-        self.cursor == Shard::CURSOR_END && self.lacked.is_empty()
+        self.cursor == Shard::CURSOR_END && self.missing_keys.is_empty()
     }
 
     /// Takes the hash of the next key that the learner lacks.
-    pub fn next_lacked(&mut self) -> Option<u64> {
-        self.lacked.pop_front()
+    pub fn next_missing_key(&mut self) -> Option<u64> {
+        self.missing_keys.pop_front()
     }
 
     /// Builds a manifest for about `bytes_max` bytes of entries. Returns the manifest, and the size of the keys and
@@ -61,10 +61,10 @@ impl ManifestSender {
         (manifest, bytes)
     }
 
-    /// Queues the key hashes that the learner lacks, up to `LACKED_MAX`.
-    pub fn lacks(&mut self, hashes: &[u8]) {
-        let room = LACKED_MAX.saturating_sub(self.lacked.len());
-        self.lacked.extend(hashes.chunks_exact(8).map(number).take(room));
+    /// Queues the key hashes that the learner lacks, up to `MISSING_KEYS_MAX`.
+    pub fn handle_missing_keys(&mut self, hashes: &[u8]) {
+        let room = MISSING_KEYS_MAX.saturating_sub(self.missing_keys.len());
+        self.missing_keys.extend(hashes.chunks_exact(8).map(number).take(room));
     }
 }
 
@@ -81,7 +81,7 @@ impl Partition {
     /// If some entries cannot be returned, the partition cannot be recovered from the old replica until the next
     /// restart, which restores the whole replica from the journal. A learner can still reuse the remaining entries.
     pub(in crate::partition) fn save_base(&mut self, lane: &mut LaneState) {
-        let Some(base) = self.replica.as_mut().filter(|base| base.is_used_up) else { return };
+        let Some(base) = self.replica.as_mut().filter(|base| base.is_consumed) else { return };
         let Some(staging) = self.staging.as_mut().filter(|_| !base.is_inconsistent) else { return };
         let adopted = std::mem::take(&mut staging.adopted);
         let count = lane.entries_to_restore(adopted.len());
@@ -89,7 +89,7 @@ impl Partition {
         for hash in adopted.into_iter().take(count) {
             base.has_lost |= !staging.return_entry(lane, base, hash);
         }
-        base.is_used_up = base.has_lost;
+        base.is_consumed = base.has_lost;
     }
 
     /// Makes the old replica complete again, because the partition may have to be recovered from it. Returns the reused
@@ -97,7 +97,7 @@ impl Partition {
     ///
     /// Each call moves a limited number of entries. Returns false if another call is needed.
     pub(in crate::partition) fn restore_base(&mut self, lane: &mut LaneState) -> bool {
-        let can_be_whole = |base: &&mut Replica| base.is_used_up && !base.is_inconsistent && !base.has_lost;
+        let can_be_whole = |base: &&mut Replica| base.is_consumed && !base.is_inconsistent && !base.has_lost;
         let Some(base) = self.replica.as_mut().filter(can_be_whole) else { return true };
         let Some(staging) = &mut self.staging else { return true };
         let count = lane.entries_to_restore(staging.adopted.len());
@@ -120,12 +120,12 @@ impl Partition {
         }
         // After a gap, a collection may have the latest version without the changes in between.
         base.is_inconsistent = staging.first_version.is_some() && base.last < staging.after();
-        base.is_used_up = false;
+        base.is_consumed = false;
         true
     }
 
-    /// Asks the primary for manifests, which the primary never defers. A learner asks if it already has entries, from an
-    /// old replica or an earlier attempt, or if it cannot wait for its snapshot.
+    /// Asks the primary for manifests, which the primary never defers. A learner asks if it already has entries,
+    /// from an old replica or an earlier attempt, or if it cannot wait for its snapshot.
     pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
@@ -136,9 +136,9 @@ impl Partition {
     }
 
     /// Handles a learner's request for manifests and for an immediate snapshot.
-    pub fn has_base(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64) {
+    pub fn handle_base(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64) {
         match self.sending_to(lane, from, attempt) {
-            Some((primary, _, index)) => primary.followers[index].hurry(),
+            Some((primary, _, index)) => primary.followers[index].mark_urgent(),
             None => lane.stats.refused.unasked += 1,
         }
     }
@@ -171,9 +171,16 @@ impl Partition {
     }
 
     /// Handles a learner's answer to a manifest, which lists the keys that the learner lacks.
-    pub fn lacks(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64, number: u32, hashes: &[u8]) {
+    pub fn handle_missing_keys(
+        &mut self,
+        lane: &mut LaneState,
+        from: NodeId,
+        attempt: u64,
+        number: u32,
+        hashes: &[u8],
+    ) {
         if let Some((primary, _, index)) = self.sending_to(lane, from, attempt) {
-            primary.followers[index].lacks(hashes);
+            primary.followers[index].handle_missing_keys(hashes);
         }
         self.snapshot_acked(lane, from, attempt, number);
     }
@@ -223,7 +230,7 @@ impl Staging {
                     self.replica.shard.adopt(arena, &mut base.shard, &KeyRef::new(map, &key));
                     self.replica.hlc.observe(version);
                     // The journal keeps the whole old replica until the new one is complete.
-                    base.is_used_up = true;
+                    base.is_consumed = true;
                     self.adopted.push(hash);
                 }
                 _ if self.has_received(arena, hash, version) => {}

@@ -66,10 +66,15 @@ impl Overridden {
     /// Whether records have overridden this element of a chunk. The caller also checks the elements that the learner
     /// holds.
     pub(super) fn has(&self, element: &Element<'_>) -> bool {
-        let is_cut = |sort_key: &[u8]| self.last_range_from(sort_key).is_some_and(|(_, end)| sort_key < end);
+        let is_in_deleted_range =
+            |sort_key: &[u8]| self.last_range_from(sort_key).is_some_and(|(_, end)| sort_key < end);
         self.names.contains(element.name)
             || (!self.deleted_ranges.is_empty()
-                && self.kind.order().range_key(element).is_some_and(|sort_key| is_cut(&sort_key)))
+                && self
+                    .kind
+                    .order()
+                    .range_key(element)
+                    .is_some_and(|sort_key| is_in_deleted_range(&sort_key)))
     }
 
     /// Visits the effects that remove these elements from another replica, in parts of about `part_bytes`. The caller
@@ -144,8 +149,8 @@ mod tests {
             let mut overridden = Overridden::new(EntryKind::List);
             ranges.iter().for_each(|&(from, until)| overridden.note_range_delete(&[from][..]..&[until][..]));
             for sort_key in 0..31 {
-                let is_cut = ranges.iter().any(|&(from, until)| (from..until).contains(&sort_key));
-                prop_assert_eq!(overridden.has(&Element::new(&[sort_key], b"")), is_cut);
+                let is_in_deleted_range = ranges.iter().any(|&(from, until)| (from..until).contains(&sort_key));
+                prop_assert_eq!(overridden.has(&Element::new(&[sort_key], b"")), is_in_deleted_range);
             }
         }
     }
@@ -237,7 +242,7 @@ mod tests {
     /// Regression: one part of a delta deleted items that were pushed after a pop, and only a later part
     /// restored them.
     #[test]
-    fn no_part_of_an_delta_removes_items_that_the_learner_has() {
+    fn no_part_of_a_delta_removes_items_that_the_learner_has() {
         let (now, mut lane) =
             (Now { mono_us: 0, wall_ms: 0 }, LaneState::new(NodeId(2), EngineConfig::default(), 1));
         let (map, key, kind, expire_at_ms, mut arena) =

@@ -28,7 +28,7 @@ pub struct SnapshotSender {
     last_progress_us: u64,
     end_sent_us: Option<u64>,
     /// True once `SnapshotEnd` has been sent in this attempt. A verdict that arrives before that is invalid.
-    end_told: bool,
+    has_sent_end: bool,
     /// Whether the learner may have acknowledged records in an earlier attempt.
     is_repeated: bool,
     /// Whether the snapshot must not wait for the return of an eligible replica.
@@ -65,8 +65,8 @@ impl Primary {
         self.begin_attempt(cx, index, follower.is_attached() || follower.is_reattaching());
     }
 
-    /// Begins an attempt to attach the learner at `index`. The attempt `is_repeated` if the learner may have acknowledged
-    /// records in an earlier one.
+    /// Begins an attempt to attach the learner at `index`. The attempt `is_repeated` if the learner may have
+    /// acknowledged records in an earlier one.
     pub(in crate::partition) fn begin_attempt(
         &mut self,
         cx: &mut Context<'_>,
@@ -77,7 +77,7 @@ impl Primary {
         let Context { lane, replica, id, .. } = cx;
         let follower = &mut self.followers[index];
         debug_assert!(!follower.is_bound(), "a reported learner stays in the ack set");
-        lane.abandon_sending(follower);
+        lane.abandon_snapshot(follower);
         follower.attempt = lane.next_attempt();
         follower.acked = Sequence(0);
         follower.lagging_since_us = None;
@@ -194,7 +194,7 @@ impl Primary {
             && sent == replica.last
         {
             sending.end_sent_us = Some(lane.view.now.mono_us);
-            sending.end_told = true;
+            sending.has_sent_end = true;
             let end = Message::SnapshotEnd {
                 partition,
                 attempt,
@@ -222,7 +222,7 @@ impl Follower {
     }
 
     /// Handles the learner's request for an immediate snapshot. A learner that asks while attaching is sent manifests.
-    pub(super) fn hurry(&mut self) {
+    pub(super) fn mark_urgent(&mut self) {
         match &mut self.stage {
             Stage::Attaching(sending) => {
                 sending.source.manifest();
@@ -234,9 +234,9 @@ impl Follower {
     }
 
     /// Queues the entries that the learner lacks, given their key hashes.
-    pub(super) fn lacks(&mut self, hashes: &[u8]) {
+    pub(super) fn handle_missing_keys(&mut self, hashes: &[u8]) {
         if let Some(sending) = self.copying() {
-            sending.source.lacks(hashes);
+            sending.source.handle_missing_keys(hashes);
         }
     }
 }
@@ -258,7 +258,7 @@ impl Partition {
         attempt: u64,
     ) -> Option<(&'a mut Primary, Context<'a>, usize)> {
         let (primary, cx) = self.as_primary(lane)?;
-        let index = primary.place_of(node)?;
+        let index = primary.follower_index(node)?;
         let follower = &primary.followers[index];
         let matches = !follower.is_in_sync() && follower.attempt == attempt;
         matches.then_some((primary, cx, index))
@@ -309,15 +309,15 @@ impl Partition {
 
     /// Handles the acknowledgement of a chunk, which frees room in the send window.
     pub fn snapshot_acked(&mut self, lane: &mut LaneState, from: NodeId, attempt: u64, number: u32) {
-        let landed = self.sending_to(lane, from, attempt).and_then(|(primary, mut cx, index)| {
+        let release_window = self.sending_to(lane, from, attempt).and_then(|(primary, mut cx, index)| {
             let sending = primary.followers[index].copying()?;
             let bytes = sending.unacked.remove(&number)?;
             sending.last_progress_us = cx.lane.view.now.mono_us;
-            cx.lane.snapshots.landed(from, bytes);
+            cx.lane.snapshots.release_window(from, bytes);
             primary.pump(&mut cx, index);
             Some(())
         });
-        if landed.is_none() {
+        if release_window.is_none() {
             lane.stats.refused.unasked += 1;
         }
     }
@@ -333,7 +333,7 @@ impl Partition {
         let asked = self.sending_to(lane, from, attempt).filter(|(primary, _, index)| {
             // Accept a verdict only after `SnapshotEnd` was sent. Otherwise a learner that has not received
             // everything could count as complete.
-            primary.followers[*index].sending().is_some_and(|sending| sending.end_told)
+            primary.followers[*index].sending().is_some_and(|sending| sending.has_sent_end)
         });
         let Some((primary, mut cx, index)) = asked else {
             lane.stats.refused.unasked += 1;

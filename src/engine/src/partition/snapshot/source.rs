@@ -186,8 +186,10 @@ impl Source {
     }
 
     /// Queues the entries that the learner lacks, given their key hashes.
-    pub fn lacks(&mut self, hashes: &[u8]) {
-        self.manifest_sender.iter_mut().for_each(|manifest_sender| manifest_sender.lacks(hashes));
+    pub fn handle_missing_keys(&mut self, hashes: &[u8]) {
+        self.manifest_sender
+            .iter_mut()
+            .for_each(|manifest_sender| manifest_sender.handle_missing_keys(hashes));
     }
 
     /// Entries read so far.
@@ -209,7 +211,7 @@ impl Source {
         let mut entries = Vec::with_capacity(bytes_max + 4096);
         if let Some(manifest_sender) = &mut self.manifest_sender {
             while entries.len() < bytes_max
-                && let Some(hash) = manifest_sender.next_lacked()
+                && let Some(hash) = manifest_sender.next_missing_key()
             {
                 replica.shard.with_hash(arena, hash, |entry| match entry.value.is_large_collection() {
                     true => self.reader.add(entry.map, entry.key.into()),

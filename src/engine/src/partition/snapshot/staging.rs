@@ -96,7 +96,7 @@ impl Partition {
             return;
         }
         if known != Some(attempt) {
-            self.unfinished.clear();
+            self.partial_group.clear();
             match self.can_continue_after(after) {
                 true => self.continue_replica(lane, from, attempt),
                 false => self.begin_replica(lane, from, attempt, after),
@@ -621,7 +621,7 @@ mod tests {
     /// A recovered eligible replica must get both the write and its reply, or neither. It gets neither if the primary
     /// dies before the record reaches the learner, and both afterwards.
     #[test]
-    fn a_chunk_waits_for_the_records_of_what_is_in_it() {
+    fn a_chunk_waits_for_the_records_that_it_reflects() {
         let (primary, epoch, attempt) = (NodeId(1), Epoch(1), 7);
         let (mut lane, mut partition) = learner(primary, epoch, attempt, EngineConfig::default());
 

@@ -38,9 +38,9 @@ pub(super) struct BlockedOp {
 }
 
 /// Identifies a queue: the hash of a key, and the kind of collection awaited there (`None` for a lock).
-type Line = (u64, Option<u8>);
+type WaitQueue = (u64, Option<u8>);
 
-fn line(key: u64, pops: Option<EntryKind>) -> Line {
+fn wait_queue(key: u64, pops: Option<EntryKind>) -> WaitQueue {
     (key, pops.map(|kind| kind as u8))
 }
 
@@ -50,7 +50,7 @@ pub(in crate::partition::primary) struct Blocked {
     pub(super) ops: BTreeMap<Position, BlockedOp>,
     next_number: u64,
     /// Each key has one queue per kind, so that an operation never delays operations that wait for a different kind.
-    lines: BTreeSet<(Line, Position)>,
+    wait_queues: BTreeSet<(WaitQueue, Position)>,
     /// Operations forwarded by other nodes, by node and that node's id for the operation.
     forwarded: BTreeMap<(NodeId, u64), Position>,
     /// The keys that have been written since the operations that wait for them last ran.
@@ -67,7 +67,7 @@ impl Blocked {
     }
 
     pub(super) fn push(&mut self, position: Position, blocked: BlockedOp) {
-        self.lines.extend(blocked.keys.iter().map(|&key| (line(key, blocked.pops), position)));
+        self.wait_queues.extend(blocked.keys.iter().map(|&key| (wait_queue(key, blocked.pops), position)));
         if let ReplyTo::Node(node, id) = blocked.reply_to {
             self.forwarded.insert((node, id), position);
         }
@@ -78,7 +78,7 @@ impl Blocked {
     pub(super) fn remove(&mut self, position: Position) -> Option<BlockedOp> {
         let blocked = self.ops.remove(&position)?;
         for &key in &blocked.keys {
-            self.lines.remove(&(line(key, blocked.pops), position));
+            self.wait_queues.remove(&(wait_queue(key, blocked.pops), position));
         }
         if let ReplyTo::Node(node, id) = blocked.reply_to {
             self.forwarded.remove(&(node, id));
@@ -87,9 +87,15 @@ impl Blocked {
     }
 
     /// The operations that wait for this kind of collection at a key, or for a lock, in order.
-    pub(super) fn line(&self, key: u64, pops: Option<EntryKind>) -> impl Iterator<Item = Position> + '_ {
-        let line = line(key, pops);
-        self.lines.range((line, Position::FIRST)..=(line, Position::LAST)).map(|&(_, position)| position)
+    pub(super) fn wait_queue(
+        &self,
+        key: u64,
+        pops: Option<EntryKind>,
+    ) -> impl Iterator<Item = Position> + '_ {
+        let wait_queue = wait_queue(key, pops);
+        self.wait_queues
+            .range((wait_queue, Position::FIRST)..=(wait_queue, Position::LAST))
+            .map(|&(_, position)| position)
     }
 
     /// The operation that `node` has forwarded under this number.
@@ -100,10 +106,10 @@ impl Blocked {
     /// Notes that a key was written; `None` stands for all keys.
     pub(in crate::partition::primary) fn note_written(&mut self, key: Option<u64>) {
         let Some(key) = key else {
-            return self.written.extend(self.lines.iter().map(|&((key, _), _)| key));
+            return self.written.extend(self.wait_queues.iter().map(|&((key, _), _)| key));
         };
         if self
-            .lines
+            .wait_queues
             .range(((key, None), Position::FIRST)..)
             .next()
             .is_some_and(|&((next, _), _)| next == key)
@@ -125,7 +131,7 @@ impl Blocked {
     }
 
     /// Schedules an operation to be checked again no later than `at_us`.
-    pub(super) fn look_again(&mut self, position: Position, at_us: u64) {
+    pub(super) fn schedule_recheck(&mut self, position: Position, at_us: u64) {
         if let Some(blocked) = self.ops.get_mut(&position) {
             blocked.again_us = blocked.again_us.min(at_us);
             self.due_us = self.due_us.min(at_us);

@@ -14,7 +14,7 @@ use ringdove_store::EntryKind;
 use smallvec::SmallVec;
 
 /// How long an element stays reserved for a node that does not answer.
-const KEPT_US: u64 = 250_000;
+const RESERVED_US: u64 = 250_000;
 /// How long a node's answer stays valid while earlier pops are still waiting for their answers.
 const CLAIMED_US: u64 = 100_000;
 /// The pause before a silent node is asked again.
@@ -62,8 +62,8 @@ fn collection(cx: &Context<'_>, key: u64) -> Option<(EntryKind, usize)> {
 
 impl Blocked {
     /// Whether the key's elements are reserved for blocked pops, so that a new pop has to queue behind them.
-    pub(super) fn is_kept(&self, cx: &Context<'_>, key: u64) -> bool {
-        collection(cx, key).is_some_and(|(kind, _)| self.line(key, Some(kind)).next().is_some())
+    pub(super) fn is_reserved(&self, cx: &Context<'_>, key: u64) -> bool {
+        collection(cx, key).is_some_and(|(kind, _)| self.wait_queue(key, Some(kind)).next().is_some())
     }
 
     /// Returns the pop that may take an element from `key` now. If the next pop in the queue is not confirmed yet, asks
@@ -73,7 +73,7 @@ impl Blocked {
         let now_us = cx.lane.view.now.mono_us;
         let (mut kept, mut asked) = (0, SmallVec::<[(Position, Presence); 4]>::new());
         let mut next = None;
-        for position in self.line(key, Some(kind)) {
+        for position in self.wait_queue(key, Some(kind)) {
             let Some(blocked) = self.ops.get(&position) else { continue };
             match blocked.presence {
                 Presence::Silent { until_us } => {
@@ -84,7 +84,7 @@ impl Blocked {
                 }
                 _ if blocked.is_present(now_us) && kept == 0 => next = Some(position),
                 Presence::Unknown | Presence::Claimed { .. } if !blocked.is_present(now_us) => {
-                    asked.push((position, Presence::Asked { key, until_us: now_us + KEPT_US }));
+                    asked.push((position, Presence::Asked { key, until_us: now_us + RESERVED_US }));
                 }
                 _ => {}
             }
@@ -105,7 +105,7 @@ impl Blocked {
         }
         blocked.presence = presence;
         if let Presence::Asked { until_us, .. } | Presence::Silent { until_us } = presence {
-            self.look_again(position, until_us);
+            self.schedule_recheck(position, until_us);
         }
     }
 
@@ -124,24 +124,24 @@ impl Blocked {
 
     /// Checks a pop whose timer has expired before its timeout. Either its node has been silent for too long, or the
     /// pop could not run earlier.
-    pub(super) fn look_at_pop(&mut self, lane: &mut LaneState, position: Position) {
+    pub(super) fn recheck_pop(&mut self, lane: &mut LaneState, position: Position) {
         let Some(blocked) = self.ops.get_mut(&position) else { return };
         let (now_us, ends_us) = (lane.view.now.mono_us, lane.view.waits_until_us(blocked.deadline_us));
         blocked.again_us = ends_us;
         match (blocked.presence, blocked.reply_to) {
             (Presence::Asked { until_us, .. } | Presence::Silent { until_us }, _) if now_us < until_us => {
-                self.look_again(position, until_us);
+                self.schedule_recheck(position, until_us);
             }
-            (Presence::Asked { .. }, ReplyTo::Node(node, _)) => self.pass_over(lane, node),
+            (Presence::Asked { .. }, ReplyTo::Node(node, _)) => self.skip_silent_node(lane, node),
             _ => {}
         }
-        self.look_again(position, ends_us);
+        self.schedule_recheck(position, ends_us);
         self.note_keys_of(position);
     }
 
     /// Lets other pops overtake all pops of a silent node, until the node answers for each of them. Otherwise an
     /// element would be reserved for each of that node's pops in turn.
-    fn pass_over(&mut self, lane: &mut LaneState, node: NodeId) {
+    fn skip_silent_node(&mut self, lane: &mut LaneState, node: NodeId) {
         let now_us = lane.view.now.mono_us;
         let is_passed = |blocked: &BlockedOp| {
             matches!(blocked.reply_to, ReplyTo::Node(from, _) if from == node)
@@ -158,12 +158,13 @@ impl Blocked {
 
     /// The key from which a timed-out pop may still take an element: one that has more elements than there are pops
     /// ahead of it.
-    pub(super) fn last_chance(&self, cx: &Context<'_>, position: Position) -> Sources {
+    pub(super) fn sources_at_timeout(&self, cx: &Context<'_>, position: Position) -> Sources {
         let present = self.ops.get(&position).filter(|blocked| blocked.is_present(cx.lane.view.now.mono_us));
         let Some(BlockedOp { keys, pops, .. }) = present else { return Sources::None };
         let has_enough = |&&key: &&u64| {
             collection(cx, key).is_some_and(|(kind, elements)| {
-                Some(kind) == *pops && self.line(key, *pops).take(elements).any(|other| other == position)
+                Some(kind) == *pops
+                    && self.wait_queue(key, *pops).take(elements).any(|other| other == position)
             })
         };
         keys.iter().find(has_enough).map_or(Sources::None, |&key| Sources::Only(key))
