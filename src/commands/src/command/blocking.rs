@@ -1,11 +1,38 @@
-//! Helpers for blocking commands such as BLPOP and RD.LOCKWAIT: which keys they wait for, and for how long. The waiting
-//! itself is implemented in `partition/primary/blocked.rs`.
+//! Describes blocking commands such as BLPOP and RD.LOCKWAIT: which keys they wait for, and for how long. The engine
+//! implements the waiting itself, in `partition/primary/blocked.rs`.
 
 use super::error::CommandError;
-use super::spec::{CommandSpec, Flags, Group};
+use super::spec::CommandSpec;
 use ringdove_core::key::KeyRef;
-use ringdove_core::timeout::{Timeout, parse_millis, parse_seconds};
+use ringdove_core::timeout::{Timeout, parse_seconds};
 use ringdove_store::EntryKind;
+
+/// How a command blocks. Its function calls [`Keyspace::wait`](ringdove_store::Keyspace::wait) when it has to wait, and
+/// the primary runs the function again after a write to an awaited key.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Blocking {
+    pub timeout: Timeout,
+    pub keys: AwaitedKeys,
+    pub until: Until,
+}
+
+/// Which of its keys a blocking command waits for.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum AwaitedKeys {
+    /// A write to any of the keys may wake the command.
+    All,
+    /// Only the first key, because the other key is a destination.
+    First,
+}
+
+/// The condition that ends the wait of a blocking command.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Until {
+    /// A key holds a collection of this kind, from which the command pops elements.
+    Elements(EntryKind),
+    /// The lock at the key is released, or its lease ends.
+    Released,
+}
 
 /// The keys among its arguments from which a blocking pop may take elements. The pop treats its other keys as absent,
 /// whatever their type.
@@ -40,32 +67,25 @@ pub fn wait_ms(spec: &CommandSpec, args: &[&[u8]]) -> u64 {
 
 /// The timeout argument of a blocking command.
 pub fn timeout_of(spec: &CommandSpec) -> Option<Timeout> {
-    match spec.name {
-        "rd.lockwait" => Some(Timeout::Millis(4)),
-        "blmpop" | "bzmpop" => Some(Timeout::Seconds(1)),
-        _ => spec.flags.has(Flags::BLOCKING).then_some(Timeout::SecondsLast),
-    }
+    spec.blocking.map(|blocking| blocking.timeout)
 }
 
 /// The kind of collection that a blocking command pops from; `None` if it waits for a lock.
 pub fn pops_from(spec: &CommandSpec) -> Option<EntryKind> {
-    match spec.group {
-        group if group == Group::LIST => Some(EntryKind::List),
-        group if group == Group::SORTED_SET => Some(EntryKind::SortedSet),
-        _ => None,
+    match spec.blocking?.until {
+        Until::Elements(kind) => Some(kind),
+        Until::Released => None,
     }
 }
 
-/// The keys that a blocking command waits for: all but the destination of a move.
+/// The keys that a blocking command waits for.
 pub fn awaited_keys<'a>(spec: &CommandSpec, args: &'a [&'a [u8]]) -> impl Iterator<Item = &'a [u8]> {
-    let count = if matches!(spec.name, "blmove" | "brpoplpush") { 1 } else { usize::MAX };
+    let count = match spec.blocking.map(|blocking| blocking.keys) {
+        Some(AwaitedKeys::All) => usize::MAX,
+        Some(AwaitedKeys::First) => 1,
+        None => 0,
+    };
     spec.keys.of(args).take(count)
-}
-
-/// Parses the timeout of RD.LOCKWAIT, in milliseconds. Returns 0 for RD.LOCK, which has no such argument.
-pub(super) fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, CommandError> {
-    let Some(wait_ms) = args.get(4) else { return Ok(0) };
-    parse_millis(wait_ms).ok_or(CommandError::NotInteger)
 }
 
 /// Parses a timeout in seconds, which may have a fraction, and returns it in milliseconds. A timeout of 0 means

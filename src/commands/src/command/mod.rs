@@ -5,8 +5,23 @@
 //! writes the reply in the client's encoding. A command that touches several partitions is split
 //! into parts: a [`Gather`], at the node that received the command, combines their replies.
 //!
-//! Each family of commands has a file with its rows of the command table and its functions.
 //! Semantics, replies and error texts follow the command reference of Redis 7.
+//!
+//! # Adding a command
+//!
+//! Each family of commands has a directory, such as `string/` or `list/`, with its rows of the command table, its
+//! functions and its tests. `table.rs` lists the files that contain rows. A row is the only description of its command:
+//! shared code reads the row, and never compares command names.
+//!
+//! | Property | Method on the row | Explained in |
+//! |---|---|---|
+//! | Keys and routing | `with_keys`, `with_changes`, `with_route` | `spec.rs` |
+//! | Keyspace events, which every write must state | `with_events`, `with_misses` | `events.rs` |
+//! | Timeout and awaited keys | `blocking` | `blocking.rs` |
+//! | Size in a transaction | `with_size`, `with_elements` | `size.rs` |
+//! | Arguments that the slow log redacts | `with_secrets` | `server/secrets.rs` |
+//!
+//! Add every write command to `undo_tests.rs`, which checks that the command stays within the size that its row states.
 
 mod blocking;
 mod collections;
@@ -46,7 +61,9 @@ pub use server::introspection::{
     write_all, write_categories, write_category, write_docs, write_help, write_info, write_keys, write_list,
 };
 pub use server::olric::DMapOp;
+pub(crate) use server::olric::has_dmap_prefix;
 pub use size::Size;
 pub use spec::{CollectionRead, CommandSpec, ElementArg, Exec, Flags, Gathering, Group, Route, SessionOp};
+pub(crate) use table::is_secret;
 pub use table::{all, lookup, resolve};
 pub use transaction::{CommandList, Locality, keys_of as transaction_keys, place_of};

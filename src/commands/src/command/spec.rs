@@ -1,14 +1,18 @@
 //! `CommandSpec`, which describes one command in the command table, and the types of its fields.
 
+use super::blocking::{AwaitedKeys, Blocking, Until};
 use super::error::CommandError;
+use super::events::{Events, Misses};
 use super::execution::Execution;
 use super::server::olric::DMapOp;
-use super::size::{self, Size};
+use super::size::{self, ElementBound, Size};
 use ringdove_core::key_spec::{Access, Changes, KeySpec};
 use ringdove_core::limits::VALUE_BYTES_MAX;
+use ringdove_core::notifications::Classes;
 use ringdove_core::number::parse_integer;
 use ringdove_core::pubsub::Kind;
 use ringdove_core::resp::ReplyWriter;
+use ringdove_core::timeout::Timeout;
 use ringdove_store::EntryKind;
 use ringdove_store::value::collection::Collection;
 use std::ops::BitOr;
@@ -48,7 +52,21 @@ pub struct CommandSpec {
     pub subcommands: &'static [CommandSpec],
     /// An optional fast path for a command that only reads one collection.
     pub collection_read: Option<&'static CollectionRead>,
+    /// How many stored elements count toward the size of the command in a transaction.
+    pub(super) elements: ElementBound,
+    /// The keyspace events that the command sends. The table does not compile if a command writes at a partition and
+    /// leaves this field `None`.
+    pub(super) events: Option<Events>,
+    /// The keys for which the command sends `keymiss`.
+    pub(super) misses: Misses,
+    /// How the command blocks, or `None` if it never does.
+    pub(super) blocking: Option<Blocking>,
+    /// Selects the arguments that the slow log must redact.
+    pub(super) secrets: Option<Secrets>,
 }
+
+/// Returns whether the argument at index `at` may be a secret. `args` may be truncated after that argument.
+type Secrets = fn(args: &[&[u8]], at: usize) -> bool;
 
 /// A fast path that replies directly from a live collection, without the cost of setting up a
 /// [`Keyspace`](ringdove_store::Keyspace).
@@ -111,6 +129,13 @@ impl Flags {
     pub const UNFORESEEN: Flags = Flags(1 << 16);
     /// The command is as quick as a [`FAST`](Flags::FAST) command, although Redis doesn't give it that flag.
     pub const BRIEF: Flags = Flags(1 << 17);
+    /// The command applies to all databases, regardless of which one the client has selected.
+    pub const ALL_DATABASES: Flags = Flags(1 << 18);
+    /// The reply may contain stored values only if the command has optional arguments, as in SET with GET.
+    pub const OPTION_RETURNS_VALUES: Flags = Flags(1 << 19);
+    /// The size of the reply is predictable, but the command may write more than a transaction estimates. For example,
+    /// LINSERT may renumber other items.
+    pub const UNBOUNDED_WRITES: Flags = Flags(1 << 20);
 
     const NAMES: [(Flags, &'static str); 10] = [
         (Flags::WRITE, "write"),
@@ -292,6 +317,10 @@ pub struct Group {
     pub category: Option<&'static str>,
     /// For commands on collections, the argument that usually names an element. `None` for other groups.
     pub element: Option<ElementArg>,
+    /// The class of the keyspace events that the group's commands send.
+    pub class: Classes,
+    /// The kinds of values that the group's commands read. Empty if the group is not tied to a data type.
+    pub kinds: &'static [EntryKind],
 }
 
 /// The argument that names an element of a collection.
@@ -306,33 +335,61 @@ pub enum ElementArg {
 }
 
 impl Group {
-    /// Works on hashes.
-    pub const HASH: Group = Group { element: Some(ElementArg::AfterKey), ..Group::new("hash", "@hash") };
-    /// Works on lists.
-    pub const LIST: Group = Group { element: Some(ElementArg::Absent), ..Group::new("list", "@list") };
-    /// Works on sets.
-    pub const SET: Group = Group { element: Some(ElementArg::AfterKey), ..Group::new("set", "@set") };
-    /// Works on sorted sets.
-    pub const SORTED_SET: Group =
-        Group { element: Some(ElementArg::Last), ..Group::new("sorted-set", "@sortedset") };
-    /// Works on strings.
-    pub const STRING: Group = Group::new("string", "@string");
-    /// Works on any key.
-    pub const GENERIC: Group = Group::new("generic", "@keyspace");
-    /// ringdove's own: locks and versions.
-    pub const RINGDOVE: Group = Group::new("ringdove", "@keyspace");
-    /// About the connection.
-    pub const CONNECTION: Group = Group::new("connection", "@connection");
-    /// Publishes and subscribes.
-    pub const PUBSUB: Group = Group { name: "pubsub", category: None, element: None };
-    /// About the server.
-    pub const SERVER: Group = Group { name: "server", category: None, element: None };
-    /// About the cluster.
-    pub const CLUSTER: Group = Group { name: "cluster", category: None, element: None };
+    /// Commands on hashes.
+    pub const HASH: Group =
+        Group::of_type("hash", "@hash", Classes::HASH, &[EntryKind::Hash]).with_element(ElementArg::AfterKey);
+    /// Commands on lists.
+    pub const LIST: Group =
+        Group::of_type("list", "@list", Classes::LIST, &[EntryKind::List]).with_element(ElementArg::Absent);
+    /// Commands on sets.
+    pub const SET: Group =
+        Group::of_type("set", "@set", Classes::SET, &[EntryKind::Set]).with_element(ElementArg::AfterKey);
+    /// Commands on sorted sets. Commands such as ZUNION also read plain sets.
+    pub const SORTED_SET: Group = Group::of_type(
+        "sorted-set",
+        "@sortedset",
+        Classes::SORTED_SET,
+        &[EntryKind::SortedSet, EntryKind::Set],
+    )
+    .with_element(ElementArg::Last);
+    /// Commands on strings.
+    pub const STRING: Group = Group::of_strings("string", "@string");
+    /// Commands on keys of any type.
+    pub const GENERIC: Group = Group::untyped("generic", Some("@keyspace"));
+    /// Ringdove's own commands, such as those for locks and versions.
+    pub const RINGDOVE: Group = Group::of_strings("ringdove", "@keyspace");
+    /// Commands about the connection.
+    pub const CONNECTION: Group = Group::untyped("connection", Some("@connection"));
+    /// Commands that publish and subscribe.
+    pub const PUBSUB: Group = Group::untyped("pubsub", None);
+    /// Commands about the server.
+    pub const SERVER: Group = Group::untyped("server", None);
+    /// Commands about the cluster.
+    pub const CLUSTER: Group = Group::untyped("cluster", None);
 
-    /// A group with a category.
-    pub const fn new(name: &'static str, category: &'static str) -> Group {
-        Group { name, category: Some(category), element: None }
+    /// Creates the group of a data type.
+    pub(super) const fn of_type(
+        name: &'static str,
+        category: &'static str,
+        class: Classes,
+        kinds: &'static [EntryKind],
+    ) -> Group {
+        Group { name, category: Some(category), element: None, class, kinds }
+    }
+
+    /// Creates a group whose values are stored as strings.
+    pub(super) const fn of_strings(name: &'static str, category: &'static str) -> Group {
+        Group::of_type(name, category, Classes::STRING, &[EntryKind::String])
+    }
+
+    /// Creates a group that is not tied to a data type.
+    pub(super) const fn untyped(name: &'static str, category: Option<&'static str>) -> Group {
+        Group { name, category, element: None, class: Classes::GENERIC, kinds: &[] }
+    }
+
+    pub(super) const fn with_element(mut self, element: ElementArg) -> Group {
+        self.element = Some(element);
+        self
     }
 }
 
@@ -365,6 +422,11 @@ impl CommandSpec {
             since,
             subcommands,
             collection_read: None,
+            elements: ElementBound::All,
+            events: None,
+            misses: Misses::ReadKeys,
+            blocking: None,
+            secrets: None,
         }
     }
 
@@ -378,22 +440,11 @@ impl CommandSpec {
         since: &'static str,
         summary: &'static str,
     ) -> CommandSpec {
-        let (keys, route) = (KeySpec::NONE, Route::Session(op));
-        CommandSpec {
-            name,
-            arity,
-            flags,
-            keys,
-            changes: Changes::None,
-            size: size::nothing,
-            route,
-            exec: not_here,
-            summary,
-            group,
-            since,
-            subcommands: &[],
-            collection_read: None,
-        }
+        CommandSpec::key(group, name, arity, flags, not_here, since, summary)
+            .with_keys(KeySpec::NONE)
+            .with_changes(Changes::None)
+            .with_size(size::nothing)
+            .with_route(Route::Session(op))
     }
 
     pub(super) const fn with_keys(mut self, keys: KeySpec) -> CommandSpec {
@@ -408,6 +459,33 @@ impl CommandSpec {
 
     pub(super) const fn with_size(mut self, size: Size) -> CommandSpec {
         self.size = size;
+        self
+    }
+
+    pub(super) const fn with_elements(mut self, elements: ElementBound) -> CommandSpec {
+        self.elements = elements;
+        self
+    }
+
+    pub(super) const fn with_events(mut self, events: Events) -> CommandSpec {
+        self.events = Some(events);
+        self
+    }
+
+    pub(super) const fn with_misses(mut self, misses: Misses) -> CommandSpec {
+        self.misses = misses;
+        self
+    }
+
+    pub(super) const fn with_secrets(mut self, secrets: Secrets) -> CommandSpec {
+        self.secrets = Some(secrets);
+        self
+    }
+
+    /// Makes the command a blocking command, and sets [`Flags::BLOCKING`].
+    pub(super) const fn blocking(mut self, timeout: Timeout, keys: AwaitedKeys, until: Until) -> CommandSpec {
+        self.flags = self.flags.and(Flags::BLOCKING);
+        self.blocking = Some(Blocking { timeout, keys, until });
         self
     }
 
@@ -448,11 +526,6 @@ impl CommandSpec {
         self.keys.of(args).enumerate().map(move |(index, key)| (key, changes.access(index, count)))
     }
 
-    /// True if the command applies to all databases, regardless of which one the client has selected.
-    pub(crate) fn is_about_all_databases(&self) -> bool {
-        self.name == "flushall"
-    }
-
     /// Whether the bytes that it may write grow with the stored value.
     pub(super) fn extends(&self, args: &[&[u8]]) -> bool {
         (self.size)(args, VALUE_BYTES_MAX as usize) > (self.size)(args, 0)
@@ -460,7 +533,7 @@ impl CommandSpec {
 
     /// Whether it changes keys.
     #[inline(always)]
-    pub fn is_write(&self) -> bool {
+    pub const fn is_write(&self) -> bool {
         self.flags.has(Flags::WRITE)
     }
 

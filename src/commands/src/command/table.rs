@@ -1,7 +1,7 @@
 //! The command table and its index by name.
 
 use super::error::CommandError;
-use super::spec::CommandSpec;
+use super::spec::{CommandSpec, Flags, Route};
 
 /// The rows of all families of commands.
 const FAMILIES: &[&[CommandSpec]] = &[
@@ -48,6 +48,7 @@ static INDEX: [Option<&CommandSpec>; BUCKETS] = {
     let mut family = 0;
     while family < FAMILIES.len() {
         let specs = FAMILIES[family];
+        check_rows(specs);
         let mut at = 0;
         while at < specs.len() {
             let spec = &specs[at];
@@ -63,6 +64,20 @@ static INDEX: [Option<&CommandSpec>; BUCKETS] = {
     }
     index
 };
+
+/// Fails the build if a row is incomplete or contradicts itself. The compiler's error shows the name of the command and
+/// the rule that its row breaks.
+const fn check_rows(mut specs: &[CommandSpec]) {
+    while let [spec, rest @ ..] = specs {
+        let writes_at_partition = spec.is_write() && !matches!(spec.route, Route::Session(_));
+        let write_states_its_events = !writes_at_partition || spec.events.is_some();
+        assert!(write_states_its_events, "{}", spec.name);
+        let blocking_flag_matches_row = spec.flags.has(Flags::BLOCKING) == spec.blocking.is_some();
+        assert!(blocking_flag_matches_row, "{}", spec.name);
+        check_rows(spec.subcommands);
+        specs = rest;
+    }
+}
 
 /// A case-insensitive hash.
 #[inline]
@@ -128,6 +143,14 @@ pub(super) fn subcommand(
     })
 }
 
+/// Whether the argument at index `at` may be a password, or reveal one. The command need not be valid or complete.
+pub(crate) fn is_secret(args: &[&[u8]], at: usize) -> bool {
+    let Some(spec) = args.first().and_then(|name| lookup(name)) else { return false };
+    let name = args.get(1).filter(|_| !spec.subcommands.is_empty());
+    let spec = name.and_then(|name| subcommand(spec, name).ok()).unwrap_or(spec);
+    spec.secrets.is_some_and(|is_secret| is_secret(args, at))
+}
+
 fn unknown(args: &[&[u8]]) -> CommandError {
     let quote = |arg: &[u8], max: usize| String::from_utf8_lossy(&arg[..arg.len().min(max)]).into_owned();
     let mut arguments = String::new();
@@ -163,6 +186,18 @@ mod tests {
         assert!(lookup(b"nosuch").is_none());
         assert!(lookup(b"").is_none());
         assert!(lookup(&[b'x'; 1000]).is_none());
+    }
+
+    #[test]
+    #[should_panic(expected = "forgetful")]
+    fn a_write_must_state_its_events() {
+        check_rows(&[CommandSpec { name: "forgetful", events: None, ..*lookup(b"set").unwrap() }]);
+    }
+
+    #[test]
+    #[should_panic(expected = "forgetful")]
+    fn a_blocking_command_must_state_how_it_blocks() {
+        check_rows(&[CommandSpec { name: "forgetful", blocking: None, ..*lookup(b"blpop").unwrap() }]);
     }
 
     #[test]

@@ -15,7 +15,6 @@ use ringdove_core::table::{MapDefaults, MapDefinition};
 use ringdove_core::time::Now;
 use ringdove_core::token::FencingToken;
 use ringdove_store::record::{Effect, Limits, RecordLog, decode};
-use ringdove_store::value::sample::Sample;
 use ringdove_store::{Arena, EntryKind, EntryView, Keyspace, KeyspaceContext, Shard, Value};
 use std::collections::BTreeSet;
 
@@ -34,8 +33,8 @@ const KEYS: [&str; 20] = [
     "{t}expired",
     "{t}lock",
     "{t}lost-lock",
-    "{t}sample",
-    "{t}long-sample",
+    "{t}one-item",
+    "{t}large-item",
     "{t}hash",
     "{t}large-hash",
     "{t}fading-hash",
@@ -314,15 +313,13 @@ impl Primary {
                 &["HSETEX", "{t}faded-hash", "EX", "100", "FIELDS", "2", "a", "1", "n", "2"],
                 &["SADD", "{t}set", "a", "b", "5"],
                 &["RPUSH", "{t}list", "a", "b", "5", "a"],
+                &["RPUSH", "{t}one-item", "s"],
+                &["RPUSH", "{t}large-item", &long],
                 &["ZADD", "{t}zset", "1", "a", "2", "b", "3", "5"],
                 &["RD.LOCK", "{t}lock", "ann", "900000"],
                 &["RD.LOCK", "{t}lost-lock", "ann", "100000"],
             ] {
                 assert!(!primary.run(map, command).starts_with('-'), "{command:?}");
-            }
-            for (key, bytes) in [("{t}sample", "s"), ("{t}long-sample", &long)] {
-                let key = KeyRef::new(map, key.as_bytes());
-                primary.keyspace().put(key, Sample(bytes.as_bytes()), 0);
             }
         }
         primary.now = primary.now.plus_us(300_000_000);
@@ -606,17 +603,18 @@ fn locks_of_a_transaction_that_was_paused_have_tokens_that_grow() {
 }
 
 #[test]
-fn values_of_a_kind_that_no_command_knows_stay_what_they_are() {
+fn generic_commands_preserve_a_list_and_string_commands_refuse_it() {
     let long = large_value(300_000);
     let mut primary = Primary::new(&long);
     let check = |primary: &mut Primary, command: &str, expected: &str| {
         let reply = primary.run(MapId(0), &command.split(' ').collect::<Vec<_>>());
         assert_eq!(reply.replace("\r\n", " ").trim_end(), expected, "{command}");
     };
-    for (key, bytes) in [("{t}sample", 1), ("{t}long-sample", 70_000)] {
-        let is_sample = |primary: &Primary, key: &str| {
+    for (key, bytes) in [("{t}one-item", 1), ("{t}large-item", 70_000)] {
+        let is_intact = |primary: &Primary, key: &str| {
             let held = primary.shard.get(&primary.arena, KeyRef::new(MapId(0), key.as_bytes()));
-            held.and_then(|held| Sample::of(&held.value)).is_some_and(|sample| sample.0.len() == bytes)
+            let list = held.and_then(|held| held.value.collection(EntryKind::List));
+            list.is_some_and(|list| list.iter().map(|item| item.value.len()).eq([bytes]))
         };
         let commands = [
             ("COPY KEY {t}copy", "{t}copy", ":1"),
@@ -630,10 +628,10 @@ fn values_of_a_kind_that_no_command_knows_stay_what_they_are() {
         ];
         for (command, to, reply) in commands {
             check(&mut primary, &command.replace("KEY", key), reply);
-            assert!(is_sample(&primary, to), "{command}");
+            assert!(is_intact(&primary, to), "{command}");
         }
-        check(&mut primary, &format!("TYPE {key}"), "+sample");
-        check(&mut primary, &format!("OBJECT ENCODING {key}"), "$7 samples");
+        check(&mut primary, &format!("TYPE {key}"), "+list");
+        check(&mut primary, &format!("OBJECT ENCODING {key}"), "$9 quicklist");
         check(&mut primary, &format!("MGET {key}"), "*1 $-1");
         let wrong = "-WRONGTYPE Operation against a key holding the wrong kind of value";
         for command in [
@@ -656,7 +654,7 @@ fn values_of_a_kind_that_no_command_knows_stay_what_they_are() {
             "RD.LOCKINFO KEY",
         ] {
             check(&mut primary, &command.replace("KEY", key), wrong);
-            assert!(is_sample(&primary, key), "{command}");
+            assert!(is_intact(&primary, key), "{command}");
         }
         // As in Redis, SET replaces a value of any type.
         check(&mut primary, &format!("SET {key} v"), "+OK");

@@ -7,7 +7,7 @@ mod waves;
 use super::cross_slot::Copies;
 use super::error::{CommandError, REPLY_BYTES_MAX};
 use super::keys::scan::ScanArgs;
-use super::spec::{CommandSpec, Gathering};
+use super::spec::{CommandSpec, Flags, Gathering};
 use ringdove_core::database::Spread;
 use ringdove_core::ids::{PartitionId, Slot};
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -180,7 +180,7 @@ impl Gather {
         spread: Spread,
         entropy: u64,
     ) -> Result<Gather, CommandError> {
-        let only = spread.together().filter(|_| !spec.is_about_all_databases());
+        let only = spread.together().filter(|_| !spec.flags.has(Flags::ALL_DATABASES));
         let only = only.map(|slot| slot.partition(spread.partitions).0);
         let partitions = only.map_or(0..spread.partitions, |only| only..only + 1);
         let parts = match gathering {

@@ -4,6 +4,7 @@ use super::basic::{G, parse_point, parse_unit, point_of, write_distance, write_p
 use super::geohash::{GeoPoint, Shape};
 use crate::command::collections::{Changes, check_reply_len, collection_at, store};
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::size::stored_and_arguments;
 use crate::command::sorted_set::basic::parse_score;
@@ -23,9 +24,14 @@ const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::SHOWS).and(Flag
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "geosearch", -7, READ, |e| search(e, Form::Search), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle."),
     CommandSpec::key(G, "geosearchstore", -8, Flags::WRITE.and(Flags::DENYOOM), |e| search(e, Form::SearchStore), "6.2.0", "Query a sorted set representing a geospatial index to fetch members inside an area of a box or a circle, and store the result in another key.")
-        .with_keys(KeySpec::TWO).with_changes(Changed::First).with_size(stored_and_arguments),
-    radius("georadius", -6, |e| search(e, Form::Radius { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point"),
-    radius("georadiusbymember", -5, |e| search(e, Form::RadiusByMember { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member"),
+        .with_keys(KeySpec::TWO)
+        .with_changes(Changed::First)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Stored("geosearchstore")),
+    radius("georadius", -6, |e| search(e, Form::Radius { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a point")
+        .with_events(Events::Stored("georadiusstore")),
+    radius("georadiusbymember", -5, |e| search(e, Form::RadiusByMember { stores: true }), "3.2.0", "Query a sorted set representing a geospatial index to fetch members matching a given maximum distance from a member")
+        .with_events(Events::Stored("georadiusstore")),
     CommandSpec::key(G, "georadius_ro", -6, READ, |e| search(e, Form::Radius { stores: false }), "3.2.10", "A read-only variant for GEORADIUS"),
     CommandSpec::key(G, "georadiusbymember_ro", -5, READ, |e| search(e, Form::RadiusByMember { stores: false }), "3.2.10", "A read-only variant for GEORADIUSBYMEMBER"),
 ];

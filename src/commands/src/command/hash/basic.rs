@@ -5,8 +5,9 @@ use crate::command::collections::{
     scan as scan_elements,
 };
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::Execution;
-use crate::command::size::arguments;
+use crate::command::size::{ElementBound, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use crate::command::string::counters::float;
 use crate::command::string::long_double::Extended;
@@ -23,9 +24,15 @@ const H: Group = Group::HASH;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field"),
-    CommandSpec::key(H, "hmset", -4, WRITE, hset, "2.0.0", "Set multiple hash fields to multiple values"),
-    CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist"),
+    CommandSpec::key(H, "hset", -4, WRITE, hset, "2.0.0", "Set the string value of a hash field")
+        .with_events(Events::Changed("hset"))
+        .with_elements(ElementBound::Named),
+    CommandSpec::key(H, "hmset", -4, WRITE, hmset, "2.0.0", "Set multiple hash fields to multiple values")
+        .with_events(Events::Changed("hset"))
+        .with_elements(ElementBound::Named),
+    CommandSpec::key(H, "hsetnx", 4, WRITE, hsetnx, "2.0.0", "Set the value of a hash field, only if the field does not exist")
+        .with_events(Events::Changed("hset"))
+        .with_elements(ElementBound::Named),
     CommandSpec::key(H, "hget", 3, READ_FAST, read, "2.0.0", "Get the value of a hash field")
         .with_read(&CollectionRead { kind: Hash, reply: hget }),
     CommandSpec::key(H, "hmget", -3, READ_FAST, hmget, "2.0.0", "Get the values of all the given hash fields"),
@@ -36,9 +43,17 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(H, "hexists", 3, Flags::READONLY.and(Flags::FAST), read, "2.0.0", "Determine if a hash field exists")
         .with_read(&CollectionRead { kind: Hash, reply: contains }),
     CommandSpec::key(H, "hstrlen", 3, Flags::READONLY.and(Flags::FAST), hstrlen, "3.2.0", "Get the length of the value of a hash field"),
-    CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Delete one or more hash fields"),
-    CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Increment the integer value of a hash field by the given number").with_size(integer),
-    CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::SHOWS), hincrbyfloat, "2.6.0", "Increment the float value of a hash field by the given amount").with_size(float),
+    CommandSpec::key(H, "hdel", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, Hash), "2.0.0", "Delete one or more hash fields")
+        .with_events(Events::Changed("hdel"))
+        .with_elements(ElementBound::Named),
+    CommandSpec::key(H, "hincrby", 4, WRITE, hincrby, "2.0.0", "Increment the integer value of a hash field by the given number")
+        .with_size(integer)
+        .with_events(Events::Changed("hincrby"))
+        .with_elements(ElementBound::Named),
+    CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::SHOWS), hincrbyfloat, "2.6.0", "Increment the float value of a hash field by the given amount")
+        .with_size(float)
+        .with_events(Events::Changed("hincrbyfloat"))
+        .with_elements(ElementBound::Named),
     CommandSpec::key(H, "hscan", -3, READ, hscan, "2.8.0", "Incrementally iterate hash fields and associated values"),
     CommandSpec::key(H, "hrandfield", -2, READ, |e| random_with_values(e, Hash, "WITHVALUES"), "6.2.0", "Get one or multiple random fields from a hash"),
 ];
@@ -48,25 +63,33 @@ fn integer(args: &[&[u8]], _: usize) -> usize {
     arguments(args, 0) + 20
 }
 
-/// HSET, and HMSET, which only replies differently.
 fn hset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    let added = set_fields(e)?;
+    e.reply.count(added as u64);
+    Ok(())
+}
+
+fn hmset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
+    set_fields(e)?;
+    e.reply.ok();
+    Ok(())
+}
+
+/// Sets the fields of HSET or HMSET, and returns the number of new fields.
+#[inline(always)]
+fn set_fields(e: &mut Execution<'_, '_>) -> Result<usize, CommandError> {
     let (key, mut pairs) = (e.key(1), e.args[2..].chunks_exact(2));
     if !pairs.remainder().is_empty() {
         return Err(CommandError::Arity(e.spec.name));
     }
     let mut changes = Changes::default();
     let checked = pairs.try_for_each(|pair| changes.put(e, Element::new(pair[0], pair[1])));
-    let added = match checked.and_then(|()| changes.make(e, key, Hash)) {
-        Ok(changed) => changed.added,
+    match checked.and_then(|()| changes.make(e, key, Hash)) {
+        Ok(changed) => Ok(changed.added),
         // WRONGTYPE takes precedence over other errors, and the lookup counts as an access to the key. Successful
         // writes don't need this extra lookup.
-        Err(refusal) => return collection_at(e.keys, key, Hash).and(Err(refusal)),
-    };
-    match e.spec.name {
-        "hmset" => e.reply.ok(),
-        _ => e.reply.count(added as u64),
+        Err(refusal) => collection_at(e.keys, key, Hash).and(Err(refusal)),
     }
-    Ok(())
 }
 
 fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

@@ -1,6 +1,8 @@
 //! Keys of any kind: DEL, EXISTS, TYPE, RENAME, COPY, OBJECT, MEMORY USAGE.
 
+use super::events;
 use crate::command::error::CommandError;
+use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::number::database;
 use crate::command::size::stored_and_arguments;
@@ -19,10 +21,14 @@ const ENTRY_OVERHEAD_BYTES: usize = 36;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::BRIEF), del, "1.0.0", "Delete a key").with_keys(KeySpec::ALL).with_route(COUNTED),
+    CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::BRIEF), del, "1.0.0", "Delete a key")
+        .with_keys(KeySpec::ALL)
+        .with_route(COUNTED)
+        .with_events(Events::Deleted),
     CommandSpec::key(G, "unlink", -2, Flags::WRITE.and(Flags::FAST), del, "4.0.0", "Delete a key, as DEL does")
         .with_keys(KeySpec::ALL)
-        .with_route(COUNTED),
+        .with_route(COUNTED)
+        .with_events(Events::Deleted),
     CommandSpec::key(G, "exists", -2, READ, exists, "1.0.0", "Determine if a key exists")
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
@@ -30,31 +36,43 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED),
     CommandSpec::key(G, "type", 2, READ, kind, "1.0.0", "Determine the type stored at key"),
-    CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Rename a key").with_keys(KeySpec::TWO).with_size(stored_and_arguments),
+    CommandSpec::key(G, "rename", 3, Flags::WRITE, rename, "1.0.0", "Rename a key")
+        .with_keys(KeySpec::TWO)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "renamenx", 3, Flags::WRITE.and(Flags::FAST), renamenx, "1.0.0", "Rename a key, only if the new key does not exist")
         .with_keys(KeySpec::TWO)
-        .with_size(stored_and_arguments),
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::rename)),
     CommandSpec::key(G, "copy", -3, Flags::WRITE.and(Flags::DENYOOM), copy, "6.2.0", "Copy a key")
         .with_keys(KeySpec::TWO)
         .with_changes(Changes::Last)
-        .with_size(stored_and_arguments),
-    CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Move a key to another database").with_size(stored_and_arguments),
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::copy)),
+    CommandSpec::key(G, "move", 3, Flags::WRITE.and(Flags::FAST), move_key, "1.0.0", "Move a key to another database")
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::move_key)),
     CommandSpec::session(G, "object", -2, Flags::NONE, SessionOp::Help, "2.2.3", "A container for object introspection commands")
         .with_subcommands(&[
             CommandSpec::key(G, "object|encoding", 3, Flags::READONLY, encoding, "2.2.3", "Inspect the internal encoding of a Redis object")
-                .with_keys(KeySpec::SECOND),
+                .with_keys(KeySpec::SECOND)
+                .with_misses(Misses::Never),
             CommandSpec::key(G, "object|freq", 3, Flags::READONLY, freq, "4.0.0", "Get the logarithmic access frequency counter of a Redis object")
-                .with_keys(KeySpec::SECOND),
+                .with_keys(KeySpec::SECOND)
+                .with_misses(Misses::Never),
             CommandSpec::key(G, "object|idletime", 3, Flags::READONLY, idletime, "2.2.3", "Get the time since a Redis object was last accessed")
-                .with_keys(KeySpec::SECOND),
+                .with_keys(KeySpec::SECOND)
+                .with_misses(Misses::Never),
             CommandSpec::key(G, "object|refcount", 3, Flags::READONLY, refcount, "2.2.3", "Get the number of references to the value of the key")
-                .with_keys(KeySpec::SECOND),
+                .with_keys(KeySpec::SECOND)
+                .with_misses(Misses::Never),
             CommandSpec::session(G, "object|help", 2, Flags::NONE, SessionOp::Help, "6.2.0", "Show helpful text about the different subcommands"),
         ]),
     CommandSpec::session(Group::SERVER, "memory", -2, Flags::NONE, SessionOp::Help, "4.0.0", "A container for memory diagnostics commands")
         .with_subcommands(&[
             CommandSpec::key(Group::SERVER, "memory|usage", -3, Flags::READONLY, memory_usage, "4.0.0", "Estimate the memory usage of a key")
-                .with_keys(KeySpec::SECOND),
+                .with_keys(KeySpec::SECOND)
+                .with_misses(Misses::Never),
             CommandSpec::session(Group::SERVER, "memory|help", 2, Flags::NONE, SessionOp::Help, "4.0.0", "Show helpful text about the different subcommands"),
             CommandSpec::session(Group::SERVER, "memory|doctor", 2, Flags::STALE, SessionOp::MemoryDoctor, "4.0.0", "Outputs memory problems report"),
             CommandSpec::session(Group::SERVER, "memory|malloc-stats", 2, Flags::STALE, SessionOp::MemoryMallocStats, "4.0.0", "Show allocator internal stats"),

@@ -1,7 +1,9 @@
 //! DUMP and RESTORE, which move values between clusters, or between ringdove and Redis.
 
+use super::events;
 use crate::command::collections::{Changes, replace};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
+use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::list_of;
 use crate::command::spec::{CommandSpec, Flags, Group};
@@ -15,7 +17,8 @@ const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::UNFORESEEN);
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
-    CommandSpec::key(G, "restore", -4, WRITE, restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP."),
+    CommandSpec::key(G, "restore", -4, WRITE, restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
+        .with_events(Events::Custom(events::restore)),
 ];
 
 fn dump(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

@@ -1,6 +1,8 @@
 //! Expiry: the EXPIRE and TTL families.
 
+use super::events;
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::spec::{CommandSpec, Flags, Group};
 use crate::command::string::options::{ExpiryUnit, expiry};
@@ -15,15 +17,20 @@ const OPTION_BYTES_SHOWN: usize = 64;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "expire", -3, WRITE, expire, "1.0.0", "Set a key's time to live in seconds"),
-    CommandSpec::key(G, "pexpire", -3, WRITE, pexpire, "2.6.0", "Set a key's time to live in milliseconds"),
-    CommandSpec::key(G, "expireat", -3, WRITE, expireat, "1.2.0", "Set the expiration for a key as a UNIX timestamp"),
-    CommandSpec::key(G, "pexpireat", -3, WRITE, pexpireat, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds"),
+    CommandSpec::key(G, "expire", -3, WRITE, expire, "1.0.0", "Set a key's time to live in seconds")
+        .with_events(Events::Custom(events::expiry_change)),
+    CommandSpec::key(G, "pexpire", -3, WRITE, pexpire, "2.6.0", "Set a key's time to live in milliseconds")
+        .with_events(Events::Custom(events::expiry_change)),
+    CommandSpec::key(G, "expireat", -3, WRITE, expireat, "1.2.0", "Set the expiration for a key as a UNIX timestamp")
+        .with_events(Events::Custom(events::expiry_change)),
+    CommandSpec::key(G, "pexpireat", -3, WRITE, pexpireat, "2.6.0", "Set the expiration for a key as a UNIX timestamp specified in milliseconds")
+        .with_events(Events::Custom(events::expiry_change)),
     CommandSpec::key(G, "ttl", 2, READ, ttl, "1.0.0", "Get the time to live for a key in seconds"),
     CommandSpec::key(G, "pttl", 2, READ, pttl, "2.6.0", "Get the time to live for a key in milliseconds"),
     CommandSpec::key(G, "expiretime", 2, READ, expiretime, "7.0.0", "Get the expiration Unix timestamp for a key"),
     CommandSpec::key(G, "pexpiretime", 2, READ, pexpiretime, "7.0.0", "Get the expiration Unix timestamp for a key in milliseconds"),
-    CommandSpec::key(G, "persist", 2, WRITE, persist, "2.2.0", "Remove the expiration from a key"),
+    CommandSpec::key(G, "persist", 2, WRITE, persist, "2.2.0", "Remove the expiration from a key")
+        .with_events(Events::Changed("persist")),
 ];
 
 /// Truncates an unknown option to the prefix that the error message quotes.

@@ -8,6 +8,7 @@ pub(super) mod basic;
 pub(super) mod dump;
 #[cfg(test)]
 mod dump_tests;
+pub(super) mod events;
 pub(super) mod expiry;
 pub(super) mod scan;
 pub(super) mod sort;

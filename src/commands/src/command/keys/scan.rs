@@ -3,6 +3,7 @@
 //! These functions see one partition. [`Gather`](crate::command::Gather) combines their replies.
 
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use ringdove_core::database::DATABASES;
@@ -25,9 +26,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     walk(G, "keys", 2, LIST, keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
     walk(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
     walk(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
-    walk(Group::SERVER, "flushall", -1, FLUSH, flush_all, Gathering::AllOk, "1.0.0", "Remove all keys"),
+    walk(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Remove all keys")
+        .with_events(Events::Silent),
     CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Swaps two Redis databases"),
-    walk(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys"),
+    walk(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys")
+        .with_events(Events::Silent),
 ];
 
 #[allow(clippy::too_many_arguments, reason = "a row of the table")]

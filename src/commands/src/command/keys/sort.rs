@@ -2,6 +2,7 @@
 
 use crate::command::collections::{check_reply_len, store};
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::list_of;
 use crate::command::size::arguments;
@@ -23,7 +24,10 @@ const SORT: Flags = Flags::SHOWS.and(Flags::ANY_KEY).and(Flags::UNFORESEEN);
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(G, "sort", -2, SORT.and(Flags::WRITE).and(Flags::DENYOOM), |e| sort(e, true), "1.0.0", "Sort the elements in a list, set or sorted set")
-        .with_keys(KeySpec::FIRST.and(Movable::Stored(2))).with_changes(Changes::Others).with_size(sorted),
+        .with_keys(KeySpec::FIRST.and(Movable::Stored(2)))
+        .with_changes(Changes::Others)
+        .with_size(sorted)
+        .with_events(Events::Stored("sortstore")),
     CommandSpec::key(G, "sort_ro", -2, SORT.and(Flags::READONLY), |e| sort(e, false), "7.0.0", "Sort the elements in a list, set or sorted set. Read-only variant of SORT."),
 ];
 

@@ -3,16 +3,19 @@
 //! A list is stored as a collection in which each item's name is its *ordinal*, a big-endian `u64` that determines the
 //! order. Ordinals are assigned with gaps, so that an item can usually be inserted without renumbering its neighbours.
 
-use crate::command::blocking::{Sources, timeout_ms};
+use super::events;
+use crate::command::blocking::{AwaitedKeys, Sources, Until, timeout_ms};
 use crate::command::collections::{Changes, check_reply_len, collection_at, len, pop_count, remove_range};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
+use crate::command::events::Events;
 use crate::command::execution::Execution;
-use crate::command::size::stored_and_arguments;
+use crate::command::size::{ElementBound, stored_and_arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
+use ringdove_core::timeout::Timeout;
 use ringdove_store::EntryKind::List;
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
@@ -24,36 +27,81 @@ const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const PUSH: Flags = WRITE.and(Flags::FAST);
 const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS);
 const MOVE: Flags = WRITE.and(Flags::SHOWS);
-const WAIT: Flags = Flags::BLOCKING.and(Flags::SHOWS).and(Flags::WRITE);
+const MULTI_POP: Flags = Flags::WRITE.and(Flags::SHOWS);
 const L: Group = Group::LIST;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list"),
-    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list"),
-    CommandSpec::key(L, "lpushx", -3, PUSH, |e| push(e, End::Left, false), "2.2.0", "Prepend an element to a list, only if the list exists"),
-    CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "Append an element to a list, only if the list exists"),
-    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list"),
-    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list"),
+    CommandSpec::key(L, "lpush", -3, PUSH, |e| push(e, End::Left, true), "1.0.0", "Prepend one or multiple elements to a list")
+        .with_events(Events::Changed("lpush")),
+    CommandSpec::key(L, "rpush", -3, PUSH, |e| push(e, End::Right, true), "1.0.0", "Append one or multiple elements to a list")
+        .with_events(Events::Changed("rpush")),
+    CommandSpec::key(L, "lpushx", -3, PUSH, |e| push(e, End::Left, false), "2.2.0", "Prepend an element to a list, only if the list exists")
+        .with_events(Events::Changed("lpush")),
+    CommandSpec::key(L, "rpushx", -3, PUSH, |e| push(e, End::Right, false), "2.2.0", "Append an element to a list, only if the list exists")
+        .with_events(Events::Changed("rpush")),
+    CommandSpec::key(L, "lpop", -2, POP, |e| pop(e, End::Left), "1.0.0", "Remove and get the first elements in a list")
+        .with_events(Events::Changed("lpop"))
+        .with_elements(ElementBound::Count),
+    CommandSpec::key(L, "rpop", -2, POP, |e| pop(e, End::Right), "1.0.0", "Remove and get the last elements in a list")
+        .with_events(Events::Changed("rpop"))
+        .with_elements(ElementBound::Count),
     CommandSpec::key(L, "llen", 2, Flags::READONLY.and(Flags::FAST), |e| len(e, List), "1.0.0", "Get the length of a list"),
     CommandSpec::key(L, "lindex", 3, READ, lindex, "1.0.0", "Get an element from a list by its index"),
     CommandSpec::key(L, "lrange", 4, READ, lrange, "1.0.0", "Get a range of elements from a list")
         .with_read(&CollectionRead { kind: List, reply: |list, args, reply| write_range(list, limits(args)?, reply) }),
     CommandSpec::key(L, "lpos", -3, Flags::READONLY, lpos, "6.0.6", "Return the index of matching elements on a list"),
-    CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index"),
-    CommandSpec::key(L, "linsert", 5, WRITE, linsert, "2.2.0", "Insert an element before or after another element in a list").with_size(stored_and_arguments),
-    CommandSpec::key(L, "lrem", 4, Flags::WRITE, lrem, "1.0.0", "Remove elements from a list"),
-    CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Trim a list to the specified range"),
-    CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Pop an element from a list, push it to another list and return it").with_keys(KeySpec::TWO).with_size(stored_and_arguments),
-    CommandSpec::key(L, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "Remove the last element in a list, prepend it to another list and return it").with_keys(KeySpec::TWO).with_size(stored_and_arguments),
-    CommandSpec::key(L, "lmpop", -4, Flags::WRITE.and(Flags::SHOWS), |e| lmpop(e, 1, None), "7.0.0", "Pop elements from a list")
-        .with_keys(KeySpec::NONE.and(Movable::Counted(1))),
-    CommandSpec::key(L, "blpop", -3, WAIT, |e| bpop(e, End::Left), "2.0.0", "Remove and get the first element in a list, or block until one is available").with_keys(KeySpec::of_range(1, -2, 1)),
-    CommandSpec::key(L, "brpop", -3, WAIT, |e| bpop(e, End::Right), "2.0.0", "Remove and get the last element in a list, or block until one is available").with_keys(KeySpec::of_range(1, -2, 1)),
-    CommandSpec::key(L, "blmove", 6, WAIT.and(Flags::DENYOOM), |e| lmove(e, e.args[3], e.args[4], Some(e.args[5])), "6.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available").with_keys(KeySpec::TWO).with_size(stored_and_arguments),
-    CommandSpec::key(L, "brpoplpush", 4, WAIT.and(Flags::DENYOOM), |e| lmove(e, b"RIGHT", b"LEFT", Some(e.args[3])), "2.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available").with_keys(KeySpec::TWO).with_size(stored_and_arguments),
-    CommandSpec::key(L, "blmpop", -5, WAIT, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "Pop elements from a list, or block until one is available")
-        .with_keys(KeySpec::NONE.and(Movable::Counted(2))),
+    CommandSpec::key(L, "lset", 4, WRITE, lset, "1.0.0", "Set the value of an element in a list by its index")
+        .with_events(Events::Changed("lset")),
+    CommandSpec::key(L, "linsert", 5, WRITE.and(Flags::UNBOUNDED_WRITES), linsert, "2.2.0", "Insert an element before or after another element in a list")
+        .with_size(stored_and_arguments)
+        .with_events(Events::Changed("linsert"))
+        .with_elements(ElementBound::Zero),
+    CommandSpec::key(L, "lrem", 4, Flags::WRITE, lrem, "1.0.0", "Remove elements from a list")
+        .with_events(Events::Changed("lrem")),
+    CommandSpec::key(L, "ltrim", 4, Flags::WRITE, ltrim, "1.0.0", "Trim a list to the specified range")
+        .with_events(Events::Custom(events::ltrim)),
+    CommandSpec::key(L, "lmove", 5, MOVE, |e| lmove(e, e.args[3], e.args[4], None), "6.2.0", "Pop an element from a list, push it to another list and return it")
+        .with_keys(KeySpec::TWO)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::lmove))
+        .with_elements(ElementBound::Count),
+    CommandSpec::key(L, "rpoplpush", 3, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", None), "1.2.0", "Remove the last element in a list, prepend it to another list and return it")
+        .with_keys(KeySpec::TWO)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::rpoplpush))
+        .with_elements(ElementBound::Count),
+    CommandSpec::key(L, "lmpop", -4, MULTI_POP, |e| lmpop(e, 1, None), "7.0.0", "Pop elements from a list")
+        .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
+        .with_events(Events::Custom(events::lmpop))
+        .with_elements(ElementBound::Count),
+    CommandSpec::key(L, "blpop", -3, MULTI_POP, |e| bpop(e, End::Left), "2.0.0", "Remove and get the first element in a list, or block until one is available")
+        .with_keys(KeySpec::of_range(1, -2, 1))
+        .with_events(Events::Changed("lpop"))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
+    CommandSpec::key(L, "brpop", -3, MULTI_POP, |e| bpop(e, End::Right), "2.0.0", "Remove and get the last element in a list, or block until one is available")
+        .with_keys(KeySpec::of_range(1, -2, 1))
+        .with_events(Events::Changed("rpop"))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(List)),
+    CommandSpec::key(L, "blmove", 6, MOVE, |e| lmove(e, e.args[3], e.args[4], Some(e.args[5])), "6.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+        .with_keys(KeySpec::TWO)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::lmove))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
+    CommandSpec::key(L, "brpoplpush", 4, MOVE, |e| lmove(e, b"RIGHT", b"LEFT", Some(e.args[3])), "2.2.0", "Pop an element from a list, push it to another list and return it; or block until one is available")
+        .with_keys(KeySpec::TWO)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::rpoplpush))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::First, Until::Elements(List)),
+    CommandSpec::key(L, "blmpop", -5, MULTI_POP, |e| lmpop(e, 2, Some(e.args[1])), "7.0.0", "Pop elements from a list, or block until one is available")
+        .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
+        .with_events(Events::Custom(events::lmpop))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::Seconds(1), AwaitedKeys::All, Until::Elements(List)),
 ];
 
 /// The difference between the ordinals of consecutive items that are pushed at an end of the list.

@@ -3,13 +3,15 @@
 //! A lock is a separate kind of entry ([`Lock`]) that expires when its lease ends. The fencing tokens of a key always
 //! increase, so the protected resource can reject a former holder that didn't notice the end of its lease.
 
-use crate::command::blocking::lock_wait_ms;
+use crate::command::blocking::{AwaitedKeys, Until};
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Flags, Group};
 use ringdove_core::key::KeyRef;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
+use ringdove_core::timeout::{Timeout, parse_millis};
 use ringdove_core::token::FencingToken;
 use ringdove_store::Keyspace;
 use ringdove_store::value::lock::Lock;
@@ -20,10 +22,15 @@ const R: Group = Group::RINGDOVE;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(R, "rd.lock", 4, WRITE.and(Flags::DENYOOM), lock, "0.1.0", "Take a lock for an owner and a lease in milliseconds; its fencing token, or null if held by another. Tokens are three numbers, compared from the first on; later holders have greater ones"),
-    CommandSpec::key(R, "rd.lockwait", 5, WRITE.and(Flags::DENYOOM).and(Flags::BLOCKING).and(Flags::REPEATABLE), lock, "0.1.1", "As RD.LOCK, but wait while another client holds the lock, for a time in milliseconds"),
-    CommandSpec::key(R, "rd.unlock", 3, WRITE, unlock, "0.1.0", "Release a lock that the owner holds"),
-    CommandSpec::key(R, "rd.extend", 4, WRITE, extend, "0.1.0", "Renew the lease of a lock that the owner holds"),
+    CommandSpec::key(R, "rd.lock", 4, WRITE.and(Flags::DENYOOM), lock, "0.1.0", "Take a lock for an owner and a lease in milliseconds; its fencing token, or null if held by another. Tokens are three numbers, compared from the first on; later holders have greater ones")
+        .with_events(Events::Changed("set")),
+    CommandSpec::key(R, "rd.lockwait", 5, WRITE.and(Flags::DENYOOM).and(Flags::REPEATABLE), lock, "0.1.1", "As RD.LOCK, but wait while another client holds the lock, for a time in milliseconds")
+        .with_events(Events::Changed("set"))
+        .blocking(Timeout::Millis(4), AwaitedKeys::All, Until::Released),
+    CommandSpec::key(R, "rd.unlock", 3, WRITE, unlock, "0.1.0", "Release a lock that the owner holds")
+        .with_events(Events::Deleted),
+    CommandSpec::key(R, "rd.extend", 4, WRITE, extend, "0.1.0", "Renew the lease of a lock that the owner holds")
+        .with_events(Events::Changed("expire")),
     CommandSpec::key(R, "rd.lockinfo", 2, READ.and(Flags::SHOWS), lockinfo, "0.1.0", "The owner, fencing token and remaining milliseconds of a lock"),
 ];
 
@@ -50,6 +57,12 @@ fn lease_end(e: &Execution<'_, '_>, index: usize) -> Result<u64, CommandError> {
         .checked_add(lease_ms)
         .filter(|&at_ms| at_ms < 1 << 62)
         .ok_or(CommandError::Lease(e.spec.name))
+}
+
+/// Parses the timeout of RD.LOCKWAIT, in milliseconds. Returns 0 for RD.LOCK, which has no such argument.
+fn lock_wait_ms(args: &[&[u8]]) -> Result<u64, CommandError> {
+    let Some(wait_ms) = args.get(4) else { return Ok(0) };
+    parse_millis(wait_ms).ok_or(CommandError::NotInteger)
 }
 
 fn lock(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

@@ -1,6 +1,7 @@
 //! The rows of the command table for connection, server and cluster commands. Connections answer nearly all of these
 //! commands themselves, without a partition.
 
+use super::secrets;
 use crate::command::error::CommandError;
 use crate::command::keys::scan::{count_keys_in_slot, get_keys_in_slot};
 use crate::command::number::database;
@@ -24,8 +25,10 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(C, "echo", 2, FAST, Op::Echo, "1.0.0", "Echo the given string"),
     CommandSpec::session(C, "quit", -1, OPEN, Op::Quit, "1.0.0", "Close the connection"),
     CommandSpec::session(C, "reset", 1, OPEN, Op::Reset, "6.2.0", "Reset the connection"),
-    CommandSpec::session(C, "hello", -1, OPEN, Op::Hello, "6.0.0", "Handshake with Redis"),
-    CommandSpec::session(C, "auth", -2, OPEN, Op::Auth, "1.0.0", "Authenticate to the server"),
+    CommandSpec::session(C, "hello", -1, OPEN, Op::Hello, "6.0.0", "Handshake with Redis")
+        .with_secrets(secrets::hello),
+    CommandSpec::session(C, "auth", -2, OPEN, Op::Auth, "1.0.0", "Authenticate to the server")
+        .with_secrets(secrets::auth),
     CommandSpec::session(C, "select", 2, STALE.and(FAST), Op::Select, "1.0.0", "Change the selected database for the current connection"),
     CommandSpec::session(C, "multi", 1, QUIET.and(FAST), Op::Multi, "1.2.0", "Start a transaction: commands wait until EXEC"),
     CommandSpec::session(C, "exec", 1, QUIET, Op::Exec, "1.2.0", "Execute all commands issued after MULTI, atomically if their keys are of one slot"),
@@ -83,7 +86,8 @@ const CONFIG: &[CommandSpec] = &[
     CommandSpec::session(S, "config|get", -3, ADMIN, Op::ConfigGet, "2.0.0", "Get the values of configuration parameters"),
     help("config|help", "5.0.0"),
     CommandSpec::session(S, "config|resetstat", 2, ADMIN, Op::ConfigResetStat, "2.0.0", "Reset the stats returned by INFO"),
-    CommandSpec::session(S, "config|set", -4, ADMIN, Op::ConfigSet, "2.0.0", "Set configuration parameters to the given values"),
+    CommandSpec::session(S, "config|set", -4, ADMIN, Op::ConfigSet, "2.0.0", "Set configuration parameters to the given values")
+        .with_secrets(secrets::config_set),
 ];
 
 #[rustfmt::skip] // One row per line.

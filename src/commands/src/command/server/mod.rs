@@ -8,3 +8,4 @@ pub(super) mod introspection;
 pub(super) mod monitoring;
 pub(super) mod olric;
 pub(super) mod pubsub;
+mod secrets;

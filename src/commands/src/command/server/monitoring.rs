@@ -2,6 +2,7 @@
 //! Connections answer these commands without a partition.
 
 use super::basic::help;
+use super::secrets;
 use crate::command::spec::{CommandSpec, Flags, Group, SessionOp as Op};
 
 const STALE: Flags = Flags::STALE;
@@ -12,7 +13,9 @@ const S: Group = Group::SERVER;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::session(S, "acl", -2, Flags::NONE, Op::Help, "6.0.0", "A container for Access List Control commands").with_subcommands(ACL),
+    CommandSpec::session(S, "acl", -2, Flags::NONE, Op::Help, "6.0.0", "A container for Access List Control commands")
+        .with_subcommands(ACL)
+        .with_secrets(secrets::acl),
     CommandSpec::session(S, "function", -2, Flags::NONE, Op::Help, "7.0.0", "A container for function commands").with_subcommands(&[
         help("function|help", "7.0.0"),
         CommandSpec::session(S, "function|list", -2, QUIET, Op::FunctionList, "7.0.0", "List information about all the functions: there are none"),

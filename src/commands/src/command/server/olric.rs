@@ -7,7 +7,7 @@ use ringdove_core::key_spec::{Changes, KeySpec};
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::FAST);
 const GROW: Flags = WRITE.and(Flags::DENYOOM);
-const O: Group = Group::new("olric", "@keyspace");
+const O: Group = Group::untyped("olric", Some("@keyspace"));
 const K: Group = Group::CLUSTER;
 const S: Group = Group::SERVER;
 
@@ -55,6 +55,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(K, "cluster.routingtable", 1, Flags::STALE, Op::OlricRoutingTable, "0.1.1", "Get the owners of all partitions as Olric's clients understand them"),
     CommandSpec::session(S, "stats", -1, Flags::STALE, Op::OlricStats, "0.1.1", "Get figures of this node as JSON, under the names that Olric gives them"),
 ];
+
+/// Whether `name` begins like the names of Olric's map commands. `name` may be incomplete.
+pub(crate) fn has_dmap_prefix(name: &[u8]) -> bool {
+    name.get(..3).is_some_and(|start| start.eq_ignore_ascii_case(b"dm."))
+}
 
 const fn on_key(
     name: &'static str,

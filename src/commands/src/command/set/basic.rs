@@ -1,13 +1,15 @@
 //! Sets.
 
 use super::algebra::{Combination, Source};
+use super::events;
 use crate::command::collections::{
     Changes, check_reply_len, collection_at, contains, len, pop_count, positions, random, read, remove, scan,
     store as store_changes, store_shared,
 };
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
-use crate::command::size::{all_stored, arguments};
+use crate::command::size::{ElementBound, all_stored, arguments};
 use crate::command::spec::{CollectionRead, CommandSpec, Exec, Flags, Group, Route};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Changes as Changed, KeySpec, Movable};
@@ -25,16 +27,23 @@ const S: Group = Group::SET;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set"),
-    CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Remove one or more members from a set"),
+    CommandSpec::key(S, "sadd", -3, WRITE.and(Flags::FAST), sadd, "1.0.0", "Add one or more members to a set")
+        .with_events(Events::Changed("sadd")),
+    CommandSpec::key(S, "srem", -3, TAKE, |e| remove(e, Set), "1.0.0", "Remove one or more members from a set")
+        .with_events(Events::Changed("srem")),
     CommandSpec::key(S, "sismember", 3, READ_FAST, read, "1.0.0", "Determine if a given value is a member of a set")
         .with_read(&CollectionRead { kind: Set, reply: contains }),
     CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "Returns the membership associated with the given elements for a set"),
     CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set"),
     CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set"),
-    CommandSpec::key(S, "spop", -2, TAKE.and(Flags::SHOWS), spop, "1.0.0", "Remove and return one or multiple random members from a set"),
+    CommandSpec::key(S, "spop", -2, TAKE.and(Flags::SHOWS), spop, "1.0.0", "Remove and return one or multiple random members from a set")
+        .with_events(Events::Changed("spop"))
+        .with_elements(ElementBound::Count),
     CommandSpec::key(S, "srandmember", -2, READ, srandmember, "1.0.0", "Get one or multiple random members from a set"),
-    CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another").with_keys(KeySpec::TWO).with_size(arguments),
+    CommandSpec::key(S, "smove", 4, TAKE, smove, "1.0.0", "Move a member from one set to another")
+        .with_keys(KeySpec::TWO)
+        .with_size(arguments)
+        .with_events(Events::Custom(events::smove)),
     CommandSpec::key(S, "sscan", -3, READ, sscan, "2.8.0", "Incrementally iterate Set elements"),
     combine("sinter", READ, inter, "Intersect multiple sets"),
     combine("sunion", READ, union, "Add multiple sets"),
@@ -42,9 +51,12 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "sintercard", -3, Flags::READONLY, sintercard, "7.0.0", "Intersect multiple sets and return the cardinality of the result")
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_route(Route::Copies),
-    store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key"),
-    store("sunionstore", unionstore, "Add multiple sets and store the resulting set in a key"),
-    store("sdiffstore", diffstore, "Subtract multiple sets and store the resulting set in a key"),
+    store("sinterstore", interstore, "Intersect multiple sets and store the resulting set in a key")
+        .with_events(Events::Stored("sinterstore")),
+    store("sunionstore", unionstore, "Add multiple sets and store the resulting set in a key")
+        .with_events(Events::Stored("sunionstore")),
+    store("sdiffstore", diffstore, "Subtract multiple sets and store the resulting set in a key")
+        .with_events(Events::Stored("sdiffstore")),
 ];
 
 const fn combine(name: &'static str, flags: Flags, exec: Exec, summary: &'static str) -> CommandSpec {

@@ -3,5 +3,6 @@
 
 pub(super) mod algebra;
 pub(super) mod basic;
+mod events;
 #[cfg(test)]
 mod tests;

@@ -1,16 +1,20 @@
 //! Sorted sets: adding, reading, removing. Ranges are in `ranges.rs`, combinations in `combinations.rs`.
 
-use crate::command::blocking::timeout_ms;
+use super::events;
+use crate::command::blocking::{AwaitedKeys, Until, timeout_ms};
 use crate::command::collections::{
     Changes, collection_at, len, pop_count, random_with_values, read, remove, remove_range, scan,
 };
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::Execution;
 use crate::command::list::basic::pop_arguments;
+use crate::command::size::ElementBound;
 use crate::command::spec::{CollectionRead, CommandSpec, Flags, Group};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{KeySpec, Movable};
 use ringdove_core::resp::{Proto, ReplyWriter};
+use ringdove_core::timeout::Timeout;
 use ringdove_store::EntryKind::SortedSet;
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
@@ -21,28 +25,47 @@ pub(super) const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
 const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS);
-const WAIT: Flags = POP.and(Flags::BLOCKING);
 pub(super) const Z: Group = Group::SORTED_SET;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Z, "zadd", -4, WRITE, zadd, "1.2.0", "Add one or more members to a sorted set, or update its score if it already exists"),
-    CommandSpec::key(Z, "zincrby", 4, WRITE, zincrby, "1.2.0", "Increment the score of a member in a sorted set"),
-    CommandSpec::key(Z, "zrem", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, SortedSet), "1.2.0", "Remove one or more members from a sorted set"),
+    CommandSpec::key(Z, "zadd", -4, WRITE, zadd, "1.2.0", "Add one or more members to a sorted set, or update its score if it already exists")
+        .with_events(Events::Custom(events::zadd)),
+    CommandSpec::key(Z, "zincrby", 4, WRITE, zincrby, "1.2.0", "Increment the score of a member in a sorted set")
+        .with_events(Events::Changed("zincr")),
+    CommandSpec::key(Z, "zrem", -3, Flags::WRITE.and(Flags::FAST), |e| remove(e, SortedSet), "1.2.0", "Remove one or more members from a sorted set")
+        .with_events(Events::Changed("zrem")),
     CommandSpec::key(Z, "zcard", 2, READ_FAST, |e| len(e, SortedSet), "1.2.0", "Get the number of members in a sorted set"),
     CommandSpec::key(Z, "zscore", 3, READ_FAST, read, "1.2.0", "Get the score associated with the given member in a sorted set")
         .with_read(&CollectionRead { kind: SortedSet, reply: zscore }),
     CommandSpec::key(Z, "zmscore", -3, READ_FAST, zmscore, "6.2.0", "Get the score associated with the given members in a sorted set"),
     CommandSpec::key(Z, "zrank", -3, READ_FAST, |e| rank(e, false), "2.0.0", "Determine the index of a member in a sorted set"),
     CommandSpec::key(Z, "zrevrank", -3, READ_FAST, |e| rank(e, true), "2.0.0", "Determine the index of a member in a sorted set, with scores ordered from high to low"),
-    CommandSpec::key(Z, "zpopmin", -2, POP, |e| pop(e, false), "5.0.0", "Remove and return members with the lowest scores in a sorted set"),
-    CommandSpec::key(Z, "zpopmax", -2, POP, |e| pop(e, true), "5.0.0", "Remove and return members with the highest scores in a sorted set"),
-    CommandSpec::key(Z, "bzpopmin", -3, WAIT, |e| bpop(e, false), "5.0.0", "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available").with_keys(KeySpec::of_range(1, -2, 1)),
-    CommandSpec::key(Z, "bzpopmax", -3, WAIT, |e| bpop(e, true), "5.0.0", "Remove and return the member with the highest score from one or more sorted sets, or block until one is available").with_keys(KeySpec::of_range(1, -2, 1)),
+    CommandSpec::key(Z, "zpopmin", -2, POP, |e| pop(e, false), "5.0.0", "Remove and return members with the lowest scores in a sorted set")
+        .with_events(Events::Changed("zpopmin"))
+        .with_elements(ElementBound::Count),
+    CommandSpec::key(Z, "zpopmax", -2, POP, |e| pop(e, true), "5.0.0", "Remove and return members with the highest scores in a sorted set")
+        .with_events(Events::Changed("zpopmax"))
+        .with_elements(ElementBound::Count),
+    CommandSpec::key(Z, "bzpopmin", -3, POP, |e| bpop(e, false), "5.0.0", "Remove and return the member with the lowest score from one or more sorted sets, or block until one is available")
+        .with_keys(KeySpec::of_range(1, -2, 1))
+        .with_events(Events::Changed("zpopmin"))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
+    CommandSpec::key(Z, "bzpopmax", -3, POP, |e| bpop(e, true), "5.0.0", "Remove and return the member with the highest score from one or more sorted sets, or block until one is available")
+        .with_keys(KeySpec::of_range(1, -2, 1))
+        .with_events(Events::Changed("zpopmax"))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::SHOWS), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
-        .with_keys(KeySpec::NONE.and(Movable::Counted(1))),
-    CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::SHOWS).and(Flags::BLOCKING), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
-        .with_keys(KeySpec::NONE.and(Movable::Counted(2))),
+        .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
+        .with_events(Events::Custom(events::zmpop))
+        .with_elements(ElementBound::Count),
+    CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::SHOWS), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
+        .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
+        .with_events(Events::Custom(events::zmpop))
+        .with_elements(ElementBound::Count)
+        .blocking(Timeout::Seconds(1), AwaitedKeys::All, Until::Elements(SortedSet)),
     CommandSpec::key(Z, "zscan", -3, READ, zscan, "2.8.0", "Incrementally iterate sorted sets elements and associated scores"),
     CommandSpec::key(Z, "zrandmember", -2, READ, |e| random_with_values(e, SortedSet, "WITHSCORES"), "6.2.0", "Get one or multiple random elements from a sorted set"),
 ];
@@ -82,12 +105,12 @@ pub(in crate::command) struct AddOptions {
     gt: bool,
     lt: bool,
     pub ch: bool,
-    incr: bool,
+    pub incr: bool,
 }
 
 impl AddOptions {
     /// Parses the leading options, and returns them with the number of arguments consumed.
-    fn parse(args: &[&[u8]]) -> (AddOptions, usize) {
+    pub(super) fn parse(args: &[&[u8]]) -> (AddOptions, usize) {
         let mut options = AddOptions::default();
         for (count, word) in args.iter().enumerate() {
             match word.to_ascii_uppercase().as_slice() {

@@ -4,6 +4,7 @@
 use super::basic::{READ, Z, array_len, parse_score, write_member};
 use crate::command::collections::{Changes, check_reply_len, store, store_shared};
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::set::algebra::{Combination, Source, len_of, members};
 use crate::command::size::all_stored;
@@ -23,9 +24,12 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     read("zinter", |e| reply(e, Combination::Inter), "6.2.0", "Intersect multiple sorted sets"),
     read("zdiff", |e| reply(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets"),
     read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result"),
-    write("zunionstore", |e| keep(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key"),
-    write("zinterstore", |e| keep(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key"),
-    write("zdiffstore", |e| keep(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key"),
+    write("zunionstore", |e| keep(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key")
+        .with_events(Events::Stored("zunionstore")),
+    write("zinterstore", |e| keep(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key")
+        .with_events(Events::Stored("zinterstore")),
+    write("zdiffstore", |e| keep(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key")
+        .with_events(Events::Stored("zdiffstore")),
 ];
 
 const fn read(name: &'static str, exec: Exec, since: &'static str, summary: &'static str) -> CommandSpec {

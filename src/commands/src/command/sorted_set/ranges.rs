@@ -5,6 +5,7 @@ use crate::command::collections::{
     Changes, check_reply_len, collection_at, remove_range, store, store_shared,
 };
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
+use crate::command::events::Events;
 use crate::command::execution::{Execution, check_unguarded};
 use crate::command::list::basic::range_of;
 use crate::command::size::stored_and_arguments;
@@ -25,7 +26,10 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
         .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| Wanted::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
     CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
-        .with_keys(KeySpec::TWO).with_changes(Changed::First).with_size(stored_and_arguments),
+        .with_keys(KeySpec::TWO)
+        .with_changes(Changed::First)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Stored("zrangestore")),
     CommandSpec::key(Z, "zrevrange", -4, READ, |e| zrange(e, Options::of(By::Rank, true), false), "1.2.0", "Return a range of members in a sorted set, by index, with scores ordered from high to low"),
     CommandSpec::key(Z, "zrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, false), false), "1.0.5", "Return a range of members in a sorted set, by score"),
     CommandSpec::key(Z, "zrevrangebyscore", -4, READ, |e| zrange(e, Options::of(By::Score, true), false), "2.2.0", "Return a range of members in a sorted set, by score, with scores ordered from high to low"),
@@ -33,9 +37,12 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zrevrangebylex", -4, READ, |e| zrange(e, Options::of(By::Name, true), false), "2.8.9", "Return a range of members in a sorted set, by lexicographical range, ordered from higher to lower strings."),
     CommandSpec::key(Z, "zcount", 4, COUNT, |e| count(e, By::Score), "2.0.0", "Count the members in a sorted set with scores within the given values"),
     CommandSpec::key(Z, "zlexcount", 4, COUNT, |e| count(e, By::Name), "2.8.9", "Count the number of members in a sorted set between a given lexicographical range"),
-    CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes"),
-    CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Remove all members in a sorted set within the given scores"),
-    CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Remove all members in a sorted set between the given lexicographical range"),
+    CommandSpec::key(Z, "zremrangebyrank", 4, Flags::WRITE, |e| remove(e, By::Rank), "2.0.0", "Remove all members in a sorted set within the given indexes")
+        .with_events(Events::Changed("zremrangebyrank")),
+    CommandSpec::key(Z, "zremrangebyscore", 4, Flags::WRITE, |e| remove(e, By::Score), "1.2.0", "Remove all members in a sorted set within the given scores")
+        .with_events(Events::Changed("zremrangebyscore")),
+    CommandSpec::key(Z, "zremrangebylex", 4, Flags::WRITE, |e| remove(e, By::Name), "2.8.9", "Remove all members in a sorted set between the given lexicographical range")
+        .with_events(Events::Changed("zremrangebylex")),
 ];
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]

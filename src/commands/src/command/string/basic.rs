@@ -1,8 +1,11 @@
 //! Whole strings: SET, GET and their relatives.
 
+use super::events;
 use super::options::{ExpiryUnit, Grammar, SetOptions, positive_expiry};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
+use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, StringEntry, check_unguarded, reply_value, string_at};
+use crate::command::keys::events::expiry_change;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
 use ringdove_core::key_spec::KeySpec;
 
@@ -15,21 +18,34 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "get", 2, PLAIN_READ, get, "1.0.0", "Get the value of a key"),
-    CommandSpec::key(S, "set", -3, WRITE.and(Flags::BRIEF).and(Flags::SHOWS), set, "1.0.0", "Set the string value of a key"),
-    CommandSpec::key(S, "setnx", 3, WRITE_FAST, setnx, "1.0.0", "Set the value of a key, only if the key does not exist"),
-    CommandSpec::key(S, "setex", 4, WRITE.and(Flags::BRIEF), setex, "2.0.0", "Set the value and expiration of a key"),
-    CommandSpec::key(S, "psetex", 4, WRITE.and(Flags::BRIEF), psetex, "2.6.0", "Set the value and expiration in milliseconds of a key"),
-    CommandSpec::key(S, "getset", 3, WRITE_FAST.and(Flags::SHOWS), getset, "1.0.0", "Set the string value of a key and return its old value"),
-    CommandSpec::key(S, "getdel", 2, Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS), getdel, "6.2.0", "Get the value of a key and delete the key"),
-    CommandSpec::key(S, "getex", -2, Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS), getex, "6.2.0", "Get the value of a key and optionally set its expiration"),
+    CommandSpec::key(S, "set", -3, WRITE.and(Flags::BRIEF).and(Flags::OPTION_RETURNS_VALUES), set, "1.0.0", "Set the string value of a key")
+        .with_events(Events::Custom(events::set))
+        .with_misses(Misses::If(events::has_get_option)),
+    CommandSpec::key(S, "setnx", 3, WRITE_FAST, setnx, "1.0.0", "Set the value of a key, only if the key does not exist")
+        .with_events(Events::Changed("set")),
+    CommandSpec::key(S, "setex", 4, WRITE.and(Flags::BRIEF), setex, "2.0.0", "Set the value and expiration of a key")
+        .with_events(Events::Custom(events::setex)),
+    CommandSpec::key(S, "psetex", 4, WRITE.and(Flags::BRIEF), psetex, "2.6.0", "Set the value and expiration in milliseconds of a key")
+        .with_events(Events::Custom(events::setex)),
+    CommandSpec::key(S, "getset", 3, WRITE_FAST.and(Flags::SHOWS), getset, "1.0.0", "Set the string value of a key and return its old value")
+        .with_events(Events::Changed("set"))
+        .with_misses(Misses::AllKeys),
+    CommandSpec::key(S, "getdel", 2, Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS), getdel, "6.2.0", "Get the value of a key and delete the key")
+        .with_events(Events::Deleted)
+        .with_misses(Misses::AllKeys),
+    CommandSpec::key(S, "getex", -2, Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS), getex, "6.2.0", "Get the value of a key and optionally set its expiration")
+        .with_events(Events::Custom(expiry_change))
+        .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "mget", -2, PLAIN_READ, mget, "1.0.0", "Get the values of all the given keys")
         .with_keys(KeySpec::ALL)
         .with_route(Route::PerKey(Gathering::Concat)),
     CommandSpec::key(S, "mset", -3, WRITE, mset, "1.0.1", "Set multiple keys to multiple values")
         .with_keys(KeySpec::PAIRS)
-        .with_route(Route::PerKey(Gathering::AllOk)),
+        .with_route(Route::PerKey(Gathering::AllOk))
+        .with_events(Events::Custom(events::mset)),
     CommandSpec::key(S, "msetnx", -3, WRITE, msetnx, "1.0.1", "Set multiple keys to multiple values, only if none of the keys exist")
-        .with_keys(KeySpec::PAIRS),
+        .with_keys(KeySpec::PAIRS)
+        .with_events(Events::Custom(events::mset)),
 ];
 
 pub(super) fn get(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {

@@ -1,7 +1,9 @@
 //! Integers of any width within a string: BITFIELD and BITFIELD_RO.
 
 use super::bits::{B, bytes_at, offset};
+use super::events;
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, string_at};
 use crate::command::size::arguments;
 use crate::command::spec::{CommandSpec, Flags};
@@ -11,7 +13,9 @@ use ringdove_store::Value;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings").with_size(up_to_last),
+    CommandSpec::key(B, "bitfield", -2, Flags::WRITE.and(Flags::DENYOOM), bitfield, "3.2.0", "Perform arbitrary bitfield integer operations on strings")
+        .with_size(up_to_last)
+        .with_events(Events::Custom(events::bitfield)),
     CommandSpec::key(B, "bitfield_ro", -2, Flags::READONLY.and(Flags::FAST), bitfield_ro, "6.0.0", "Perform arbitrary bitfield integer operations on strings. Read-only variant of BITFIELD"),
 ];
 

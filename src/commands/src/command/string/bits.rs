@@ -1,6 +1,7 @@
 //! Strings as arrays of bits: GETBIT, SETBIT, BITCOUNT, BITPOS, BITOP. (BITFIELD is in `bit_fields.rs`.)
 
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, StringEntry, check_unguarded, string_at};
 use crate::command::size::{arguments, stored_and_arguments};
 use crate::command::spec::{CommandSpec, Flags, Group};
@@ -12,16 +13,21 @@ use ringdove_store::{Keyspace, Value};
 
 const READ: Flags = Flags::READONLY;
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
-pub(super) const B: Group = Group::new("bitmap", "@bitmap");
+pub(super) const B: Group = Group::of_strings("bitmap", "@bitmap");
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(B, "getbit", 3, READ.and(Flags::FAST), getbit, "2.2.0", "Returns the bit value at offset in the string value stored at key"),
-    CommandSpec::key(B, "setbit", 4, WRITE, setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key").with_size(up_to_offset),
+    CommandSpec::key(B, "setbit", 4, WRITE, setbit, "2.2.0", "Sets or clears the bit at offset in the string value stored at key")
+        .with_size(up_to_offset)
+        .with_events(Events::Changed("setbit")),
     CommandSpec::key(B, "bitcount", -2, READ, bitcount, "2.6.0", "Count set bits in a string"),
     CommandSpec::key(B, "bitpos", -3, READ, bitpos, "2.8.7", "Find first bit set or clear in a string"),
     CommandSpec::key(B, "bitop", -4, WRITE, bitop, "2.6.0", "Perform bitwise operations between strings")
-        .with_keys(KeySpec::of_range(2, -1, 1)).with_changes(Changed::First).with_size(stored_and_arguments),
+        .with_keys(KeySpec::of_range(2, -1, 1))
+        .with_changes(Changed::First)
+        .with_size(stored_and_arguments)
+        .with_events(Events::Stored("set")),
 ];
 
 /// The size bound of SETBIT, which pads the string with zeros up to its offset.

@@ -2,6 +2,7 @@
 
 use super::long_double::Extended;
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, string_at};
 use crate::command::size::arguments;
 use crate::command::spec::{CommandSpec, Flags, Group};
@@ -13,11 +14,17 @@ const S: Group = Group::STRING;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "incr", 2, WRITE, incr, "1.0.0", "Increment the integer value of a key by one"),
-    CommandSpec::key(S, "decr", 2, WRITE, decr, "1.0.0", "Decrement the integer value of a key by one"),
-    CommandSpec::key(S, "incrby", 3, WRITE, incrby, "1.0.0", "Increment the integer value of a key by the given amount"),
-    CommandSpec::key(S, "decrby", 3, WRITE, decrby, "1.0.0", "Decrement the integer value of a key by the given number"),
-    CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::SHOWS), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount").with_size(float),
+    CommandSpec::key(S, "incr", 2, WRITE, incr, "1.0.0", "Increment the integer value of a key by one")
+        .with_events(Events::Changed("incrby")),
+    CommandSpec::key(S, "decr", 2, WRITE, decr, "1.0.0", "Decrement the integer value of a key by one")
+        .with_events(Events::Changed("incrby")),
+    CommandSpec::key(S, "incrby", 3, WRITE, incrby, "1.0.0", "Increment the integer value of a key by the given amount")
+        .with_events(Events::Changed("incrby")),
+    CommandSpec::key(S, "decrby", 3, WRITE, decrby, "1.0.0", "Decrement the integer value of a key by the given number")
+        .with_events(Events::Changed("incrby")),
+    CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::SHOWS), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount")
+        .with_size(float)
+        .with_events(Events::Changed("incrbyfloat")),
 ];
 
 /// An upper bound on the length of INCRBYFLOAT's result, which can be much longer than its arguments (as for `1e4000`).

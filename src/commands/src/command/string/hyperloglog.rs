@@ -4,20 +4,27 @@
 //! Sketches are strings in Redis's format, so they can be moved between ringdove and Redis.
 
 use crate::command::error::CommandError;
+use crate::command::events::{Events, Misses};
 use crate::command::execution::{Execution, string_at};
 use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use ringdove_core::key_spec::{Changes as Changed, KeySpec};
 use ringdove_store::Value;
 
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
-const H: Group = Group::new("hyperloglog", "@hyperloglog");
+const H: Group = Group::of_strings("hyperloglog", "@hyperloglog");
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Adds the specified elements to the specified HyperLogLog.").with_size(sketch),
+    CommandSpec::key(H, "pfadd", -2, WRITE.and(Flags::FAST), pfadd, "2.8.9", "Adds the specified elements to the specified HyperLogLog.")
+        .with_size(sketch)
+        .with_events(Events::Changed("pfadd")),
     CommandSpec::key(H, "pfcount", -2, Flags::READONLY, pfcount, "2.8.9", "Return the approximated cardinality of the set(s) observed by the HyperLogLog at key(s).").with_keys(KeySpec::ALL).with_route(Route::Copies),
     CommandSpec::key(H, "pfmerge", -2, WRITE, pfmerge, "2.8.9", "Merge N different HyperLogLogs into a single one.")
-        .with_keys(KeySpec::ALL).with_changes(Changed::First).with_size(sketch),
+        .with_keys(KeySpec::ALL)
+        .with_changes(Changed::First)
+        .with_size(sketch)
+        .with_events(Events::Changed("pfadd"))
+        .with_misses(Misses::AllKeys),
 ];
 
 fn sketch(_: &[&[u8]], stored: usize) -> usize {

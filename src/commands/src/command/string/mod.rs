@@ -8,6 +8,7 @@ pub(super) mod bit_fields;
 pub(super) mod bits;
 pub(super) mod cas;
 pub(super) mod counters;
+mod events;
 pub(super) mod hyperloglog;
 pub(super) mod lcs;
 pub(super) mod long_double;

@@ -1,6 +1,8 @@
 //! Parts of strings: APPEND, STRLEN, GETRANGE, SETRANGE.
 
+use super::events;
 use crate::command::error::CommandError;
+use crate::command::events::Events;
 use crate::command::execution::{Execution, string_at};
 use crate::command::size::stored_and_arguments;
 use crate::command::spec::{CommandSpec, Flags, Group};
@@ -13,11 +15,15 @@ const S: Group = Group::STRING;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(S, "append", 3, WRITE.and(Flags::FAST), append, "2.0.0", "Append a value to a key").with_size(stored_and_arguments),
+    CommandSpec::key(S, "append", 3, WRITE.and(Flags::FAST), append, "2.0.0", "Append a value to a key")
+        .with_size(stored_and_arguments)
+        .with_events(Events::Custom(events::append)),
     CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Get the length of the value stored in a key"),
     CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::SHOWS), getrange, "2.4.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::SHOWS), getrange, "1.0.0", "Get a substring of the string stored at a key"),
-    CommandSpec::key(S, "setrange", 4, WRITE, setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset").with_size(patched),
+    CommandSpec::key(S, "setrange", 4, WRITE, setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
+        .with_size(patched)
+        .with_events(Events::Changed("setrange")),
 ];
 
 /// The size bound of SETRANGE, which pads the string with zeros up to its offset.

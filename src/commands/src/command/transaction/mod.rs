@@ -14,12 +14,13 @@ pub use list::CommandList;
 
 use super::blocking::Sources;
 use super::error::CommandError;
+use super::events::Events;
 use super::execution::{Execution, Request, execute};
 use super::keys::scan::slot_argument;
 use super::number::database;
 use super::plan::common_slot;
 use super::server::basic::{answer_anywhere, is_answered_anywhere};
-use super::spec::{CommandSpec, Exec, Flags, Group, Route, SessionOp};
+use super::spec::{CommandSpec, Exec, Flags, Gathering, Group, Route, SessionOp};
 use super::table::resolve;
 use list::next_command;
 use ringdove_core::database::{DatabaseMaps, Spread};
@@ -51,6 +52,8 @@ const fn mode(name: &'static str, flags: Flags, summary: &'static str) -> Comman
     CommandSpec::key(R, name, -4, flags, exec, "0.1.0", summary)
         .with_keys(KeySpec::NONE)
         .with_route(Route::Slot)
+        // Each command of the transaction sends its own events.
+        .with_events(Events::Silent)
 }
 
 /// Where a command in a transaction has to run.
@@ -104,11 +107,9 @@ pub fn place_of(
 /// The single slot in which a command on the whole keyspace can run, if there is one. SCAN is excluded, because a
 /// partition's reply to SCAN has a different format from the reply to the client.
 fn only_slot(spec: &CommandSpec, spread: Spread) -> Option<Slot> {
-    match spec.name {
-        "dbsize" | "keys" | "randomkey" | "flushdb" => spread.together(),
-        "flushall" if spread.partitions == 1 => spread.together(),
-        _ => None,
-    }
+    let is_scan = spec.route == Route::PerPartition(Gathering::Scan);
+    let spans_partitions = spec.flags.has(Flags::ALL_DATABASES) && spread.partitions > 1;
+    spread.together().filter(|_| !is_scan && !spans_partitions)
 }
 
 /// A command of a transaction.

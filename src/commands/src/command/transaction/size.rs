@@ -6,13 +6,12 @@
 
 use super::Part;
 use crate::command::error::CommandError;
-use crate::command::spec::{CommandSpec, Flags, Group};
+use crate::command::spec::{CommandSpec, Flags};
 use ringdove_core::hashed_map::HashedMap;
 use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Access, Changes};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
-use ringdove_core::number::parse_integer;
 use ringdove_store::record::TOGETHER_BYTES_MAX;
 use ringdove_store::{Keyspace, ReplyLen};
 
@@ -68,7 +67,7 @@ pub(super) fn check<'a>(
             continue;
         }
         let (mut stored, mut longest_stored, mut longest_element) = (0, 0, 0);
-        let elements_max = part.elements_max();
+        let elements_max = spec.elements.of(args);
         for (key, access) in spec.accesses(args).map(|(key, access)| (KeyRef::new(map, key), access)) {
             let length = *lengths.entry(key.hash).or_insert_with(|| keys.reply_len(&key));
             // The old value of a destination key doesn't count, because the command replaces it.
@@ -143,8 +142,11 @@ impl Part<'_> {
     /// True if the reply may contain stored values whose size must be estimated in advance.
     fn shows_values(&self) -> bool {
         let is_left_out = self.is_measured() && !self.spec.is_write();
-        // Exclude a SET without options, because only SET with GET returns the old value.
-        self.spec.flags.has(Flags::SHOWS) && !is_left_out && (self.args.len() > 3 || self.spec.name != "set")
+        let Part { spec, args } = self;
+        let has_options = args.len() > spec.args_min();
+        let returns_values =
+            spec.flags.has(Flags::SHOWS) || (has_options && spec.flags.has(Flags::OPTION_RETURNS_VALUES));
+        returns_values && !is_left_out
     }
 
     /// Whether the reply is measured when the command has run, and replaced by an error if it is too long.
@@ -161,28 +163,11 @@ impl Part<'_> {
     pub(super) fn writes_unforeseen(&self) -> bool {
         let flags = self.spec.flags;
         let removes = self.spec.group.element.is_some() && !flags.has(Flags::DENYOOM);
-        flags.has(Flags::UNFORESEEN) || removes || self.stores_sets() || self.spec.name == "linsert"
+        flags.has_any(Flags::UNFORESEEN | Flags::UNBOUNDED_WRITES) || removes || self.stores_sets()
     }
 
     /// True for SUNIONSTORE, ZRANGESTORE and similar commands.
     fn stores_sets(&self) -> bool {
         self.spec.group.element.is_some() && self.spec.changes == Changes::First
-    }
-
-    /// An upper bound on the number of stored elements per key that the command returns or rewrites: the number of
-    /// elements that it names, or the count of a pop. `usize::MAX` if there is no bound.
-    fn elements_max(&self) -> usize {
-        let Part { spec, args } = self;
-        if spec.group == Group::HASH {
-            return args.len();
-        }
-        if spec.name == "linsert" {
-            return 0;
-        }
-        if spec.group.element.is_none() || !spec.flags.has(Flags::SHOWS) {
-            return usize::MAX;
-        }
-        let counts = args[2..].iter().filter_map(|arg| usize::try_from(parse_integer(arg)?).ok());
-        counts.max().unwrap_or(0).max(1)
     }
 }

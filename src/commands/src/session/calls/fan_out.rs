@@ -2,7 +2,7 @@
 //! partitions and combines the replies.
 
 use super::{Begun, Command};
-use crate::command::{AtOnce, Gather, Gathering, Step};
+use crate::command::{AtOnce, Flags, Gather, Gathering, Step};
 use crate::op::{Op, Submitted};
 use crate::session::backend::Backend;
 use crate::session::batch::{Key, locate};
@@ -39,7 +39,7 @@ impl FanOut {
     /// A command of which no part has run yet.
     pub(super) fn new(gather: Box<Gather>, command: &Command<'_>, first: OpId) -> FanOut {
         let &Command { spec, map, proto, .. } = command;
-        let is_about_all = spec.is_about_all_databases() && map.database().is_some();
+        let is_about_all = spec.flags.has(Flags::ALL_DATABASES) && map.database().is_some();
         let map = if is_about_all { MapId(0) } else { map };
         FanOut {
             gather,

@@ -2,7 +2,7 @@
 //! defines.
 
 use super::{Connection, Pending, Pipeline, State, op_id};
-use crate::command::{CommandError, DMapOp};
+use crate::command::{CommandError, DMapOp, has_dmap_prefix};
 use crate::session::backend::Backend;
 use crate::session::olric::{Progress, Translation, map_name};
 use crate::session::{Host, OpId};
@@ -30,7 +30,7 @@ const ARGS_TO_ANSWER: usize = 3;
 pub(super) fn is_of_olric(command: &[u8]) -> bool {
     // The first three lines: the number of arguments, the length of the first, and the first.
     let name = command.split(|&byte| byte == b'\n').nth(2);
-    name.and_then(|name| name.get(..3)).is_some_and(|start| start.eq_ignore_ascii_case(b"dm."))
+    name.is_some_and(has_dmap_prefix)
 }
 
 impl Pipeline {

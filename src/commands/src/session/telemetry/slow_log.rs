@@ -1,5 +1,6 @@
 //! The slow log: the latest slow commands, as SLOWLOG shows them.
 
+use crate::command::is_secret;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 
@@ -77,26 +78,6 @@ fn word_of(args: &[&[u8]], at: usize, len: usize) -> Vec<u8> {
         shown.extend_from_slice(format!("... ({} more bytes)", len - shown.len()).as_bytes());
     }
     shown
-}
-
-/// Whether an argument may be a password, or reveal one.
-fn is_secret(args: &[&[u8]], at: usize) -> bool {
-    let is =
-        |at: usize, word: &str| args.get(at).is_some_and(|arg| arg.eq_ignore_ascii_case(word.as_bytes()));
-    if is(0, "auth") || is(0, "acl") && is(1, "setuser") {
-        return at > 0;
-    }
-    if is(0, "hello") {
-        // `AUTH user password`: hides everything after AUTH, in case it is mistyped.
-        return (1..at).any(|before| is(before, "auth"));
-    }
-    if is(0, "config") && is(1, "set") {
-        let name = if at.is_multiple_of(2) { None } else { args.get(at - 1) };
-        let name = name.map(|name| name.to_ascii_lowercase()).unwrap_or_default();
-        let tells = |part: &str| name.windows(part.len()).any(|window| window == part.as_bytes());
-        return at > 2 && ["pass", "auth", "secret", "key"].into_iter().any(tells);
-    }
-    false
 }
 
 /// Like [`shown`], for a command of which only the first RESP bytes were kept.

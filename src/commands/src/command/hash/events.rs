@@ -1,0 +1,40 @@
+//! Keyspace events of the hash commands that need more than an event name in their rows.
+
+use crate::command::events::Notifier;
+use crate::command::string::options::unit_of;
+
+/// Sends the events of HEXPIRE and its variants.
+pub(super) fn hexpire(n: &mut Notifier<'_, '_>) {
+    send_expiry_change(n, Some("hexpire"));
+}
+
+/// Sends the events of HGETEX, which either sets or removes the expiry of fields.
+pub(super) fn hgetex(n: &mut Notifier<'_, '_>) {
+    let persists = n.args[2..].iter().any(|arg| arg.eq_ignore_ascii_case(b"PERSIST"));
+    send_expiry_change(n, Some(if persists { "hpersist" } else { "hexpire" }));
+}
+
+/// Sends the events of HSETEX: `hset`, and then the event of the expiry if there is one.
+pub(super) fn hsetex(n: &mut Notifier<'_, '_>) {
+    let hash = &n.keys[0];
+    if hash.has_changed() {
+        n.send_if_created(hash);
+        n.send("hset", hash.key);
+        let sets_expiry = n.args[2..].iter().any(|arg| unit_of(arg).is_some());
+        send_expiry_change(n, sets_expiry.then_some("hexpire"));
+    }
+}
+
+/// Sends `event` if the hash changed. Sends `hdel` instead if an expiry in the past deleted fields.
+fn send_expiry_change(n: &mut Notifier<'_, '_>, event: Option<&'static str>) {
+    let hash = &n.keys[0];
+    if !hash.has_changed() {
+        return;
+    }
+    if hash.growth() < 0 {
+        n.send("hdel", hash.key);
+    } else if let Some(event) = event {
+        n.send(event, hash.key);
+    }
+    n.send_if_deleted(hash);
+}

@@ -1,0 +1,62 @@
+//! Keyspace events of the string commands that need more than an event name in their rows.
+
+use super::options::unit_of;
+use crate::command::events::Notifier;
+use ringdove_core::notifications::Classes;
+
+/// Sends the events of SET, which sets an expiry only if it has an option such as EX.
+pub(super) fn set(n: &mut Notifier<'_, '_>) {
+    send_set(n, n.args[3..].iter().any(|arg| unit_of(arg).is_some()));
+}
+
+/// Sends the events of SETEX and PSETEX.
+pub(super) fn setex(n: &mut Notifier<'_, '_>) {
+    send_set(n, true);
+}
+
+fn send_set(n: &mut Notifier<'_, '_>, sets_expiry: bool) {
+    let string = &n.keys[0];
+    // An expiry in the past deletes the key at once.
+    let has_expired = string.after.is_none() && sets_expiry && !n.replied_null();
+    if !string.has_changed() && !has_expired {
+        return;
+    }
+    if string.before.is_none() {
+        n.send_new(string.key);
+    }
+    n.send("set", string.key);
+    if sets_expiry {
+        n.send_as(Classes::GENERIC, "expire", string.key);
+    }
+    if has_expired {
+        n.send_as(Classes::EXPIRED, "expired", string.key);
+    }
+}
+
+/// Whether SET has the option GET, with which it reads the old value.
+pub(super) fn has_get_option(args: &[&[u8]]) -> bool {
+    args.iter().skip(3).any(|arg| arg.eq_ignore_ascii_case(b"GET"))
+}
+
+/// MSET and MSETNX send one event per pair, even if a key occurs twice.
+pub(super) fn mset(n: &mut Notifier<'_, '_>) {
+    for key in n.keys {
+        n.send_if_changed("set", key);
+    }
+}
+
+/// APPEND sends its event even if it appends an empty string.
+pub(super) fn append(n: &mut Notifier<'_, '_>) {
+    n.send_if_created(&n.keys[0]);
+    n.send("append", n.keys[0].key);
+}
+
+/// BITFIELD sends no event if all of its writes failed, although the string may have grown. A failed write replies
+/// with null.
+pub(super) fn bitfield(n: &mut Notifier<'_, '_>) {
+    let is_write = |arg: &&&[u8]| arg.eq_ignore_ascii_case(b"SET") || arg.eq_ignore_ascii_case(b"INCRBY");
+    let nulls = n.reply.split(|&byte| byte == b'\n').filter(|line| matches!(*line, b"$-1\r" | b"_\r"));
+    if nulls.count() != n.args.iter().skip(2).filter(is_write).count() {
+        n.send_if_changed("setbit", &n.keys[0]);
+    }
+}
