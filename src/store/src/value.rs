@@ -3,6 +3,8 @@
 //!
 //! Commands and the store exchange [`Value`]s. Only the file of its kind interprets the bytes of a value. Other code
 //! can read its type name and length, and copy it unchanged.
+//!
+//! To add a kind, create a file that defines its [`Traits`], including its RDB encoding, and list the file in `kinds!`.
 
 pub mod collection;
 pub mod hash;
@@ -13,9 +15,11 @@ pub mod sample;
 pub mod set;
 pub mod sorted_set;
 pub mod string;
+pub(crate) mod unsupported;
 
 use crate::due::NEVER_S;
 use crate::elements::{Elements, Order, packed};
+use crate::rdb::Codec;
 use ringdove_core::large::LargeValue;
 use xxhash_rust::xxh3::xxh3_64;
 
@@ -31,6 +35,8 @@ pub struct Traits {
     order: Option<Order>,
     /// The reply to OBJECT ENCODING.
     encoding: fn(&Value<'_>) -> &'static str,
+    /// The encoding for DUMP, RESTORE and backups; `None` if Redis has no such type.
+    rdb: Option<Codec>,
 }
 
 /// Defines the kinds: for each, its number in entries and records, and the file with its `TRAITS`.
@@ -44,6 +50,9 @@ macro_rules! kinds {
         }
 
         impl EntryKind {
+            /// All kinds.
+            pub(crate) const ALL: &[EntryKind] = &[$($(#[cfg($when)])? EntryKind::$name,)*];
+
             /// The kind with this number; `None` if there is none.
             #[inline]
             pub fn from_u8(number: u8) -> Option<EntryKind> {
@@ -97,6 +106,11 @@ impl EntryKind {
     /// The order of the elements of a collection of this kind.
     pub fn order(self) -> Order {
         self.traits().order.unwrap_or_default()
+    }
+
+    /// The RDB encoding of this kind; `None` if Redis has no such type.
+    pub(crate) fn rdb(self) -> Option<&'static Codec> {
+        self.traits().rdb.as_ref()
     }
 
     /// Hashes a value of this kind. The hash of a collection doesn't depend on the order of its elements.

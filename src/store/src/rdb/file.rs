@@ -5,9 +5,9 @@
 //! their database or the next entry's expiry. A backup describes each [named map](NamedMap) in an auxiliary field,
 //! which Redis ignores, and stores the map's entries in a database numbered 16 or higher.
 
-use super::reader::{Length, Reader};
-use super::{CHECKSUM, Items, Layout, VERSION, VERSION_MAX, encode_value, push_len, push_string, types};
+use super::{CHECKSUM, Chunk, Scanner, VERSION, VERSION_MAX, codec, push_len, push_string};
 use crate::EntryView;
+use crate::value::unsupported;
 use crc::{Digest, Table};
 use ringdove_core::database::DATABASES;
 use ringdove_core::ids::MapId;
@@ -35,8 +35,6 @@ mod codes {
 pub const LARGE: u8 = codes::END;
 /// The name of the auxiliary field that describes a named map.
 const MAP_FIELD: &[u8] = b"ringdove-map";
-/// Memory is allocated in steps of this size, because a length in a damaged file may exceed the file's size.
-const STEP_BYTES: u64 = 1 << 20;
 
 /// A named map, and the database that holds its entries in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,22 +89,26 @@ pub fn is_map(record: &[u8]) -> bool {
 
 /// Appends an entry. Returns false if Redis has no such type.
 pub fn push_entry(entry: &EntryView<'_>, now_ms: u64, out: &mut Vec<u8>) -> bool {
-    let mut value = Vec::new();
-    let is_known = encode_value(&entry.value, now_ms, &mut value).is_some();
-    if is_known {
-        begin_entry(entry, value[0], out);
-        out.extend_from_slice(&value[1..]);
-    }
-    is_known
+    push_entry_chunk(entry, Chunk { from: 0, bytes_max: None, now_ms }, out).is_some()
 }
 
-fn begin_entry(entry: &EntryView<'_>, number: u8, out: &mut Vec<u8>) {
+/// Appends a chunk of an entry, and returns the position of the next chunk. Returns `None` if Redis has no such type.
+fn push_entry_chunk(entry: &EntryView<'_>, chunk: Chunk, out: &mut Vec<u8>) -> Option<usize> {
+    let encode = entry.value.kind().rdb()?.encode;
+    if chunk.from != 0 {
+        return Some(encode(&entry.value, chunk, out).next);
+    }
     if entry.expire_at_ms != 0 {
         out.push(codes::EXPIRY_MS);
         out.extend_from_slice(&entry.expire_at_ms.to_le_bytes());
     }
-    out.push(number);
+    let key_at = out.len();
     push_string(entry.key, out);
+    let type_at = out.len();
+    let next = encode(&entry.value, chunk, out).next;
+    // In a file, the type byte comes before the key.
+    out[key_at..=type_at].rotate_right(1);
+    Some(next)
 }
 
 /// Appends one chunk of a collection's entry: about `bytes_max` bytes of elements, starting at position `from`. The
@@ -120,23 +122,10 @@ pub fn push_piece(
     now_ms: u64,
     out: &mut Vec<u8>,
 ) -> Option<usize> {
-    let collection = entry.value.collection(entry.value.kind())?;
-    let layout = Layout::of(entry.value.kind(), if collection.expires() { now_ms } else { 0 })?;
-    if from == 0 {
-        begin_entry(entry, layout.number, out);
-        layout.begin(collection.at_time(now_ms).len(), out);
+    if !entry.value.kind().is_collection() {
+        return None;
     }
-    let (end, mut position) = (out.len().saturating_add(bytes_max), from);
-    for element in collection.iter_from(from) {
-        if out.len() >= end {
-            return Some(position);
-        }
-        position += 1;
-        if !element.has_expired(now_ms) {
-            layout.push(&element, out);
-        }
-    }
-    Some(0)
+    push_entry_chunk(entry, Chunk { from, bytes_max: Some(bytes_max), now_ms }, out)
 }
 
 /// Writes an RDB file.
@@ -255,14 +244,11 @@ pub enum Part {
 
 /// Reads an RDB file part by part.
 pub struct FileReader<R> {
-    input: R,
-    checksum: Digest<'static, u64, Table<16>>,
-    /// The bytes read so far.
+    input: Scanner<R>,
+    /// The number of bytes read so far.
     pub at: u64,
     version: u32,
     database: u64,
-    /// The bytes of the current part.
-    part: Vec<u8>,
 }
 
 impl<R: Read> FileReader<R> {
@@ -271,10 +257,11 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// See [`FileError`].
     pub fn new(input: R) -> Result<FileReader<R>, FileError> {
-        let (checksum, part) = (CHECKSUM.digest(), Vec::new());
-        let mut reader = FileReader { input, checksum, at: 0, version: 0, database: 0, part };
-        let version = match reader.take(9) {
-            Ok(()) => reader.part.strip_prefix(MAGIC).and_then(|digits| std::str::from_utf8(digits).ok()),
+        let mut reader = FileReader { input: Scanner::new(input), at: 0, version: 0, database: 0 };
+        let version = match reader.input.take(9) {
+            Ok(()) => {
+                reader.input.part.strip_prefix(MAGIC).and_then(|digits| std::str::from_utf8(digits).ok())
+            }
             Err(FileError::Truncated(_)) => None,
             Err(error) => return Err(error),
         };
@@ -282,6 +269,7 @@ impl<R: Read> FileReader<R> {
         if reader.version > VERSION_MAX.into() {
             return Err(FileError::TooNew(reader.version));
         }
+        reader.at = reader.input.at;
         Ok(reader)
     }
 
@@ -290,41 +278,47 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// See [`FileError`].
     pub fn next_part(&mut self) -> Result<Option<Part>, FileError> {
+        let part = self.read_part();
+        self.at = self.input.at;
+        part
+    }
+
+    fn read_part(&mut self) -> Result<Option<Part>, FileError> {
         let mut expire_at_ms = 0;
         loop {
-            self.part.clear();
-            let at = self.at;
-            match self.byte()? {
+            self.input.part.clear();
+            let at = self.input.at;
+            match self.input.byte()? {
                 codes::END => return self.end().map(|()| None),
-                codes::DATABASE => self.database = self.count()?,
-                codes::SIZES => self.counts(2)?,
-                codes::SLOTS => self.counts(3)?,
-                codes::IDLE => self.counts(1)?,
-                codes::FREQUENCY => self.take(1)?,
-                codes::EXPIRY_S => expire_at_ms = u64::from(u32::from_le_bytes(self.array()?)) * 1_000,
-                codes::EXPIRY_MS => expire_at_ms = u64::from_le_bytes(self.array()?),
+                codes::DATABASE => self.database = self.input.count()?,
+                codes::SIZES => self.input.counts(2)?,
+                codes::SLOTS => self.input.counts(3)?,
+                codes::IDLE => self.input.counts(1)?,
+                codes::FREQUENCY => self.input.take(1)?,
+                codes::EXPIRY_S => expire_at_ms = u64::from(u32::from_le_bytes(self.input.array()?)) * 1_000,
+                codes::EXPIRY_MS => expire_at_ms = u64::from_le_bytes(self.input.array()?),
                 codes::FIELD => {
-                    let (name, value) = (self.text()?, self.text()?);
+                    let (name, value) = (self.input.text()?, self.input.text()?);
                     if name == MAP_FIELD {
                         return Ok(Some(Part::Map(NamedMap::parse(&value).ok_or(FileError::Damaged(at))?)));
                     }
                 }
                 codes::FUNCTIONS => {
-                    self.string()?;
+                    self.input.string()?;
                     return Ok(Some(Part::Other("function libraries")));
                 }
                 codes::MODULE => {
-                    self.module()?;
+                    self.input.module()?;
                     return Ok(Some(Part::Other("data of modules")));
                 }
                 number => {
-                    let key = self.text()?;
-                    self.part.clear();
-                    self.part.push(number);
+                    let key = self.input.text()?;
+                    self.input.part.clear();
+                    self.input.part.push(number);
                     if let Some(other) = self.value(number, at)? {
                         return Ok(Some(Part::Other(other)));
                     }
-                    let value = std::mem::take(&mut self.part);
+                    let value = std::mem::take(&mut self.input.part);
                     return Ok(Some(Part::Entry(Entry {
                         database: self.database,
                         key,
@@ -339,201 +333,27 @@ impl<R: Read> FileReader<R> {
     /// Verifies the checksum, and that nothing follows it.
     fn end(&mut self) -> Result<(), FileError> {
         if self.version >= 5 {
-            let expected = self.checksum.clone().finalize();
-            let checksum = u64::from_le_bytes(self.array()?);
+            let expected = self.input.checksum.clone().finalize();
+            let checksum = u64::from_le_bytes(self.input.array()?);
             // Redis writes 0 if checksums are disabled.
             if checksum != 0 && checksum != expected {
                 return Err(FileError::Checksum);
             }
         }
-        match self.take(1) {
+        match self.input.take(1) {
             Err(FileError::Truncated(_)) => Ok(()),
             Err(error) => Err(error),
             Ok(()) => Err(FileError::Trailing),
         }
     }
 
-    /// Reads the next `len` bytes and appends them to `part`.
-    fn take(&mut self, mut len: u64) -> Result<(), FileError> {
-        while len > 0 {
-            let (from, step) = (self.part.len(), len.min(STEP_BYTES));
-            self.part.resize(from + step as usize, 0);
-            match self.input.read_exact(&mut self.part[from..]) {
-                Ok(()) => {}
-                Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
-                    return Err(FileError::Truncated(self.at));
-                }
-                Err(error) => return Err(error.into()),
-            }
-            self.checksum.update(&self.part[from..]);
-            self.at += step;
-            len -= step;
-        }
-        Ok(())
-    }
-
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], FileError> {
-        self.take(N as u64)?;
-        Ok(*self.part.last_chunk().expect("as many were taken"))
-    }
-
-    fn byte(&mut self) -> Result<u8, FileError> {
-        self.array().map(|[byte]| byte)
-    }
-
-    fn length(&mut self) -> Result<Length, FileError> {
-        let from = self.part.len();
-        let more = match self.byte()? {
-            0x40..0x80 => 1,
-            0x80 => 4,
-            0x81 => 8,
-            _ => 0,
-        };
-        self.take(more)?;
-        Reader::new(&self.part[from..]).length().map_err(|_| FileError::Damaged(self.at))
-    }
-
-    fn count(&mut self) -> Result<u64, FileError> {
-        match self.length()? {
-            Length::Plain(count) => Ok(count as u64),
-            Length::Special(_) => Err(FileError::Damaged(self.at)),
-        }
-    }
-
-    fn counts(&mut self, count: u64) -> Result<(), FileError> {
-        (0..count).try_for_each(|_| self.count().map(drop))
-    }
-
-    /// Reads a string in any encoding into `part`, without decoding it.
-    fn string(&mut self) -> Result<(), FileError> {
-        let len = match self.length()? {
-            Length::Plain(len) => len as u64,
-            Length::Special(width @ 0..3) => 1 << width,
-            Length::Special(3) => {
-                let packed = self.count()?;
-                self.counts(1)?;
-                packed
-            }
-            Length::Special(_) => return Err(FileError::Damaged(self.at)),
-        };
-        self.take(len)
-    }
-
-    fn strings(&mut self, count: u64) -> Result<(), FileError> {
-        (0..count).try_for_each(|_| self.string())
-    }
-
-    /// Reads and decodes a string.
-    fn text(&mut self) -> Result<Vec<u8>, FileError> {
-        let from = self.part.len();
-        self.string()?;
-        let text = Reader::new(&self.part[from..]).string(&mut Items::new(usize::MAX));
-        text.map(Into::into).map_err(|_| FileError::Damaged(self.at))
-    }
-
     /// Reads a value with the type byte `number` into `part`. If ringdove doesn't support the type, returns its
     /// description.
     fn value(&mut self, number: u8, at: u64) -> Result<Option<&'static str>, FileError> {
-        const MODULE: u8 = 7;
-        const STREAM: u8 = 15;
-        const STREAM_SINCE_7: u8 = 19;
-        const STREAM_SINCE_7_2: u8 = 21;
-        match number {
-            types::STRING
-            | types::HASH_ZIPMAP..=types::HASH_ZIPLIST
-            | types::HASH_LISTPACK
-            | types::SORTED_SET_LISTPACK
-            | types::SET_LISTPACK => self.string()?,
-            types::LIST | types::SET | types::LIST_IN_ZIPLISTS => {
-                let count = self.count()?;
-                self.strings(count)?;
-            }
-            types::HASH => {
-                let count = self.count()?;
-                self.strings(count.checked_mul(2).ok_or(FileError::Damaged(self.at))?)?;
-            }
-            types::SORTED_SET_TEXT => {
-                for _ in 0..self.count()? {
-                    self.string()?;
-                    let len = self.byte()?;
-                    // The lengths 253 to 255 stand for NaN and the infinities, and no text follows them.
-                    self.take(if len < 253 { len.into() } else { 0 })?;
-                }
-            }
-            types::SORTED_SET => {
-                for _ in 0..self.count()? {
-                    self.string()?;
-                    self.take(8)?;
-                }
-            }
-            types::LIST_IN_LISTPACKS => {
-                for _ in 0..self.count()? {
-                    self.counts(1)?;
-                    self.string()?;
-                }
-            }
-            types::HASH_EXPIRING => {
-                self.take(8)?;
-                for _ in 0..self.count()? {
-                    self.counts(1)?;
-                    self.strings(2)?;
-                }
-            }
-            types::HASH_EXPIRING_LISTPACK => {
-                self.take(8)?;
-                self.string()?;
-            }
-            STREAM | STREAM_SINCE_7 | STREAM_SINCE_7_2 => {
-                self.stream(number >= STREAM_SINCE_7, number >= STREAM_SINCE_7_2)?;
-                return Ok(Some("streams"));
-            }
-            MODULE => {
-                self.module()?;
-                return Ok(Some("values of modules"));
-            }
-            _ => return Err(FileError::Type { at, number }),
+        if let Some((_, _, rdb_type)) = codec::find(number) {
+            return (rdb_type.scan)(&mut self.input).map(|()| None);
         }
-        Ok(None)
-    }
-
-    /// Skips the data of a Redis module: its id, then a series of values that each begin with a type tag.
-    fn module(&mut self) -> Result<(), FileError> {
-        self.counts(1)?;
-        loop {
-            match self.count()? {
-                0 => return Ok(()),
-                1 | 2 => self.counts(1)?,
-                3 => self.take(4)?,
-                4 => self.take(8)?,
-                5 => self.string()?,
-                _ => return Err(FileError::Damaged(self.at)),
-            }
-            // The data is skipped, so don't accumulate it.
-            self.part.clear();
-        }
-    }
-
-    /// Skips a stream: its entries, and its consumer groups with their consumers.
-    fn stream(&mut self, since_7: bool, since_7_2: bool) -> Result<(), FileError> {
-        const ID_BYTES: u64 = 16;
-        let nodes = self.count()?;
-        self.strings(nodes.checked_mul(2).ok_or(FileError::Damaged(self.at))?)?;
-        self.counts(if since_7 { 8 } else { 3 })?;
-        for _ in 0..self.count()? {
-            self.string()?;
-            self.counts(if since_7 { 3 } else { 2 })?;
-            for _ in 0..self.count()? {
-                self.take(ID_BYTES + 8)?;
-                self.counts(1)?;
-            }
-            for _ in 0..self.count()? {
-                self.string()?;
-                self.take(if since_7_2 { 16 } else { 8 })?;
-                for _ in 0..self.count()? {
-                    self.take(ID_BYTES)?;
-                }
-            }
-        }
-        Ok(())
+        let (description, scan) = unsupported::find(number).ok_or(FileError::Type { at, number })?;
+        scan(&mut self.input).map(|()| Some(description))
     }
 }

@@ -1,7 +1,8 @@
 //! Tests with files that are truncated or corrupted at any offset, or consist of random bytes.
 
 use super::file::{Entry, FileError, FileReader, FileWriter, NamedMap, Part};
-use super::{push_string, types};
+use super::push_string;
+use crate::value::string::RDB_STRING;
 use proptest::prelude::*;
 use ringdove_core::ids::MapId;
 use ringdove_core::table::{MapDefaults, MapDefinition};
@@ -22,7 +23,7 @@ fn map() -> NamedMap {
 fn file() -> Vec<u8> {
     let mut writer = FileWriter::new(Vec::new(), &[("ctime", "0")]).expect("memory");
     for (database, key) in [(0, "a"), (0, "b"), (3, "c")] {
-        let mut entry = vec![252, 1, 2, 0, 0, 0, 0, 0, 0, types::STRING];
+        let mut entry = vec![252, 1, 2, 0, 0, 0, 0, 0, 0, RDB_STRING];
         push_string(key.as_bytes(), &mut entry);
         push_string(&[b'x'; 70], &mut entry);
         writer.entry(database, &entry).expect("memory");
@@ -34,7 +35,7 @@ fn file() -> Vec<u8> {
 #[test]
 fn what_was_written_is_read() {
     let parts = read(&file()).expect("a sound file");
-    let value = [&[types::STRING, 0x40, 70][..], &[b'x'; 70]].concat();
+    let value = [&[RDB_STRING, 0x40, 70][..], &[b'x'; 70]].concat();
     let entry = |database, key: &str| {
         Part::Entry(Entry { database, key: key.into(), expire_at_ms: 513, value: value.clone() })
     };

@@ -6,57 +6,39 @@
 //! collections in their in-memory encodings, which have changed between releases. [`decode`] reads the types of Redis
 //! 2.8 to 8.8. [`encode`] writes only plain types, which Redis 4.0 and later can read, except that hashes with expiring
 //! fields need Redis 7.4.
+//!
+//! This module holds only the framing and the primitives that all kinds of values share. Each kind defines its own type
+//! bytes and layouts in its file under `value/`, as a `Codec` (see `codec.rs`).
 
-mod batches;
+pub(crate) mod batches;
+mod codec;
 pub mod file;
 #[cfg(test)]
 mod file_tests;
 mod packs;
 mod reader;
+mod scanner;
 #[cfg(test)]
 mod tests;
 
-use crate::elements::Element;
+pub(crate) use codec::{Chunk, Codec, Encoded, RdbType};
+pub(crate) use packs::Pack;
+pub(crate) use reader::Reader;
+pub(crate) use scanner::{Scan, Scanner};
+
 use crate::elements::packed::EXPIRY_MS_MAX;
-use crate::value::sorted_set::Score;
 use crate::{EntryKind, Value};
 use crc::{CRC_64_REDIS, Crc, Table};
-use reader::Reader;
 use thiserror::Error;
 
-/// The format version that is written. It is that of Redis 4.0, the first release with all of the plain types.
-const VERSION: u16 = 8;
-/// The format version that is written for hashes with expiring fields (Redis 7.4).
-const EXPIRING_VERSION: u16 = 12;
+/// The format version that is written by default. Redis 4.0, the first release with all plain types, introduced it.
+pub(crate) const VERSION: u16 = 8;
 /// The newest format version that can be read (Redis 8.8).
 const VERSION_MAX: u16 = 14;
 /// The size of the footer, which holds the version and the checksum.
 #[cfg(test)]
 const FOOTER_BYTES: usize = 2 + 8;
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-
-/// RDB type bytes. Only plain types are written; their names don't mention an encoding such as `ZIPLIST`.
-mod types {
-    pub const STRING: u8 = 0;
-    pub const LIST: u8 = 1;
-    pub const SET: u8 = 2;
-    /// With scores as text.
-    pub const SORTED_SET_TEXT: u8 = 3;
-    pub const HASH: u8 = 4;
-    pub const SORTED_SET: u8 = 5;
-    pub const HASH_ZIPMAP: u8 = 9;
-    pub const LIST_ZIPLIST: u8 = 10;
-    pub const SET_INTSET: u8 = 11;
-    pub const SORTED_SET_ZIPLIST: u8 = 12;
-    pub const HASH_ZIPLIST: u8 = 13;
-    pub const LIST_IN_ZIPLISTS: u8 = 14;
-    pub const HASH_LISTPACK: u8 = 16;
-    pub const SORTED_SET_LISTPACK: u8 = 17;
-    pub const LIST_IN_LISTPACKS: u8 = 18;
-    pub const SET_LISTPACK: u8 = 20;
-    pub const HASH_EXPIRING: u8 = 24;
-    pub const HASH_EXPIRING_LISTPACK: u8 = 25;
-}
 
 /// An error from decoding a dump.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
@@ -74,8 +56,8 @@ pub enum DumpError {
 pub struct Dumped {
     /// The kind of the value: a string or a collection.
     pub kind: EntryKind,
-    /// The contents, as a flat sequence. A string has one item, and a list or a set has one per element. A hash
-    /// alternates fields and values, and a sorted set alternates members and their [`Score`].
+    /// The contents, as a flat sequence. The file of each kind under `value/` says what its items mean. A hash, for
+    /// example, alternates fields and values.
     pub items: Items,
 }
 
@@ -84,7 +66,7 @@ pub struct Dumped {
 pub struct Items {
     text: Vec<u8>,
     ends: Vec<usize>,
-    /// The absolute expiry of each hash field, in wall milliseconds; 0 is never. Empty if no field expires.
+    /// The absolute expiry of each element, in wall milliseconds; 0 is never. Empty if no element expires.
     expiries: Vec<u64>,
     /// The remaining allocation budget, in bytes.
     bytes_left: usize,
@@ -111,14 +93,25 @@ impl Items {
         starts.zip(&self.ends).map(|(start, &end)| &self.text[start..end])
     }
 
-    /// When a field of a hash expires, in wall milliseconds; 0 is never.
-    pub fn expire_at_ms(&self, field: usize) -> u64 {
-        self.expiries.get(field).copied().unwrap_or(0)
+    /// Iterates over the items two at a time.
+    pub(crate) fn pairs(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+        let mut items = self.iter();
+        std::iter::from_fn(move || Some((items.next()?, items.next()?)))
     }
 
-    fn push_field(&mut self, name: &[u8], value: &[u8], expire_at_ms: u64) -> Result<(), DumpError> {
-        self.push(name)?;
-        self.push(value)?;
+    /// The expiry of the element with this index, in wall milliseconds; 0 is never.
+    pub fn expire_at_ms(&self, element: usize) -> u64 {
+        self.expiries.get(element).copied().unwrap_or(0)
+    }
+
+    /// Moves all items into the returned value, so that a decoder can convert them. Their memory stays charged to the
+    /// budget of `self`.
+    pub(crate) fn take(&mut self) -> Items {
+        std::mem::replace(self, Items::new(self.bytes_left))
+    }
+
+    /// Appends the expiry of the next element. Fails if the store cannot represent so late a time.
+    pub(crate) fn push_expiry(&mut self, expire_at_ms: u64) -> Result<(), DumpError> {
         self.spend(size_of::<u64>())?;
         self.expiries.push(expire_at_ms);
         if expire_at_ms > EXPIRY_MS_MAX { Err(DumpError::Format) } else { Ok(()) }
@@ -130,7 +123,7 @@ impl Items {
         Ok(())
     }
 
-    fn push(&mut self, item: &[u8]) -> Result<(), DumpError> {
+    pub(crate) fn push(&mut self, item: &[u8]) -> Result<(), DumpError> {
         self.spend(item.len() + size_of::<usize>())?;
         self.text.extend_from_slice(item);
         self.ends.push(self.text.len());
@@ -141,14 +134,12 @@ impl Items {
         self.push(itoa::Buffer::new().format(number).as_bytes())
     }
 
-    fn push_score(&mut self, number: f64) -> Result<(), DumpError> {
-        if number.is_nan() {
-            return Err(DumpError::Format);
-        }
-        self.push(Score::of(number).as_bytes())
+    /// Whether the items form at least one element of `step` items, with no item left over, and all elements have
+    /// different names. The name of an element is its first item.
+    pub(crate) fn are_unique_elements(&self, step: usize) -> bool {
+        !self.is_empty() && self.len().is_multiple_of(step) && !self.has_duplicates(step)
     }
 
-    /// Whether any two names are equal. The names are every item if `step` is 1, and every other item if it is 2.
     fn has_duplicates(&self, step: usize) -> bool {
         let mut names: Vec<&[u8]> = self.iter().step_by(step).collect();
         names.sort_unstable();
@@ -167,14 +158,11 @@ pub fn decode(dump: &[u8], bytes_max: usize) -> Result<Dumped, DumpError> {
     if u16::from_le_bytes(*version) > VERSION_MAX || !is_intact {
         return Err(DumpError::Footer);
     }
-    let dumped = Reader::new(body).value(Items::new(bytes_max))?;
-    let is_sound = match dumped.kind {
-        EntryKind::String => true,
-        EntryKind::List => !dumped.items.is_empty(),
-        EntryKind::Set => !dumped.items.is_empty() && !dumped.items.has_duplicates(1),
-        _ => !dumped.items.is_empty() && !dumped.items.has_duplicates(2),
-    };
-    if is_sound { Ok(dumped) } else { Err(DumpError::Format) }
+    let (mut reader, mut items) = (Reader::new(body), Items::new(bytes_max));
+    let (kind, codec, rdb_type) = codec::find(reader.byte()?).ok_or(DumpError::Format)?;
+    (rdb_type.decode)(&mut reader, &mut items)?;
+    let is_valid = reader.is_empty() && (codec.is_valid)(&items);
+    if is_valid { Ok(Dumped { kind, items }) } else { Err(DumpError::Format) }
 }
 
 /// Appends the dump of a value, without the elements that have expired at the wall time `now_ms`. Returns false if
@@ -187,66 +175,8 @@ pub fn encode(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> bool {
 
 /// Appends the type byte and the value, and returns the format version needed to read them.
 fn encode_value(value: &Value<'_>, now_ms: u64, out: &mut Vec<u8>) -> Option<u16> {
-    if let Some(string) = value.as_string() {
-        out.push(types::STRING);
-        push_string(string.bytes, out);
-        return Some(VERSION);
-    }
-    let collection = value.collection(value.kind())?.at_time(now_ms);
-    let expiries = collection.iter().map(|element| element.expire_at_ms).filter(|&ms| ms != 0);
-    let first_ms = if collection.expires() { expiries.min().unwrap_or(0) } else { 0 };
-    let layout = Layout::of(value.kind(), first_ms)?;
-    out.push(layout.number);
-    layout.begin(collection.len(), out);
-    collection.iter().for_each(|element| layout.push(&element, out));
-    Some(if first_ms != 0 { EXPIRING_VERSION } else { VERSION })
-}
-
-/// How a collection is written.
-struct Layout {
-    /// The RDB type byte.
-    number: u8,
-    element: fn(&Element<'_>, &mut Vec<u8>),
-    /// The base for the expiries of hash fields, in wall milliseconds. No field expires earlier. 0 if no field expires.
-    first_ms: u64,
-}
-
-impl Layout {
-    /// `None` if Redis has no such type.
-    fn of(kind: EntryKind, first_ms: u64) -> Option<Layout> {
-        let (number, element): (_, fn(&Element<'_>, &mut Vec<u8>)) = match kind {
-            EntryKind::List => (types::LIST, |item, out| push_string(item.value, out)),
-            EntryKind::Set => (types::SET, |member, out| push_string(member.name, out)),
-            EntryKind::Hash => {
-                (if first_ms != 0 { types::HASH_EXPIRING } else { types::HASH }, |field, out| {
-                    push_string(field.name, out);
-                    push_string(field.value, out);
-                })
-            }
-            EntryKind::SortedSet => (types::SORTED_SET, |member, out| {
-                push_string(member.name, out);
-                out.extend_from_slice(&Score::of_member(member).number().to_le_bytes());
-            }),
-            _ => return None,
-        };
-        Some(Layout { number, element, first_ms })
-    }
-
-    /// Appends the header that follows the type byte: the base of the expiries, if any, and the number of elements.
-    fn begin(&self, len: usize, out: &mut Vec<u8>) {
-        if self.first_ms != 0 {
-            out.extend_from_slice(&self.first_ms.to_le_bytes());
-        }
-        push_len(len, out);
-    }
-
-    fn push(&self, element: &Element<'_>, out: &mut Vec<u8>) {
-        if self.first_ms != 0 {
-            // The expiry is written as its offset from `first_ms`, plus one; 0 means never.
-            push_len((element.expire_at_ms + 1).saturating_sub(self.first_ms) as usize, out);
-        }
-        (self.element)(element, out);
-    }
+    let whole = Chunk { from: 0, bytes_max: None, now_ms };
+    Some((value.kind().rdb()?.encode)(value, whole, out).version)
 }
 
 /// Turns a type byte and a value into a dump, by appending the version and the checksum.
@@ -263,7 +193,7 @@ fn push_footer(start: usize, version: u16, out: &mut Vec<u8>) {
     out.extend_from_slice(&checksum.to_le_bytes());
 }
 
-fn push_len(len: usize, out: &mut Vec<u8>) {
+pub(crate) fn push_len(len: usize, out: &mut Vec<u8>) {
     match len {
         0..64 => out.push(len as u8),
         64..16_384 => out.extend([0x40 | (len >> 8) as u8, len as u8]),
@@ -280,7 +210,7 @@ fn push_len(len: usize, out: &mut Vec<u8>) {
     }
 }
 
-fn push_string(text: &[u8], out: &mut Vec<u8>) {
+pub(crate) fn push_string(text: &[u8], out: &mut Vec<u8>) {
     push_len(text.len(), out);
     out.extend_from_slice(text);
 }

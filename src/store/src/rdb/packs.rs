@@ -2,19 +2,18 @@
 
 use super::reader::Reader;
 use super::{DumpError, Items};
-use ringdove_core::number::parse_integer;
 
-/// An encoding.
+/// A compact encoding.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Pack {
+pub(crate) enum Pack {
     /// A *ziplist*, used before Redis 7.0 for lists, quicklist nodes, hashes and sorted sets.
-    Zip,
+    Ziplist,
     /// A *listpack*, the successor of the ziplist.
-    List,
+    Listpack,
     /// A *zipmap*, used for hashes before Redis 2.6.
-    Map,
+    Zipmap,
     /// An *intset*, used for sets of integers.
-    Integers,
+    Intset,
 }
 
 const END: u8 = 0xff;
@@ -23,7 +22,7 @@ impl Pack {
     pub fn read(self, bytes: &[u8], items: &mut Items) -> Result<(), DumpError> {
         let mut reader = Reader::new(bytes);
         match self {
-            Pack::Zip => {
+            Pack::Ziplist => {
                 // The header holds the total length, the offset of the last item, and the number of items, which may be
                 // unknown.
                 if u32::from_le_bytes(reader.array()?) as usize != bytes.len() {
@@ -31,33 +30,33 @@ impl Pack {
                 }
                 reader.array::<6>()?;
                 while reader.peek()? != END {
-                    zip_item(&mut reader, items)?;
+                    ziplist_entry(&mut reader, items)?;
                 }
                 reader.byte()?;
             }
-            Pack::List => {
+            Pack::Listpack => {
                 if u32::from_le_bytes(reader.array()?) as usize != bytes.len() {
                     return Err(DumpError::Format);
                 }
                 reader.array::<2>()?;
                 while reader.peek()? != END {
-                    list_item(&mut reader, items)?;
+                    listpack_entry(&mut reader, items)?;
                 }
                 reader.byte()?;
             }
-            Pack::Map => {
+            Pack::Zipmap => {
                 reader.byte()?;
                 while reader.peek()? != END {
-                    let len = map_len(&mut reader)?;
+                    let len = zipmap_len(&mut reader)?;
                     items.push(reader.take(len)?)?;
-                    let len = map_len(&mut reader)?;
+                    let len = zipmap_len(&mut reader)?;
                     let unused = reader.byte()?;
                     items.push(reader.take(len)?)?;
                     reader.take(usize::from(unused))?;
                 }
                 reader.byte()?;
             }
-            Pack::Integers => {
+            Pack::Intset => {
                 let [width, count] = [reader.array()?, reader.array()?].map(u32::from_le_bytes);
                 for _ in 0..count {
                     items.push_integer(match width {
@@ -78,7 +77,7 @@ fn int24([low, middle, high]: [u8; 3]) -> i64 {
 }
 
 /// Reads a ziplist entry: the length of the previous entry, then the encoding and the data.
-fn zip_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
+fn ziplist_entry(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
     if reader.byte()? == 0xfe {
         reader.array::<4>()?;
     }
@@ -103,7 +102,7 @@ fn zip_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError>
 }
 
 /// Reads a listpack entry: the encoding, the data, and their combined length, which Redis uses to iterate backwards.
-fn list_item(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
+fn listpack_entry(reader: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
     let first = reader.byte()?;
     let low = usize::from(first);
     let (head_len, len) = match first {
@@ -144,36 +143,10 @@ fn skip_len(reader: &mut Reader<'_>, len: usize) -> Result<(), DumpError> {
     reader.take(bytes).map(|_| ())
 }
 
-fn map_len(reader: &mut Reader<'_>) -> Result<usize, DumpError> {
+fn zipmap_len(reader: &mut Reader<'_>) -> Result<usize, DumpError> {
     match reader.byte()? {
         254 => Ok(u32::from_le_bytes(reader.array()?) as usize),
         END => Err(DumpError::Format),
         len => Ok(usize::from(len)),
     }
-}
-
-/// A number as Redis prints it.
-pub(super) fn parse_number(text: &[u8]) -> Result<f64, DumpError> {
-    let text = std::str::from_utf8(text).ok();
-    text.and_then(|text| text.parse().ok()).ok_or(DumpError::Format)
-}
-
-/// Converts items that are triples of name, value and expiry into hash fields.
-pub(super) fn expiring(items: &Items) -> Result<Items, DumpError> {
-    let (mut fields, mut rest) = (Items::new(items.bytes_left), items.iter());
-    while let Some(name) = rest.next() {
-        let (Some(value), Some(expiry)) = (rest.next(), rest.next()) else { return Err(DumpError::Format) };
-        let expire_at_ms = parse_integer(expiry).and_then(|ms| u64::try_from(ms).ok());
-        fields.push_field(name, value, expire_at_ms.ok_or(DumpError::Format)?)?;
-    }
-    Ok(fields)
-}
-
-/// Converts items that are pairs of member and score text into pairs of member and encoded score.
-pub(super) fn scored(items: &Items) -> Result<Items, DumpError> {
-    let mut scored = Items::new(items.bytes_left);
-    for (at, item) in items.iter().enumerate() {
-        if at % 2 == 0 { scored.push(item)? } else { scored.push_score(parse_number(item)?)? }
-    }
-    Ok(scored)
 }

@@ -1,6 +1,8 @@
 //! Tests with dumps of every encoding. Redis 7.0 wrote those of version 10 and later, and was able to read the others.
 
 use super::*;
+use crate::elements::Element;
+use crate::value::sorted_set::Score;
 use proptest::prelude::*;
 
 /// A dump, and what is in it.
@@ -117,6 +119,30 @@ fn every_encoding_is_read() {
             assert_eq!(decode(&other, 10_000).map(|_| ()), Err(DumpError::Footer), "{name}");
             assert_eq!(decode(&dump[..at], 10_000).map(|_| ()), Err(DumpError::Footer), "{name}");
         }
+    }
+}
+
+#[test]
+fn every_encoding_is_read_from_a_file() {
+    for (name, dump, _) in DUMPS {
+        let mut value = bytes(dump);
+        value.truncate(value.len() - FOOTER_BYTES);
+        let mut writer = file::FileWriter::new(Vec::new(), &[]).expect("memory");
+        writer.entry(0, &[&value[..1], b"\x01k", &value[1..]].concat()).expect("memory");
+        let written = writer.end().expect("memory");
+        let mut reader = file::FileReader::new(&written[..]).expect(name);
+        let entry = file::Entry { database: 0, key: b"k".to_vec(), expire_at_ms: 0, value };
+        assert_eq!(reader.next_part().expect(name), Some(file::Part::Entry(entry)), "{name}");
+        assert_eq!(reader.next_part().expect(name), None, "{name}");
+    }
+}
+
+#[test]
+fn every_type_byte_has_one_owner() {
+    let mut seen = std::collections::BTreeSet::new();
+    for rdb_type in EntryKind::ALL.iter().filter_map(|kind| kind.rdb()).flat_map(|codec| codec.types) {
+        let number = rdb_type.number;
+        assert!(seen.insert(number) && crate::value::unsupported::find(number).is_none(), "type {number}");
     }
 }
 

@@ -2,11 +2,154 @@
 
 use super::collection::encoding;
 use super::{Traits, Value};
-use crate::elements::Order;
+use crate::elements::{Element, Order};
+use crate::rdb::batches::{self, Commands};
+use crate::rdb::file::FileError;
+use crate::rdb::{
+    Chunk, Codec, DumpError, Encoded, Items, Pack, RdbType, Reader, Scanner, push_len, push_string,
+};
+use ringdove_core::number::parse_integer;
+use std::io::Read;
 
 pub(super) const TRAITS: Traits = Traits {
     name: "hash",
     is_guarded: false,
     order: Some(Order::Hash),
     encoding: |value: &Value<'_>| encoding(value, 128),
+    rdb: Some(RDB),
 };
+
+const RDB_HASH: u8 = 4;
+const RDB_HASH_ZIPMAP: u8 = 9;
+const RDB_HASH_ZIPLIST: u8 = 13;
+const RDB_HASH_LISTPACK: u8 = 16;
+const RDB_HASH_EXPIRING: u8 = 24;
+const RDB_HASH_EXPIRING_LISTPACK: u8 = 25;
+/// The RDB version that introduced hashes with expiring fields (Redis 7.4).
+const EXPIRING_VERSION: u16 = 12;
+
+/// The items of a decoded hash alternate between fields and values.
+const RDB: Codec = Codec {
+    types: &[
+        RdbType {
+            number: RDB_HASH,
+            decode: |dump, items| dump.strings(2, items),
+            scan: |file| file.strings(2),
+        },
+        RdbType {
+            number: RDB_HASH_ZIPMAP,
+            decode: |dump, items| dump.pack(Pack::Zipmap, items),
+            scan: |file| file.string(),
+        },
+        RdbType {
+            number: RDB_HASH_ZIPLIST,
+            decode: |dump, items| dump.pack(Pack::Ziplist, items),
+            scan: |file| file.string(),
+        },
+        RdbType {
+            number: RDB_HASH_LISTPACK,
+            decode: |dump, items| dump.pack(Pack::Listpack, items),
+            scan: |file| file.string(),
+        },
+        RdbType { number: RDB_HASH_EXPIRING, decode: decode_expiring, scan: scan_expiring },
+        RdbType {
+            number: RDB_HASH_EXPIRING_LISTPACK,
+            decode: decode_expiring_listpack,
+            scan: |file| file.take(8).and_then(|()| file.string()),
+        },
+    ],
+    is_valid: |items| items.are_unique_elements(2),
+    encode,
+    commands: Some(commands),
+};
+
+/// Writes a plain hash if no field expires, and otherwise the layout that [`decode_expiring`] reads.
+fn encode(value: &Value<'_>, chunk: Chunk, out: &mut Vec<u8>) -> Encoded {
+    let push_field = |field: &Element<'_>, out: &mut Vec<u8>| {
+        push_string(field.name, out);
+        push_string(field.value, out);
+    };
+    let base_ms = expiry_base_ms(value, chunk);
+    if base_ms == 0 {
+        return chunk.push_elements(value, &[RDB_HASH], out, push_field);
+    }
+    let header = [&[RDB_HASH_EXPIRING][..], &base_ms.to_le_bytes()].concat();
+    let encoded = chunk.push_elements(value, &header, out, |field, out| {
+        push_len((field.expire_at_ms + 1).saturating_sub(base_ms) as usize, out);
+        push_field(field, out);
+    });
+    Encoded { version: EXPIRING_VERSION, ..encoded }
+}
+
+/// A wall time before which no live field expires, or 0 if no field expires.
+fn expiry_base_ms(value: &Value<'_>, chunk: Chunk) -> u64 {
+    let Some(hash) = value.collection(value.kind).filter(|hash| hash.expires()) else { return 0 };
+    if chunk.bytes_max.is_some() {
+        // Finding the earliest expiry would read the whole hash for every chunk.
+        return chunk.now_ms;
+    }
+    hash.at_time(chunk.now_ms).iter().map(|field| field.expire_at_ms).filter(|&ms| ms != 0).min().unwrap_or(0)
+}
+
+/// Decodes a base time, and then the fields, each preceded by its expiry. An expiry is stored as its offset from the
+/// base time, plus one; 0 means never.
+fn decode_expiring(dump: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
+    let base_ms = u64::from_le_bytes(dump.array()?);
+    for _ in 0..dump.count()? {
+        let expire_at_ms = match dump.count()? as u64 {
+            0 => 0,
+            offset => base_ms.checked_add(offset - 1).ok_or(DumpError::Format)?,
+        };
+        let (name, value) = (dump.string(items)?, dump.string(items)?);
+        items.push(&name)?;
+        items.push(&value)?;
+        items.push_expiry(expire_at_ms)?;
+    }
+    Ok(())
+}
+
+fn scan_expiring(file: &mut Scanner<dyn Read + '_>) -> Result<(), FileError> {
+    file.take(8)?;
+    for _ in 0..file.count()? {
+        file.count()?;
+        file.string()?;
+        file.string()?;
+    }
+    Ok(())
+}
+
+/// Decodes a listpack that holds the name, the value and the expiry of each field.
+fn decode_expiring_listpack(dump: &mut Reader<'_>, items: &mut Items) -> Result<(), DumpError> {
+    // Skip the earliest expiry, because the listpack has the expiry of every field.
+    dump.array::<8>()?;
+    dump.pack(Pack::Listpack, items)?;
+    let triples = items.take();
+    let mut rest = triples.iter();
+    while let Some(name) = rest.next() {
+        let (Some(value), Some(expiry)) = (rest.next(), rest.next()) else { return Err(DumpError::Format) };
+        let expire_at_ms = parse_integer(expiry).and_then(|ms| u64::try_from(ms).ok());
+        items.push(name)?;
+        items.push(value)?;
+        items.push_expiry(expire_at_ms.ok_or(DumpError::Format)?)?;
+    }
+    Ok(())
+}
+
+/// Builds `HSET` commands, each followed by one `HPEXPIREAT` for every expiring field that the `HSET` creates.
+fn commands<'a>(items: &'a Items, key: &'a [u8]) -> Commands<'a> {
+    batches::split("HSET", key, items.pairs().enumerate(), move |(index, (field, value)), batch| {
+        batch.command.extend([field.into(), value.into()]);
+        let expire_at_ms = items.expire_at_ms(index);
+        if expire_at_ms != 0 {
+            batch.followups.push(vec![
+                b"HPEXPIREAT"[..].into(),
+                key.into(),
+                expire_at_ms.to_string().into_bytes().into(),
+                b"FIELDS"[..].into(),
+                b"1"[..].into(),
+                field.into(),
+            ]);
+        }
+        field.len() + value.len()
+    })
+}

@@ -10,7 +10,7 @@ const TOKEN_BYTES: usize = 24;
 /// Locks are guarded. Fencing tokens are only ordered per key, so a lock must not be moved to another key, and
 /// overwriting a lock would release it without its holder noticing.
 pub(super) const TRAITS: Traits =
-    Traits { name: "lock", is_guarded: true, order: None, encoding: |_| "lock" };
+    Traits { name: "lock", is_guarded: true, order: None, encoding: |_| "lock", rdb: None };
 
 /// A lock that is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

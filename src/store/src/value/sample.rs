@@ -3,7 +3,7 @@
 use super::{EntryKind, Traits, Value};
 
 pub(super) const TRAITS: Traits =
-    Traits { name: "sample", is_guarded: false, order: None, encoding: |_| "samples" };
+    Traits { name: "sample", is_guarded: false, order: None, encoding: |_| "samples", rdb: None };
 
 /// A value that no command knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

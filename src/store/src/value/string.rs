@@ -1,6 +1,7 @@
 //! Strings: any bytes. Long ones are reference-counted.
 
 use super::{EntryKind, Traits, Value};
+use crate::rdb::{Codec, Encoded, RdbType, VERSION, push_string};
 use ringdove_core::large::LargeValue;
 use ringdove_core::number::parse_integer;
 
@@ -16,6 +17,25 @@ pub(super) const TRAITS: Traits = Traits {
         0..=EMBEDDED_BYTES_MAX => "embstr",
         _ => "raw",
     },
+    rdb: Some(RDB),
+};
+
+pub(crate) const RDB_STRING: u8 = 0;
+
+/// A decoded string is a single item.
+const RDB: Codec = Codec {
+    types: &[RdbType {
+        number: RDB_STRING,
+        decode: |dump, items| dump.string(items).and_then(|string| items.push(&string)),
+        scan: |file| file.string(),
+    }],
+    is_valid: |_| true,
+    encode: |value, _, out| {
+        out.push(RDB_STRING);
+        push_string(value.bytes, out);
+        Encoded { version: VERSION, next: 0 }
+    },
+    commands: None,
 };
 
 /// A string as it is stored.
