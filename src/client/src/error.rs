@@ -8,16 +8,17 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// The partition was still moving to another primary when the deadline passed.
-    #[error("try again: the partition is changing hands, or the node waits for its data")]
+    /// When the deadline passed, the partition was still moving to another primary, or the node was still loading its
+    /// data.
+    #[error("try again: the partition is moving to another primary, or the node is loading its data")]
     TryAgain,
     /// The partition has fewer live replicas than the cluster requires for a write.
-    #[error("fewer live copies than a write needs")]
+    #[error("the partition has fewer live replicas than a write needs")]
     NoReplicas,
     /// The cluster has no quorum, or the key's partition has no primary. An offline partition also causes this error,
     /// unless the client [asks for a separate one](crate::ClientConfig::tell_offline).
     #[error(
-        "the cluster is down: no majority, or no primary, or the key's partition is offline (see `ringdove status`)"
+        "the cluster is down: it has no majority, or the key's partition has no primary or is offline (see `ringdove status`)"
     )]
     ClusterDown,
     /// Memory is full, and the eviction policy can't free any.
@@ -29,7 +30,7 @@ pub enum Error {
     /// The node requires authentication, or refused the client's credentials.
     #[error("not authorised: {0}")]
     NotAuthorised(String),
-    /// Any other error reply: the command itself is wrong. Holds the text of the reply.
+    /// The node rejected the command for any other reason, such as an invalid argument. The string is the error reply.
     #[error("{0}")]
     Command(String),
     /// The key, the value or the whole request exceeds the size limit.
@@ -38,7 +39,7 @@ pub enum Error {
     /// The map doesn't exist in the cluster, or no longer exists.
     #[error("no such map")]
     UnknownMap,
-    /// The map can't be created: an invalid name, or too many maps.
+    /// The map can't be created, because its name is invalid or the cluster has too many maps.
     #[error("the map cannot be opened: {0}")]
     MapRefused(String),
     /// No node could be reached before the deadline.
@@ -48,16 +49,16 @@ pub enum Error {
     #[error("the deadline passed")]
     DeadlineExceeded,
     /// The client, or the node that this handle belongs to, has been shut down.
-    #[error("shut down")]
+    #[error("the client or node has been shut down")]
     ShutDown,
     /// The write was sent, but its outcome is unknown: it may or may not have been applied.
-    #[error("in doubt: the write may or may not have been done")]
+    #[error("in doubt: the write may or may not have been applied")]
     InDoubt,
     /// The key or value can't be encoded.
     #[error("cannot encode: {0}")]
     Encode(String),
     /// The command ran, but the returned key or value can't be decoded as the requested type.
-    #[error("cannot decode what is stored: {0}")]
+    #[error("cannot decode the stored data: {0}")]
     Decode(String),
     /// The command ran, but its reply isn't of the expected kind.
     #[error("unexpected reply: {0}")]

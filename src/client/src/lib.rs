@@ -37,4 +37,5 @@ pub mod types;
 pub use client::{Client, ClientConfig};
 pub use error::Error;
 pub use map::{Caller, Map};
+#[doc(inline)]
 pub use subscription::{Event, Message, Subscription};

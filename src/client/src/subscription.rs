@@ -51,15 +51,15 @@ pub enum Event {
     MayHaveMissed,
 }
 
-/// A subscription to channels or patterns, which ends when it is dropped. Made by
-/// [`Client::subscribe`](crate::Client::subscribe) and [`Node::subscribe`](ringdove_server::embed::Node::subscribe).
+/// A subscription to channels or patterns, which ends when it is dropped. Create one with
+/// [`Client::subscribe`](crate::Client::subscribe), or with the `subscribe` method of an embedded node.
 ///
 /// Messages from one publisher arrive in the order in which they were sent. If unread messages exceed 32 MiB, new
 /// messages are dropped.
 #[derive(Debug)]
 pub struct Subscription {
     inbox: Arc<Inbox>,
-    /// Dropped with the subscription, which ends the task that feeds it.
+    /// Dropping this sender ends the task that feeds the subscription.
     _end: oneshot::Sender<()>,
 }
 
@@ -80,7 +80,7 @@ impl Subscription {
                     return None;
                 }
             }
-            self.inbox.news.notified().await;
+            self.inbox.changed.notified().await;
         }
     }
 }
@@ -88,7 +88,7 @@ impl Subscription {
 #[derive(Debug, Default)]
 struct Inbox {
     state: Mutex<State>,
-    news: Notify,
+    changed: Notify,
 }
 
 #[derive(Debug, Default)]
@@ -105,9 +105,9 @@ impl Inbox {
 }
 
 fn bytes_of(event: &Event) -> usize {
-    const AROUND: usize = 128;
+    const OVERHEAD_BYTES: usize = 128;
     match event {
-        Event::Message(message) => AROUND + message.channel.len() + message.payload.len(),
+        Event::Message(message) => OVERHEAD_BYTES + message.channel.len() + message.payload.len(),
         Event::MayHaveMissed => 0,
     }
 }
@@ -124,7 +124,7 @@ pub fn subscription() -> (Subscription, Feed, oneshot::Receiver<()>) {
 }
 
 impl Feed {
-    /// Adds a message, or records that there was no room for it.
+    /// Queues a message. If the queue is full, drops the message and queues `Event::MayHaveMissed` instead.
     pub fn put(&self, message: Message) {
         let event = Event::Message(message);
         let mut state = self.0.state();
@@ -136,7 +136,7 @@ impl Feed {
         state.bytes = bytes;
         state.events.push_back(event);
         drop(state);
-        self.0.news.notify_one();
+        self.0.changed.notify_one();
     }
 
     /// Queues `Event::MayHaveMissed`, unless that is already the last event in the queue.
@@ -144,7 +144,7 @@ impl Feed {
         let mut state = self.0.state();
         if state.events.back() != Some(&Event::MayHaveMissed) {
             state.events.push_back(Event::MayHaveMissed);
-            self.0.news.notify_one();
+            self.0.changed.notify_one();
         }
     }
 }
@@ -152,7 +152,7 @@ impl Feed {
 impl Drop for Feed {
     fn drop(&mut self) {
         self.0.state().has_ended = true;
-        self.0.news.notify_one();
+        self.0.changed.notify_one();
     }
 }
 
@@ -162,7 +162,7 @@ mod tests {
     use futures_util::FutureExt;
 
     #[test]
-    fn what_is_not_taken_is_dropped_and_that_is_said() {
+    fn a_full_queue_drops_messages_and_reports_the_gap() {
         let (mut subscription, feed, mut ended) = subscription();
         let message = |payload: Vec<u8>| Message {
             channel: Bytes::from_static(b"news"),

@@ -71,7 +71,7 @@ impl DatabaseMaps {
     }
 
     /// Whether the assignment is valid: each database has its own map, and database 0 has the unnamed map.
-    pub fn are_possible(&self) -> bool {
+    pub fn is_valid(&self) -> bool {
         let mut places = self.0;
         places.sort_unstable();
         self.0[0] == 0 && DatabaseMaps(places) == DatabaseMaps::default()
@@ -124,7 +124,7 @@ impl Spread {
     /// The partition of a key.
     #[inline(always)]
     pub fn partition(self, key: &[u8]) -> PartitionId {
-        // Nearly all keys are in this map.
+        // Fast path for the unnamed map, which holds nearly all keys.
         let slot = if self.map == MapId(0) { Slot::of(key) } else { self.slot(key) };
         slot.partition(self.partitions)
     }

@@ -109,7 +109,7 @@ pub struct DedupUpdate<'a> {
 
 /// The bytes are not a valid encoding of a table or an update.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("exactly-once state that doesn't decode")]
+#[error("cannot decode the deduplication state")]
 pub struct DedupDecodeError;
 
 /// The exactly-once state of one partition.
@@ -120,7 +120,7 @@ pub struct DedupTable {
     /// The clients by [`Window::listed_ms`].
     by_use: BTreeSet<(u64, ClientId)>,
     bytes: usize,
-    /// The latest last use of any client forgotten; `None` if none ever was.
+    /// The most recent time at which any forgotten client was used; `None` if no client has been forgotten.
     forgot_ms: Option<u64>,
     /// The latest reading of the clock.
     latest_ms: u64,
@@ -183,7 +183,7 @@ impl DedupTable {
         let grown = self.touch(update.client, update.at_ms, update.at_ms).note(update);
         self.count(grown);
         self.forget_idle(update.at_ms, FORGET_BATCH);
-        self.keep_bounds(update.client);
+        self.enforce_limits(update.client);
     }
 
     /// Records a request of a known client.
@@ -195,7 +195,10 @@ impl DedupTable {
     }
 
     fn count(&mut self, grown: isize) {
-        debug_assert!(self.bytes.checked_add_signed(grown).is_some(), "fewer bytes than none");
+        debug_assert!(
+            self.bytes.checked_add_signed(grown).is_some(),
+            "the byte count must not become negative"
+        );
         self.bytes = self.bytes.saturating_add_signed(grown);
     }
 
@@ -233,12 +236,12 @@ impl DedupTable {
         forgotten
     }
 
-    /// Clients remembered.
+    /// The number of clients that the table tracks.
     pub fn client_count(&self) -> usize {
         self.clients.len()
     }
 
-    /// Bytes taken by replies and bookkeeping, roughly.
+    /// The number of bytes taken by replies and bookkeeping, roughly.
     pub fn bytes(&self) -> usize {
         self.bytes
     }
@@ -264,13 +267,13 @@ impl DedupTable {
                     reply,
                 });
             }
-            self.keep_bounds(client);
+            self.enforce_limits(client);
         }
     }
 
     /// Appends the whole table, for a snapshot.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        // Zero is "never forgot", so a time is written plus one.
+        // The time is encoded plus one, because zero means that no client has been forgotten.
         let forgot = self.forgot_ms.map_or(0, |ms| ms.saturating_add(1));
         out.extend_from_slice(&forgot.to_le_bytes());
         out.extend_from_slice(&(self.clients.len() as u32).to_le_bytes());
@@ -290,7 +293,7 @@ impl DedupTable {
     /// Decodes a whole table. The result respects `limits`, even if the encoded table is larger.
     ///
     /// # Errors
-    /// If the bytes aren't a table.
+    /// Fails if the bytes aren't a table.
     pub fn decode(bytes: &[u8], limits: DedupLimits) -> Result<DedupTable, DedupDecodeError> {
         let mut table = DedupTable::new(limits);
         let mut rest = Rest(bytes);
@@ -309,7 +312,7 @@ impl DedupTable {
                     reply: rest.bytes()?,
                 });
             }
-            table.keep_bounds(client);
+            table.enforce_limits(client);
         }
         if rest.0.is_empty() { Ok(table) } else { Err(DedupDecodeError) }
     }
@@ -337,7 +340,7 @@ impl DedupTable {
 
     /// Forgets the least recently used clients until the limits hold. `spared` is never forgotten:
     /// once it is the only client left, it loses its oldest replies.
-    fn keep_bounds(&mut self, spared: ClientId) {
+    fn enforce_limits(&mut self, spared: ClientId) {
         while self.clients.len() > self.limits.clients_max || self.bytes > self.limits.bytes_max {
             let oldest = self.by_use.iter().map(|&(_, client)| client).find(|&client| client != spared);
             if let Some(client) = oldest {
@@ -424,7 +427,7 @@ impl<'a> DedupUpdate<'a> {
     /// Reads an update from the start of `bytes`; returns how many bytes it took.
     ///
     /// # Errors
-    /// If `bytes` doesn't start with a complete update.
+    /// Fails if `bytes` doesn't start with a complete update.
     pub fn decode(bytes: &'a [u8]) -> Result<(DedupUpdate<'a>, usize), DedupDecodeError> {
         let mut rest = Rest(bytes);
         let update = DedupUpdate {
@@ -552,7 +555,7 @@ mod tests {
         assert_eq!(table.check(&tag(BOB, 0), later), Verdict::Fresh);
     }
 
-    /// Regression: the client was forgotten as idle, and its request seemed sent after that.
+    /// Guards against a clock jump that makes the client look idle, and its retried request look new.
     #[test]
     fn a_jump_of_the_clock_is_no_idle_time() {
         let (before_ms, after_ms) = (1_000, 3_600_000);
@@ -666,7 +669,7 @@ mod tests {
     }
 
     proptest! {
-        /// The central guarantee: whatever the tight limits make it forget, no request runs twice.
+        /// No request runs twice, whatever the tight limits force the table to forget.
         #[test]
         fn nothing_runs_twice(steps in steps()) {
             let limits = DedupLimits { clients_max: 3, bytes_max: 900, idle_ms: 2_000, age_margin_ms: 0 };

@@ -17,14 +17,14 @@ pub enum Class {
     Bulk,
 }
 
-/// Bytes of a frame's length prefix.
+/// The size in bytes of a frame's length prefix.
 pub const FRAME_PREFIX_BYTES: usize = 4;
 
 /// Frames up to this size are copied into one write; larger ones travel without a copy.
 const COALESCE_BYTES_MAX: usize = 4 << 10;
-/// A coalesced write is cut at this size.
+/// Small frames are coalesced into one write until the write reaches this size.
 const COALESCED_BYTES_MAX: usize = 64 << 10;
-/// Maximum bytes reserved for an unfinished frame before its bytes arrive: a snapshot chunk fits.
+/// The most bytes that are reserved for an incomplete frame before they arrive. This is enough for a snapshot chunk.
 const RESERVE_BYTES_MAX: usize = 128 << 10;
 
 /// Empties a buffer for reuse. Frees its memory if a large value has made it grow beyond 1 MiB.
@@ -77,7 +77,7 @@ impl Class {
         }
     }
 
-    /// As an index into per-class arrays.
+    /// The index of this class in per-class arrays.
     pub const fn index(self) -> usize {
         self as usize
     }
@@ -96,7 +96,7 @@ pub enum FrameError {
     },
 }
 
-/// Cuts a byte stream into frames.
+/// Splits a byte stream into frames.
 ///
 /// A frame that lies inside one chunk is returned as a slice of it, without a copy. The slice keeps
 /// the whole chunk in memory: copy a frame that is kept for long.
@@ -126,7 +126,8 @@ impl FrameDecoder {
     /// Takes the next bytes of the stream and appends the frames that they complete.
     ///
     /// # Errors
-    /// [`FrameError::TooLong`]: the stream cannot continue; the frames appended so far are valid.
+    /// Returns [`FrameError::TooLong`] if a frame exceeds the limit. The stream cannot continue, but the frames
+    /// appended so far are valid.
     pub fn push(&mut self, mut chunk: Bytes, frames: &mut Vec<Bytes>) -> Result<(), FrameError> {
         if !self.partial.is_empty() {
             match self.complete_partial(&mut chunk)? {
@@ -152,7 +153,7 @@ impl FrameDecoder {
         self.partial.is_empty()
     }
 
-    /// Moves bytes from `chunk` to the unfinished frame; returns it if that completes it.
+    /// Moves bytes from `chunk` to the incomplete frame, and returns the frame if it is now complete.
     fn complete_partial(&mut self, chunk: &mut Bytes) -> Result<Option<Bytes>, FrameError> {
         let prefix_missing = FRAME_PREFIX_BYTES.saturating_sub(self.partial.len());
         let taken = chunk.split_to(prefix_missing.min(chunk.len()));
@@ -171,7 +172,7 @@ impl FrameDecoder {
         Ok(Some(frame.freeze()))
     }
 
-    /// The length that the prefix at the start of `bytes` announces, once it is there.
+    /// Decodes the length prefix at the start of `bytes`. Returns `None` if the prefix is incomplete.
     fn announced(&self, bytes: &[u8]) -> Result<Option<usize>, FrameError> {
         let Some(prefix) = bytes.first_chunk::<FRAME_PREFIX_BYTES>() else {
             return Ok(None);

@@ -11,7 +11,7 @@ pub fn glob_matches(pattern: &[u8], text: &[u8]) -> bool {
     glob(pattern, text)
 }
 
-/// As [`glob_matches`], but case-insensitive.
+/// Like [`glob_matches`], but case-insensitive.
 pub fn glob_matches_any_case(pattern: &[u8], text: &[u8]) -> bool {
     glob(&pattern.to_ascii_lowercase(), &text.to_ascii_lowercase())
 }

@@ -12,7 +12,8 @@ use crate::ids::Version;
 pub struct Hlc(Version);
 
 impl Hlc {
-    /// The next version: the wall clock if it has advanced, else one more than the last.
+    /// Returns the next version. This is the wall time if the wall clock has advanced, and otherwise the last version
+    /// plus one.
     pub fn tick(&mut self, wall_ms: u64) -> Version {
         self.0 = Version((wall_ms << 16).max(self.0.0 + 1));
         self.0

@@ -40,7 +40,7 @@ id! {
     VoterId(u64), "{:016x}"
 }
 id! {
-    /// A client of the exactly-once protocol, drawn at random by the client.
+    /// Identifies a client for the deduplication of its writes. The client chooses its id at random.
     ClientId(u64), "{:016x}"
 }
 id! {
@@ -82,7 +82,7 @@ id! {
     Version(u64), "v{}"
 }
 
-/// Slots in the key space, as in Redis Cluster.
+/// The number of slots in the key space, as in Redis Cluster.
 pub const SLOT_COUNT: u16 = 16_384;
 /// Maximum number of partitions of a cluster: one per slot.
 pub const PARTITION_COUNT_MAX: u16 = SLOT_COUNT;
@@ -142,7 +142,7 @@ impl PartitionId {
         (Slot(self.0 * width), Slot(self.0 * width + (width - 1)))
     }
 
-    /// As an index into per-partition arrays.
+    /// The index of this partition in per-partition arrays.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
@@ -206,14 +206,14 @@ impl Epoch {
 }
 
 impl TableVersion {
-    /// The version after the next entry.
+    /// The version that the table has after one more Raft entry.
     pub fn next(self) -> TableVersion {
         TableVersion(self.0 + 1)
     }
 }
 
 impl Sequence {
-    /// Beyond all records.
+    /// A sequence number that is higher than that of any record.
     pub const MAX: Sequence = Sequence(u64::MAX);
 
     /// The next position.
@@ -245,7 +245,7 @@ fn has_brace(key: &[u8]) -> bool {
     found != 0 || rest.contains(&b'{')
 }
 
-/// Bytes that [`crc16`] processes in one step.
+/// The number of bytes that [`crc16`] processes in one step.
 const CRC16_STEP: usize = 8;
 
 /// `CRC16_TABLES[n][b]` is the CRC of the byte `b` with `n` zero bytes after it.
@@ -318,14 +318,14 @@ mod tests {
     }
 
     #[test]
-    fn lives_of_a_cluster_grow_and_tell_who_began_them() {
+    fn incarnations_increase_and_identify_their_founder() {
         let first = Incarnation::first(u64::MAX);
         let (one, other) = (first.successor(NodeId(7)), first.successor(NodeId(8)));
         assert!(first < one && first < other && one != other);
         assert!(one.max(other) < one.min(other).successor(NodeId(9)));
         assert!(one.is_begun_by(NodeId(7)) && !one.is_begun_by(NodeId(8)));
         assert!(first.same_lineage(one.successor(NodeId(8))) && !first.same_lineage(Incarnation::first(3)));
-        // Regression: the offshoot of the last one was lower, so no node followed it.
+        // An offshoot must be higher than its origin even near the maximum, or no node would follow it.
         let lives =
             [Incarnation::first(7 << 40), Incarnation::first(u64::MAX), Incarnation(0x7FFF_FFF0 << 32)];
         for life in lives {

@@ -20,7 +20,7 @@ pub struct KeySpec {
 /// Keys whose positions depend on other arguments.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Movable {
-    /// None.
+    /// The command has no such keys.
     No,
     /// The argument at this index is the number of keys (`numkeys`), and the keys follow it, as in EVAL, ZUNIONSTORE
     /// and BLMPOP.
@@ -36,24 +36,24 @@ pub enum Movable {
 /// Which of its keys a command may change. It only reads the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Changes {
-    /// None.
+    /// The command changes no key.
     None,
-    /// All.
+    /// The command may change all its keys.
     All,
-    /// The first: the destination of SINTERSTORE and similar commands.
+    /// The command may change its first key, such as the destination of SINTERSTORE.
     First,
-    /// The last: the destination of COPY.
+    /// The command may change its last key, such as the destination of COPY.
     Last,
-    /// All but the first: the destination of SORT, if there is one.
+    /// The command may change all keys but the first, such as the optional destination of SORT.
     Others,
 }
 
 /// The access of a command to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
-    /// It may read the key.
+    /// The command only reads the key.
     Read,
-    /// It may also change the key.
+    /// The command may change the key.
     Write,
 }
 
@@ -82,14 +82,14 @@ impl KeySpec {
         self
     }
 
-    /// Whether `is_such` is true for any key among `args`.
+    /// Whether `predicate` is true for any key among `args`.
     #[inline]
-    pub fn any(self, args: &[&[u8]], is_such: impl Fn(&[u8]) -> bool) -> bool {
+    pub fn any(self, args: &[&[u8]], predicate: impl Fn(&[u8]) -> bool) -> bool {
         if self == KeySpec::FIRST {
-            // The case of nearly all commands. The general iterator is slower.
-            return args.get(1).is_some_and(|key| is_such(key));
+            // Fast path for nearly all commands, because the general iterator is slower.
+            return args.get(1).is_some_and(|key| predicate(key));
         }
-        self.of(args).any(is_such)
+        self.of(args).any(predicate)
     }
 
     /// The keys among `args`.
@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_half_behind_a_word() {
+    fn stream_keys_are_the_first_half_after_streams() {
         let read = KeySpec::NONE.and(Movable::Streams(1));
         check(read, "XREAD COUNT 2 STREAMS a b 0 $", &["a", "b"]);
         check(read, "XREAD streams a 0-0", &["a"]);

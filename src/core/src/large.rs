@@ -1,10 +1,10 @@
-//! Long values: reference-counted instead of copied, and hashed while they are received.
+//! Large values, which are reference-counted instead of copied, and are hashed while they are received.
 
 use bytes::Bytes;
 use std::collections::TryReserveError;
 use xxhash_rust::xxh3::Xxh3;
 
-/// A value with an allocation of its own, of exactly its length, and with its hash.
+/// A value that is stored in its own allocation, together with its hash. The allocation has no spare capacity.
 #[derive(Clone, PartialEq, Eq)]
 pub struct LargeValue {
     bytes: Bytes,
@@ -12,7 +12,7 @@ pub struct LargeValue {
 }
 
 impl LargeValue {
-    /// A copy of `value`, whose XXH3-64 is known.
+    /// Copies `value`. `hash` must be the XXH3-64 hash of `value`.
     pub fn copied(value: &[u8], hash: u64) -> LargeValue {
         LargeValue { bytes: Bytes::from(Box::<[u8]>::from(value)), hash }
     }
@@ -36,11 +36,11 @@ impl LargeValue {
 
 impl std::fmt::Debug for LargeValue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "LongValue({} bytes)", self.bytes.len())
+        write!(f, "LargeValue({} bytes)", self.bytes.len())
     }
 }
 
-/// A long value that is being received, in an allocation of exactly its length. The system provides the memory as
+/// A large value that is being received, in an allocation of exactly its length. The system provides the memory as
 /// bytes are written.
 pub struct LargeInput {
     bytes: Vec<u8>,
@@ -54,7 +54,7 @@ impl LargeInput {
     /// Allocates room for a value of `length` bytes.
     ///
     /// # Errors
-    /// If the memory can't be allocated.
+    /// Fails if the memory can't be allocated.
     pub fn new(length: usize) -> Result<LargeInput, TryReserveError> {
         let mut bytes = Vec::new();
         bytes.try_reserve_exact(length)?;
@@ -66,7 +66,7 @@ impl LargeInput {
         &mut self.bytes
     }
 
-    /// Bytes received.
+    /// The number of bytes received.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
@@ -76,7 +76,7 @@ impl LargeInput {
         self.bytes.is_empty()
     }
 
-    /// Bytes still to come.
+    /// The number of bytes still to come.
     pub fn missing(&self) -> usize {
         self.length - self.bytes.len()
     }
@@ -98,7 +98,7 @@ impl LargeInput {
 
 impl std::fmt::Debug for LargeInput {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "LongInput({} of {} bytes)", self.bytes.len(), self.length)
+        write!(f, "LargeInput({} of {} bytes)", self.bytes.len(), self.length)
     }
 }
 

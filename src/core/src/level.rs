@@ -1,13 +1,14 @@
-//! Levels: the features that all members of a cluster support, though their builds differ.
+//! Feature levels, which let members that run different builds work in one cluster.
 //!
-//! A build states in its hello which levels it supports. A node sends each peer only messages that the peer can read.
-//! The partition table, the Raft log and the partitions follow the level of the cluster, which the partition table
-//! holds. The Raft leader raises it once every member supports the next one (`node/raising.rs`). It never falls.
+//! A build states in its hello which levels it supports, and a node sends each peer only messages that the peer can
+//! read. The partition table stores the level of the cluster. The table, the Raft log and the partitions use only the
+//! features of that level. The Raft leader raises the level once every member supports the next one (see
+//! `node/upgrade.rs` in the engine). The level never falls.
 
 use crate::ids::Level;
 
 impl Level {
-    /// The level of the first released build, and the oldest that this one supports.
+    /// The level of the first release. It is the oldest level that this build supports.
     pub const FIRST: Level = Level(2);
     /// The newest level that this build supports. Raise it when the messages between nodes first change after a
     /// release; a test detects such changes.
@@ -38,8 +39,8 @@ impl Level {
             _ => "a later version",
         };
         format!(
-            "the cluster is at level {self} (ringdove {}), one of its nodes supports level {level_max} at most (ringdove \
-             {}): install the others' version there",
+            "the cluster is at level {self} (ringdove {}), but one of its nodes supports level {level_max} at most (ringdove \
+             {}): upgrade that node to the version that the other nodes run",
             version(self),
             version(level_max),
         )

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 pub enum Loss {
     /// The data of offline partitions.
     Partitions,
-    /// The members that don't answer, when the cluster has lost its majority with them.
+    /// The members that don't answer, and without which the cluster has no majority.
     Members,
 }
 
@@ -37,9 +37,9 @@ pub enum AcceptLossError {
     /// The operator must ask the member at these addresses. Only one member may decide, so that the survivors don't
     /// start several incarnations.
     Another {
-        /// Its address for Redis clients, if this node knows it.
+        /// The member's address for Redis clients, if this node knows the address.
         resp: Option<SocketAddr>,
-        /// Its address for QUIC clients.
+        /// The member's address for QUIC clients.
         quic: SocketAddr,
     },
 }
@@ -49,23 +49,25 @@ impl AcceptLossError {
     pub fn resp_error(self) -> String {
         let text = match self {
             AcceptLossError::NoMajority => {
-                "CLUSTERDOWN Too many members are gone for the others to decide it. If they are gone for good, accept \
-                 that first: RD.ACCEPTLOSS MEMBERS, or `ringdove accept-loss --of-members`"
+                "CLUSTERDOWN The remaining members are not a majority. If the others are gone for good, accept \
+                 their loss first: RD.ACCEPTLOSS MEMBERS, or `ringdove accept-loss --of-members`"
             }
             AcceptLossError::Majority => {
-                "ERR Enough members of the cluster are there: it replaces those that are not by itself"
+                "ERR The cluster has a majority, and replaces missing members automatically"
             }
             AcceptLossError::TooEarly => {
-                "TRYAGAIN The others were there a moment ago; retry in a few seconds"
+                "TRYAGAIN The missing members may still be running; retry in a few seconds"
             }
             AcceptLossError::NoMember => {
-                "ERR This node is no member of a cluster, and is linked with none: ask one of the others"
+                "ERR This node is not a member of a cluster and is not connected to one: ask another node"
             }
             AcceptLossError::Another { resp: Some(resp), quic } => {
-                return format!("ERR One survivor decides for all: ask the one at {resp} (QUIC: {quic})");
+                return format!("ERR Only one survivor may decide: ask the member at {resp} (QUIC: {quic})");
             }
             AcceptLossError::Another { resp: None, quic } => {
-                return format!("ERR This node is no member of the cluster: ask the one at (QUIC: {quic})");
+                return format!(
+                    "ERR This node is not a member of the cluster: ask the member at (QUIC: {quic})"
+                );
             }
         };
         text.to_owned()

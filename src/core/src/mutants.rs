@@ -45,7 +45,7 @@ pub enum Mutant {
     /// A node that joins a cluster keeps the wall clock of its own machine.
     KeepOwnTime,
     /// The records of one multi-key operation may be split over several groups. Random runs hardly ever catch this bug,
-    /// because the groups usually travel in one frame, but `sim/transaction_tests.rs` does.
+    /// because the groups usually travel in one frame, but `src/sim/tests/directed/transaction.rs` does.
     SplitOperations,
     /// A node announces a new partition table before all its lanes use it.
     AnnounceTableEarly,
@@ -62,12 +62,12 @@ pub enum Mutant {
     /// though a learner may lack that key.
     ShareWithLearners,
     /// Operations are never relayed, so they only reach primaries to which their node has a direct link. This mutant
-    /// and the next are for `sim/partial.rs`.
+    /// and the next are for `src/sim/src/partial.rs`.
     NoRelays,
     /// A follower without a link counts as lagging only once a write waits for it.
     IdleReplicasStay,
     /// A node that returns with its data directory continues the cluster, no matter which members are missing. This
-    /// mutant and the next two are for `sim/disk_tests.rs`.
+    /// mutant and the next two are for `src/sim/tests/directed/disks.rs`.
     ReturnAlone,
     /// A learner reports its replica as complete before the replica is on disk.
     ReportUnsaved,
@@ -82,8 +82,8 @@ pub enum Mutant {
     /// driver.
     ReplayPastHole,
     /// A returning node promises a later epoch while leases granted by its previous process may still be valid. Random
-    /// runs do not catch this bug, because those leases expire before a member is declared down, but a test in
-    /// `interface/seals.rs` does.
+    /// runs do not catch this bug, because those leases expire before a member is declared down, but a test in the
+    /// engine's `interface/seals.rs` does.
     ForgetEarlierLeases,
     /// Writes may fill all memory, leaving no reserve for rebuilding the replicas of a lost node.
     NoReserve,

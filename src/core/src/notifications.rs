@@ -3,7 +3,8 @@
 //! The partition table stores which classes of events are enabled. While any are enabled, each lane has a
 //! [`Notifications`] queue. Commands, expiry and eviction add events to the queue, which releases them once their
 //! writes are committed. The primary's node then sends the events to all other nodes, and each node publishes them to
-//! its own subscribers (`node/notifying.rs`). `command/events.rs` defines the events of each command.
+//! its own subscribers (see `node/notifications.rs` in the engine). The command table defines the events of each
+//! command.
 
 use crate::database::DatabaseMaps;
 use crate::ids::{MapId, PartitionId, Sequence};
@@ -17,7 +18,7 @@ use std::fmt;
 pub struct Classes(u16);
 
 impl Classes {
-    /// None: nothing is published.
+    /// The empty set, with which nothing is published.
     pub const NONE: Classes = Classes(0);
     /// Publish on `__keyspace@<database>__:<key>`.
     pub const KEYSPACE: Classes = Classes(1);
@@ -168,8 +169,8 @@ pub struct Notifications {
     pub classes: Classes,
     /// The partition of the current operation.
     partition: PartitionId,
-    /// The partition's last sequence number and, in `logged`, the number of records in the log, both from before the
-    /// current operation.
+    /// The partition's last sequence number before the current operation. `logged` is the number of records that the
+    /// log had at that time.
     last: Sequence,
     logged: usize,
     /// The queued events in the order in which they occurred, each with the record that must be committed before the
@@ -218,7 +219,7 @@ impl Notifications {
         self.waiting.drain(from.min(self.waiting.len())..).map(|(.., event)| event).collect()
     }
 
-    /// Queues the events that `take_from` removed again. `logged` is the current number of records in the log.
+    /// Puts back the events that `take_from` removed. `logged` is the current number of records in the log.
     pub fn put(&mut self, events: Vec<Event>, logged: usize) {
         let after = Sequence(self.last.0 + logged.saturating_sub(self.logged) as u64);
         self.waiting.extend(events.into_iter().map(|event| (self.partition, after, event)));

@@ -3,7 +3,7 @@
 /// Parses a 64-bit signed integer. Only the canonical form is accepted: no whitespace, plus sign or leading zero.
 ///
 /// ```
-/// use crate::number::parse_integer;
+/// use ringdove_core::number::parse_integer;
 /// assert_eq!(parse_integer(b"-9223372036854775808"), Some(i64::MIN));
 /// assert_eq!(parse_integer(b"007"), None);
 /// ```
@@ -20,7 +20,7 @@ pub fn parse_integer(text: &[u8]) -> Option<i64> {
         if !digit.is_ascii_digit() {
             return None;
         }
-        // At most 19 digits: below 10^19, which fits.
+        // This can't overflow, because a number of at most 19 digits fits into a `u64`.
         value = value * 10 + u64::from(digit - b'0');
     }
     if negative { 0i64.checked_sub_unsigned(value) } else { i64::try_from(value).ok() }

@@ -32,7 +32,7 @@ pub enum Unavailable {
     TryAgain,
     /// Fewer than `min_copies` replicas are available.
     NoReplicas,
-    /// No majority or no primary.
+    /// The cluster has no majority, or the partition has no primary.
     NoPrimary,
 }
 
@@ -40,8 +40,8 @@ impl Unavailable {
     /// The RESP error, without the leading `-`.
     pub fn resp_error(self) -> &'static str {
         match self {
-            Unavailable::TryAgain => "TRYAGAIN The partition is changing hands; retry in 100 ms",
-            Unavailable::NoReplicas => "NOREPLICAS Not enough live copies to take the write",
+            Unavailable::TryAgain => "TRYAGAIN The partition is moving to another primary; retry in 100 ms",
+            Unavailable::NoReplicas => "NOREPLICAS Not enough live replicas to accept the write",
             Unavailable::NoPrimary => "CLUSTERDOWN No primary for this key answers",
         }
     }

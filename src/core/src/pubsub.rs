@@ -2,7 +2,7 @@
 //!
 //! Messages are not stored, so publishing needs neither a partition nor a quorum. The publishing node sends a message
 //! to every member to which it has a link. Each member delivers the message to its own subscribers and reports their
-//! number, and the publisher receives the sum. `node/publishing.rs` implements this exchange.
+//! number, and the publisher receives the sum. The engine's `node/pubsub.rs` implements this exchange.
 
 mod in_flight;
 mod registry;
@@ -62,7 +62,7 @@ impl Delivery {
 
     /// The number of bytes that this delivery counts for in a queue, ignoring that it may be shared.
     pub fn bytes(&self) -> usize {
-        const AROUND: usize = 128;
-        AROUND + self.name().len() + self.channel.len() + self.payload.len()
+        const OVERHEAD_BYTES: usize = 128;
+        OVERHEAD_BYTES + self.name().len() + self.channel.len() + self.payload.len()
     }
 }

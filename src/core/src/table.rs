@@ -1,8 +1,8 @@
 //! The partition table: which nodes hold which partition, as agreed by the voters.
 //!
-//! A [`Table`] is the state machine behind the Raft log. Entries change it through [`Table::apply`], which is
-//! deterministic and total (a change that no longer fits is skipped, never an error). Members receive whole tables,
-//! or the changes since the version before; the higher `(incarnation, version)` wins.
+//! A [`Table`] is the state machine behind the Raft log. Entries change the table through [`Table::apply`], which is
+//! deterministic and never fails: it skips a change that no longer applies. Members receive either whole tables or the
+//! changes since the previous version. Of two tables, the one with the higher `(incarnation, version)` wins.
 
 mod apply;
 mod checks;
@@ -60,30 +60,30 @@ pub struct Table {
     pub carried_by: Option<NodeId>,
     /// The named maps; `maps[i]` is [`MapId`] `i + 1`. Map 0, the unnamed one, has no entry.
     pub maps: Vec<MapDefinition>,
-    /// The last [`RETIRED_COUNT_MAX`] members that were removed, oldest first. An id is never used again: a node that
-    /// finds its own here starts over as a new node.
+    /// The last [`RETIRED_COUNT_MAX`] members that were removed, oldest first. Node ids are never reused, so a node
+    /// that finds its own id here starts over as a new node.
     pub retired: Vec<NodeId>,
     /// The feature level that all members support. The partition table, the Raft log and the partitions use no features
     /// of higher levels.
     pub level: Level,
-    /// The classes of keyspace notifications that are published. From level 3 on.
+    /// The classes of keyspace notifications that are published. Exists since level 3.
     pub notifications: Classes,
-    /// Which map holds the keys of each database. From level 3 on.
+    /// Which map holds the keys of each database. Exists since level 3.
     pub places: DatabaseMaps,
-    /// The number of each member's last applied request to swap databases. From level 3 on.
+    /// The number of each member's last applied request to swap databases. Exists since level 3.
     pub swaps: BTreeMap<NodeId, u64>,
-    /// The data directories of the members. From level 4 on.
+    /// The data directories of the members. Exists since level 4.
     pub stores: Stores,
 }
 
 /// Settings that are fixed when a cluster forms. Only the replica counts may change later.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterSettings {
-    /// Partitions: a power of two, 1 to 16,384.
+    /// The number of partitions, which is a power of two from 1 to 16,384.
     pub partitions: u16,
-    /// Replicas per partition, including the primary.
+    /// The number of replicas per partition, including the primary.
     pub replicas: u8,
-    /// Replicas that must have a write before it is acknowledged.
+    /// The number of replicas that must have a write before it is acknowledged.
     pub min_copies: u8,
     /// Which members may continue when others are lost.
     pub survival: Survival,
@@ -92,9 +92,9 @@ pub struct ClusterSettings {
 /// The replica counts of `ClusterSettings`, which an operator can change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyCounts {
-    /// Replicas per partition, including the primary.
+    /// The number of replicas per partition, including the primary.
     pub replicas: u8,
-    /// Replicas that must have a write before it is acknowledged.
+    /// The number of replicas that must have a write before it is acknowledged.
     pub min_copies: u8,
 }
 
@@ -139,13 +139,13 @@ impl FromStr for Survival {
 /// A member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Its id.
+    /// The member's node id.
     pub node: NodeId,
-    /// Its name, for humans.
+    /// The member's display name.
     pub name: String,
-    /// Where peers and QUIC clients reach it (UDP).
+    /// The UDP address for peers and QUIC clients.
     pub quic: SocketAddr,
-    /// Where Redis clients reach it (TCP).
+    /// The TCP address for Redis clients.
     pub resp: SocketAddr,
     /// Where the admin HTTP server listens.
     pub admin: SocketAddr,
@@ -154,7 +154,7 @@ pub struct Member {
     /// Share of the partitions relative to other members. The usual value is 100; 0 makes a witness, which holds no
     /// data.
     pub weight: u16,
-    /// Its status.
+    /// The member's status.
     pub status: MemberStatus,
 }
 
@@ -168,11 +168,11 @@ impl Member {
 /// The status of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberStatus {
-    /// Serving.
+    /// The member is serving.
     Up,
-    /// Handing its partitions over before it leaves.
+    /// The member is handing its partitions over before it leaves.
     Leaving,
-    /// Declared dead by the controller.
+    /// The controller has declared the member dead.
     Down,
 }
 
@@ -186,47 +186,49 @@ pub struct Assignment {
     pub origin: Epoch,
     /// The last appointed primary; it may be `Down`. Meaningless at epoch zero.
     pub primary: NodeId,
-    /// In-sync replicas: complete copies, the primary included. Empty at epoch zero and after the
-    /// last member with data has left.
+    /// The in-sync replicas, including the primary. The list is empty at epoch zero, and after the last member with
+    /// data has left.
     pub isr: Vec<NodeId>,
     /// Replicas being built: they already acknowledge writes, but are not yet complete.
     pub learners: Vec<NodeId>,
     /// For each learner, the version of the table that added it. The version identifies the attachment, so that reports
     /// about an earlier attachment of the same node are ignored.
     pub since: BTreeMap<NodeId, TableVersion>,
-    /// Eligible replicas: out of the in-sync set, but together with the records that the learners have received
-    /// since, they may still hold every acknowledged write. While there are any, the primary reads and commits only
-    /// with a learner.
+    /// The eligible replicas. They have left the in-sync set, but their data plus the records that the learners have
+    /// received since may still cover every acknowledged write. While this list is not empty, the primary serves reads
+    /// and commits writes only if a learner takes part.
     pub eligible: Vec<EligibleReplica>,
 }
 
-/// An eligible replica: it was removed from the in-sync set, but the partition may be recovered from it without loss
-/// if the others die before a learner is complete.
+/// A replica that was removed from the in-sync set, but from which the partition may be recovered without loss if the
+/// in-sync replicas die before a learner is complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EligibleReplica {
-    /// The node that holds it.
+    /// The node that holds the replica.
     pub node: NodeId,
-    /// Its log matches the log of later epochs up to this sequence, at which a new primary took over without it.
+    /// The sequence number up to which this replica's log matches the log of later epochs. At this point, a new primary
+    /// took over without this replica.
     pub shared_until: Sequence,
 }
 
 /// A named map and its defaults.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapDefinition {
-    /// Its name, 1 to 255 bytes of UTF-8.
+    /// The map's name, which is 1 to 255 bytes of UTF-8.
     pub name: String,
-    /// Its defaults.
+    /// The map's defaults.
     pub defaults: MapDefaults,
 }
 
-/// A map's defaults; zero means none.
+/// The default expiry and the memory limit of a map. A field that is zero is not set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapDefaults {
-    /// Time to live of entries written without one, in milliseconds.
+    /// The time to live of entries that are written without their own expiry, in milliseconds.
     pub ttl_ms: u64,
-    /// Entries not read or written for this long expire, in milliseconds.
+    /// An entry expires after this many milliseconds without a read or a write.
     pub idle_ms: u64,
-    /// Maximum bytes of the map's entries on one node; beyond it, the least recently used are evicted.
+    /// The maximum size of the map's entries on one node, in bytes. Above this size, the least recently used entries
+    /// are evicted.
     pub bytes_max: u64,
 }
 
@@ -242,20 +244,20 @@ pub enum TableChange {
     /// Removes a member that no assignment names any more, or a leaving member whose replicas no other member can take
     /// over.
     RemoveMember(NodeId),
-    /// First assignment of an unassigned partition (epoch 0 → 1), empty on all owners.
+    /// Assigns a partition for the first time, which takes it from epoch 0 to 1. All its replicas start empty.
     Assign {
         /// The partition.
         partition: PartitionId,
-        /// Its first primary.
+        /// The partition's first primary.
         primary: NodeId,
-        /// The other owners.
+        /// The nodes of the other replicas.
         backups: Vec<NodeId>,
     },
     /// Adds a learner, which starts to build a new replica.
     AddLearner {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch.
+        /// The partition's epoch.
         epoch: Epoch,
         /// The node that gets the replica.
         node: NodeId,
@@ -264,7 +266,7 @@ pub enum TableChange {
     RemoveLearner {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch.
+        /// The partition's epoch.
         epoch: Epoch,
         /// The learner.
         node: NodeId,
@@ -273,22 +275,23 @@ pub enum TableChange {
     Complete {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch.
+        /// The partition's epoch.
         epoch: Epoch,
         /// The learner.
         node: NodeId,
-        /// Its attachment, as [`Assignment::since`] names it.
+        /// The table version that identifies the learner's attachment; see [`Assignment::since`].
         since: TableVersion,
     },
     /// Removes an in-sync replica other than the primary, because it is no longer needed or its node is down.
     ///
-    /// A replica on a live node is only removed if enough live in-sync replicas remain (invariant f).
+    /// A replica on a live node is only removed if enough live in-sync replicas remain (invariant f in
+    /// `docs/replication.md`).
     RemoveReplica {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch.
+        /// The partition's epoch.
         epoch: Epoch,
-        /// The holder.
+        /// The node that holds the replica.
         node: NodeId,
     },
     /// Removes a live in-sync replica that cannot keep up, even if fewer replicas than wanted remain. Otherwise writes
@@ -296,19 +299,19 @@ pub enum TableChange {
     RemoveLagging {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch.
+        /// The partition's epoch.
         epoch: Epoch,
-        /// The holder.
+        /// The node that holds the replica.
         node: NodeId,
-        /// Whether its log is a prefix of the primary's, so that the partition may be recovered from it if the
-        /// primary is lost before another copy is complete.
+        /// Whether the replica's log is a prefix of the primary's log. If so, the replica becomes an
+        /// [`EligibleReplica`].
         sound: bool,
     },
     /// The sealed survivors `isr` continue under `primary` at `epoch + 1`. Learners stay attached.
     Failover {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch so far.
+        /// The partition's epoch before this change.
         epoch: Epoch,
         /// The next primary, one of `isr`.
         primary: NodeId,
@@ -324,38 +327,38 @@ pub enum TableChange {
     Recover {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch so far.
+        /// The partition's epoch before this change.
         epoch: Epoch,
         /// The next primary, which becomes the only replica.
         primary: NodeId,
         /// Whether acknowledged writes may be missing, by an operator's decision.
         accepted: bool,
     },
-    /// The drained primary hands over to an in-sync replica: `epoch + 1`.
+    /// The primary, whose pending writes have all been committed, hands over to an in-sync replica at `epoch + 1`.
     Handover {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch so far.
+        /// The partition's epoch before this change.
         epoch: Epoch,
         /// The next primary.
         to: NodeId,
     },
-    /// The primary withdraws a handover: `epoch + 1`, same primary.
+    /// The primary cancels a handover, and remains the primary at `epoch + 1`.
     CancelHandover {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch so far.
+        /// The partition's epoch before this change.
         epoch: Epoch,
     },
-    /// An operator accepts the loss of an offline partition: `epoch + 1`, empty on new owners.
+    /// An operator accepts the loss of an offline partition. The partition restarts empty on new nodes, at `epoch + 1`.
     AcceptLoss {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch so far.
+        /// The partition's epoch before this change.
         epoch: Epoch,
         /// The next primary.
         primary: NodeId,
-        /// The other owners.
+        /// The nodes of the other replicas.
         backups: Vec<NodeId>,
     },
     /// Defines a named map, or changes its defaults.
@@ -367,50 +370,50 @@ pub enum TableChange {
     NewIncarnation(Incarnation),
     /// Raises the cluster's level to one that all members support. Builds without that level can't decode this entry.
     RaiseLevel(Level),
-    /// Sets the replica counts. From level 3 on.
+    /// Sets the replica counts. Requires level 3.
     SetReplicas(CopyCounts),
-    /// Adds a member whose build supports the given level. From level 3 on. The change is skipped unless the cluster is
-    /// at exactly that level, because the level may have risen since the leader's decision.
+    /// Adds a member whose build supports the given level. Requires level 3. The change is skipped unless the cluster
+    /// is at exactly that level, because the level may have risen since the leader's decision.
     Admit(Member, Level),
-    /// Sets which classes of keyspace notifications are published. From level 3 on.
+    /// Sets which classes of keyspace notifications are published. Requires level 3.
     Notify(Classes),
     /// Exchanges the keys of two databases. Both partitions advance to `epoch + 1`, which their primaries have already
-    /// promised. From level 3 on.
+    /// promised. Requires level 3.
     Swap {
         /// The request.
         swap: Swap,
-        /// The member that asks for it.
+        /// The member that requested the swap.
         by: NodeId,
-        /// The epochs of the databases' partitions so far.
+        /// The epochs of the two databases' partitions before this change.
         epochs: [Epoch; 2],
     },
     /// Brings an offline partition back at `epoch + 1`, from replicas that restarted nodes have in their data
-    /// directories. From level 3 on.
+    /// directories. Requires level 3.
     Return {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch so far.
+        /// The partition's epoch before this change.
         epoch: Epoch,
         /// The nodes, with the next primary first. Their replicas are identical.
         isr: Vec<NodeId>,
     },
-    /// Adds or updates a member whose data directory has this voter id. It is skipped while another process of that
-    /// directory is live. From level 4 on.
+    /// Adds or updates a member whose data directory has this voter id. The change is skipped while another live member
+    /// uses that directory. Requires level 4.
     Enter(Member, VoterId),
-    /// Records the Raft voters after they have changed, for the members that have no Raft log. From level 4 on.
+    /// Records the Raft voters after they have changed, for the members that have no Raft log. Requires level 4.
     NoteVoters(Vec<VoterId>),
     /// Like [`TableChange::Return`], for returned nodes whose replicas were in sync. The remaining in-sync replicas
-    /// become eligible replicas. From level 4 on.
+    /// become eligible replicas. Requires level 4.
     Resume {
         /// The partition.
         partition: PartitionId,
-        /// Its epoch so far.
+        /// The partition's epoch before this change.
         epoch: Epoch,
         /// The nodes, with the next primary first. Their replicas are identical.
         isr: Vec<NodeId>,
         /// The sequence of the last record in these replicas.
         last: Sequence,
-        /// The in-sync replicas whose directories are away or have shorter logs.
+        /// The in-sync replicas whose nodes have not returned, or have returned with shorter logs.
         absent: Vec<NodeId>,
     },
 }
@@ -448,7 +451,7 @@ impl Table {
         }
     }
 
-    /// Whether this table replaces `other` at a member that holds `other`.
+    /// Whether this table is newer than `other`.
     pub fn supersedes(&self, other: &Table) -> bool {
         (self.incarnation, self.version) > (other.incarnation, other.version)
     }
@@ -493,7 +496,7 @@ impl Table {
         self.retired.contains(&node)
     }
 
-    /// The members that are given partitions: `Up` and with a weight, by id.
+    /// The members to which partitions may be assigned, ordered by id. They are `Up` and have a weight above zero.
     pub fn owners(&self) -> impl Iterator<Item = &Member> {
         self.members.values().filter(|member| member.is_owner())
     }
@@ -547,7 +550,7 @@ impl Table {
         })
     }
 
-    /// The name of a member, for humans; empty for other nodes.
+    /// The display name of a member, or an empty string if `node` is not a member.
     pub fn name_of(&self, node: NodeId) -> &str {
         self.members.get(&node).map_or("", |member| &member.name)
     }
@@ -575,13 +578,13 @@ impl Table {
 }
 
 impl Member {
-    /// A member that serves, with the usual weight and in no zone, with the same address for all listeners.
+    /// Creates an `Up` member with the default weight and no zone, which uses `address` for all its listeners.
     pub fn up(node: NodeId, name: String, address: SocketAddr) -> Member {
         let (quic, resp, admin) = (address, address, address);
         Member { node, name, quic, resp, admin, zone: None, weight: 100, status: MemberStatus::Up }
     }
 
-    /// Whether this member is given partitions: `Up` and with a weight.
+    /// Whether partitions may be assigned to this member, which requires that it is `Up` and has a weight above zero.
     pub fn is_owner(&self) -> bool {
         self.status == MemberStatus::Up && self.weight > 0
     }

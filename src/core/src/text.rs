@@ -32,7 +32,7 @@ fn trimmed(text: &str) -> &str {
     text.trim_matches(is_blank)
 }
 
-/// White space, control characters, and the byte-order mark and other characters without width.
+/// Whether `c` is whitespace, a control character, or a zero-width character such as the byte-order mark.
 fn is_blank(c: char) -> bool {
     c.is_whitespace() || c.is_control() || matches!(c, '\u{feff}' | '\u{200b}'..='\u{200f}' | '\u{2060}')
 }
@@ -86,7 +86,7 @@ pub fn shown_path(path: &Path) -> PathBuf {
         path.parent().is_some_and(|directory| directory != Path::new("") && directory.is_dir());
     match path.is_absolute() || is_in_directory || path.exists() {
         true => visible_path(path).into(),
-        false => "(not shown: it may be the secret itself, where the name of a file is needed)".into(),
+        false => "(not shown: the value may be the secret itself instead of a file name)".into(),
     }
 }
 
@@ -141,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_a_secret_is_no_path_to_show() {
+    fn a_path_that_may_be_a_secret_is_hidden() {
         for hidden in ["hunter2", "c2VjcmV0/b2Yga2lu+ZHM="] {
             assert!(!shown_path(Path::new(hidden)).to_string_lossy().contains(&hidden[..5]));
         }

@@ -53,7 +53,7 @@ pub fn parse_millis(text: &[u8]) -> Option<u64> {
 /// forever, and is returned as `u64::MAX`.
 ///
 /// # Errors
-/// If `text` is not a number, is negative or is too large.
+/// Fails if `text` is not a number, is negative or is too large.
 pub fn parse_seconds(text: &[u8]) -> Result<u64, TimeoutError> {
     let seconds = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
     match seconds.filter(|seconds| seconds.is_finite()) {

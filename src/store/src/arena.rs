@@ -34,7 +34,7 @@ const PAGE_COUNT_MAX: usize = 1 << (32 - SLOT_BITS);
 const RESERVE_BYTES: u64 = 1 << 30;
 /// The number of bytes that an arena is guaranteed to be able to hold.
 pub const ARENA_BYTES_MAX: u64 = (PAGE_COUNT_MAX * PAGE_BYTES) as u64 - RESERVE_BYTES;
-/// Large entries per page.
+/// The number of large entries per page.
 const LARGE_SLOT_COUNT: usize = 256;
 /// The smallest slot: a page has at most `SLOT_COUNT_MAX` of them.
 const SLOT_BYTES_MIN: usize = 32;
@@ -42,9 +42,9 @@ const SLOT_BYTES_MIN: usize = 32;
 const CLASS_COUNT: usize = 16 * 12;
 /// Slots larger than this are in pages that take a whole block.
 const PAGE_SLOT_BYTES_MAX: usize = PAGE_BYTES / 8;
-/// Larger collections are freed in steps when they are deleted.
-const FREED_LATER_BYTES_MIN: u64 = 256 << 10;
-/// Entries that are prefetched at a time.
+/// A deleted collection of at least this size is freed in steps.
+const LAZY_FREE_BYTES_MIN: u64 = 256 << 10;
+/// The number of entries that are prefetched at a time.
 pub const PREFETCHED_MAX: usize = 32;
 const NONE: u16 = u16::MAX;
 
@@ -159,7 +159,8 @@ impl Large {
 #[derive(Debug)]
 struct Page {
     body: Body,
-    /// The size class of its slots, which is the index in `Arena::with_room`; `CLASS_COUNT` for large entries.
+    /// The size class of the page's slots, which is an index into `Arena::partial_pages`. It is `CLASS_COUNT` for large
+    /// entries.
     class: u8,
     draining: bool,
     slot_bytes: u16,
@@ -169,7 +170,7 @@ struct Page {
     fresh: u16,
     /// The head of the list of free slots below `fresh`. Each free slot stores the number of the next.
     free: u16,
-    /// Position of this page in the list of its class, if it is in there.
+    /// The position of this page in its class's list in `Arena::partial_pages`; `None` if the page is not listed.
     listed: Option<u32>,
 }
 
@@ -198,24 +199,24 @@ impl Page {
 struct Block {
     /// Empty if the block has no pages with slots.
     memory: Memory,
-    /// Pages in use.
+    /// The number of pages in use.
     used: u8,
     draining: bool,
 }
 
 /// All entries of one node, of all partitions.
 ///
-/// Entries are found through the [`Shard`](crate::Shard)s that store them; a shard must be
-/// released to the arena before it is dropped, or its entries stay.
+/// Entries are found through the [`Shard`](crate::Shard)s that index them. A shard must be released before it is
+/// dropped, or its entries leak.
 #[derive(Debug)]
 pub struct Arena {
-    /// By page number; each block has [`BLOCK_PAGES`] consecutive ones.
+    /// All pages, indexed by page number. Each block has [`BLOCK_PAGES`] consecutive pages.
     pages: Vec<Page>,
     blocks: Vec<Block>,
     /// Unused pages of blocks that have memory. The lowest number is used first, so that the last
     /// blocks become empty.
     vacant: BTreeSet<u32>,
-    /// Blocks without memory whose numbers aren't used by a page of large entries either.
+    /// The block numbers that are free for reuse.
     vacant_blocks: Vec<u32>,
     /// The memory of a freed block of large slots. It is kept, so that repeatedly adding and deleting an entry causes
     /// no new mapping.
@@ -223,15 +224,15 @@ pub struct Arena {
     /// A pre-faulted block, used when the arena next needs a block with huge pages.
     prepared: Option<PreparedBlock>,
     /// By class: pages with a free slot that are not draining. The last list is for large entries.
-    with_room: Vec<Vec<u32>>,
-    /// Bytes in use: slots and allocations of entries.
+    partial_pages: Vec<Vec<u32>>,
+    /// The number of bytes in use: slots and allocations of entries.
     entry_bytes: u64,
     large_bytes: u64,
     block_bytes: u64,
     index_bytes: u64,
     /// The part of the bytes above that was cleared or deleted and is still being freed.
     freeing_bytes: u64,
-    /// An estimate of the bytes that cuts (range deletes) have removed and that are still being freed.
+    /// An estimate of the bytes that range deletes have removed and that are still being freed.
     lazy_free_bytes: u64,
     /// Large collections that were deleted. Freeing one at once would take too long.
     deleted: Vec<Elements>,
@@ -250,7 +251,8 @@ impl Default for Arena {
     }
 }
 
-/// Bytes that the allocator uses for an allocation. It has 4 size classes per doubling, as most allocators do.
+/// The number of bytes that the allocator uses for an allocation. It has 4 size classes per doubling, as most
+/// allocators do.
 #[inline]
 pub(crate) fn heap_bytes(bytes: usize) -> u64 {
     if bytes <= 8 {
@@ -270,7 +272,7 @@ impl Arena {
             vacant_blocks: Vec::new(),
             spare: None,
             prepared: None,
-            with_room: vec![Vec::new(); CLASS_COUNT + 1],
+            partial_pages: vec![Vec::new(); CLASS_COUNT + 1],
             entry_bytes: 0,
             large_bytes: 0,
             block_bytes: 0,
@@ -285,7 +287,7 @@ impl Arena {
             used_since_s: 0,
         };
         // Block 0 is never used: slot 0 of page 0 would be the id zero, which means "no entry".
-        arena.number_block();
+        arena.allocate_block_number();
         arena
     }
 
@@ -304,14 +306,14 @@ impl Arena {
         self.used_since_s
     }
 
-    /// Bytes that the stored entries take: their slots or allocations including slack, the page bookkeeping and the
-    /// shards' indexes. `max_memory` limits this number, and evicting an entry lowers it.
+    /// The number of bytes that the stored entries take: their slots or allocations including slack, the page
+    /// bookkeeping and the shards' indexes. `max_memory` limits this number, and evicting an entry lowers it.
     ///
     /// Free slots are not included, since the next entry of that size uses them;
     /// [`bytes_resident`](Arena::bytes_resident) counts them too. Cleared entries that are still being freed aren't
     /// included either; [`bytes_held`](Arena::bytes_held) counts them.
     pub fn bytes_used(&self) -> u64 {
-        // Saturate, because the memory of a cut is in both counters while its entry is being cleared.
+        // Saturate, because the memory removed by a range delete is in both counters while its entry is being cleared.
         self.bytes_held().saturating_sub(self.freeing_bytes + self.lazy_free_bytes)
     }
 
@@ -320,18 +322,18 @@ impl Arena {
         self.entry_bytes + self.index_bytes + self.bookkeeping_bytes()
     }
 
-    /// Bytes taken from the system: [`bytes_held`](Arena::bytes_held) plus the free slots.
+    /// The number of bytes taken from the system: [`bytes_held`](Arena::bytes_held) plus the free slots.
     pub fn bytes_resident(&self) -> u64 {
         self.block_bytes + self.large_bytes + self.index_bytes + self.bookkeeping_bytes()
     }
 
-    /// Bytes that the entries of a named map take on this node, without the index.
+    /// The number of bytes that the entries of a named map take on this node, without the index.
     pub fn map_bytes(&self, map: MapId) -> u64 {
         self.maps.get(&map).copied().unwrap_or(0)
     }
 
-    /// Bytes that further entries may take before the arena runs out of page numbers (at 128 GiB of entries up to 62
-    /// KiB). Callers must refuse writes that don't fit: storing them panics.
+    /// The number of bytes that further entries may take before the arena runs out of page numbers (at 128 GiB of
+    /// entries up to 62 KiB). Callers must refuse writes that don't fit: storing them panics.
     pub fn bytes_left(&self) -> u64 {
         let unnumbered = PAGE_COUNT_MAX - self.pages.len();
         let left = ((unnumbered + self.vacant_blocks.len() * BLOCK_PAGES) * PAGE_BYTES) as u64;
@@ -478,7 +480,7 @@ impl Arena {
         Some(ChangedEntry { changed, digest_before, digest, bytes_before, bytes, due_s: elements.due_s() })
     }
 
-    /// Frees part of the memory that a cut has removed from this entry's large collection.
+    /// Frees part of the memory that a range delete has removed from this entry's large collection.
     pub(crate) fn lazy_free_step(&mut self, id: EntryId) {
         if let Body::Large(entries) = &mut self.pages[id.page()].body
             && let Some(Large { value: LargeBody::Elements(elements), .. }) = &mut entries[id.slot()]
@@ -492,12 +494,12 @@ impl Arena {
         }
     }
 
-    /// Bytes of cuts that are still to be freed, in all maps.
+    /// The bytes that range deletes have removed, in all maps, and that are not freed yet.
     pub(crate) fn lazy_free_bytes(&self) -> u64 {
         self.lazy_free_bytes
     }
 
-    /// Whether any shard may still have memory to free after a [cut](crate::Shard::lazy_free_step) (range delete).
+    /// Whether any shard may still have memory to [free](crate::Shard::lazy_free_step) after a range delete.
     pub fn needs_lazy_free(&self) -> bool {
         self.needs_lazy_free
     }
@@ -507,7 +509,7 @@ impl Arena {
         self.needs_lazy_free = needs_lazy_free;
     }
 
-    /// Frees up to `budget` pieces of large collections that were deleted. Returns whether there were any.
+    /// Frees up to `budget` leaves of large collections that were deleted. Returns whether there were any.
     pub fn free_some(&mut self, budget: usize) -> bool {
         let Some(deleted) = self.deleted.last_mut() else { return false };
         let before = deleted.bytes();
@@ -527,7 +529,7 @@ impl Arena {
         !self.deleted.is_empty()
     }
 
-    /// Bytes that the entry takes, including slack.
+    /// The number of bytes that the entry takes, including slack.
     #[inline]
     pub(crate) fn size(&self, id: EntryId) -> u64 {
         let page = &self.pages[id.page()];
@@ -599,7 +601,7 @@ impl Arena {
             let mut size = large.size();
             self.lazy_free_bytes -= large.lazy_free_bytes();
             if let LargeBody::Elements(elements) = large.value
-                && elements.bytes() >= FREED_LATER_BYTES_MIN
+                && elements.bytes() >= LAZY_FREE_BYTES_MIN
             {
                 size -= elements.bytes();
                 self.freeing_bytes += elements.bytes();
@@ -610,7 +612,7 @@ impl Arena {
         }
     }
 
-    /// Notes a use of the entry.
+    /// Sets the entry's last access time and access frequency.
     pub(crate) fn set_used(&mut self, id: EntryId, accessed_s: u32, frequency: u8) {
         entry::set_used(self.bytes_mut(id), accessed_s, frequency);
     }
@@ -628,7 +630,7 @@ impl Arena {
 
     fn allocate(&mut self, shape: Shape) -> EntryId {
         let class = if shape.large { CLASS_COUNT } else { class_of(shape.bytes) };
-        let page_index = match self.with_room[class].last() {
+        let page_index = match self.partial_pages[class].last() {
             Some(&page) => page as usize,
             None => self.open_page(class),
         };
@@ -695,11 +697,12 @@ impl Arena {
         let (index, page) = if class == CLASS_COUNT {
             let entries = std::iter::repeat_with(|| None).take(LARGE_SLOT_COUNT).collect();
             let page = Page::new(Body::Large(entries), class as u8, 0, LARGE_SLOT_COUNT as u16);
-            (self.number_block() * BLOCK_PAGES, page)
+            (self.allocate_block_number() * BLOCK_PAGES, page)
         } else {
             let slot_bytes = class_bytes(class);
             let (index, bytes) = if slot_bytes > PAGE_SLOT_BYTES_MAX {
-                // There may be few such entries: with small pages they take only the memory that they use.
+                // There may be only a few entries of this size. With small system pages, only the memory that they use
+                // is resident.
                 (self.open_block(Pages::Small) * BLOCK_PAGES, BLOCK_BYTES)
             } else {
                 (self.vacant_page(), PAGE_BYTES)
@@ -714,7 +717,7 @@ impl Arena {
     }
 
     /// Allocates a block number, with the numbers of its pages.
-    fn number_block(&mut self) -> usize {
+    fn allocate_block_number(&mut self) -> usize {
         if let Some(block) = self.vacant_blocks.pop() {
             return block as usize;
         }
@@ -726,7 +729,7 @@ impl Arena {
     }
 
     fn open_block(&mut self, pages: Pages) -> usize {
-        let block = self.number_block();
+        let block = self.allocate_block_number();
         let spare = if pages == Pages::Small { self.spare.take() } else { None };
         let memory = spare.unwrap_or_else(|| {
             let prepared = self.prepared.take_if(|_| pages == Pages::Huge);
@@ -759,7 +762,7 @@ impl Arena {
             page.draining = false;
             self.draining_count -= 1;
             if self.draining_count == 0 {
-                // This plan is complete: the next search may find more.
+                // All planned blocks are drained, so allow a new search for sparse blocks.
                 self.free_bytes_at_plan = 0;
             }
         }
@@ -796,7 +799,7 @@ impl Arena {
 
     fn list(&mut self, index: usize) {
         let page = &mut self.pages[index];
-        let list = &mut self.with_room[usize::from(page.class)];
+        let list = &mut self.partial_pages[usize::from(page.class)];
         page.listed = Some(list.len() as u32);
         list.push(index as u32);
     }
@@ -804,7 +807,7 @@ impl Arena {
     fn unlist(&mut self, index: usize) {
         let page = &mut self.pages[index];
         let Some(at) = page.listed.take() else { return };
-        let list = &mut self.with_room[usize::from(page.class)];
+        let list = &mut self.partial_pages[usize::from(page.class)];
         list.swap_remove(at as usize);
         if let Some(&moved) = list.get(at as usize) {
             self.pages[moved as usize].listed = Some(at);

@@ -44,7 +44,7 @@ impl Memory {
         more as u64
     }
 
-    /// Bytes that may be resident.
+    /// The number of bytes that may be resident.
     pub(crate) fn resident_bytes(&self) -> u64 {
         self.resident as u64
     }

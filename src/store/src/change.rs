@@ -3,7 +3,7 @@
 
 use crate::arena::{Arena, ChangedEntry, EntryId};
 use crate::due::{Expiring, due_s};
-use crate::elements::{BUILT_BYTES_MIN, Changed, Elements, LEAF_BYTES_MAX, Order, SortKey, packed};
+use crate::elements::{BULK_LOAD_BYTES_MIN, Changed, Elements, LEAF_BYTES_MAX, Order, SortKey, packed};
 use crate::entry::{self, EntryView};
 use crate::index::IndexPosition;
 use crate::keyspace::Keyspace;
@@ -18,7 +18,7 @@ const RECORD_BYTES_MAX: usize = 256 << 10;
 /// Applies `changes` to a copy of `old`, where `None` is an empty collection. Returns the new value, the counts of
 /// changed elements, and the earliest expiry of any element in wall seconds.
 fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBuf, Changed, u32) {
-    if old.is_none() && changes.len() >= BUILT_BYTES_MIN {
+    if old.is_none() && changes.len() >= BULK_LOAD_BYTES_MIN {
         let elements = Elements::of(kind.order(), changes);
         let (count, due_s) = (elements.len(), elements.due_s());
         return (
@@ -41,7 +41,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
     while small.len() <= LEAF_BYTES_MAX
         && let Some(change) = rest.next()
     {
-        let found = packed::find(&small, change.name()).map(|(place, _)| place);
+        let found = packed::find(&small, change.name()).map(|(range, _)| range);
         let mut new = Vec::new();
         let mut at = found.clone().unwrap_or(small.len()..small.len());
         match change {
@@ -60,7 +60,7 @@ fn changed(old: Option<&Value<'_>>, kind: EntryKind, changes: &[u8]) -> (ValueBu
     }
     if small.len() <= LEAF_BYTES_MAX {
         let due_s;
-        (done.count, due_s) = packed::survey(&small);
+        (done.count, due_s) = packed::count_and_due_s(&small);
         return (ValueBuf::new(kind, small), done, due_s);
     }
     let mut elements = Elements::of(kind.order(), &small);
@@ -97,15 +97,15 @@ impl Shard {
     pub(crate) fn change_large(
         &mut self,
         arena: &mut Arena,
-        (place, id): (IndexPosition, EntryId),
+        (position, id): (IndexPosition, EntryId),
         head: &EntryView<'_>,
         hash: u64,
         change: impl FnOnce(&mut Elements) -> Changed,
     ) -> Option<Changed> {
         let entry = arena.change_elements(id, change, head, hash)?;
-        self.note_changed(arena, place, head, &entry);
+        self.note_changed(arena, position, head, &entry);
         if entry.changed.count == 0 {
-            self.remove(arena, place, hash);
+            self.remove(arena, position, hash);
         }
         Some(entry.changed)
     }
@@ -126,8 +126,8 @@ impl Shard {
         if done.count > 0 {
             let view = EntryView { value: (&value).into(), ..*head };
             self.put_due(arena, found, &view, hash, elements_due_s);
-        } else if let Some((place, _)) = found {
-            self.remove(arena, place, hash);
+        } else if let Some((position, _)) = found {
+            self.remove(arena, position, hash);
         }
         done
     }
@@ -136,23 +136,23 @@ impl Shard {
     fn note_changed(
         &mut self,
         arena: &mut Arena,
-        place: IndexPosition,
+        position: IndexPosition,
         head: &EntryView<'_>,
         entry: &ChangedEntry,
     ) {
         self.digest_mut().remove(entry.digest_before);
         self.digest_mut().add(entry.digest);
         self.note_entry(arena, head.map, entry.bytes, entry.bytes_before);
-        if self.index_mut().set_due_s(Expiring::Entry, place, due_s(head.expire_at_ms)) {
+        if self.index_mut().set_due_s(Expiring::Entry, position, due_s(head.expire_at_ms)) {
             self.note_index(arena);
         }
-        self.set_elements_due(arena, place, entry.due_s);
+        self.set_elements_due(arena, position, entry.due_s);
     }
 }
 
 impl Keyspace<'_> {
-    /// Applies `changes` to the collection at `key`. If this creates the collection, it expires at `expire_at_ms` (0 is
-    /// never). Returns `None`, and changes nothing, if the key holds a value of another kind.
+    /// Applies `changes` to the collection at `key`. If this creates the collection, it expires at `expire_at_ms` (0
+    /// means never). Returns `None`, and changes nothing, if the key holds a value of another kind.
     pub fn change(
         &mut self,
         key: KeyRef<'_>,
@@ -162,7 +162,7 @@ impl Keyspace<'_> {
     ) -> Option<Changed> {
         let (found, expire_at_ms) = match self.live(&key) {
             Some(found) if found.kind != kind => return None,
-            Some(found) => (Some((found.place, found.id)), found.expire_at_ms),
+            Some(found) => (Some((found.position, found.id)), found.expire_at_ms),
             None => (None, expire_at_ms),
         };
         let renewed = found.map_or(0, |found| self.count_renewed(found, changes));
@@ -227,8 +227,8 @@ impl Keyspace<'_> {
             let found = self.put_with_undo(found, &key);
             let view = EntryView { value: (&value).into(), ..*head };
             self.shard.put_due(self.arena, found, &view, key.hash, elements_due_s);
-        } else if let Some((place, _)) = found {
-            self.take_out_with_undo(place, key.hash);
+        } else if let Some((position, _)) = found {
+            self.take_out_with_undo(position, key.hash);
         }
         done
     }

@@ -19,7 +19,7 @@ impl Expiring {
     pub(crate) const ALL: [Expiring; 2] = [Expiring::Entry, Expiring::Elements];
 }
 
-/// The first second at which something with this expiry (0 is never) has certainly expired.
+/// The first second at which something with this expiry (0 means never) has certainly expired.
 #[inline]
 pub(crate) fn due_s(expire_at_ms: u64) -> u32 {
     match expire_at_ms {
@@ -67,7 +67,7 @@ impl Due {
         self.at_s.capacity()
     }
 
-    /// Bytes allocated.
+    /// The number of bytes allocated.
     pub(crate) fn bytes(&self) -> u64 {
         heap_bytes(self.capacity() * 4)
     }

@@ -1,8 +1,8 @@
 //! Storage for the elements of collections: hash fields, members of sets and sorted sets, and list items.
 //!
-//! A small collection is a single *piece*: a byte string of consecutive elements ([`packed`]), stored as the value of
-//! its entry. A large collection ([`Elements`]) is a shallow tree with many such pieces as its leaves, sorted in the
-//! collection's [`Order`].
+//! A small collection is a byte string of consecutive elements ([`packed`]), stored as the value of its entry. A large
+//! collection ([`Elements`]) is a shallow tree whose leaves are such byte strings, sorted in the collection's
+//! [`Order`].
 
 use smallvec::SmallVec;
 
@@ -10,10 +10,10 @@ pub mod packed;
 mod tree;
 
 pub use packed::{Change, Element};
-pub use tree::{BUILT_BYTES_MIN, Elements, Hint, Iter};
+pub use tree::{BULK_LOAD_BYTES_MIN, Elements, Hint, Iter};
 
-/// The maximum size of a small collection, in bytes. It is also the target size limit of a piece in a large one, except
-/// that the pieces of lists may be twice as large, and a single element may be larger.
+/// The maximum size of a small collection, in bytes. It also limits the size of a leaf in a large collection, except
+/// that the leaves of lists may be twice as large, and a leaf with a single element may have any size.
 pub(crate) const LEAF_BYTES_MAX: usize = 1_024;
 
 /// The order of a collection's elements.
@@ -24,11 +24,11 @@ pub enum Order {
     Hash,
     /// By name.
     Name,
-    /// By value, and by name among equal ones. Large collections have a second index for that.
+    /// By value, and by name among equal values. A large collection has a second index for this order.
     Value,
 }
 
-/// A sort key in a large collection. An element's place is derived from its name: it is the name or the name's hash.
+/// The key by which a large collection sorts an element: the element's name, or the hash of that name.
 pub type SortKey = SmallVec<[u8; 16]>;
 
 /// The effect of changes to a collection.

@@ -35,8 +35,8 @@ const FLAG_WIDE: u8 = 0b0100_0000;
 /// The entry belongs to a named map.
 const FLAG_NAMED: u8 = 0b1000_0000;
 
-/// Values from this length on have their hash stored, which costs them at most 3 %; hashing a
-/// shorter one again is cheap.
+/// The hash of a value is stored if the value has at least this many bytes, which costs at most 3 % more memory.
+/// Shorter values are cheap to hash again.
 const HASHED_VALUE_BYTES_MIN: usize = 256;
 
 /// A decoded entry, borrowed from the arena.
@@ -48,7 +48,7 @@ pub struct EntryView<'a> {
     pub key: &'a [u8],
     /// The value.
     pub value: Value<'a>,
-    /// Absolute expiry in wall milliseconds; 0 is never.
+    /// Absolute expiry in wall milliseconds; 0 means never.
     pub expire_at_ms: u64,
     /// The version of the value.
     pub version: Version,
@@ -63,7 +63,7 @@ pub struct EntryView<'a> {
 pub(crate) struct Shape {
     /// All bytes, header included.
     pub bytes: usize,
-    /// Whether it needs an allocation of its own.
+    /// Whether the entry needs its own allocation.
     pub large: bool,
 }
 
@@ -84,7 +84,7 @@ impl<'a> EntryView<'a> {
 
     /// The new entry that an effect creates; `None` if it creates none.
     #[inline]
-    pub(crate) fn made_by(effect: &Effect<'a>, accessed_s: u32, frequency: u8) -> Option<EntryView<'a>> {
+    pub(crate) fn from_effect(effect: &Effect<'a>, accessed_s: u32, frequency: u8) -> Option<EntryView<'a>> {
         let Effect::Put { map, key, value, kind, expire_at_ms, version } = *effect else { return None };
         let value = Value::new(kind, value);
         Some(EntryView { map, key, value, expire_at_ms, version, accessed_s, frequency })
@@ -339,14 +339,14 @@ pub(crate) fn frequency(bytes: &[u8]) -> u8 {
     fixed(bytes)[12]
 }
 
-/// Absolute expiry; 0 is never.
+/// Absolute expiry; 0 means never.
 #[inline]
 pub(crate) fn expire_at_ms(bytes: &[u8]) -> u64 {
     let flags = flags(bytes);
     if flags & FLAG_EXPIRES != 0 { u64_at(bytes, expiry_at(flags)) } else { 0 }
 }
 
-/// The hash of the value: stored with long ones, computed for short ones.
+/// The hash of the value. It is read from the header if the value is long, and computed otherwise.
 #[inline]
 pub(crate) fn value_hash(bytes: &[u8]) -> u64 {
     let flags = flags(bytes);
@@ -363,7 +363,7 @@ pub(crate) fn digest(bytes: &[u8], key_hash: u64) -> u64 {
     digest_with(bytes, key_hash, value_hash(bytes))
 }
 
-/// As [`digest`], where the hash of the value is known.
+/// Like [`digest`], where the hash of the value is known.
 #[inline]
 pub(crate) fn digest_with(bytes: &[u8], key_hash: u64, value_hash: u64) -> u64 {
     let kind = flags(bytes) & FLAG_KIND;
@@ -379,7 +379,7 @@ pub(crate) fn set_changed(bytes: &mut [u8], view: &EntryView<'_>, value_hash: u6
     bytes[at + 8..at + 16].copy_from_slice(&value_hash.to_le_bytes());
 }
 
-/// Notes a use of the entry.
+/// Sets the entry's last access time and access frequency.
 pub(crate) fn set_used(bytes: &mut [u8], accessed_s: u32, frequency: u8) {
     bytes[8..12].copy_from_slice(&accessed_s.to_le_bytes());
     bytes[12] = frequency;

@@ -8,7 +8,7 @@ use ringdove_core::text::{Quoted, cleaned};
 use std::fmt;
 use std::str::FromStr;
 
-/// Entries compared for each one that is evicted.
+/// The number of entries that are sampled to choose one entry to evict.
 const SAMPLES: u64 = 16;
 
 /// The eviction policy: how a node reacts when the memory limit is reached. The names are Redis's.
@@ -19,7 +19,7 @@ pub enum Eviction {
     NoEviction,
     /// The least recently used entry of a sample is evicted, whether it has an expiry or not.
     AllKeysLru,
-    /// The keys nearest to their expiry are evicted; if no key expires, as `NoEviction`.
+    /// The keys nearest to their expiry are evicted. If no key has an expiry, writes are refused as with `NoEviction`.
     VolatileTtl,
 }
 
@@ -67,7 +67,7 @@ impl Keyspace<'_> {
     /// Named maps that exceed their own budget are trimmed first, under any policy. With a goal of zero, only this
     /// trimming happens.
     pub fn evict(&mut self, policy: Eviction, bytes_goal: u64) -> u64 {
-        debug_assert!(self.undo_log.is_none(), "a trial would keep what is evicted");
+        debug_assert!(self.undo_log.is_none(), "no eviction may run during a transaction");
         let before = self.arena.bytes_used();
         self.trim_maps();
         let rounds_max = (self.shard.len() / 16).max(16) as u64;
@@ -106,7 +106,8 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Memory that cuts have removed from any map counts as free, because it will be freed soon.
+    /// Whether a map exceeds its memory limit. Memory that range deletes have removed from any map counts as free,
+    /// because it will be freed soon.
     fn is_over_budget(&self, map: MapId) -> bool {
         let bytes_max = self.context.map_defaults(map).bytes_max;
         bytes_max > 0 && self.arena.map_bytes(map).saturating_sub(self.arena.lazy_free_bytes()) > bytes_max
@@ -119,28 +120,28 @@ impl Keyspace<'_> {
         let mut sampled = 0;
         let mut best = None;
         for draw in 0..draws {
-            let place = self.shard.index().random(mix(entropy, draw))?;
-            let view = self.arena.view(self.shard.id(place));
+            let position = self.shard.index().random(mix(entropy, draw))?;
+            let view = self.arena.view(self.shard.id(position));
             if map.is_some_and(|map| map != view.map) {
                 continue;
             }
-            let rank = if self.is_gone(view.map, view.expire_at_ms, view.accessed_s) {
+            let rank = if self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s) {
                 (0, 0)
             } else {
                 (view.accessed_s.max(1), view.frequency)
             };
             if best.is_none_or(|(best_rank, _)| rank < best_rank) {
-                best = Some((rank, place));
+                best = Some((rank, position));
             }
             sampled += 1;
             if sampled == SAMPLES {
                 break;
             }
         }
-        best.map(|(_, place)| place)
+        best.map(|(_, position)| position)
     }
 
-    fn remove_victim(&mut self, place: IndexPosition) {
-        self.remove_as(Classes::EVICTED, "evicted", place);
+    fn remove_victim(&mut self, position: IndexPosition) {
+        self.remove_as(Classes::EVICTED, "evicted", position);
     }
 }

@@ -18,7 +18,7 @@ const ELEMENTS_PER_ENTRY: usize = 2;
 /// What [`Keyspace::sweep_elements`] did.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Swept {
-    /// Elements that were removed.
+    /// The number of elements that were removed.
     pub elements: usize,
     /// The work done, in units of deleting one entry.
     pub work: usize,
@@ -30,53 +30,53 @@ impl Keyspace<'_> {
     ///
     /// This is very cheap while nothing has expired. Call it as often as [`sweep_expired`](Keyspace::sweep_expired).
     pub fn sweep_elements(&mut self, budget: usize) -> Swept {
-        debug_assert!(self.undo_log.is_none(), "a trial would keep what is swept");
+        debug_assert!(self.undo_log.is_none(), "no sweep may run during a transaction");
         let now_s = now_s(self.context.now);
         let (mut swept, mut from) = (Swept::default(), IndexPosition::default());
         while swept.work < budget {
             let next = self.shard.index_mut().next_due(Expiring::Elements, from, now_s);
-            let Some(place) = next else { break };
+            let Some(position) = next else { break };
             let count_max = (budget - swept.work) * ELEMENTS_PER_ENTRY;
-            let Swept { elements, work } = self.expire_elements(place, count_max);
+            let Swept { elements, work } = self.expire_elements(position, count_max);
             swept.elements += elements;
             swept.work += work;
-            from = place;
+            from = position;
         }
         swept
     }
 
-    /// Removes up to `count_max` expired elements from the collection at `place`. Deletes the whole collection if all
+    /// Removes up to `count_max` expired elements from the collection at `position`. Deletes the whole collection if all
     /// its elements have expired.
-    fn expire_elements(&mut self, place: IndexPosition, count_max: usize) -> Swept {
-        let (now_ms, id) = (self.now_ms(), self.shard.id(place));
+    fn expire_elements(&mut self, position: IndexPosition, count_max: usize) -> Swept {
+        let (now_ms, id) = (self.now_ms(), self.shard.id(position));
         let view = self.arena.view(id);
         let (bytes, mut changes) = (view.key.to_vec(), Vec::new());
         let key = KeyRef::new(view.map, &bytes);
         if view.value.has_expired(now_ms) {
             let elements = view.value.collection(view.value.kind).map_or(0, |all| all.positions());
-            self.remove_used_up(place, &key);
+            self.remove_expired_collection(position, &key);
             return Swept { elements, work: 1 };
         }
         let elements = view.value.remove_expired(now_ms, count_max, &mut changes);
         let (kind, expire_at_ms) = (view.value.kind, view.expire_at_ms);
         // This does not count as a use of the collection.
         let used = (view.accessed_s, view.frequency);
-        self.change_at(Some((place, id)), key, kind, &changes, expire_at_ms, used);
+        self.change_at(Some((position, id)), key, kind, &changes, expire_at_ms, used);
         self.notify(Classes::HASH, "hexpired", &key);
         Swept { elements, work: 1 + elements / ELEMENTS_PER_ENTRY }
     }
 
     /// Deletes a collection whose elements have all expired.
-    pub(crate) fn remove_used_up(&mut self, place: IndexPosition, key: &KeyRef<'_>) {
-        self.remove(place, key.hash);
+    pub(crate) fn remove_expired_collection(&mut self, position: IndexPosition, key: &KeyRef<'_>) {
+        self.remove(position, key.hash);
         self.notify(Classes::HASH, "hexpired", key);
         self.notify(Classes::GENERIC, "del", key);
     }
 
     /// Counts the expired, but still stored, elements that `changes` overwrites. Clients see these elements as newly
     /// added.
-    pub(crate) fn count_renewed(&self, (place, id): (IndexPosition, EntryId), changes: &[u8]) -> usize {
-        let due_s = self.shard.index().due_s(Expiring::Elements, place);
+    pub(crate) fn count_renewed(&self, (position, id): (IndexPosition, EntryId), changes: &[u8]) -> usize {
+        let due_s = self.shard.index().due_s(Expiring::Elements, position);
         // Allow one more second, because `due_s` is rounded up.
         if due_s > now_s(self.context.now).saturating_add(1) {
             return 0;

@@ -16,9 +16,9 @@ use smallvec::SmallVec;
 const SEGMENT_LEN_MAX: usize = 4_096;
 /// The directory has at most this many slots per segment: keys crafted to share a prefix grow their
 /// segment instead of the directory.
-const PLACES_PER_SEGMENT_MAX: usize = 512;
+const DIRECTORY_SLOTS_PER_SEGMENT_MAX: usize = 512;
 const DEPTH_MAX: u8 = 24;
-/// Segments searched for due entries per call: about 100 µs of work.
+/// The number of segments searched for due entries per call: about 100 µs of work.
 const DUE_SEGMENTS_MAX: usize = 64;
 
 /// The position of an entry in the index. Any insert or removal invalidates it.
@@ -34,8 +34,8 @@ impl IndexPosition {
     }
 }
 
-/// The layout and capacity of an index and of one of its segments. A trial saves this so that undoing its changes also
-/// restores the memory usage.
+/// The layout and capacity of an index and of one of its segments. A transaction saves this so that undoing its changes
+/// also restores the memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct IndexShape {
     depth: u8,
@@ -85,7 +85,7 @@ impl Index {
         self.expiring[what as usize] as usize
     }
 
-    /// Bytes allocated, the segments' headers included.
+    /// The number of bytes allocated, the segments' headers included.
     pub(crate) fn bytes(&self) -> u64 {
         let apart = if self.segments.spilled() { self.segments.capacity() } else { 0 };
         let headers = apart * size_of::<Segment>() + self.directory.capacity() * 4;
@@ -105,7 +105,7 @@ impl Index {
         self.segments.get(self.segment_of(prefix))
     }
 
-    /// The place of a key's entry, its id and its bytes.
+    /// The position of a key's entry, its id and its bytes.
     #[inline(always)]
     pub(crate) fn find<'a>(
         &self,
@@ -124,19 +124,19 @@ impl Index {
         Some((IndexPosition::of(at, slot), id, bytes))
     }
 
-    /// When the entry at `place`, or its earliest element, expires, rounded up to wall seconds.
+    /// When the entry at `position`, or its earliest element, expires, rounded up to wall seconds.
     #[inline]
-    pub(crate) fn due_s(&self, what: Expiring, place: IndexPosition) -> u32 {
-        self.segments[place.segment as usize].due_s(what, place.slot as usize)
+    pub(crate) fn due_s(&self, what: Expiring, position: IndexPosition) -> u32 {
+        self.segments[position.segment as usize].due_s(what, position.slot as usize)
     }
 
     #[inline]
-    pub(crate) fn id(&self, place: IndexPosition) -> EntryId {
-        self.segments[place.segment as usize].id(place.slot as usize)
+    pub(crate) fn id(&self, position: IndexPosition) -> EntryId {
+        self.segments[position.segment as usize].id(position.slot as usize)
     }
 
-    pub(crate) fn set_id(&mut self, place: IndexPosition, id: EntryId) {
-        self.segments[place.segment as usize].set_id(place.slot as usize, id);
+    pub(crate) fn set_id(&mut self, position: IndexPosition, id: EntryId) {
+        self.segments[position.segment as usize].set_id(position.slot as usize, id);
     }
 
     /// Changes one segment, then updates `bytes` and `next_due_s`.
@@ -152,25 +152,26 @@ impl Index {
         result
     }
 
-    /// Sets the second at which the entry at a place, or an element of it, is due. Returns whether it changed.
+    /// Sets the second at which the entry at `position`, or its earliest element, expires. Returns whether that time has
+    /// changed.
     #[inline(always)]
-    pub(crate) fn set_due_s(&mut self, what: Expiring, place: IndexPosition, due_s: u32) -> bool {
-        (due_s != NEVER_S || self.expiring[what as usize] > 0) && self.change_due_s(what, place, due_s)
+    pub(crate) fn set_due_s(&mut self, what: Expiring, position: IndexPosition, due_s: u32) -> bool {
+        (due_s != NEVER_S || self.expiring[what as usize] > 0) && self.change_due_s(what, position, due_s)
     }
 
-    fn change_due_s(&mut self, what: Expiring, place: IndexPosition, due_s: u32) -> bool {
-        let segment = place.segment as usize;
-        let old_s = self.segments[segment].due_s(what, place.slot as usize);
+    fn change_due_s(&mut self, what: Expiring, position: IndexPosition, due_s: u32) -> bool {
+        let segment = position.segment as usize;
+        let old_s = self.segments[segment].due_s(what, position.slot as usize);
         if old_s != due_s {
             let count = &mut self.expiring[what as usize];
             *count -= u32::from(old_s != NEVER_S);
             *count += u32::from(due_s != NEVER_S);
-            self.change(segment, |segment| segment.set_due_s(what, place.slot as usize, due_s));
+            self.change(segment, |segment| segment.set_due_s(what, position.slot as usize, due_s));
         }
         old_s != due_s
     }
 
-    /// Adds an entry, none of whose elements expires. Returns its place.
+    /// Adds an entry, none of whose elements expires. Returns its position.
     pub(crate) fn insert(&mut self, prefix: u32, id: EntryId, due_s: u32) -> IndexPosition {
         if self.segments.is_empty() {
             self.segments.push(Segment::new(0, 0));
@@ -202,8 +203,8 @@ impl Index {
     fn split(&mut self, segment: usize) -> bool {
         let depth = self.segments[segment].depth() + 1;
         if depth > self.depth {
-            let places_max = (self.segments.len() + 1) * PLACES_PER_SEGMENT_MAX;
-            if depth > DEPTH_MAX || 1 << depth > places_max {
+            let slots_max = (self.segments.len() + 1) * DIRECTORY_SLOTS_PER_SEGMENT_MAX;
+            if depth > DEPTH_MAX || 1 << depth > slots_max {
                 return false;
             }
             self.directory = match self.directory.as_slice() {
@@ -222,13 +223,13 @@ impl Index {
         true
     }
 
-    /// Removes the entry at a place and returns its id.
-    pub(crate) fn remove(&mut self, place: IndexPosition) -> EntryId {
-        let id = self.id(place);
+    /// Removes the entry at a position and returns its id.
+    pub(crate) fn remove(&mut self, position: IndexPosition) -> EntryId {
+        let id = self.id(position);
         for what in Expiring::ALL {
-            self.expiring[what as usize] -= u32::from(self.due_s(what, place) != NEVER_S);
+            self.expiring[what as usize] -= u32::from(self.due_s(what, position) != NEVER_S);
         }
-        self.change(place.segment as usize, |segment| segment.remove(place.slot as usize));
+        self.change(position.segment as usize, |segment| segment.remove(position.slot as usize));
         self.len -= 1;
         if self.len == 0 {
             *self = Index::default();
@@ -275,19 +276,19 @@ impl Index {
             self.depth = depth;
         }
         if depth > 0 {
-            let place = (first >> (32 - u32::from(depth))) as usize;
+            let position = (first >> (32 - u32::from(depth))) as usize;
             let count = 1 << (depth - self.segments[at].depth());
-            self.directory[place..place + count].fill(at as u32);
+            self.directory[position..position + count].fill(at as u32);
         }
     }
 
-    /// Takes all segments out; the index is empty then.
+    /// Removes and returns all segments, leaving the index empty.
     pub(crate) fn take(&mut self) -> Vec<Segment> {
         std::mem::take(self).segments.into_vec()
     }
 
-    /// The first due entry from `from` on, in some order; `None` if there is none or the search
-    /// would take too long. To continue after a removal, pass the place of the removed entry.
+    /// The first due entry from `from` on, in some order; `None` if there is none or the search would take too long. To
+    /// continue after a removal, pass the position of the removed entry.
     pub(crate) fn next_due(
         &mut self,
         what: Expiring,
@@ -347,7 +348,7 @@ impl Index {
         }
     }
 
-    /// A random entry: the first one from a slot on that `entropy` selects.
+    /// Picks a random entry: `entropy` selects a slot, and the first entry at or after that slot is returned.
     pub(crate) fn random(&self, entropy: u64) -> Option<IndexPosition> {
         if self.len == 0 {
             return None;
@@ -368,30 +369,30 @@ impl Index {
         None
     }
 
-    /// Places and ids of the entries from a prefix on, in hash order: `count` of them, and the
-    /// others that share the last one's prefix. Also returns the prefix to continue from, `None` at
-    /// the end.
-    pub(crate) fn places_from(
+    /// Returns the positions and ids of `count` entries in hash order, starting at the prefix `from`. Further entries
+    /// are included if they have the same prefix as the last entry. Also returns the prefix to continue from, or `None`
+    /// at the end.
+    pub(crate) fn positions_from(
         &self,
         from: u32,
         count: usize,
     ) -> (Vec<(IndexPosition, EntryId)>, Option<u32>) {
-        let mut places = Vec::new();
+        let mut positions = Vec::new();
         let mut next = Some(from);
         while let Some(prefix) = next {
             let at = self.segment_of(prefix);
-            let Some(segment) = self.segments.get(at) else { return (places, None) };
+            let Some(segment) = self.segments.get(at) else { return (positions, None) };
             let mut last = None;
             for (slot, prefix, id) in segment.iter_from(prefix) {
-                if places.len() >= count && last != Some(prefix) {
-                    return (places, Some(prefix));
+                if positions.len() >= count && last != Some(prefix) {
+                    return (positions, Some(prefix));
                 }
-                places.push((IndexPosition::of(at, slot), id));
+                positions.push((IndexPosition::of(at, slot), id));
                 last = Some(prefix);
             }
             next = u32::try_from(segment.end()).ok();
         }
-        (places, None)
+        (positions, None)
     }
 
     /// Reads the fields that locate the segments, to bring them into the cache.
@@ -447,19 +448,19 @@ mod tests {
             }
             index.check();
             assert!(index.bytes() < 1 << 19, "{}", index.bytes());
-            let (places, end) = index.places_from(0, usize::MAX);
-            assert_eq!((places.len(), end), (12_000, None));
-            for (place, id) in places {
-                assert_eq!(index.id(place), id);
+            let (positions, end) = index.positions_from(0, usize::MAX);
+            assert_eq!((positions.len(), end), (12_000, None));
+            for (position, id) in positions {
+                assert_eq!(index.id(position), id);
             }
         }
     }
 
     #[test]
-    fn changes_that_are_taken_back_leave_it_as_large_as_it_was() {
+    fn undone_changes_restore_the_size_of_the_index() {
         let all = |index: &Index| {
-            let (places, _) = index.places_from(0, usize::MAX);
-            let mut ids: Vec<u32> = places.into_iter().map(|(_, id)| id.0).collect();
+            let (positions, _) = index.positions_from(0, usize::MAX);
+            let mut ids: Vec<u32> = positions.into_iter().map(|(_, id)| id.0).collect();
             ids.sort_unstable();
             ids
         };
@@ -479,9 +480,10 @@ mod tests {
             }
             assert!(index.bytes() > bytes);
             for (prefix, id, shape) in inserted.into_iter().rev() {
-                let (places, _) = index.places_from(prefix, 1);
-                let (place, _) = places.into_iter().find(|(_, found)| *found == id).expect("it is there");
-                index.remove(place);
+                let (positions, _) = index.positions_from(prefix, 1);
+                let (position, _) =
+                    positions.into_iter().find(|(_, found)| *found == id).expect("it is there");
+                index.remove(position);
                 index.restore(prefix, shape);
                 assert_eq!(index.shape(prefix), shape);
             }
@@ -500,13 +502,13 @@ mod tests {
         assert!(index.bytes() < 100_000 * 22, "{}", index.bytes());
         let mut from = IndexPosition::default();
         let mut due = 0;
-        while let Some(place) = index.next_due(Expiring::Entry, from, 49_999) {
-            index.remove(place);
-            from = place;
+        while let Some(position) = index.next_due(Expiring::Entry, from, 49_999) {
+            index.remove(position);
+            from = position;
             due += 1;
         }
         index.check();
         assert_eq!(due, 50_000);
-        assert_eq!(index.nearest_due().map(|place| index.id(place)), Some(EntryId(50_001)));
+        assert_eq!(index.nearest_due().map(|position| index.id(position)), Some(EntryId(50_001)));
     }
 }

@@ -63,7 +63,7 @@ impl KeyspaceContext<'_> {
 
 /// A live entry that a lookup found, with fields of its header.
 pub(crate) struct Found {
-    pub place: IndexPosition,
+    pub position: IndexPosition,
     pub id: EntryId,
     pub kind: EntryKind,
     pub expire_at_ms: u64,
@@ -80,11 +80,11 @@ pub struct Keyspace<'a> {
     pub(crate) hlc: &'a mut Hlc,
     pub(crate) log: &'a mut RecordLog,
     pub(crate) context: KeyspaceContext<'a>,
-    /// The trial in progress, if any: it can undo all changes made since it began.
+    /// The undo log of the transaction in progress, if there is one.
     pub(crate) undo_log: Option<Box<UndoLog>>,
-    /// Lookups of keys by commands.
+    /// The number of lookups of keys by commands.
     lookups: u64,
-    /// Lookups that found a live entry.
+    /// The number of lookups that found a live entry.
     hits: u64,
     /// The wall time set by [`Keyspace::wait`]; 0 if the command does not want to block.
     look_again_ms: u64,
@@ -157,7 +157,7 @@ impl<'a> Keyspace<'a> {
         self.log.count()
     }
 
-    /// Bytes of the records in the log; 0 if the partition has no other replica.
+    /// The size in bytes of the records in the log; 0 if the partition has no other replica.
     pub fn logged_bytes(&self) -> usize {
         self.log.records().len()
     }
@@ -172,13 +172,13 @@ impl<'a> Keyspace<'a> {
     /// no entry. Doesn't count as a lookup.
     pub fn reply_len(&self, key: &KeyRef<'_>) -> ReplyLen {
         /// Protocol overhead in a reply for the name and the value of one element.
-        const AROUND_BYTES: usize = 32;
+        const OVERHEAD_BYTES: usize = 32;
         let Some((_, id)) = self.shard.find(self.arena, key) else { return ReplyLen::default() };
         let value = self.arena.view(id).value;
         let elements = value.collection(value.kind()).as_ref().map_or(0, Collection::positions);
-        let whole = value.len() + elements * AROUND_BYTES;
+        let whole = value.len() + elements * OVERHEAD_BYTES;
         let element =
-            value.elements.map_or(whole, |elements| elements.element_bytes_max() + 2 * AROUND_BYTES);
+            value.elements.map_or(whole, |elements| elements.element_bytes_max() + 2 * OVERHEAD_BYTES);
         ReplyLen { whole, element }
     }
 
@@ -199,7 +199,7 @@ impl<'a> Keyspace<'a> {
     /// happens at most four times per idle timeout.
     pub fn get(&mut self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let found = self.live(&key)?;
-        self.note_use(&found, &key);
+        self.record_access(&found, &key);
         Some(self.arena.view(found.id))
     }
 
@@ -207,14 +207,14 @@ impl<'a> Keyspace<'a> {
     #[inline]
     pub fn value(&mut self, key: KeyRef<'_>) -> Option<Value<'_>> {
         let found = self.live(&key)?;
-        self.note_use(&found, &key);
+        self.record_access(&found, &key);
         Some(match self.arena.elements(found.id) {
             Some(elements) => Value { elements: Some(elements), ..Value::new(found.kind, &[]) },
             None => self.arena.view(found.id).value,
         })
     }
 
-    /// As [`get`](Keyspace::get), but doesn't count as a use.
+    /// Like [`get`](Keyspace::get), but doesn't count as a use.
     pub fn peek(&mut self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let found = self.live(&key)?;
         Some(self.arena.view(found.id))
@@ -224,10 +224,10 @@ impl<'a> Keyspace<'a> {
     /// caller can borrow several entries at once.
     pub fn look(&self, key: KeyRef<'_>) -> Option<EntryView<'_>> {
         let view = self.shard.get(self.arena, key)?;
-        (!self.is_gone(view.map, view.expire_at_ms, view.accessed_s)).then_some(view)
+        (!self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s)).then_some(view)
     }
 
-    /// Stores a value with an absolute expiry (0 is never), replacing any existing entry.
+    /// Stores a value with an absolute expiry (0 means never), replacing any existing entry.
     ///
     /// Callers check the limits first, and apply the map's default TTL.
     pub fn put<'v>(&mut self, key: KeyRef<'_>, value: impl Into<Value<'v>>, expire_at_ms: u64) -> Version {
@@ -248,7 +248,7 @@ impl<'a> Keyspace<'a> {
         self.put_at(found, key, value.into(), expire_at_ms, Some(&source))
     }
 
-    /// As [`put`](Keyspace::put), unless the existing entry is guarded, as locks are. Returns whether the value was
+    /// Like [`put`](Keyspace::put), unless the existing entry is guarded, as locks are. Returns whether the value was
     /// stored.
     pub fn put_unless_guarded<'v>(
         &mut self,
@@ -259,7 +259,7 @@ impl<'a> Keyspace<'a> {
         let found = self.live(&key);
         let is_guarded = found.as_ref().is_some_and(|found| found.kind.is_guarded());
         if !is_guarded {
-            let found = found.map(|found| (found.place, found.id));
+            let found = found.map(|found| (found.position, found.id));
             self.put_at(found, key, value.into(), expire_at_ms, None);
         }
         !is_guarded
@@ -294,14 +294,14 @@ impl<'a> Keyspace<'a> {
         version
     }
 
-    /// Sets the absolute expiry of a live entry (0 is never). False if there is none.
+    /// Sets the absolute expiry of a live entry (0 means never). Returns false if there is none.
     pub fn set_expiry(&mut self, key: KeyRef<'_>, expire_at_ms: u64) -> bool {
-        let Some(Found { place, id, .. }) = self.live(&key) else { return false };
+        let Some(Found { position, id, .. }) = self.live(&key) else { return false };
         if self.undo_log.is_some() {
             self.change_with_undo(id, &key);
         }
         let version = self.hlc.tick(self.now_ms());
-        self.shard.set_expiry(self.arena, place, key.hash, expire_at_ms, version);
+        self.shard.set_expiry(self.arena, position, key.hash, expire_at_ms, version);
         let effect = Effect::Expire { map: key.map, key: key.key, expire_at_ms, version };
         self.log.push_hashed(&effect, Some(key.hash));
         true
@@ -316,10 +316,10 @@ impl<'a> Keyspace<'a> {
         self.arena.set_used(id, now_s(self.context.now).saturating_sub(idle_s), frequency.unwrap_or(old));
     }
 
-    /// Deletes a key. False if there was no live entry (an expired one is deleted all the same).
+    /// Deletes a key. Returns false if there was no live entry (an expired one is deleted all the same).
     pub fn delete(&mut self, key: KeyRef<'_>) -> bool {
-        let Some(Found { place, .. }) = self.live(&key) else { return false };
-        self.remove(place, key.hash);
+        let Some(Found { position, .. }) = self.live(&key) else { return false };
+        self.remove(position, key.hash);
         true
     }
 
@@ -357,7 +357,7 @@ impl<'a> Keyspace<'a> {
         self.scan_up_to(cursor, ScanLimit { count, bytes: usize::MAX }, visit)
     }
 
-    /// As [`scan`](Self::scan), bounded by bytes as well.
+    /// Like [`scan`](Self::scan), bounded by bytes as well.
     pub fn scan_up_to(&self, cursor: u64, limit: ScanLimit, mut visit: impl FnMut(&EntryView<'_>)) -> u64 {
         let next = self.shard.scan_range(self.arena, cursor..Shard::CURSOR_END, limit, |view| {
             if self.is_live(view) {
@@ -384,13 +384,13 @@ impl<'a> Keyspace<'a> {
         const TRIES: u64 = 32;
         let accept = |view: &EntryView<'_>| self.is_live(view) && accept(view);
         for attempt in 0..TRIES {
-            let place = self.shard.index().random(mix(entropy, attempt))?;
-            let view = self.arena.view(self.shard.id(place));
+            let position = self.shard.index().random(mix(entropy, attempt))?;
+            let view = self.arena.view(self.shard.id(position));
             if accept(&view) {
                 return Some(view);
             }
         }
-        // Live entries are rare: take the first one in hash order from a random cursor on.
+        // Sampling found no suitable entry, so scan in hash order from a random cursor and take the first match.
         let start = entropy >> 32;
         let mut found = None;
         for (mut cursor, end) in [(start, 1 << 32), (0, start)] {
@@ -413,23 +413,23 @@ impl<'a> Keyspace<'a> {
     /// It also [tidies](Shard::tidy) the shard a little, and checks some entries of maps that have an idle timeout.
     pub fn sweep_expired(&mut self, budget: usize) -> usize {
         const TIDY_BUDGET: usize = 1_024;
-        /// Entries prefetched at a time, so that their cache misses overlap.
+        /// The number of entries prefetched at a time, so that their cache misses overlap.
         const SWEPT_AHEAD: usize = 16;
-        debug_assert!(self.undo_log.is_none(), "a trial would keep what is swept");
+        debug_assert!(self.undo_log.is_none(), "no sweep may run during a transaction");
         self.shard.tidy(self.arena, budget.min(TIDY_BUDGET));
         let now_s = now_s(self.context.now);
         let mut deleted = 0;
         let mut from = IndexPosition::default();
         while deleted < budget {
             let next = self.shard.index_mut().next_due(Expiring::Entry, from, now_s);
-            let Some(place) = next else { break };
+            let Some(position) = next else { break };
             if deleted % SWEPT_AHEAD == 0 {
-                let ahead = self.shard.index().due_from(Expiring::Entry, place, now_s);
+                let ahead = self.shard.index().due_from(Expiring::Entry, position, now_s);
                 self.arena.prefetch_heads(ahead.take(SWEPT_AHEAD));
             }
-            self.remove_as(Classes::EXPIRED, "expired", place);
+            self.remove_as(Classes::EXPIRED, "expired", position);
             deleted += 1;
-            from = place;
+            from = position;
         }
         deleted + self.sweep_idle(budget - deleted)
     }
@@ -445,19 +445,19 @@ impl<'a> Keyspace<'a> {
         }
         let mut deleted = 0;
         while deleted < budget {
-            let (places, next) = self.shard.index().places_from(self.shard.idle_from(), STEP);
+            let (positions, next) = self.shard.index().positions_from(self.shard.idle_from(), STEP);
             self.shard.set_idle_from(next.unwrap_or(0));
             let mut keys = Vec::new();
-            for (_, id) in places {
+            for (_, id) in positions {
                 let view = self.arena.view(id);
-                if self.is_gone(view.map, view.expire_at_ms, view.accessed_s) {
+                if self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s) {
                     keys.push((view.map, view.key.to_vec()));
                 }
             }
             for (map, key) in &keys {
                 let key = KeyRef::new(*map, key);
-                if let Some((place, _)) = self.shard.find(self.arena, &key) {
-                    self.remove(place, key.hash);
+                if let Some((position, _)) = self.shard.find(self.arena, &key) {
+                    self.remove(position, key.hash);
                     deleted += 1;
                 }
             }
@@ -468,31 +468,31 @@ impl<'a> Keyspace<'a> {
         deleted
     }
 
-    /// A key's live entry and its place. An expired or idle entry is deleted.
+    /// A key's live entry and its position. An expired or idle entry is deleted.
     #[inline(always)]
     pub(crate) fn live(&mut self, key: &KeyRef<'_>) -> Option<Found> {
         self.lookups += 1;
-        let (place, id, bytes) = self.shard.index().find(self.arena, key)?;
+        let (position, id, bytes) = self.shard.index().find(self.arena, key)?;
         let (kind, accessed_s, frequency) =
             (entry::kind(bytes), entry::accessed_s(bytes), entry::frequency(bytes));
         let expire_at_ms = entry::expire_at_ms(bytes);
-        if self.is_gone(key.map, expire_at_ms, accessed_s) {
-            self.remove(place, key.hash);
+        if self.is_expired_or_idle(key.map, expire_at_ms, accessed_s) {
+            self.remove(position, key.hash);
             self.notify(Classes::EXPIRED, "expired", key);
             return None;
         }
-        if kind == EntryKind::Hash && self.is_used_up(id) {
-            self.remove_used_up(place, key);
+        if kind == EntryKind::Hash && self.all_elements_expired(id) {
+            self.remove_expired_collection(position, key);
             return None;
         }
         self.hits += 1;
-        Some(Found { place, id, kind, expire_at_ms, accessed_s, frequency })
+        Some(Found { position, id, kind, expire_at_ms, accessed_s, frequency })
     }
 
     /// Whether an entry is expired, or idle for too long. Last uses are stored in whole seconds: an
     /// entry may outlive its idle time by up to two seconds, but is never deleted early.
     #[inline]
-    pub(crate) fn is_gone(&self, map: MapId, expire_at_ms: u64, accessed_s: u32) -> bool {
+    pub(crate) fn is_expired_or_idle(&self, map: MapId, expire_at_ms: u64, accessed_s: u32) -> bool {
         if expire_at_ms != 0 && expire_at_ms <= self.now_ms() {
             return true;
         }
@@ -505,44 +505,45 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Whether all elements of a collection have expired.
-    fn is_used_up(&self, id: EntryId) -> bool {
+    fn all_elements_expired(&self, id: EntryId) -> bool {
         self.shard.with_expiring_elements() > 0 && self.arena.view(id).value.has_expired(self.now_ms())
     }
 
     fn is_live(&self, view: &EntryView<'_>) -> bool {
-        !self.is_gone(view.map, view.expire_at_ms, view.accessed_s) && !view.value.has_expired(self.now_ms())
+        !self.is_expired_or_idle(view.map, view.expire_at_ms, view.accessed_s)
+            && !view.value.has_expired(self.now_ms())
     }
 
-    /// Deletes the entry at a place and appends the record. Returns the number of bytes freed.
-    pub(crate) fn remove(&mut self, place: IndexPosition, hash: u64) -> u64 {
+    /// Deletes the entry at a position and appends the record. Returns the number of bytes freed.
+    pub(crate) fn remove(&mut self, position: IndexPosition, hash: u64) -> u64 {
         let version = self.hlc.tick(self.now_ms());
-        let view = self.arena.view(self.shard.id(place));
+        let view = self.arena.view(self.shard.id(position));
         let effect = Effect::Delete { map: view.map, key: view.key, version };
         self.log.push_hashed(&effect, Some(hash));
         if self.undo_log.is_some() {
-            self.take_out_with_undo(place, hash);
+            self.take_out_with_undo(position, hash);
             return 0;
         }
-        self.shard.remove(self.arena, place, hash)
+        self.shard.remove(self.arena, position, hash)
     }
 
-    /// Deletes the entry at `place` because of expiry or eviction, and queues `event` as its notification.
-    pub(crate) fn remove_as(&mut self, class: Classes, event: &'static str, place: IndexPosition) {
-        let EntryView { map, key, .. } = self.arena.view(self.shard.id(place));
+    /// Deletes the entry at `position` because of expiry or eviction, and queues `event` as its notification.
+    pub(crate) fn remove_as(&mut self, class: Classes, event: &'static str, position: IndexPosition) {
+        let EntryView { map, key, .. } = self.arena.view(self.shard.id(position));
         let hash = KeyRef::new(map, key).hash;
-        let told = self.is_observed().then(|| key.to_vec());
-        self.remove(place, hash);
-        if let Some(key) = told {
+        let notified_key = self.is_observed().then(|| key.to_vec());
+        self.remove(position, hash);
+        if let Some(key) = notified_key {
             self.notify(class, event, &KeyRef { map, key: &key, hash });
         }
     }
 
     #[inline(always)]
-    fn note_use(&mut self, found: &Found, key: &KeyRef<'_>) {
+    fn record_access(&mut self, found: &Found, key: &KeyRef<'_>) {
         let now_s = now_s(self.context.now);
         let since_s = now_s.saturating_sub(found.accessed_s);
         if key.map != MapId(0) {
-            self.tell_of_use(found, key, since_s);
+            self.replicate_access(found, key, since_s);
         }
         let used = frequency_after_use(found.frequency, since_s, mix(self.context.entropy, key.hash));
         if now_s != found.accessed_s || used != found.frequency {
@@ -555,7 +556,7 @@ impl<'a> Keyspace<'a> {
 
     /// Logs a record of the access if the other replicas need it to track the entry's idle time.
     #[inline(never)]
-    fn tell_of_use(&mut self, found: &Found, key: &KeyRef<'_>, since_s: u32) {
+    fn replicate_access(&mut self, found: &Found, key: &KeyRef<'_>, since_s: u32) {
         let idle_ms = self.context.map_defaults(key.map).idle_ms;
         if idle_ms > 0 && u64::from(since_s) * 1_000 > idle_ms / 4 {
             let EntryView { map, key: bytes, expire_at_ms, version, .. } = self.arena.view(found.id);
@@ -572,7 +573,8 @@ pub(crate) fn frequency_after_use(frequency: u8, since_s: u32, entropy: u64) -> 
     const LOG_FACTOR: u64 = 10;
     let decayed = frequency.saturating_sub((since_s / 60).min(255) as u8);
     let odds = u64::from(decayed.saturating_sub(FREQUENCY_NEW)) * LOG_FACTOR + 1;
-    // True once in `odds`: a 32-bit random number below 2^32 / odds.
+    // This is true with a probability of 1 / `odds`, because it tests whether a random 32-bit number is below 2^32 /
+    // `odds`.
     let is_counted = (entropy >> 32) * odds < 1 << 32;
     decayed.saturating_add(u8::from(is_counted))
 }

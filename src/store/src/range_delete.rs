@@ -1,5 +1,5 @@
-//! Cuts (range deletes). A cut removes adjacent elements of a list or a sorted set with one short record. Each replica
-//! frees the memory of a long range later, in small steps that are invisible to clients and to other replicas.
+//! Range deletes, which remove adjacent elements of a list or a sorted set with one short record. Each replica frees
+//! the memory of a long range later, in small steps that are invisible to clients and to other replicas.
 
 use crate::arena::{Arena, EntryId};
 use crate::elements::{Change, Elements, packed};
@@ -27,14 +27,14 @@ impl Shard {
         let Some(collection) = arena.view(found.1).value.collection(kind) else { return };
         let mut changes = Vec::new();
         for element in collection.iter() {
-            if kind.order().range_key(&element).is_some_and(|place| sort_keys.contains(&&place[..])) {
+            if kind.order().range_key(&element).is_some_and(|sort_key| sort_keys.contains(&&sort_key[..])) {
                 packed::push(&Change::Remove(element.name), &mut changes);
             }
         }
         self.change(arena, Some(found), head, &changes, key.hash);
     }
 
-    /// As [`Shard::delete_range`], for the large collection that a lookup has found.
+    /// Like [`Shard::delete_range`], for the large collection that a lookup has found.
     fn delete_large_range(
         &mut self,
         arena: &mut Arena,
@@ -54,22 +54,22 @@ impl Shard {
         }
     }
 
-    /// The part of this shard's [bytes](Shard::bytes) that cuts have removed but that is not freed yet.
+    /// The part of this shard's [bytes](Shard::bytes) that range deletes have removed but that is not freed yet.
     pub fn lazy_free_bytes(&self, arena: &Arena) -> u64 {
         let keys = self.lazy_free_keys().into_iter().flatten();
         let entries = keys.filter_map(|(map, key)| self.find(arena, &KeyRef::new(*map, key)));
         entries.filter_map(|(_, id)| arena.elements(id)).map(Elements::lazy_free_bytes).sum()
     }
 
-    /// Remembers that the collection at this key may have memory to free after a cut.
+    /// Remembers that the collection at this key may have memory to free after a range delete.
     #[cold]
     pub(crate) fn note_lazy_free(&mut self, arena: &mut Arena, map: MapId, key: &[u8]) {
         self.lazy_free_keys_mut().get_or_insert_default().insert((map, key.into()));
         arena.set_needs_lazy_free(true);
     }
 
-    /// Frees part of the memory that a cut has removed, which takes a few microseconds. Returns false if nothing was
-    /// left to free.
+    /// Frees part of the memory that a range delete has removed, which takes a few microseconds. Returns false if
+    /// nothing was left to free.
     pub fn lazy_free_step(&mut self, arena: &mut Arena) -> bool {
         let Some((map, key)) = self.lazy_free_keys_mut().as_mut().and_then(|keys| keys.pop_first()) else {
             *self.lazy_free_keys_mut() = None;
@@ -89,14 +89,14 @@ impl Shard {
 
 impl Keyspace<'_> {
     /// Removes a range of positions from a large list, or a range of ranks from a large sorted set. Returns false, and
-    /// changes nothing, if the range is empty or out of bounds, or a trial is in progress.
+    /// changes nothing, if the range is empty or out of bounds, or a transaction is in progress.
     pub fn delete_range(&mut self, key: KeyRef<'_>, positions: Range<usize>) -> bool {
         let Some(found) = self.live(&key).filter(|_| self.undo_log.is_none() && !positions.is_empty()) else {
             return false;
         };
-        let Found { place, id, kind, expire_at_ms, .. } = found;
+        let Found { position, id, kind, expire_at_ms, .. } = found;
         let elements = self.arena.elements(id);
-        let sort_key_at = |position| kind.order().range_key(&elements?.at(position)?);
+        let sort_key_at = |rank| kind.order().range_key(&elements?.at(rank)?);
         let (Some(from), Some(mut until)) = (sort_key_at(positions.start), sort_key_at(positions.end - 1))
         else {
             return false;
@@ -108,7 +108,7 @@ impl Keyspace<'_> {
         let effect =
             Effect::RangeDelete { map, key, from: &from, until: &until, kind, expire_at_ms, version };
         self.log.push_hashed(&effect, Some(hash));
-        self.shard.delete_large_range(self.arena, (place, id), &head, hash, &from..&until);
+        self.shard.delete_large_range(self.arena, (position, id), &head, hash, &from..&until);
         true
     }
 }

@@ -5,8 +5,8 @@
 //!
 //! # Layout
 //!
-//! All numbers are little-endian. Every record opens with `operation u8, kind u8, map u16`; `kind`
-//! is zero unless the operation is a put, a change or a cut.
+//! All numbers are little-endian. Every record opens with `operation u8, kind u8, map u16`; `kind` is zero unless the
+//! operation is a put, a change or a range delete.
 //!
 //! | operation | then |
 //! |---|---|
@@ -17,7 +17,7 @@
 //! | 5 remember | `version u64` (0), then a [`DedupUpdate`] |
 //! | 6 change | as put, with [changes](crate::elements::packed) of a collection as the value; from level 3 on |
 //! | 7 share | `version u64, expire_at_ms u64, source_map u16, key_len u32, source_len u32`, key, source; from level 3 on |
-//! | 8 cut | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
+//! | 8 range delete | `version u64, expire_at_ms u64, key_len u32, from_len u32, until_len u32`, key, from, until; from level 3 on |
 
 use crate::EntryKind;
 use crate::elements::{Order, packed};
@@ -46,8 +46,9 @@ const RANGE_DELETE: u8 = 8;
 
 /// The maximum size of the changes in one record: enough for one element with the longest name and value.
 const CHANGES_BYTES_MAX: u32 = KEY_BYTES_MAX + VALUE_BYTES_MAX + packed::AROUND_BYTES_MAX as u32;
-/// The maximum length of a cut's bound: a score, the longest member name, and one byte to make the bound exclusive.
-const PLACE_BYTES_MAX: u32 = 8 + KEY_BYTES_MAX + 1;
+/// The maximum length of a range delete's bound: a score, the longest member name, and one byte to make the bound
+/// exclusive.
+const SORT_KEY_BYTES_MAX: u32 = 8 + KEY_BYTES_MAX + 1;
 
 /// The effect of one record, borrowing from the buffer that it was decoded from or is to be encoded from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +63,7 @@ pub enum Effect<'a> {
         value: &'a [u8],
         /// The kind of the value.
         kind: EntryKind,
-        /// Absolute expiry in wall milliseconds; 0 is never.
+        /// Absolute expiry in wall milliseconds; 0 means never.
         expire_at_ms: u64,
         /// The version of this value.
         version: Version,
@@ -90,7 +91,7 @@ pub enum Effect<'a> {
         map: MapId,
         /// The key.
         key: &'a [u8],
-        /// Absolute expiry in wall milliseconds; 0 is never.
+        /// Absolute expiry in wall milliseconds; 0 means never.
         expire_at_ms: u64,
         /// The version of the value from now on.
         version: Version,
@@ -105,7 +106,7 @@ pub enum Effect<'a> {
         changes: &'a [u8],
         /// The kind of the collection.
         kind: EntryKind,
-        /// Absolute expiry of the key in wall milliseconds; 0 is never.
+        /// Absolute expiry of the key in wall milliseconds; 0 means never.
         expire_at_ms: u64,
         /// The version of the collection from now on.
         version: Version,
@@ -121,14 +122,13 @@ pub enum Effect<'a> {
         source_map: MapId,
         /// The key whose value is copied.
         source: &'a [u8],
-        /// Absolute expiry of the key in wall milliseconds; 0 is never.
+        /// Absolute expiry of the key in wall milliseconds; 0 means never.
         expire_at_ms: u64,
         /// The version of the value at the key.
         version: Version,
     },
-    /// A range delete: removes the elements of a list or sorted set whose
-    /// [places](crate::elements::Order::range_key) (sort keys) are in `from..until`. If no elements remain, the
-    /// key is deleted.
+    /// A range delete: removes the elements of a list or sorted set whose [sort
+    /// keys](crate::elements::Order::range_key) are in `from..until`. If no elements remain, the key is deleted.
     RangeDelete {
         /// The map of the key.
         map: MapId,
@@ -140,7 +140,7 @@ pub enum Effect<'a> {
         until: &'a [u8],
         /// The kind of the collection.
         kind: EntryKind,
-        /// Absolute expiry of the key in wall milliseconds; 0 is never.
+        /// Absolute expiry of the key in wall milliseconds; 0 means never.
         expire_at_ms: u64,
         /// The version of the collection from now on.
         version: Version,
@@ -218,7 +218,7 @@ impl Default for Limits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum RecordError {
     /// The bytes end before the record does.
-    #[error("the record is cut short")]
+    #[error("the record is truncated")]
     Truncated,
     /// An operation that this version does not know.
     #[error("unknown record operation {0}")]
@@ -233,7 +233,7 @@ pub enum RecordError {
     #[error("a value of {0} bytes is over the limit")]
     ValueTooLong(u32),
     /// The version is higher than [`Version::MAX`].
-    #[error("{0} is no version")]
+    #[error("{0} is not a valid version")]
     ImpossibleVersion(Version),
 }
 
@@ -334,8 +334,8 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             }
             let key = take_slice(&mut rest, key_len)?;
             let value = take_slice(&mut rest, value_len)?;
-            let is_sound = if kind.is_collection() { packed::is_valid(value) } else { operation == PUT };
-            if !is_sound {
+            let is_valid = if kind.is_collection() { packed::is_valid(value) } else { operation == PUT };
+            if !is_valid {
                 return Err(RecordError::UnknownKind(number));
             }
             match operation {
@@ -362,7 +362,7 @@ pub fn decode<'a>(input: &mut &'a [u8]) -> Result<Effect<'a>, RecordError> {
             let expire_at_ms = u64::from_le_bytes(take(&mut rest)?);
             let key_len = key_len(&mut rest)?;
             let lens = [u32::from_le_bytes(take(&mut rest)?), u32::from_le_bytes(take(&mut rest)?)];
-            if let Some(&len) = lens.iter().find(|&&len| len > PLACE_BYTES_MAX) {
+            if let Some(&len) = lens.iter().find(|&&len| len > SORT_KEY_BYTES_MAX) {
                 return Err(RecordError::ValueTooLong(len));
             }
             let key = take_slice(&mut rest, key_len)?;
@@ -392,11 +392,10 @@ fn key_len(rest: &mut &[u8]) -> Result<u32, RecordError> {
     Ok(key_len)
 }
 
-/// Takes the next `N` bytes, to be decoded as a number.
 /// Takes the next `N` bytes from `rest`.
 ///
 /// # Errors
-/// If `rest` is shorter.
+/// Fails if `rest` is too short.
 #[inline]
 pub fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], RecordError> {
     let (head, tail) = rest.split_first_chunk::<N>().ok_or(RecordError::Truncated)?;
@@ -404,11 +403,10 @@ pub fn take<const N: usize>(rest: &mut &[u8]) -> Result<[u8; N], RecordError> {
     Ok(*head)
 }
 
-/// Takes a slice of this length.
 /// Takes the next `len` bytes from `rest`.
 ///
 /// # Errors
-/// If `rest` is shorter.
+/// Fails if `rest` is too short.
 #[inline]
 pub fn take_slice<'a>(rest: &mut &'a [u8], len: u32) -> Result<&'a [u8], RecordError> {
     let (head, tail) = rest.split_at_checked(len as usize).ok_or(RecordError::Truncated)?;
@@ -445,7 +443,7 @@ mod tests {
             Effect::Change {
                 map: MapId(2),
                 key: b"hash",
-                // The field "n" with the value "v", and without "x".
+                // Sets the field "n" to "v", and removes the field "x".
                 changes: b"\x04\x01nv\x06x",
                 kind: EntryKind::Hash,
                 expire_at_ms: 0,
@@ -502,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn limits_come_before_the_bytes() {
+    fn lengths_are_checked_before_the_bytes_are_read() {
         let mut bytes = Vec::new();
         let key = vec![b'k'; KEY_BYTES_MAX as usize + 1];
         encode(&Effect::Delete { map: MapId(0), key: &key, version: Version(1) }, &mut bytes);

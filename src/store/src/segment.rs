@@ -124,7 +124,7 @@ impl Segment {
         self.due(what).map_or(NEVER_S, Due::next_s)
     }
 
-    /// Bytes allocated.
+    /// The number of bytes allocated.
     pub(crate) fn bytes(&self) -> u64 {
         let elements = self.elements_due.as_ref().map_or(0, |due| due.bytes() + size_of::<Due>() as u64);
         heap_bytes(self.slots.capacity() * 8) + self.due.bytes() + elements
@@ -144,9 +144,9 @@ impl Segment {
         &slots[..slots.len().min(8)]
     }
 
-    /// The first position with this prefix whose entry `is_it` accepts.
+    /// The first position with this prefix whose entry `matches` accepts.
     #[inline]
-    pub(crate) fn find(&self, prefix: u32, mut is_it: impl FnMut(EntryId) -> bool) -> Option<usize> {
+    pub(crate) fn find(&self, prefix: u32, mut matches: impl FnMut(EntryId) -> bool) -> Option<usize> {
         const LINEAR_PROBES: usize = 24;
         if prefix > self.last {
             return None;
@@ -158,7 +158,7 @@ impl Segment {
             if slot == 0 || prefix_of(slot) > prefix {
                 return None;
             }
-            if prefix_of(slot) == prefix && is_it(id_of(slot)) {
+            if prefix_of(slot) == prefix && matches(id_of(slot)) {
                 return Some(at);
             }
             at += 1;
@@ -258,8 +258,8 @@ impl Segment {
     /// the rest of the table stays dense. Shrinking the table then would merge those entries into one long run, which
     /// every later removal would have to shift.
     fn is_sparse_from(&self, at: usize) -> bool {
-        const LOOKED_AT: usize = 96;
-        self.slots[at..].iter().take(LOOKED_AT).filter(|&&slot| slot != 0).count() <= LOOKED_AT / 3
+        const SAMPLED_SLOTS: usize = 96;
+        self.slots[at..].iter().take(SAMPLED_SLOTS).filter(|&&slot| slot != 0).count() <= SAMPLED_SLOTS / 3
     }
 
     pub(crate) fn id(&self, at: usize) -> EntryId {
@@ -345,10 +345,10 @@ impl Segment {
         let middle = self.first + (1u32 << (32 - depth));
         let mut lower = Segment::new(self.first, depth);
         let mut upper = Segment::new(middle, depth);
-        let cut = self.lower_bound_from(self.home(middle), middle);
+        let split_at = self.lower_bound_from(self.home(middle), middle);
         let due = Expiring::ALL.map(|what| self.due(what).map_or(&[][..], Due::all));
-        lower.fill(&self.slots[..cut], due.map(|due| due.get(..cut).unwrap_or_default()));
-        upper.fill(&self.slots[cut..], due.map(|due| due.get(cut..).unwrap_or_default()));
+        lower.fill(&self.slots[..split_at], due.map(|due| due.get(..split_at).unwrap_or_default()));
+        upper.fill(&self.slots[split_at..], due.map(|due| due.get(split_at..).unwrap_or_default()));
         *self = lower;
         upper
     }
@@ -364,7 +364,7 @@ impl Segment {
         let slots = std::mem::take(&mut self.slots);
         let (due, elements_due) = (std::mem::take(&mut self.due), self.elements_due.take());
         let elements_due = elements_due.as_deref().map_or(&[][..], Due::all);
-        self.place(capacity, &slots, [due.all(), elements_due]);
+        self.allocate_and_fill(capacity, &slots, [due.all(), elements_due]);
     }
 
     pub(crate) fn shape(&self) -> SegmentShape {
@@ -412,11 +412,11 @@ impl Segment {
         let len = slots.iter().filter(|&&slot| slot != 0).count();
         self.len = len as u32;
         if len > 0 {
-            self.place(capacity_for(len * 4 / 3 + 2), slots, due);
+            self.allocate_and_fill(capacity_for(len * 4 / 3 + 2), slots, due);
         }
     }
 
-    fn place(&mut self, capacity: usize, slots: &[u64], due: [&[u32]; 2]) {
+    fn allocate_and_fill(&mut self, capacity: usize, slots: &[u64], due: [&[u32]; 2]) {
         self.homes = homes_in(capacity);
         self.slots = vec![0; capacity];
         let [entries, elements] = due.map(|due| if due.is_empty() { 0 } else { capacity });

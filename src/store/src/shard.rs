@@ -37,7 +37,7 @@ const FREED_PER_KIB: usize = 3;
 pub struct ScanLimit {
     /// The maximum number of entries.
     pub count: usize,
-    /// Bytes of keys and values.
+    /// The maximum total size of keys and values, in bytes.
     pub bytes: usize,
 }
 
@@ -51,20 +51,21 @@ pub struct ScanLimit {
 pub struct Shard {
     digest: Digest,
     index: Index,
-    /// Bytes of the entries in the arena, those in `trash` included.
+    /// The size in bytes of the entries in the arena, those in `trash` included.
     entry_bytes: u64,
     /// The number of entries in each named map. All other entries belong to the unnamed map.
     named: BTreeMap<MapId, usize>,
     trash: Option<Box<Trash>>,
-    /// Bytes being freed, entries and index, as last reported to the arena.
+    /// The number of bytes being freed, entries and index, as last reported to the arena.
     noted_freeing: u64,
-    /// Bytes of the index, as last reported to the arena.
+    /// The size in bytes of the index, as last reported to the arena.
     noted_bytes: u64,
     /// Prefix from which [`tidy`](Shard::tidy) continues.
     tidy_from: u32,
     /// Prefix from which the search for idle entries continues.
     idle_from: u32,
-    /// Keys whose collections may have memory of a [cut](crate::range_delete) to free. Most shards never have any.
+    /// The keys whose collections may have memory to free after a [range delete](crate::range_delete). Most shards
+    /// never have any.
     lazy_free_keys: Option<Box<LazyFreeKeys>>,
 }
 
@@ -73,7 +74,7 @@ pub struct Shard {
 struct Trash {
     /// The index segments of the cleared entries. Never empty.
     segments: Vec<Segment>,
-    /// Bytes of the entries.
+    /// The size in bytes of the entries.
     bytes: u64,
 }
 
@@ -83,13 +84,13 @@ pub(crate) struct TakenOut {
     index: Index,
     digest: Digest,
     named: BTreeMap<MapId, usize>,
-    /// Bytes of the entries.
+    /// The size in bytes of the entries.
     pub bytes: u64,
 }
 
 /// Updates the entry's last access time and access frequency for a read.
 #[inline(always)]
-fn note_use(bytes: &mut [u8], now: Now, entropy: u64) {
+fn record_access(bytes: &mut [u8], now: Now, entropy: u64) {
     let since_s = now_s(now).saturating_sub(entry::accessed_s(bytes));
     entry::set_used(bytes, now_s(now), frequency_after_use(entry::frequency(bytes), since_s, entropy));
 }
@@ -133,13 +134,13 @@ impl Shard {
         self.named.keys().copied()
     }
 
-    /// Bytes taken: entries with their slack, and the index. Cleared entries that are still being freed aren't
-    /// included.
+    /// The number of bytes taken: entries with their slack, and the index. Cleared entries that are still being freed
+    /// aren't included.
     pub fn bytes(&self) -> u64 {
         self.entry_bytes + self.noted_bytes - self.noted_freeing
     }
 
-    /// Bytes of the entries with their slack, without the index.
+    /// The size in bytes of the entries with their slack, without the index.
     pub fn entry_bytes(&self) -> u64 {
         self.entry_bytes
     }
@@ -169,11 +170,11 @@ impl Shard {
         let (_, id, bytes) = self.index.find(arena, key)?;
         let value = entry::plain_value(bytes, now.wall_ms)?;
         let bytes = arena.bytes_mut(id);
-        note_use(bytes, now, entropy);
+        record_access(bytes, now, entropy);
         bytes.get(value)
     }
 
-    /// As [`plain_string`](Shard::plain_string), for a collection of this kind in a map without an idle time.
+    /// Like [`plain_string`](Shard::plain_string), for a collection of this kind in a map without an idle time.
     #[inline(always)]
     pub fn plain_collection<'a>(
         &self,
@@ -186,11 +187,11 @@ impl Shard {
         let (_, id, bytes) = self.index.find(arena, key)?;
         let has_expired = (1..=now.wall_ms).contains(&entry::expire_at_ms(bytes));
         // If all fields of a hash have expired, the hash must be deleted, which only the keyspace can do.
-        let may_be_used_up = kind == EntryKind::Hash && self.with_expiring_elements() > 0;
-        if entry::kind(bytes) != kind || has_expired || may_be_used_up {
+        let may_have_expired_fields = kind == EntryKind::Hash && self.with_expiring_elements() > 0;
+        if entry::kind(bytes) != kind || has_expired || may_have_expired_fields {
             return None;
         }
-        note_use(arena.bytes_mut(id), now, entropy);
+        record_access(arena.bytes_mut(id), now, entropy);
         match arena.elements(id) {
             Some(elements) => Some(Collection::of(elements)),
             None => arena.view(id).value.collection(kind),
@@ -207,8 +208,8 @@ impl Shard {
     /// key.
     pub fn adopt(&mut self, arena: &mut Arena, from: &mut Shard, key: &KeyRef<'_>) {
         debug_assert!(self.find(arena, key).is_none());
-        let Some((place, _)) = from.find(arena, key) else { return };
-        let id = from.take_out(arena, place, key.hash);
+        let Some((position, _)) = from.find(arena, key) else { return };
+        let id = from.take_out(arena, position, key.hash);
         let size = arena.size(id);
         from.note_entry(arena, key.map, 0, size);
         self.put_back(arena, id, key.hash);
@@ -248,9 +249,9 @@ impl Shard {
     /// Visits at least `count` entries (or all that are left) from a cursor on, including expired
     /// ones, and returns the cursor to continue from; 0 is the start and the end.
     ///
-    /// The cursor is a prefix of the key's hash, below 2³²; entries come in its order. So it is
-    /// valid on every replica and after any growth, and an entry that exists throughout the scan is
-    /// visited exactly once.
+    /// The cursor is a 32-bit prefix of the key's hash, and entries are visited in the order of these prefixes. A
+    /// cursor is therefore valid on every replica and after any growth of the index. An entry that exists throughout
+    /// the scan is visited exactly once.
     pub fn scan<'a>(
         &self,
         arena: &'a Arena,
@@ -265,8 +266,8 @@ impl Shard {
         }
     }
 
-    /// As [`scan`](Shard::scan) within a range of cursors, in steps bounded by entries and bytes.
-    /// Returns the cursor to continue from: the range's end if it is done.
+    /// Like [`scan`](Shard::scan) within a range of cursors, in steps bounded by entries and bytes. Returns the cursor
+    /// to continue from: the range's end if it is done.
     pub fn scan_range<'a>(
         &self,
         arena: &'a Arena,
@@ -331,19 +332,19 @@ impl Shard {
         self.empty_trash(arena, FREED_PER_RECORD);
         match *effect {
             Effect::Put { map, key, value, kind, .. } => {
-                let Some(view) = made_by(effect, now) else { return };
+                let Some(view) = from_effect(effect, now) else { return };
                 let key = KeyRef::new(map, key);
                 if !kind.is_collection() {
                     return self.put(arena, &view, key.hash);
                 }
-                if let Some((place, _)) = self.find(arena, &key) {
-                    self.remove(arena, place, key.hash);
+                if let Some((position, _)) = self.find(arena, &key) {
+                    self.remove(arena, position, key.hash);
                 }
                 self.change(arena, None, &view, value, key.hash);
             }
             Effect::Change { map, key, changes, kind, expire_at_ms, version } => {
                 let put = Effect::Put { map, key, value: &[], kind, expire_at_ms, version };
-                let Some(head) = made_by(&put, now) else { return };
+                let Some(head) = from_effect(&put, now) else { return };
                 let key = KeyRef::new(map, key);
                 let found = self.find(arena, &key);
                 self.change(arena, found, &head, changes, key.hash);
@@ -361,12 +362,14 @@ impl Shard {
             }
             Effect::RangeDelete { map, key, from, until, kind, expire_at_ms, version } => {
                 let put = Effect::Put { map, key, value: &[], kind, expire_at_ms, version };
-                made_by(&put, now).into_iter().for_each(|head| self.delete_range(arena, &head, from..until));
+                from_effect(&put, now)
+                    .into_iter()
+                    .for_each(|head| self.delete_range(arena, &head, from..until));
             }
             Effect::Delete { map, key, .. } => {
                 let key = KeyRef::new(map, key);
-                if let Some((place, _)) = self.find(arena, &key) {
-                    self.remove(arena, place, key.hash);
+                if let Some((position, _)) = self.find(arena, &key) {
+                    self.remove(arena, position, key.hash);
                 }
             }
             Effect::Clear { map, .. } => self.clear(arena, map),
@@ -374,9 +377,9 @@ impl Shard {
             Effect::Remember(_) => {}
             Effect::Expire { map, key, expire_at_ms, version } => {
                 let key = KeyRef::new(map, key);
-                if let Some((place, _)) = self.find(arena, &key) {
-                    self.set_expiry(arena, place, key.hash, expire_at_ms, version);
-                    let id = self.id(place);
+                if let Some((position, _)) = self.find(arena, &key) {
+                    self.set_expiry(arena, position, key.hash, expire_at_ms, version);
+                    let id = self.id(position);
                     arena.set_used(id, now_s(now), arena.view(id).frequency);
                 }
             }
@@ -387,7 +390,7 @@ impl Shard {
     /// snapshot must not undo a record that arrived before it. Returns whether anything may have
     /// changed.
     pub fn apply_if_newer(&mut self, arena: &mut Arena, effect: &Effect<'_>, now: Now) -> bool {
-        let Some(view) = made_by(effect, now) else {
+        let Some(view) = from_effect(effect, now) else {
             let Some(key) = effect.key_ref() else {
                 return self.clear_older(arena, effect.map(), effect.version());
             };
@@ -412,7 +415,8 @@ impl Shard {
         while !self.release_some(arena, usize::MAX) {}
     }
 
-    /// Empties the shard at once and frees up to `budget` entries' memory; true when all is freed.
+    /// Empties the shard at once, and frees the memory of up to `budget` entries. Returns true when all memory is
+    /// freed.
     pub fn release_some(&mut self, arena: &mut Arena, budget: usize) -> bool {
         self.discard_all(arena);
         self.empty_trash(arena, budget);
@@ -443,15 +447,15 @@ impl Shard {
     /// Continues moving entries out of draining blocks. An entry counts with its size in KiB, rounded up.
     fn move_some(&mut self, arena: &mut Arena, budget_kib: usize) {
         // Looking at a slot of the index is far cheaper than moving an entry.
-        const LOOKS_PER_MOVE: usize = 8;
-        let (mut moved_kib, mut looks) = (0, 0);
-        while moved_kib < budget_kib as u64 && looks < budget_kib * LOOKS_PER_MOVE {
-            let (places, next) = self.index.places_from(self.tidy_from, LOOKS_PER_MOVE);
-            looks += places.len().max(1);
-            for (place, id) in places {
+        const SLOTS_PER_MOVE: usize = 8;
+        let (mut moved_kib, mut scanned) = (0, 0);
+        while moved_kib < budget_kib as u64 && scanned < budget_kib * SLOTS_PER_MOVE {
+            let (positions, next) = self.index.positions_from(self.tidy_from, SLOTS_PER_MOVE);
+            scanned += positions.len().max(1);
+            for (position, id) in positions {
                 if arena.is_draining(id) {
                     moved_kib += arena.size(id).div_ceil(1_024);
-                    self.index.set_id(place, arena.relocate(id));
+                    self.index.set_id(position, arena.relocate(id));
                 }
             }
             self.tidy_from = next.unwrap_or(0);
@@ -512,13 +516,13 @@ impl Shard {
     }
 
     pub(crate) fn find(&self, arena: &Arena, key: &KeyRef<'_>) -> Option<(IndexPosition, EntryId)> {
-        let (place, id, _) = self.index.find(arena, key)?;
-        Some((place, id))
+        let (position, id, _) = self.index.find(arena, key)?;
+        Some((position, id))
     }
 
     #[inline]
-    pub(crate) fn id(&self, place: IndexPosition) -> EntryId {
-        self.index.id(place)
+    pub(crate) fn id(&self, position: IndexPosition) -> EntryId {
+        self.index.id(position)
     }
 
     pub(crate) fn index(&self) -> &Index {
@@ -550,13 +554,13 @@ impl Shard {
         self.trash.is_some()
     }
 
-    /// Stores an entry, replacing any existing one. The version and the frequency are the view's.
+    /// Stores an entry, replacing any existing one. The version and the frequency are taken from `view`.
     pub(crate) fn put(&mut self, arena: &mut Arena, view: &EntryView<'_>, hash: u64) {
         let found = self.find(arena, &KeyRef { map: view.map, key: view.key, hash });
         self.put_at(arena, found, view, hash);
     }
 
-    /// As [`put`](Shard::put), where `found` is the result of looking up the key.
+    /// Like [`put`](Shard::put), where `found` is the result of looking up the key.
     pub(crate) fn put_at(
         &mut self,
         arena: &mut Arena,
@@ -581,10 +585,10 @@ impl Shard {
         }
         let value_hash = view.value.hash();
         let due_s = due_s(view.expire_at_ms);
-        let Some((place, old)) = found else {
-            let place = self.insert(arena, view, hash, value_hash, due_s);
+        let Some((position, old)) = found else {
+            let position = self.insert(arena, view, hash, value_hash, due_s);
             if elements_due_s != NEVER_S {
-                self.set_elements_due(arena, place, elements_due_s);
+                self.set_elements_due(arena, position, elements_due_s);
             }
             return;
         };
@@ -592,20 +596,20 @@ impl Shard {
         if !arena.overwrite(old, view, value_hash) {
             let removed = arena.size(old);
             let id = arena.replace(old, view, value_hash);
-            self.index.set_id(place, id);
+            self.index.set_id(position, id);
             self.note_entry(arena, view.map, arena.size(id), removed);
         }
         self.digest.add(view.digest(hash, value_hash));
-        if self.index.set_due_s(Expiring::Entry, place, due_s) {
+        if self.index.set_due_s(Expiring::Entry, position, due_s) {
             self.note_index(arena);
         }
-        self.set_elements_due(arena, place, elements_due_s);
+        self.set_elements_due(arena, position, elements_due_s);
     }
 
-    /// Records the earliest expiry of any element of the entry at `place`.
+    /// Records the earliest expiry of any element of the entry at `position`.
     #[inline]
-    pub(crate) fn set_elements_due(&mut self, arena: &mut Arena, place: IndexPosition, due_s: u32) {
-        if self.index.set_due_s(Expiring::Elements, place, due_s) {
+    pub(crate) fn set_elements_due(&mut self, arena: &mut Arena, position: IndexPosition, due_s: u32) {
+        if self.index.set_due_s(Expiring::Elements, position, due_s) {
             self.note_index(arena);
         }
     }
@@ -619,10 +623,10 @@ impl Shard {
         due_s: u32,
     ) -> IndexPosition {
         let id = arena.insert(view, value_hash);
-        let place = self.list(arena, id, view.map, hash, value_hash, due_s);
+        let position = self.list(arena, id, view.map, hash, value_hash, due_s);
         self.note_entry(arena, view.map, arena.size(id), 0);
         self.note_index(arena);
-        place
+        position
     }
 
     #[inline]
@@ -635,28 +639,28 @@ impl Shard {
         value_hash: u64,
         due_s: u32,
     ) -> IndexPosition {
-        let place = self.index.insert((hash >> 32) as u32, id, due_s);
+        let position = self.index.insert((hash >> 32) as u32, id, due_s);
         if map != MapId(0) {
             *self.named.entry(map).or_default() += 1;
         }
         self.digest.add(entry::digest_with(arena.bytes(id), hash, value_hash));
-        place
+        position
     }
 
-    /// Deletes the entry at a place. Returns the number of bytes freed.
-    pub(crate) fn remove(&mut self, arena: &mut Arena, place: IndexPosition, hash: u64) -> u64 {
-        let id = self.take_out(arena, place, hash);
+    /// Deletes the entry at a position. Returns the number of bytes freed.
+    pub(crate) fn remove(&mut self, arena: &mut Arena, position: IndexPosition, hash: u64) -> u64 {
+        let id = self.take_out(arena, position, hash);
         self.free(arena, id)
     }
 
     /// Takes an entry out of the index. It stays in the arena until it is [put back](Shard::put_back) or
     /// [freed](Shard::free).
-    pub(crate) fn take_out(&mut self, arena: &mut Arena, place: IndexPosition, hash: u64) -> EntryId {
-        let id = self.index.remove(place);
+    pub(crate) fn take_out(&mut self, arena: &mut Arena, position: IndexPosition, hash: u64) -> EntryId {
+        let id = self.index.remove(position);
         let bytes = arena.bytes(id);
         self.digest.remove(entry::digest(bytes, hash));
         if self.index.len() == 0 {
-            debug_assert_eq!(self.digest, Digest::default(), "no entries have no digest");
+            debug_assert_eq!(self.digest, Digest::default(), "an empty shard has the digest zero");
         }
         let map = entry::map(bytes);
         if map != MapId(0) {
@@ -683,8 +687,8 @@ impl Shard {
         }
         let bytes = arena.bytes(id);
         let due_s = due_s(entry::expire_at_ms(bytes));
-        let place = self.list(arena, id, entry::map(bytes), hash, entry::value_hash(bytes), due_s);
-        self.index.set_due_s(Expiring::Elements, place, arena.view(id).value.elements_due_s());
+        let position = self.list(arena, id, entry::map(bytes), hash, entry::value_hash(bytes), due_s);
+        self.index.set_due_s(Expiring::Elements, position, arena.view(id).value.elements_due_s());
     }
 
     /// The shape of the index around a key.
@@ -709,7 +713,7 @@ impl Shard {
         }
     }
 
-    /// Puts all entries back that were taken out. There must be no others.
+    /// Puts back the entries that [`take_all`](Shard::take_all) took out. The shard must be empty.
     pub(crate) fn put_all_back(&mut self, arena: &mut Arena, taken: TakenOut) {
         debug_assert_eq!(self.index.len(), 0);
         (self.index, self.digest, self.named) = (taken.index, taken.digest, taken.named);
@@ -735,22 +739,22 @@ impl Shard {
         self.trash.as_ref().map_or(0, |trash| trash.bytes)
     }
 
-    /// Sets the expiry and the version of the entry at a place, which stays valid.
+    /// Sets the expiry and the version of the entry at `position`. The entry keeps its position in the index.
     pub(crate) fn set_expiry(
         &mut self,
         arena: &mut Arena,
-        place: IndexPosition,
+        position: IndexPosition,
         hash: u64,
         expire_at_ms: u64,
         version: Version,
     ) {
-        let old = self.index.id(place);
+        let old = self.index.id(position);
         let removed = arena.size(old);
         self.digest.remove(entry::digest(arena.bytes(old), hash));
         let id = arena.set_expiry(old, expire_at_ms, version);
         self.digest.add(entry::digest(arena.bytes(id), hash));
-        self.index.set_id(place, id);
-        self.index.set_due_s(Expiring::Entry, place, due_s(expire_at_ms));
+        self.index.set_id(position, id);
+        self.index.set_due_s(Expiring::Entry, position, due_s(expire_at_ms));
         self.note_entry(arena, entry::map(arena.bytes(id)), arena.size(id), removed);
         self.note_index(arena);
     }
@@ -766,8 +770,8 @@ impl Shard {
 
     /// Deletes the entries of a map that are older than a version. Returns whether there were any.
     fn clear_older(&mut self, arena: &mut Arena, map: MapId, version: Version) -> bool {
-        let (places, _) = self.index.places_from(0, usize::MAX);
-        let ids = places.into_iter().map(|(_, id)| id).filter(|&id| {
+        let (positions, _) = self.index.positions_from(0, usize::MAX);
+        let ids = positions.into_iter().map(|(_, id)| id).filter(|&id| {
             let bytes = arena.bytes(id);
             entry::map(bytes) == map && entry::version(bytes) < version
         });
@@ -775,8 +779,8 @@ impl Shard {
         for &id in &ids {
             let key = arena.view(id).key.to_vec();
             let key = KeyRef::new(map, &key);
-            if let Some((place, _)) = self.find(arena, &key) {
-                self.remove(arena, place, key.hash);
+            if let Some((position, _)) = self.find(arena, &key) {
+                self.remove(arena, position, key.hash);
             }
         }
         !ids.is_empty()
@@ -852,8 +856,8 @@ impl Shard {
 }
 
 /// The entry that an effect creates; `None` if it creates none.
-fn made_by<'a>(effect: &Effect<'a>, now: Now) -> Option<EntryView<'a>> {
-    EntryView::made_by(effect, now_s(now), FREQUENCY_NEW)
+fn from_effect<'a>(effect: &Effect<'a>, now: Now) -> Option<EntryView<'a>> {
+    EntryView::from_effect(effect, now_s(now), FREQUENCY_NEW)
 }
 
 /// The wall clock in seconds, the unit of an entry's last use.

@@ -33,7 +33,7 @@ impl Random {
     }
 }
 
-/// A primary: all that a keyspace needs.
+/// The state from which a test builds the keyspace of a primary.
 struct Primary {
     shard: Shard,
     arena: Arena,
@@ -244,14 +244,14 @@ fn model_run(seed: u64) {
     assert_eq!(primary.arena.map_bytes(SESSIONS), 0);
 }
 
-/// Bytes that an arena without entries may count: the bookkeeping of pages that it once had.
+/// The number of bytes that an arena without entries may count: the bookkeeping of pages that it once had.
 fn empty_bytes(arena: &Arena) -> u64 {
     assert!(arena.bytes_used() < 1 << 16);
     arena.bytes_used()
 }
 
 #[test]
-fn digests_tell_every_part_of_an_entry() {
+fn digests_cover_every_part_of_an_entry() {
     let base = Effect::Put {
         map: UNNAMED,
         key: b"key",
@@ -307,7 +307,7 @@ fn scan_visits_what_is_there_throughout() {
             break;
         }
         assert!(cursor < 1 << 32);
-        // Growth through several splits, and deletes.
+        // Grow the index through several splits, and delete some entries.
         for _ in 0..40 {
             primary.put(format!("comes:{}", random.next()).as_bytes(), b"v");
         }
@@ -491,7 +491,7 @@ fn overwriting_with_random_sizes_does_not_leak() {
     let mut random = Random(3);
     let mut live_bytes_max = 0;
     for round in 0..12u64 {
-        // The usual size shifts from round to round, the worst for pages of equal slots.
+        // The typical size changes in each round, which is the worst case for pages of equally sized slots.
         let size = 40 << (round % 6);
         for i in 0..4_000 {
             let len = size + random.below(size);
@@ -644,8 +644,8 @@ fn long_values_are_kept_counted_and_replicated() {
     put(&mut primary, short);
     let (used, resident) = (primary.arena.bytes_used(), primary.arena.bytes_resident());
     for round in 0..4 {
-        // Replaces short by long, long by long (copied and not) and long by short: the memory is counted alike each
-        // time.
+        // Replace a short value with a large one, a large value with another (copied or shared), and a large value with
+        // a short one. The memory accounting must stay consistent.
         put(&mut primary, kept);
         let held =
             primary.shard.get(&primary.arena, key).and_then(|view| view.value.long).expect("a long value");

@@ -1,9 +1,9 @@
-//! Trials: an undo log for the keyspace. The changes that commands make during a trial are either kept or rolled back
-//! completely. Scripts will need this; until then only tests use it.
+//! The undo log of the keyspace. The changes that commands make during a transaction are either committed or rolled
+//! back completely. Only tests use the undo log so far; `MULTI` and `EXEC` never roll back.
 //!
-//! During a trial, the inverse of every change is recorded. Replaced or deleted entries leave the index but stay in the
-//! arena until the trial ends, so nothing is copied and their memory still counts as used. Effects go to a separate
-//! log, so that none is replicated before the trial is complete.
+//! During a transaction, the inverse of every change is recorded. Replaced or deleted entries leave the index but stay
+//! in the arena until the transaction ends, so nothing is copied and their memory still counts as used. Effects go to a
+//! separate log, so that none is replicated before the transaction is complete.
 
 use crate::arena::EntryId;
 use crate::entry;
@@ -17,21 +17,22 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::notifications::Event;
 use ringdove_core::token::FencingToken;
 
-/// A trial in progress, with the means to undo it: see [`Keyspace::begin_transaction`].
+/// The information that is needed to roll back a transaction; see [`Keyspace::begin_transaction`].
 #[derive(Debug)]
 pub struct UndoLog {
     /// How to undo each change, oldest first.
     inverses: Vec<Inverse>,
     /// The keys that the inverses refer to, concatenated.
     keys: Vec<u8>,
-    /// Bytes of the entries that were taken out.
+    /// The size in bytes of the entries that were taken out.
     out_bytes: u64,
-    /// The trial's effects while it is paused. While it runs, this field is swapped with the keyspace's log. Copied
-    /// collections are logged in full, because the set of receiving replicas may change before the trial is kept.
+    /// The transaction's effects while it is paused. While it runs, this field is swapped with the keyspace's log.
+    /// Copied collections are logged in full, because the set of receiving replicas may change before the transaction
+    /// is committed.
     log: RecordLog,
-    /// The trial's keyspace notifications, while it is paused.
+    /// The transaction's keyspace notifications, while it is paused.
     events: Vec<Event>,
-    /// The number of notifications that were queued before the trial started or resumed.
+    /// The number of notifications that were queued before the transaction started or resumed.
     events_before: usize,
     hlc: Hlc,
     token: FencingToken,
@@ -75,10 +76,11 @@ impl UndoLog {
 }
 
 impl Keyspace<'_> {
-    /// Starts a trial: from now on all changes can be undone, until the trial is [kept](Keyspace::commit) or
-    /// [undone](Keyspace::roll_back). One of the two must follow, or the memory of deleted entries leaks.
+    /// Starts a transaction, whose changes can be undone. The caller must end it with [`commit`](Keyspace::commit) or
+    /// [`roll_back`](Keyspace::roll_back), or the memory of deleted entries leaks.
     ///
-    /// Only one trial is possible at a time. No entry may be evicted or swept during it: that would free nothing.
+    /// Transactions can't be nested. Eviction and expiry sweeps must not run during a transaction, because they would
+    /// free no memory.
     pub fn begin_transaction(&mut self) {
         self.resume_transaction(Box::new(UndoLog {
             inverses: Vec::new(),
@@ -93,8 +95,8 @@ impl Keyspace<'_> {
         }));
     }
 
-    /// Pauses the trial, to resume it in another keyspace of the same partition. Until then the partition's entries
-    /// must not change. `None` if there is no trial.
+    /// Pauses the transaction, to resume it in another keyspace of the same partition. Until then the partition's
+    /// entries must not change. `None` if there is no transaction.
     pub fn pause_transaction(&mut self) -> Option<Box<UndoLog>> {
         let mut undo_log = self.undo_log.take()?;
         std::mem::swap(self.log, &mut undo_log.log);
@@ -104,9 +106,9 @@ impl Keyspace<'_> {
         Some(undo_log)
     }
 
-    /// Resumes a paused trial.
+    /// Resumes a paused transaction.
     pub fn resume_transaction(&mut self, mut undo_log: Box<UndoLog>) {
-        debug_assert!(self.undo_log.is_none(), "one trial at a time");
+        debug_assert!(self.undo_log.is_none(), "transactions cannot be nested");
         std::mem::swap(self.log, &mut undo_log.log);
         let events = std::mem::take(&mut undo_log.events);
         if let Some(notifications) = &mut self.notifications {
@@ -114,12 +116,12 @@ impl Keyspace<'_> {
             notifications.put(events, 0);
         }
         (undo_log.token, undo_log.lookups_and_hits) = (self.context.token, self.lookups_and_hits());
-        // Locks taken from here on get later tokens than those that the trial has already taken.
+        // Locks taken from here on get later tokens than those that the transaction has already taken.
         self.advance_token(self.log.count());
         self.undo_log = Some(undo_log);
     }
 
-    /// Ends the trial and keeps its changes: its effects are in the log as if there had been no trial.
+    /// Ends the transaction, keeps its changes, and appends its effects to the log.
     pub fn commit(&mut self) {
         let Some(undo_log) = self.pause_transaction() else { return };
         self.log.append(&undo_log.log);
@@ -137,12 +139,12 @@ impl Keyspace<'_> {
         }
     }
 
-    /// Ends the trial and undoes all its changes. Returns the effects that it would have had.
+    /// Ends the transaction and undoes all its changes. Returns the effects that it would have had.
     pub fn roll_back(&mut self) -> RecordLog {
         let Some(undo_log) = self.pause_transaction() else { return RecordLog::new() };
         let UndoLog { inverses, mut keys, log, hlc, token, lookups_and_hits, .. } = *undo_log;
         for inverse in inverses.into_iter().rev() {
-            self.take_back(inverse, &mut keys);
+            self.apply_inverse(inverse, &mut keys);
         }
         *self.hlc = hlc;
         self.context.token = token;
@@ -150,11 +152,11 @@ impl Keyspace<'_> {
         log
     }
 
-    fn take_back(&mut self, inverse: Inverse, keys: &mut Vec<u8>) {
+    fn apply_inverse(&mut self, inverse: Inverse, keys: &mut Vec<u8>) {
         let (hash, shape) = match inverse {
             Inverse::Remove(end, shape) => {
-                if let Some((place, _)) = self.find_last(&end, keys) {
-                    self.shard.remove(self.arena, place, end.hash);
+                if let Some((position, _)) = self.find_last(&end, keys) {
+                    self.shard.remove(self.arena, position, end.hash);
                 }
                 (end.hash, shape)
             }
@@ -164,11 +166,11 @@ impl Keyspace<'_> {
             }
             Inverse::Reset(end, head, shape) => {
                 let Head { expire_at_ms, version, accessed_s, frequency } = head;
-                if let Some((place, id)) = self.find_last(&end, keys) {
+                if let Some((position, id)) = self.find_last(&end, keys) {
                     if entry::version(self.arena.bytes(id)) != version {
-                        self.shard.set_expiry(self.arena, place, end.hash, expire_at_ms, version);
+                        self.shard.set_expiry(self.arena, position, end.hash, expire_at_ms, version);
                     }
-                    self.arena.set_used(self.shard.id(place), accessed_s, frequency);
+                    self.arena.set_used(self.shard.id(position), accessed_s, frequency);
                 }
                 (end.hash, shape)
             }
@@ -177,25 +179,25 @@ impl Keyspace<'_> {
         self.shard.restore_shape(self.arena, hash, shape);
     }
 
-    /// Removes the last key from the list. Returns the place and id of its entry.
+    /// Removes the last key from the list. Returns the position and id of its entry.
     fn find_last(&self, end: &KeyEnd, keys: &mut Vec<u8>) -> Option<(IndexPosition, EntryId)> {
         let at = keys.len() - end.bytes;
         let found = self.shard.find(self.arena, &KeyRef { map: end.map, key: &keys[at..], hash: end.hash });
-        debug_assert!(found.is_some(), "what a trial changed is there until that is taken back");
+        debug_assert!(found.is_some(), "a changed entry exists until its change is undone");
         keys.truncate(at);
         found
     }
 
-    /// Prepares a put during a trial by taking any existing entry out. Always returns `None`, so the put inserts a new
-    /// entry.
+    /// Prepares a put during a transaction by taking any existing entry out. Always returns `None`, so the put inserts
+    /// a new entry.
     #[cold]
     pub(crate) fn put_with_undo(
         &mut self,
         found: Option<(IndexPosition, EntryId)>,
         key: &KeyRef<'_>,
     ) -> Option<(IndexPosition, EntryId)> {
-        if let Some((place, _)) = found {
-            self.take_out_with_undo(place, key.hash);
+        if let Some((position, _)) = found {
+            self.take_out_with_undo(position, key.hash);
         }
         let shape = self.shard.shape(key.hash);
         let undo_log = self.undo_log.as_mut()?;
@@ -206,13 +208,13 @@ impl Keyspace<'_> {
 
     /// Takes an entry out, and records how to put it back.
     #[cold]
-    pub(crate) fn take_out_with_undo(&mut self, place: IndexPosition, hash: u64) {
+    pub(crate) fn take_out_with_undo(&mut self, position: IndexPosition, hash: u64) {
         if self.shard.len() == 1 {
             // Removing the last entry also resets the index.
             return self.take_all_out();
         }
         let shape = self.shard.shape(hash);
-        let id = self.shard.take_out(self.arena, place, hash);
+        let id = self.shard.take_out(self.arena, position, hash);
         if let Some(undo_log) = &mut self.undo_log {
             undo_log.out_bytes += self.arena.size(id);
             undo_log.inverses.push(Inverse::PutBack(id, hash, shape));
@@ -242,13 +244,13 @@ impl Keyspace<'_> {
         if self.shard.len_of(map) == self.shard.len() {
             return self.take_all_out();
         }
-        let (places, _) = self.shard.index().places_from(0, usize::MAX);
-        for (_, id) in places {
+        let (positions, _) = self.shard.index().positions_from(0, usize::MAX);
+        for (_, id) in positions {
             if entry::map(self.arena.bytes(id)) == map {
                 let key = KeyRef::new(map, self.arena.view(id).key);
                 let (hash, found) = (key.hash, self.shard.find(self.arena, &key));
-                if let Some((place, _)) = found {
-                    self.take_out_with_undo(place, hash);
+                if let Some((position, _)) = found {
+                    self.take_out_with_undo(position, hash);
                 }
             }
         }

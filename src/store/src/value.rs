@@ -126,7 +126,7 @@ pub struct Value<'a> {
     pub(crate) kind: EntryKind,
     /// The encoded value, as stored in entries and records.
     pub(crate) bytes: &'a [u8],
-    /// The same bytes, if the value is long and can be shared.
+    /// The same bytes, if the value is large and can be shared.
     pub(crate) long: Option<&'a LargeValue>,
     /// The elements of a large collection, which has no `bytes`.
     pub(crate) elements: Option<&'a Elements>,
@@ -166,7 +166,7 @@ impl<'a> Value<'a> {
         self.elements.map_or(self.bytes.len(), |elements| elements.bytes() as usize)
     }
 
-    /// Whether it has no bytes.
+    /// Whether the value has no bytes.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
@@ -196,7 +196,7 @@ impl<'a> Value<'a> {
         match self.elements {
             _ if self.kind != EntryKind::Hash => NEVER_S,
             Some(elements) => elements.due_s(),
-            None => packed::survey(self.bytes).1,
+            None => packed::count_and_due_s(self.bytes).1,
         }
     }
 
@@ -217,7 +217,7 @@ impl<'a> Value<'a> {
         (self.kind == kind).then_some(self.bytes)
     }
 
-    /// A copy that outlives its entry; a long value is shared.
+    /// Returns an owned copy that outlives the entry. A large value is shared instead of copied.
     pub fn to_buf(&self) -> ValueBuf {
         let bytes = if self.long.is_some() { Vec::new() } else { self.bytes.to_vec() };
         ValueBuf { kind: self.kind, bytes, long: self.long.cloned(), elements: self.elements.cloned() }
@@ -229,9 +229,9 @@ impl<'a> Value<'a> {
 pub struct ValueBuf {
     kind: EntryKind,
     bytes: Vec<u8>,
-    /// If set, it replaces `bytes`.
+    /// The bytes of a large string. If this is set, `bytes` is empty.
     long: Option<LargeValue>,
-    /// If set, it replaces `bytes`.
+    /// The elements of a large collection. If this is set, `bytes` is empty.
     elements: Option<Elements>,
 }
 

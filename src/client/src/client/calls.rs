@@ -5,7 +5,7 @@ use super::dial::Dial;
 use super::link::{Answer, Link, Pending};
 use super::nodes::Nodes;
 use super::routing::Routing;
-use super::write_numbers::{Number, Numbering};
+use super::write_numbers::{WriteNumber, WriteNumbers};
 use crate::deadline::deadline_after;
 use crate::error::Error;
 use crate::map::{Caller, Key, Map, MapOptions, Raw, Value};
@@ -29,14 +29,14 @@ use tokio::time::{Instant, timeout_at};
 /// How long to wait for the partition table version that a `Moved` answer refers to.
 const TABLE_WAIT: Duration = Duration::from_millis(250);
 /// Minimum and maximum backoff between attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Bytes of requests are counted in units of this size, one semaphore permit per unit.
+const BACKOFF_MIN: Duration = Duration::from_millis(10);
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
+/// Request sizes are counted in units of this many bytes, with one semaphore permit per unit.
 const UNIT_BYTES: usize = 1 << 10;
-/// Maximum size of a request, in bytes: nodes refuse longer ones.
+/// The maximum size of a request, in bytes. Nodes refuse longer requests.
 const REQUEST_BYTES_MAX: usize = frame_bytes_max(VALUE_BYTES_MAX);
 /// Number of in-doubt answers after which a numbered write is not sent again.
-const DOUBTS_MAX: u32 = 4;
+const IN_DOUBT_ANSWERS_MAX: u32 = 4;
 
 /// A client of a cluster. Clones are cheap and share connections. Any task or thread may use the client; its
 /// connections run on the tokio runtime on which `connect` was called.
@@ -54,7 +54,7 @@ pub struct Client {
 
 struct Inner {
     nodes: Nodes,
-    numbering: Numbering,
+    write_numbers: WriteNumbers,
     deadline: Duration,
     /// The error for an offline partition.
     offline: Error,
@@ -81,23 +81,23 @@ struct Attempts<'a> {
     call: Call<'a>,
     /// The partition of the command's first key.
     partition: Option<PartitionId>,
-    /// Whether the command runs only on that partition.
-    whole: bool,
+    /// Whether the command runs only on `partition`.
+    is_single_partition: bool,
     /// Whether it is safe to resend the call even if it may already have run.
     repeatable: bool,
-    number: Option<Number<'a>>,
+    number: Option<WriteNumber<'a>>,
     first_sent: Option<(Instant, SystemTime)>,
     /// Whether the call may have run: it was sent, and no answer has ruled that out.
     in_doubt: bool,
     /// Number of in-doubt answers.
-    doubts: u32,
+    in_doubt_answers: u32,
     /// The error of the last attempt, to return if the call gives up.
     last: Option<Error>,
     avoided: Vec<SocketAddr>,
     pause: Duration,
 }
 
-/// The next step after a try.
+/// The next step after an attempt.
 enum Next {
     Done(Result<Success, Error>),
     /// Try again after this pause.
@@ -108,11 +108,11 @@ impl Client {
     /// Connects through any of the seeds and loads the partition table.
     ///
     /// # Errors
-    /// [`Error::NotAuthorised`] if all seeds reject the client, [`Error::Unreachable`] with the
-    /// last reason if no seed answers before the deadline.
+    /// Returns [`Error::NotAuthorised`] if all seeds reject the client, or [`Error::Unreachable`] with the last reason
+    /// if no seed answers before the deadline.
     ///
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics if called outside a Tokio runtime.
     pub async fn connect(mut config: ClientConfig) -> Result<Client, Error> {
         let trust = match config.trust.take() {
             Some(trust) => trust,
@@ -125,22 +125,22 @@ impl Client {
         Client::connect_by(config, Arc::new(dialer)).await
     }
 
-    /// [`connect`](Self::connect), over channels of any kind.
+    /// Like [`connect`](Self::connect), but opens connections with `dialer`, which tests replace.
     pub(super) async fn connect_by(config: ClientConfig, dialer: Arc<dyn Dial>) -> Result<Client, Error> {
         let units = config.in_flight_bytes_max.div_ceil(UNIT_BYTES);
         let client = Client {
             inner: Arc::new(Inner {
                 nodes: Nodes::new(&config, dialer),
-                numbering: Numbering::new(ClientId(rand::random())),
+                write_numbers: WriteNumbers::new(ClientId(rand::random())),
                 deadline: config.deadline,
-                offline: if config.tells_offline { Error::Offline } else { Error::ClusterDown },
+                offline: if config.reports_offline { Error::Offline } else { Error::ClusterDown },
                 in_flight: Semaphore::new(config.in_flight_max),
                 in_flight_units: Semaphore::new(units),
                 units_max: u32::try_from(units).unwrap_or(u32::MAX),
                 maps: Mutex::default(),
             }),
         };
-        client.learn_table().await?;
+        client.fetch_table().await?;
         Ok(client)
     }
 
@@ -148,25 +148,25 @@ impl Client {
     /// For a blocking command such as `BLPOP`, the deadline is extended by the command's timeout.
     ///
     /// # Errors
-    /// Any [`Error`]. [`Error::write_outcome`] tells whether a failed write was applied. A write that runs in parts
-    /// (because its keys span several slots, or it has no key) may be partly applied after any error.
+    /// Returns an [`Error`] if the command fails. [`Error::write_outcome`] tells whether a failed write was applied. A
+    /// write that runs in parts (because its keys span several slots, or it has no key) may be partly applied after any
+    /// error.
     pub async fn command(&self, args: &[&[u8]]) -> Result<Reply, Error> {
         self.call_map(MapId(0), args).await
     }
 
-    /// A handle to a named map. A map that doesn't exist yet is created without defaults.
+    /// Opens a named map. If the map doesn't exist yet, it is created without a default time to live or other limits.
     ///
     /// # Errors
-    /// As [`open_map`](Self::open_map).
+    /// Returns the same errors as [`open_map`](Self::open_map).
     pub async fn map<K: Key + ?Sized, V: Value>(&self, name: &str) -> Result<Map<K, V, Client>, Error> {
         self.map_with(name, MapOptions::default()).await
     }
 
-    /// A handle to a named map. A map that doesn't exist yet is created with `options` as its
-    /// defaults.
+    /// Opens a named map. If the map doesn't exist yet, it is created with `options` as its defaults.
     ///
     /// # Errors
-    /// As [`open_map`](Self::open_map).
+    /// Returns the same errors as [`open_map`](Self::open_map).
     pub async fn map_with<K: Key + ?Sized, V: Value>(
         &self,
         name: &str,
@@ -175,12 +175,12 @@ impl Client {
         Ok(Map::new(self.clone(), self.open_map(name, options.defaults()).await?))
     }
 
-    /// The unnamed map, which Redis clients see, with typed values.
+    /// Returns a typed handle to the unnamed map, which Redis clients see as database 0.
     pub fn unnamed<K: Key + ?Sized, V: Value>(&self) -> Map<K, V, Client> {
         Map::new(self.clone(), MapId(0))
     }
 
-    /// The unnamed map as bytes, as Redis clients see it.
+    /// Returns a handle to the unnamed map whose keys and values are raw bytes, exactly as Redis clients see them.
     pub fn bytes(&self) -> Map<[u8], Raw, Client> {
         self.unnamed()
     }
@@ -189,14 +189,16 @@ impl Client {
     pub(super) async fn call_map(&self, map: MapId, args: &[&[u8]]) -> Result<Reply, Error> {
         match self.run(Call::Command { map, args }).await? {
             Success::Reply(reply) => Ok(reply),
-            Success::Map(_) => Err(Error::UnexpectedReply("a map for a command".to_owned())),
+            Success::Map(_) => {
+                Err(Error::UnexpectedReply("expected the reply to a command, got a map id".to_owned()))
+            }
         }
     }
 
-    /// The id of a named map. A map that doesn't exist yet is created with `defaults`.
+    /// Returns the id of a named map. A map that doesn't exist yet is created with `defaults`.
     ///
     /// # Errors
-    /// [`Error::MapRefused`] if the name is invalid or there are too many maps. Also fails if the cluster is
+    /// Returns [`Error::MapRefused`] if the name is invalid or there are too many maps. Also fails if the cluster is
     /// unavailable.
     pub async fn open_map(&self, name: &str, defaults: MapDefaults) -> Result<MapId, Error> {
         if name.is_empty() || name.len() > MAP_NAME_BYTES_MAX {
@@ -211,19 +213,20 @@ impl Client {
                 maps().insert(name.to_owned(), map);
                 Ok(map)
             }
-            Success::Reply(_) => Err(Error::UnexpectedReply("a reply for a map".to_owned())),
+            Success::Reply(_) => {
+                Err(Error::UnexpectedReply("expected a map id, got the reply to a command".to_owned()))
+            }
         }
     }
 
-    /// The newest known view of the partition table: the members, and the primary of each
-    /// partition.
+    /// Returns the newest known view of the partition table: the members, and the primary of each partition.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if no view is known and no node sends one before the deadline.
+    /// Returns [`Error::Unreachable`] if no view is known and no node sends one before the deadline.
     pub async fn view(&self) -> Result<Arc<ClusterView>, Error> {
         match self.inner.nodes.views.current() {
             Some(view) => Ok(view),
-            None => self.learn_table().await,
+            None => self.fetch_table().await,
         }
     }
 
@@ -235,7 +238,7 @@ impl Client {
         self.inner.deadline
     }
 
-    async fn learn_table(&self) -> Result<Arc<ClusterView>, Error> {
+    async fn fetch_table(&self) -> Result<Arc<ClusterView>, Error> {
         let Inner { nodes, deadline, .. } = &*self.inner;
         let mut last = match &nodes.seeds[..] {
             [] => "no seed given".to_owned(),
@@ -252,18 +255,18 @@ impl Client {
                         if let Ok(view) = wait.await {
                             return Ok(view);
                         }
-                        last = format!("{}: it knows no table", link.address());
+                        last = format!("{}: the node has not joined a cluster yet", link.address());
                         avoided.push(link.address());
                     }
-                    Err(nobody) => {
-                        if let Some(why) = nobody.why() {
-                            why.clone_into(&mut last);
+                    Err(failures) => {
+                        if let Some(reason) = failures.reason() {
+                            reason.clone_into(&mut last);
                         }
-                        if nobody.is_hopeless() {
+                        if failures.is_permanent() {
                             return Err(Error::NotAuthorised(last.clone()));
                         }
                         avoided.clear();
-                        tokio::time::sleep(PAUSE_MAX / 2).await;
+                        tokio::time::sleep(BACKOFF_MAX / 2).await;
                     }
                 }
             }
@@ -295,9 +298,9 @@ impl Client {
             Some(slot) => Some(self.view().await?.partition_of(slot)),
             None => None,
         };
-        let room = async {
+        let permits = async {
             let number = match partition {
-                Some(partition) if routing.is_numbered() => Some(inner.numbering.take(partition).await),
+                Some(partition) if routing.is_numbered() => Some(inner.write_numbers.take(partition).await),
                 _ => None,
             };
             // The semaphores are never closed, so acquiring can't fail.
@@ -307,19 +310,20 @@ impl Client {
                 inner.in_flight_units.acquire_many(units).await.ok(),
             )
         };
-        let (number, _one, _units) = timeout_at(deadline, room).await.map_err(|_| Error::DeadlineExceeded)?;
+        let (number, _one, _units) =
+            timeout_at(deadline, permits).await.map_err(|_| Error::DeadlineExceeded)?;
         let mut attempts = Attempts {
             call,
             partition,
-            whole: routing.whole,
+            is_single_partition: routing.is_single_partition,
             repeatable: !routing.write || number.is_some(),
             number,
             first_sent: None,
             in_doubt: false,
-            doubts: 0,
+            in_doubt_answers: 0,
             last: None,
             avoided: Vec::new(),
-            pause: PAUSE_MIN,
+            pause: BACKOFF_MIN,
         };
         loop {
             match timeout_at(deadline, attempts.once(inner)).await {
@@ -342,20 +346,20 @@ impl std::fmt::Debug for Client {
 }
 
 impl Attempts<'_> {
-    /// Tries once.
+    /// Makes one attempt to send the call and to receive its answer.
     async fn once(&mut self, inner: &Inner) -> Next {
         let link = match inner.nodes.link_for(self.partition, &mut self.avoided).await {
             Ok(link) => link,
-            Err(nobody) => {
-                if let Some(why) = nobody.why() {
-                    self.last = Some(Error::Unreachable(why.to_owned()));
+            Err(failures) => {
+                if let Some(reason) = failures.reason() {
+                    self.last = Some(Error::Unreachable(reason.to_owned()));
                 }
                 self.avoided.clear();
-                return Next::Again(self.next_pause());
+                return Next::Again(self.next_backoff());
             }
         };
         let Some(pending) = self.send(&link) else {
-            // The link closed in the meantime; the next try dials again.
+            // The link has closed in the meantime. The next attempt dials again.
             return Next::Again(Duration::ZERO);
         };
         // Mark the call as in doubt before waiting, so that it stays in doubt if the deadline cancels the wait.
@@ -371,11 +375,11 @@ impl Attempts<'_> {
                 if let Outcome::Moved { table_version } = outcome {
                     self.in_doubt = in_doubt_before;
                     if let Some(view) = inner.nodes.views.current() {
-                        link.ask_table();
+                        link.request_table();
                         inner.nodes.views.newer(&view, table_version, TABLE_WAIT).await;
                     }
                     self.last = Some(Error::TryAgain);
-                    return Next::Again(self.next_pause());
+                    return Next::Again(self.next_backoff());
                 }
                 if outcome == Outcome::Refused(Refusal::ClusterDown) && explanation == OFFLINE {
                     // Other parts of a write that isn't repeatable may have run.
@@ -407,7 +411,7 @@ impl Attempts<'_> {
                     self.first_sent.get_or_insert_with(|| (Instant::now(), SystemTime::now()));
                     number.tag(age)
                 });
-                let partition = self.partition.filter(|_| self.whole);
+                let partition = self.partition.filter(|_| self.is_single_partition);
                 let head = RequestHead { id: 0, map: *map, partition, exactly_once };
                 link.send(head, args)
             }
@@ -428,7 +432,7 @@ impl Attempts<'_> {
             self.in_doubt = in_doubt_before;
             self.last = Some(Error::TryAgain);
             let named = Duration::from_millis(u64::from(retry_ms));
-            return Next::Again(named.clamp(PAUSE_MIN, PAUSE_MAX));
+            return Next::Again(named.clamp(BACKOFF_MIN, BACKOFF_MAX));
         }
         let error = match outcome {
             Outcome::InDoubt => Error::InDoubt,
@@ -451,14 +455,14 @@ impl Attempts<'_> {
     fn after_error(&mut self, error: Error, from: SocketAddr, in_doubt_before: bool) -> Next {
         match error {
             Error::InDoubt => {
-                self.doubts += 1;
-                if !self.repeatable || self.doubts >= DOUBTS_MAX {
+                self.in_doubt_answers += 1;
+                if !self.repeatable || self.in_doubt_answers >= IN_DOUBT_ANSWERS_MAX {
                     return Next::Done(Err(Error::InDoubt));
                 }
                 self.last = Some(Error::InDoubt);
                 // The node is no longer primary, or can't reach the replicas that must acknowledge.
                 self.avoided.push(from);
-                Next::Again(self.next_pause())
+                Next::Again(self.next_backoff())
             }
             // These errors are temporary: a failover takes seconds.
             Error::TryAgain | Error::NoReplicas | Error::ClusterDown => {
@@ -472,7 +476,7 @@ impl Attempts<'_> {
                     self.avoided.push(from);
                 }
                 self.last = Some(error);
-                Next::Again(self.next_pause())
+                Next::Again(self.next_backoff())
             }
             // This error is final. An earlier attempt whose answer was lost can't have run either, or the primary would
             // have recognised the sequence number and repeated the first reply.
@@ -480,13 +484,13 @@ impl Attempts<'_> {
         }
     }
 
-    fn next_pause(&mut self) -> Duration {
+    fn next_backoff(&mut self) -> Duration {
         let pause = self.pause;
-        self.pause = (pause * 2).min(PAUSE_MAX);
+        self.pause = (pause * 2).min(BACKOFF_MAX);
         pause.mul_f64(rand::random_range(0.5..1.0))
     }
 
-    /// The error to return when no further try is made.
+    /// The error to return when no further attempt is made.
     fn give_up(&mut self) -> Error {
         let write = self.number.is_some() || !self.repeatable;
         if write && self.in_doubt {

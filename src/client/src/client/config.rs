@@ -23,7 +23,7 @@ pub struct ClientConfig {
     pub(super) silence_max: Duration,
     pub(super) in_flight_max: usize,
     pub(super) in_flight_bytes_max: usize,
-    pub(super) tells_offline: bool,
+    pub(super) reports_offline: bool,
 }
 
 impl ClientConfig {
@@ -41,27 +41,27 @@ impl ClientConfig {
             silence_max: Duration::from_secs(3),
             in_flight_max: 1_024,
             in_flight_bytes_max: 64 << 20,
-            tells_offline: false,
+            reports_offline: false,
         }
     }
 
     /// Authenticates with the cluster's secret.
     ///
     /// # Errors
-    /// [`TlsError`] if no certificate can be derived from the secret.
+    /// Returns [`TlsError`] if no certificate can be derived from the secret.
     pub fn secret(self, secret: &Secret) -> Result<ClientConfig, TlsError> {
         Ok(self.trust(Trust::from_secret(secret)?))
     }
 
-    /// Authenticates with TLS credentials that were derived from a secret or loaded from certificate files (see
-    /// [`Credentials::trust`](ringdove_server::config::Credentials::trust)).
+    /// Authenticates with TLS credentials that were derived from a secret or loaded from certificate files. In the
+    /// crate `ringdove`, `config::Credentials::trust` loads such files.
     pub fn trust(mut self, trust: Trust) -> ClientConfig {
         self.trust = Some(trust);
         self
     }
 
-    /// Time limit of a command, retries included. Default: 10 s, longer than the cluster takes to
-    /// replace a dead node.
+    /// Sets the time limit of a command, including its retries. The default is 10 s, which is longer than the cluster
+    /// takes to replace a dead node.
     pub fn deadline(mut self, deadline: Duration) -> ClientConfig {
         self.deadline = deadline;
         self
@@ -71,11 +71,11 @@ impl ClientConfig {
     /// expected to return. By default they fail with [`Error::ClusterDown`](crate::Error::ClusterDown), for
     /// compatibility with version 0.1.0. In both cases they fail immediately.
     pub fn tell_offline(mut self) -> ClientConfig {
-        self.tells_offline = true;
+        self.reports_offline = true;
         self
     }
 
-    /// Time limit for connecting to one node. Default: 2 s.
+    /// Sets the time limit for connecting to one node. The default is 2 s.
     pub fn connect_timeout(mut self, timeout: Duration) -> ClientConfig {
         self.connect_timeout = timeout;
         self
@@ -88,14 +88,14 @@ impl ClientConfig {
         self
     }
 
-    /// Maximum number of commands in flight, 1 to 1,048,576. Further commands wait. Default: 1,024.
+    /// Sets the maximum number of commands in flight, from 1 to 1,048,576. Further commands wait. The default is 1,024.
     pub fn in_flight_max(mut self, count: usize) -> ClientConfig {
         self.in_flight_max = count.clamp(1, 1 << 20);
         self
     }
 
-    /// Maximum bytes of requests in flight, at least 64 KiB. Further requests wait; a request that
-    /// is larger than the limit waits until no other is in flight. Default: 64 MiB.
+    /// Sets the maximum total size of the requests in flight, which is at least 64 KiB. Further requests wait. A
+    /// request that is larger than the limit waits until no other request is in flight. The default is 64 MiB.
     pub fn in_flight_bytes_max(mut self, bytes: usize) -> ClientConfig {
         self.in_flight_bytes_max = bytes.clamp(64 << 10, 16 << 30);
         self

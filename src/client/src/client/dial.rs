@@ -1,4 +1,4 @@
-//! Opening a channel to a node.
+//! Opens the byte stream over which the client talks to a node. Tests replace QUIC with in-memory streams here.
 
 use crate::quic::{ClientDialer, DialError};
 use std::fmt;
@@ -16,17 +16,17 @@ pub(super) struct Channel {
     pub(super) write: Box<dyn AsyncWrite + Send + Unpin>,
     /// Returns the number of packets received from the node so far, including acknowledgements. The closure owns the
     /// connection, and so keeps it open as long as the channel exists.
-    pub(super) heard: Box<dyn Fn() -> u64 + Send + Sync>,
+    pub(super) packets_received: Box<dyn Fn() -> u64 + Send + Sync>,
 }
 
 /// Why no channel could be opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct DialFailure {
     /// A human-readable reason.
-    pub(super) why: String,
+    pub(super) reason: String,
     /// Whether retrying can't help: one side doesn't trust the other, a certificate has expired, or the node
     /// speaks another protocol version.
-    pub(super) hopeless: bool,
+    pub(super) is_permanent: bool,
 }
 
 /// Opens channels: over QUIC, or to a fake in tests.
@@ -42,7 +42,7 @@ impl Dial for ClientDialer {
             Ok(Channel {
                 read: Box::new(connection.recv),
                 write: Box::new(connection.send),
-                heard: Box::new(move || connection.connection.stats().udp_rx.datagrams),
+                packets_received: Box::new(move || connection.connection.stats().udp_rx.datagrams),
             })
         })
     }
@@ -50,13 +50,14 @@ impl Dial for ClientDialer {
 
 impl From<DialError> for DialFailure {
     fn from(error: DialError) -> DialFailure {
-        let hopeless = matches!(error, DialError::Untrusted | DialError::Expired(_) | DialError::Version(_));
-        DialFailure { why: error.to_string(), hopeless }
+        let is_permanent =
+            matches!(error, DialError::Untrusted | DialError::Expired(_) | DialError::Version(_));
+        DialFailure { reason: error.to_string(), is_permanent }
     }
 }
 
 impl fmt::Display for DialFailure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.why)
+        f.write_str(&self.reason)
     }
 }

@@ -48,8 +48,7 @@ pub(crate) enum Fault {
     AnswerAfter(Outcome),
     /// The node falls silent, pings included.
     Silence,
-    /// The node sends nothing for this time, as if the command were still arriving, but gives signs
-    /// of life.
+    /// The node only acknowledges packets for this long, as if the command were still being uploaded.
     Upload(Duration),
 }
 
@@ -66,15 +65,15 @@ struct State {
     arena: Arena,
     partitions: Vec<Partition>,
     faults: VecDeque<Fault>,
-    /// Answer `Moved` where another node is primary, rather than forward.
+    /// If true, a node that is not the primary answers `Moved` instead of forwarding the command.
     redirects: bool,
     untrusted: bool,
-    /// Commands that reached each node.
+    /// The number of commands that reached each node.
     commands: Vec<u64>,
-    /// Signs of life of each node.
-    heard: Vec<u64>,
+    /// The number of packets that each node has sent, which the client's liveness check reads.
+    packets_received: Vec<u64>,
     dials: u64,
-    /// Partition commands that ran.
+    /// The number of partition commands that ran.
     executed: u64,
     clock_ms: u64,
 }
@@ -116,7 +115,7 @@ impl FakeCluster {
             redirects: false,
             untrusted: false,
             commands: vec![0; nodes],
-            heard: vec![0; nodes],
+            packets_received: vec![0; nodes],
             dials: 0,
             executed: 0,
             clock_ms: 1_000_000,
@@ -147,11 +146,11 @@ impl FakeCluster {
         self.state().redirects = true;
     }
 
-    pub(crate) fn distrust(&self) {
+    pub(crate) fn reason_of_alert(&self) {
         self.state().untrusted = true;
     }
 
-    /// Commands that reached each node so far.
+    /// The number of commands that reached each node so far.
     pub(crate) fn commands(&self) -> Vec<u64> {
         self.state().commands.clone()
     }
@@ -186,14 +185,14 @@ impl FakeCluster {
         }
     }
 
-    /// Kills a node; its partitions go to `heir`.
-    pub(crate) fn kill(&self, node: usize, heir: usize) {
+    /// Kills a node; its partitions go to `successor`.
+    pub(crate) fn kill(&self, node: usize, successor: usize) {
         let mut state = self.state();
         for assignment in &mut state.table.partitions {
             if assignment.primary == node_id(node) {
                 let assignment = Arc::make_mut(assignment);
                 assignment.epoch = assignment.epoch.next();
-                assignment.primary = node_id(heir);
+                assignment.primary = node_id(successor);
             }
         }
         if let Some(member) = state.table.members.get_mut(&node_id(node)) {
@@ -239,7 +238,7 @@ impl FakeCluster {
             if stream.write_all(&output).await.is_err() {
                 return;
             }
-            self.state().heard[node] += u64::from(!output.is_empty());
+            self.state().packets_received[node] += u64::from(!output.is_empty());
             tokio::select! {
                 read = stream.read(&mut input), if session.wants_input() => {
                     let Ok(count @ 1..) = read else { return };
@@ -255,7 +254,7 @@ impl FakeCluster {
             if let Some(upload) = host.upload.take() {
                 let ends = Instant::now() + upload;
                 while Instant::now() < ends {
-                    self.state().heard[node] += 1;
+                    self.state().packets_received[node] += 1;
                     tokio::time::sleep(SIGN_EVERY).await;
                 }
             }
@@ -277,7 +276,8 @@ impl FakeCluster {
 impl Dial for FakeCluster {
     fn dial(&self, to: SocketAddr) -> BoxFuture<'_, Result<Channel, DialFailure>> {
         Box::pin(async move {
-            let failure = |why: &str, hopeless| DialFailure { why: why.to_owned(), hopeless };
+            let failure =
+                |reason: &str, is_permanent| DialFailure { reason: reason.to_owned(), is_permanent };
             let node = usize::from(to.port() - PORT_MIN);
             {
                 let mut state = self.state();
@@ -293,8 +293,8 @@ impl Dial for FakeCluster {
             tokio::spawn(self.clone().serve(node, theirs));
             let (read, write) = tokio::io::split(ours);
             let cluster = self.clone();
-            let heard = Box::new(move || cluster.state().heard[node]);
-            Ok(Channel { read: Box::new(read), write: Box::new(write), heard })
+            let packets_received = Box::new(move || cluster.state().packets_received[node]);
+            Ok(Channel { read: Box::new(read), write: Box::new(write), packets_received })
         })
     }
 }

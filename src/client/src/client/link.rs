@@ -23,13 +23,13 @@ use tokio::sync::{Notify, oneshot};
 /// Maximum size of a frame from a node, in bytes. One reply may hold many large values.
 const FRAME_BYTES_MAX: usize = 1 << 30;
 /// How long a link stays open after its node has left the partition table, so that the last answers can arrive.
-const LAST_ANSWERS: Duration = Duration::from_millis(300);
+const DRAIN_TIME: Duration = Duration::from_millis(300);
 /// Buffer space reserved for each read, in bytes.
 const READ_BYTES: usize = 64 << 10;
 /// Maximum capacity that an empty buffer keeps, in bytes. A larger buffer is freed.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// Number of liveness checks per `silence_max`. The first check that finds no new packets sends a ping.
-const WATCHES: u32 = 3;
+const LIVENESS_CHECKS: u32 = 3;
 
 /// The answer to a request, or its loss.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub(super) struct Link {
 struct Shared {
     address: SocketAddr,
     state: Mutex<State>,
-    /// Something was appended to `outgoing`.
+    /// Wakes the writer when a frame has been appended to `outgoing`.
     appended: Notify,
 }
 
@@ -88,14 +88,14 @@ impl Link {
         silence_max: Duration,
     ) -> (Link, impl Future<Output = ()> + Send + 'static) {
         let shared = Arc::new(Shared { address, state: Mutex::default(), appended: Notify::new() });
-        let closing = Closing(shared.clone());
+        let closing = CloseGuard(shared.clone());
         let task = async move {
             let shared = &*closing.0;
-            let Channel { read, write, heard } = channel;
+            let Channel { read, write, packets_received } = channel;
             let reason = tokio::select! {
                 reason = write_requests(shared, write) => reason,
                 reason = read_answers(shared, read, &views) => reason,
-                reason = watch(shared, &*heard, silence_max) => reason,
+                reason = watch(shared, &*packets_received, silence_max) => reason,
                 reason = removed(address, &views) => reason,
             };
             tracing::debug!(%address, %reason, "link to a node closed");
@@ -122,7 +122,7 @@ impl Link {
     }
 
     /// Requests the partition table, which arrives in [`Views`].
-    pub(super) fn ask_table(&self) {
+    pub(super) fn request_table(&self) {
         ToNode::TableRequest.encode(&mut self.shared.state().outgoing);
         self.shared.appended.notify_one();
     }
@@ -172,9 +172,9 @@ impl Shared {
 }
 
 /// Closes the link when its task ends, however it ends.
-struct Closing(Arc<Shared>);
+struct CloseGuard(Arc<Shared>);
 
-impl Drop for Closing {
+impl Drop for CloseGuard {
     fn drop(&mut self) {
         let mut state = self.0.state();
         state.closed = true;
@@ -224,7 +224,7 @@ async fn read_answers(
         }
         input.reserve(READ_BYTES);
         match stream.read_buf(&mut input).await {
-            Ok(0) => return "the node closed it".to_owned(),
+            Ok(0) => return "the node closed the connection".to_owned(),
             Ok(_) => {}
             Err(error) => return format!("read: {error}"),
         };
@@ -234,7 +234,7 @@ async fn read_answers(
                     let handled = raw
                         .from_node()
                         .map_err(|error| error.to_string())
-                        .and_then(|frame| take_frame(shared, frame, views));
+                        .and_then(|frame| handle_frame(shared, frame, views));
                     if let Err(reason) = handled {
                         return reason;
                     }
@@ -247,15 +247,15 @@ async fn read_answers(
     }
 }
 
-/// Passes one frame to its caller, or to the views. An error breaks the link.
-fn take_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(), String> {
+/// Passes an answer to its caller, or a partition table to `views`. An error closes the link.
+fn handle_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(), String> {
     match frame {
         FromNode::Response { id, outcome: Outcome::Ok, reply } => {
             match Reply::parse(reply, &ReplyLimits::default()) {
                 Ok(Some((parsed, taken))) if taken == reply.len() => {
                     shared.answer(id, Answer::Reply(parsed));
                 }
-                _ => return Err("a reply that isn't RESP".to_owned()),
+                _ => return Err("the node sent a reply that is not valid RESP".to_owned()),
             }
         }
         FromNode::Response { id, outcome, reply } => {
@@ -274,7 +274,7 @@ fn take_frame(shared: &Shared, frame: FromNode<'_>, views: &Views) -> Result<(),
 }
 
 /// Returns when the partition table no longer lists the node. The cluster detects a dead process long before
-/// `silence_max` expires. Waits `LAST_ANSWERS` first, so that a node that left gracefully can send its last answers.
+/// `silence_max` expires. Waits `DRAIN_TIME` first, so that a node that left gracefully can send its last answers.
 async fn removed(address: SocketAddr, views: &Views) -> String {
     let mut listed = None;
     let mut view = views.subscribe();
@@ -283,32 +283,36 @@ async fn removed(address: SocketAddr, views: &Views) -> String {
             view.members().iter().find(|member| member.quic == address).map(|member| member.node)
         });
         if listed.is_some() && now != listed {
-            tokio::time::sleep(LAST_ANSWERS).await;
-            return "the cluster has given the node up".to_owned();
+            tokio::time::sleep(DRAIN_TIME).await;
+            return "the node is no longer a live member".to_owned();
         }
         listed = now;
         if view.changed().await.is_err() {
-            // The views live as long as any link.
+            // The sender is dropped only when the client itself is gone.
             return "the client has ended".to_owned();
         }
     }
 }
 
 /// Returns when the node has been silent for `silence_max` while an answer is outstanding.
-async fn watch(shared: &Shared, heard: &(dyn Fn() -> u64 + Send + Sync), silence_max: Duration) -> String {
-    let mut last_heard = 0;
+async fn watch(
+    shared: &Shared,
+    packets_received: &(dyn Fn() -> u64 + Send + Sync),
+    silence_max: Duration,
+) -> String {
+    let mut last_packets = 0;
     let mut silent = 0;
     loop {
-        tokio::time::sleep(silence_max / WATCHES).await;
-        let heard = heard();
-        let owed = !shared.state().waiting.is_empty();
-        silent = if heard == last_heard && owed { silent + 1 } else { 0 };
-        last_heard = heard;
-        if silent >= WATCHES {
+        tokio::time::sleep(silence_max / LIVENESS_CHECKS).await;
+        let packets_received = packets_received();
+        let is_awaiting_answer = !shared.state().waiting.is_empty();
+        silent = if packets_received == last_packets && is_awaiting_answer { silent + 1 } else { 0 };
+        last_packets = packets_received;
+        if silent >= LIVENESS_CHECKS {
             return "the node is silent".to_owned();
         }
         if silent == 1 {
-            ToNode::Ping { id: heard }.encode(&mut shared.state().outgoing);
+            ToNode::Ping { id: packets_received }.encode(&mut shared.state().outgoing);
             shared.appended.notify_one();
         }
     }

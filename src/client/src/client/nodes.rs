@@ -36,15 +36,15 @@ impl Views {
     pub(super) fn adopt(&self, from: SocketAddr, view: ClusterView) {
         let any_version = self.any_version.swap(false, Ordering::Relaxed);
         self.current.send_if_modified(|current| {
-            let news = current
+            let is_newer = current
                 .as_ref()
                 .is_none_or(|current| view.supersedes(current) || (any_version && view != **current));
-            if news {
+            if is_newer {
                 let (incarnation, version) = (view.incarnation(), view.version());
                 tracing::debug!(%from, %incarnation, %version, "new partition table");
                 *current = Some(Arc::new(view));
             }
-            news
+            is_newer
         });
     }
 
@@ -92,16 +92,16 @@ pub(super) struct Nodes {
     pub(super) seeds: Vec<String>,
     connect_timeout: Duration,
     silence_max: Duration,
-    links: Mutex<HashMap<SocketAddr, Running>>,
+    links: Mutex<HashMap<SocketAddr, LinkTask>>,
     /// One lock per address. A caller holds the lock while it dials, so that other callers wait and then share the new
     /// link. The lock guards the last failed attempt.
-    dialing: Mutex<HashMap<SocketAddr, Arc<tokio::sync::Mutex<Option<Failed>>>>>,
+    dialing: Mutex<HashMap<SocketAddr, Arc<tokio::sync::Mutex<Option<FailedDial>>>>>,
     /// Connections and links run on the runtime on which the client was created, not on the caller's.
     runtime: tokio::runtime::Handle,
 }
 
 /// A failed attempt to dial.
-struct Failed {
+struct FailedDial {
     at: Instant,
     failure: DialFailure,
 }
@@ -112,23 +112,23 @@ pub(super) struct NoAddressLeft(Vec<DialFailure>);
 
 impl NoAddressLeft {
     /// The reason of the last failure.
-    pub(super) fn why(&self) -> Option<&str> {
-        self.0.last().map(|failure| failure.why.as_str())
+    pub(super) fn reason(&self) -> Option<&str> {
+        self.0.last().map(|failure| failure.reason.as_str())
     }
 
     /// Whether all failures are permanent, so that retrying can't help.
-    pub(super) fn is_hopeless(&self) -> bool {
-        !self.0.is_empty() && self.0.iter().all(|failure| failure.hopeless)
+    pub(super) fn is_permanent(&self) -> bool {
+        !self.0.is_empty() && self.0.iter().all(|failure| failure.is_permanent)
     }
 }
 
 /// A link and its task. Dropping this value aborts the task.
-struct Running {
+struct LinkTask {
     link: Link,
     task: AbortHandle,
 }
 
-impl Drop for Running {
+impl Drop for LinkTask {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -136,7 +136,7 @@ impl Drop for Running {
 
 impl Nodes {
     /// # Panics
-    /// Outside a tokio runtime.
+    /// Panics if called outside a Tokio runtime.
     pub(super) fn new(config: &ClientConfig, dialer: Arc<dyn Dial>) -> Nodes {
         Nodes {
             views: Arc::new(Views::new()),
@@ -154,7 +154,7 @@ impl Nodes {
     /// Addresses that fail are added to `avoided`.
     ///
     /// # Errors
-    /// If no address is left to try, with the failures.
+    /// Fails if no address is left to try. The error lists the failed attempts.
     pub(super) async fn link_for(
         &self,
         partition: Option<PartitionId>,
@@ -168,7 +168,7 @@ impl Nodes {
         {
             return Ok(link);
         }
-        if let Some(link) = self.open_link_but(avoided) {
+        if let Some(link) = self.open_link_except(avoided) {
             return Ok(link);
         }
         let members = view.as_ref().map_or(&[][..], |view| view.members());
@@ -182,7 +182,7 @@ impl Nodes {
             let addresses = match tokio::net::lookup_host(seed).await {
                 Ok(addresses) => addresses,
                 Err(error) => {
-                    failures.0.push(DialFailure { why: format!("{seed}: {error}"), hopeless: false });
+                    failures.0.push(DialFailure { reason: format!("{seed}: {error}"), is_permanent: false });
                     continue;
                 }
             };
@@ -249,13 +249,13 @@ impl Nodes {
         }
     }
 
-    /// The link to an address, dialled if need be.
+    /// Returns the open link to `address`, or dials a new link.
     async fn link(&self, address: SocketAddr) -> Result<Link, DialFailure> {
         if let Some(link) = self.open_link(address) {
             return Ok(link);
         }
-        let turn = lock(&self.dialing).entry(address).or_default().clone();
-        let mut failed = turn.lock().await;
+        let dial_lock = lock(&self.dialing).entry(address).or_default().clone();
+        let mut failed = dial_lock.lock().await;
         if let Some(link) = self.open_link(address) {
             return Ok(link);
         }
@@ -274,21 +274,23 @@ impl Nodes {
                 *failed = None;
                 let (link, task) = Link::new(address, channel, self.views.clone(), self.silence_max);
                 let task = self.runtime.spawn(task).abort_handle();
-                self.keep(Running { link: link.clone(), task });
+                self.keep(LinkTask { link: link.clone(), task });
                 return Ok(link);
             }
-            Ok(Ok(Err(failure))) => DialFailure { why: format!("{address}: {failure}"), ..failure },
+            Ok(Ok(Err(failure))) => DialFailure { reason: format!("{address}: {failure}"), ..failure },
             Ok(Err(_)) => {
-                DialFailure { why: format!("{address}: no answer in {timeout:?}"), hopeless: false }
+                DialFailure { reason: format!("{address}: no answer in {timeout:?}"), is_permanent: false }
             }
-            Err(_) => DialFailure { why: "the client's runtime has ended".to_owned(), hopeless: false },
+            Err(_) => {
+                DialFailure { reason: "the client's runtime has ended".to_owned(), is_permanent: false }
+            }
         };
-        *failed = Some(Failed { at: Instant::now(), failure: failure.clone() });
+        *failed = Some(FailedDial { at: Instant::now(), failure: failure.clone() });
         Err(failure)
     }
 
     /// Stores a new link, and removes closed links.
-    fn keep(&self, running: Running) {
+    fn keep(&self, running: LinkTask) {
         let mut links = lock(&self.links);
         links.retain(|_, running| running.link.is_open());
         links.insert(running.link.address(), running);
@@ -299,7 +301,7 @@ impl Nodes {
         links.get(&address).map(|running| running.link.clone()).filter(Link::is_open)
     }
 
-    fn open_link_but(&self, avoided: &[SocketAddr]) -> Option<Link> {
+    fn open_link_except(&self, avoided: &[SocketAddr]) -> Option<Link> {
         let links = lock(&self.links);
         let mut usable =
             links.values().map(|running| &running.link).filter(|link| !avoided.contains(&link.address()));

@@ -25,7 +25,7 @@ const RETAINED_BYTES_MAX: usize = 1 << 20;
 /// Pause between two rounds in which no node could be reached.
 const PAUSE: Duration = Duration::from_millis(250);
 /// Number of liveness checks per `silence_max`. The first check that finds no new packets sends a ping.
-const WATCHES: u32 = 3;
+const LIVENESS_CHECKS: u32 = 3;
 
 /// The channels or patterns of a subscription.
 struct Names {
@@ -38,8 +38,8 @@ impl Client {
     /// message was passed to.
     ///
     /// # Errors
-    /// Any [`Error`]. After [`Error::InDoubt`], some subscribers may have received the message. The client doesn't
-    /// retry in that case, so a message is never delivered twice.
+    /// Returns an [`Error`] if the command fails. After [`Error::InDoubt`], some subscribers may have received the
+    /// message. The client doesn't retry in that case, so a message is never delivered twice.
     pub async fn publish(&self, channel: impl AsRef<[u8]>, payload: impl AsRef<[u8]>) -> Result<u64, Error> {
         crate::subscription::receivers(self.command(&[b"PUBLISH", channel.as_ref(), payload.as_ref()]).await?)
     }
@@ -64,7 +64,7 @@ impl Client {
     /// ```
     ///
     /// # Errors
-    /// If a name is too long, or no node can be reached before the deadline.
+    /// Fails if a name is too long, or no node can be reached before the deadline.
     pub async fn subscribe<C: AsRef<[u8]>>(
         &self,
         channels: impl IntoIterator<Item = C>,
@@ -75,7 +75,7 @@ impl Client {
     /// Subscribes to all channels that match one of these glob patterns, such as `user:*`.
     ///
     /// # Errors
-    /// As [`subscribe`](Self::subscribe).
+    /// Returns the same errors as [`subscribe`](Self::subscribe).
     pub async fn subscribe_patterns<C: AsRef<[u8]>>(
         &self,
         patterns: impl IntoIterator<Item = C>,
@@ -95,7 +95,7 @@ impl Client {
         let client = self.clone();
         self.nodes().runtime().spawn(async move {
             tokio::select! {
-                () = follow(client.nodes(), &names, &feed, confirm) => {}
+                () = run_subscription(client.nodes(), &names, &feed, confirm) => {}
                 _ = ended => {}
             }
         });
@@ -103,14 +103,19 @@ impl Client {
             Ok(Ok(Ok(()))) => Ok(subscription),
             Ok(Ok(Err(error))) => Err(error),
             Ok(Err(_)) => Err(Error::ShutDown),
-            Err(_) => Err(Error::Unreachable("no node took the subscription".to_owned())),
+            Err(_) => Err(Error::Unreachable("no node confirmed the subscription".to_owned())),
         }
     }
 }
 
 /// Subscribes on one node, and moves to another node whenever the connection is lost. Returns only if a node rejects
 /// the channels or patterns.
-async fn follow(nodes: &Nodes, names: &Names, feed: &Feed, confirm: oneshot::Sender<Result<(), Error>>) {
+async fn run_subscription(
+    nodes: &Nodes,
+    names: &Names,
+    feed: &Feed,
+    confirm: oneshot::Sender<Result<(), Error>>,
+) {
     let mut confirm = Some(confirm);
     let mut avoided = Vec::new();
     loop {
@@ -120,43 +125,45 @@ async fn follow(nodes: &Nodes, names: &Names, feed: &Feed, confirm: oneshot::Sen
             continue;
         };
         let mut listener = Listener { nodes, address, input: BytesMut::new(), confirmed: 0 };
-        let lost = listener.listen(channel, names, |heard| match heard {
-            Heard::Message(message) => feed.put(message),
-            Heard::MayHaveMissed => feed.miss(),
+        let lost = listener.listen(channel, names, |event| match event {
+            ListenerEvent::Message(message) => feed.put(message),
+            ListenerEvent::MayHaveMissed => feed.miss(),
             // Report the gap only after resubscribing, so that an application that then reloads its data misses no
             // later message.
-            Heard::Confirmed => match confirm.take() {
+            ListenerEvent::Confirmed => match confirm.take() {
                 Some(confirm) => drop(confirm.send(Ok(()))),
                 None => feed.miss(),
             },
         });
         match lost.await {
-            Lost::Refused(error) => {
+            Disconnect::Refused(error) => {
                 if let Some(confirm) = confirm.take() {
                     let _gave_up = confirm.send(Err(error));
                 }
                 return;
             }
-            Lost::Node(reason) => tracing::debug!(%address, %reason, "subscription node lost; trying others"),
+            Disconnect::Node(reason) => {
+                tracing::debug!(%address, %reason, "a subscription lost its node; resubscribing on another node")
+            }
         }
         avoided.push(address);
     }
 }
 
-enum Heard {
+enum ListenerEvent {
     /// The node has confirmed all channels or patterns.
     Confirmed,
     Message(Message),
     MayHaveMissed,
 }
 
-/// The reason why listening at a node ended.
-enum Lost {
+/// The reason why a subscription's connection ended.
+enum Disconnect {
     Refused(Error),
     Node(String),
 }
 
-/// Listens to one node.
+/// The connection on which a subscription receives messages from one node.
 struct Listener<'a> {
     nodes: &'a Nodes,
     address: SocketAddr,
@@ -166,44 +173,49 @@ struct Listener<'a> {
 }
 
 impl Listener<'_> {
-    async fn listen(&mut self, channel: Channel, names: &Names, mut hear: impl FnMut(Heard)) -> Lost {
-        let Channel { mut read, mut write, heard } = channel;
+    async fn listen(
+        &mut self,
+        channel: Channel,
+        names: &Names,
+        mut on_event: impl FnMut(ListenerEvent),
+    ) -> Disconnect {
+        let Channel { mut read, mut write, packets_received } = channel;
         let mut requests = Vec::new();
         for (id, name) in (0..).zip(&names.names) {
             ToNode::Subscribe { id, is_pattern: names.are_patterns, name }.encode(&mut requests);
         }
         let mut requests = Bytes::from(requests);
         if names.names.is_empty() {
-            hear(Heard::Confirmed);
+            on_event(ListenerEvent::Confirmed);
         }
         let silence_max = self.nodes.silence_max();
-        let mut watch = tokio::time::interval(silence_max / WATCHES);
-        let (mut last_heard, mut silent) = (0, 0);
+        let mut watch = tokio::time::interval(silence_max / LIVENESS_CHECKS);
+        let (mut last_packets, mut silent) = (0, 0);
         loop {
             tokio::select! {
                 written = write.write_buf(&mut requests), if !requests.is_empty() => {
                     if let Err(error) = written {
-                        return Lost::Node(error.to_string());
+                        return Disconnect::Node(error.to_string());
                     }
                 }
                 read = self.read(&mut read) => {
                     if let Err(reason) = read {
-                        return Lost::Node(reason);
+                        return Disconnect::Node(reason);
                     }
-                    if let Err(lost) = self.take_frames(names, &mut hear) {
+                    if let Err(lost) = self.handle_frames(names, &mut on_event) {
                         return lost;
                     }
                 }
                 _ = watch.tick() => {
-                    let heard = heard();
-                    silent = if heard == last_heard { silent + 1 } else { 0 };
-                    last_heard = heard;
-                    if silent >= WATCHES {
-                        return Lost::Node("it is silent".to_owned());
+                    let packets_received = packets_received();
+                    silent = if packets_received == last_packets { silent + 1 } else { 0 };
+                    last_packets = packets_received;
+                    if silent >= LIVENESS_CHECKS {
+                        return Disconnect::Node("the node is silent".to_owned());
                     }
                     if silent == 1 && requests.is_empty() {
                         let mut ping = Vec::new();
-                        ToNode::Ping { id: heard }.encode(&mut ping);
+                        ToNode::Ping { id: packets_received }.encode(&mut ping);
                         requests = ping.into();
                     }
                 }
@@ -217,40 +229,50 @@ impl Listener<'_> {
         }
         self.input.reserve(READ_BYTES);
         match stream.read_buf(&mut self.input).await {
-            Ok(0) => Err("it closed the connection".to_owned()),
+            Ok(0) => Err("the node closed the connection".to_owned()),
             Ok(_) => Ok(()),
             Err(error) => Err(error.to_string()),
         }
     }
 
-    fn take_frames(&mut self, names: &Names, hear: &mut impl FnMut(Heard)) -> Result<(), Lost> {
-        let broken = |error: &dyn std::fmt::Display| Lost::Node(error.to_string());
+    fn handle_frames(
+        &mut self,
+        names: &Names,
+        on_event: &mut impl FnMut(ListenerEvent),
+    ) -> Result<(), Disconnect> {
+        let broken = |error: &dyn std::fmt::Display| Disconnect::Node(error.to_string());
         while let Some((raw, taken)) =
             frame::split(&self.input, FRAME_BYTES_MAX).map_err(|error| broken(&error))?
         {
             match raw.from_node().map_err(|error| broken(&error))? {
-                FromNode::Message { pattern, channel, payload } => hear(Heard::Message(Message {
-                    channel: Bytes::copy_from_slice(channel),
-                    pattern: pattern.map(Bytes::copy_from_slice),
-                    payload: Bytes::copy_from_slice(payload),
-                })),
+                FromNode::Message { pattern, channel, payload } => {
+                    on_event(ListenerEvent::Message(Message {
+                        channel: Bytes::copy_from_slice(channel),
+                        pattern: pattern.map(Bytes::copy_from_slice),
+                        payload: Bytes::copy_from_slice(payload),
+                    }))
+                }
                 FromNode::Response { reply, .. } => {
                     match Reply::parse(reply, &ReplyLimits::default()) {
                         Ok(Some((Reply::Error(text), _))) => {
-                            return Err(Lost::Refused(Error::of_reply(&text)));
+                            return Err(Disconnect::Refused(Error::of_reply(&text)));
                         }
                         Ok(Some(_)) => self.confirmed += 1,
-                        _ => return Err(Lost::Node("it said something else than a reply".to_owned())),
+                        _ => {
+                            return Err(Disconnect::Node(
+                                "the node sent a reply that is not valid RESP".to_owned(),
+                            ));
+                        }
                     }
                     if self.confirmed == names.names.len() {
-                        hear(Heard::Confirmed);
+                        on_event(ListenerEvent::Confirmed);
                     }
                 }
                 FromNode::Table(bytes) => {
                     let view = ClusterView::decode(bytes).map_err(|error| broken(&error))?;
                     self.nodes.views.adopt(self.address, view);
                 }
-                FromNode::MayHaveMissed => hear(Heard::MayHaveMissed),
+                FromNode::MayHaveMissed => on_event(ListenerEvent::MayHaveMissed),
                 FromNode::MapOpened { .. } | FromNode::Pong { .. } => {}
             }
             self.input.advance(taken);

@@ -10,8 +10,8 @@ pub(super) struct Routing {
     /// The slot of the first key: the command goes to the primary of that slot's partition. Without
     /// a key, any node will do.
     pub(super) slot: Option<Slot>,
-    /// Whether the command runs only at the partition of that slot.
-    pub(super) whole: bool,
+    /// Whether the command runs only on the partition of `slot`.
+    pub(super) is_single_partition: bool,
     /// Whether the command may change data or publish a message.
     pub(super) write: bool,
     /// How long a blocking command may wait; zero for other commands.
@@ -21,7 +21,7 @@ pub(super) struct Routing {
 impl Routing {
     /// A request that any node can answer.
     pub(super) const ANYWHERE: Routing =
-        Routing { slot: None, whole: false, write: false, wait: Duration::ZERO };
+        Routing { slot: None, is_single_partition: false, write: false, wait: Duration::ZERO };
 
     /// The routing of a command. A command that this build doesn't know might do anything, so it is
     /// treated as a write that can't be repeated.
@@ -31,9 +31,9 @@ impl Routing {
         };
         let mut slots = command.keys.of(args).map(Slot::of);
         let slot = slots.next();
-        let whole = slot.is_some() && slots.all(|other| Some(other) == slot);
+        let is_single_partition = slot.is_some() && slots.all(|other| Some(other) == slot);
         let wait = Duration::from_millis(command.timeout.map_or(0, |timeout| timeout.wait_ms(args)));
-        Routing { slot, whole, write: command.has_effects, wait }
+        Routing { slot, is_single_partition, write: command.has_effects, wait }
     }
 
     /// Adjusts the routing for `map`. The client doesn't know which partitions hold databases 1 and above, so it sends
@@ -41,7 +41,7 @@ impl Routing {
     pub(super) fn in_map(self, map: MapId) -> Routing {
         match map.database() {
             None | Some(0) => self,
-            Some(_) => Routing { slot: None, whole: false, ..self },
+            Some(_) => Routing { slot: None, is_single_partition: false, ..self },
         }
     }
 
@@ -49,7 +49,7 @@ impl Routing {
     /// get none: a partition remembers only a bounded window of writes, so a blocked write would hold up all later
     /// ones.
     pub(super) fn is_numbered(self) -> bool {
-        self.write && self.whole && self.wait.is_zero()
+        self.write && self.is_single_partition && self.wait.is_zero()
     }
 }
 
@@ -61,7 +61,7 @@ mod tests {
         let args: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         let slot = slots.first().map(|key| Slot::of(key.as_bytes()));
         let wait = Duration::ZERO;
-        let expected = Routing { slot, whole: slots.len() == 1, write, wait };
+        let expected = Routing { slot, is_single_partition: slots.len() == 1, write, wait };
         assert_eq!(Routing::of(&args), expected, "{command}");
     }
 

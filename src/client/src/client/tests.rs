@@ -77,7 +77,7 @@ async fn a_write_whose_reply_was_lost_runs_once() {
 }
 
 #[tokio::test]
-async fn a_numbered_write_that_a_node_doubts_is_asked_again() {
+async fn a_numbered_write_in_doubt_is_retried() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;
     cluster.inject([Fault::AnswerAfter(Outcome::InDoubt)]);
@@ -109,7 +109,7 @@ async fn a_write_in_parts_is_never_sent_twice() {
 }
 
 #[tokio::test]
-async fn a_moved_partition_is_followed_by_news_and_by_redirection() {
+async fn a_moved_partition_is_found_by_table_update_and_by_redirection() {
     let cluster = FakeCluster::new(2);
     cluster.redirect();
     let client = cluster.client().await;
@@ -123,7 +123,7 @@ async fn a_moved_partition_is_followed_by_news_and_by_redirection() {
 }
 
 #[tokio::test]
-async fn refusals_that_pass_are_waited_for() {
+async fn temporary_errors_are_retried() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client().await;
     cluster.inject([
@@ -138,7 +138,7 @@ async fn refusals_that_pass_are_waited_for() {
 }
 
 #[tokio::test]
-async fn refusals_that_stay_are_returned_when_the_time_is_up() {
+async fn lasting_errors_are_returned_at_the_deadline() {
     let cluster = FakeCluster::new(1);
     let client = cluster.client_with(cluster.config().deadline(Duration::from_millis(60))).await;
     let down = Fault::Answer(Outcome::Refused(Refusal::ClusterDown));
@@ -180,7 +180,7 @@ async fn a_forgotten_write_is_in_doubt_at_once() {
 }
 
 #[tokio::test]
-async fn a_killed_node_is_survived_by_any_that_answers() {
+async fn the_client_uses_other_nodes_when_one_is_killed() {
     let cluster = FakeCluster::new(3);
     let client = cluster.client().await;
     let key = key_at(&cluster, 0);
@@ -245,7 +245,7 @@ async fn a_request_that_is_too_long_is_refused_and_hurts_no_other() {
 
 /// A connection must stay open when the runtime of the caller that first used it shuts down.
 #[test]
-fn connections_outlive_the_runtimes_of_those_who_ask() {
+fn connections_outlive_the_runtimes_of_their_callers() {
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let cluster = FakeCluster::new(2);
     let (stop, stopped) = tokio::sync::oneshot::channel::<()>();
@@ -292,26 +292,26 @@ async fn maps_are_opened_once() {
 }
 
 #[tokio::test]
-async fn nobody_to_talk_to_is_said_with_the_reason() {
+async fn an_unreachable_cluster_is_reported_with_the_reason() {
     let cluster = FakeCluster::new(1);
-    cluster.distrust();
+    cluster.reason_of_alert();
     let config = cluster.config();
     let error = Client::connect_by(config, Arc::new(cluster.clone())).await.unwrap_err();
-    assert!(matches!(&error, Error::NotAuthorised(why) if why.contains("not trusted")), "{error}");
+    assert!(matches!(&error, Error::NotAuthorised(reason) if reason.contains("not trusted")), "{error}");
 
     let cluster = FakeCluster::new(1);
     let config = ClientConfig::new(["127.0.0.1:9001"]).deadline(Duration::from_millis(30));
     let error = Client::connect_by(config, Arc::new(cluster.clone())).await.unwrap_err();
-    assert!(matches!(&error, Error::Unreachable(why) if why.contains("nobody there")), "{error}");
+    assert!(matches!(&error, Error::Unreachable(reason) if reason.contains("nobody there")), "{error}");
 
     let config = ClientConfig::new(["127.0.0.1:1"]).deadline(Duration::from_millis(30));
     let error = Client::connect(config).await.unwrap_err();
-    let why = "127.0.0.1:1 did not answer within 30ms";
-    assert_eq!(error, Error::Unreachable(why.to_owned()));
+    let reason = "127.0.0.1:1 did not answer within 30ms";
+    assert_eq!(error, Error::Unreachable(reason.to_owned()));
 }
 
 #[tokio::test]
-async fn little_room_is_shared_by_all() {
+async fn all_callers_progress_under_low_in_flight_limits() {
     let cluster = FakeCluster::new(2);
     let config = cluster.config().in_flight_max(2).in_flight_bytes_max(64 << 10);
     let client = cluster.client_with(config).await;
@@ -346,7 +346,7 @@ fn trust(secret: &str) -> Trust {
 }
 
 #[tokio::test]
-async fn over_quic_it_is_the_same() {
+async fn the_client_works_over_quic() {
     tokio::task::LocalSet::new().run_until(serve_over_quic()).await;
 }
 

@@ -1,8 +1,8 @@
 //! Sequence numbers for writes. Each partition has its own sequence, without gaps.
 //!
 //! Numbers let a primary tell a repeated write from a new one
-//! ([`dedup`](ringdove_core::dedup)). A number is outstanding from [`Numbering::take`] until its
-//! [`Number`] is dropped. All numbers below the lowest outstanding one are acknowledged.
+//! ([`dedup`](ringdove_core::dedup)). A number is outstanding from [`WriteNumbers::take`] until its
+//! [`WriteNumber`] is dropped. All numbers below the lowest outstanding one are acknowledged.
 
 use ringdove_core::dedup::{RequestTag, WINDOW_MAX};
 use ringdove_core::ids::{ClientId, PartitionId};
@@ -11,9 +11,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// The numbers of one client.
+/// Assigns the sequence numbers of one client's writes.
 #[derive(Debug)]
-pub(super) struct Numbering {
+pub(super) struct WriteNumbers {
     client: ClientId,
     partitions: Mutex<BTreeMap<PartitionId, Counter>>,
     /// Notified when a number is released from a full window.
@@ -26,26 +26,26 @@ struct Counter {
     outstanding: BTreeSet<u64>,
 }
 
-/// One number, outstanding until dropped.
+/// The sequence number of one write. The write counts as outstanding until this value is dropped.
 #[derive(Debug)]
-pub(super) struct Number<'a> {
-    numbering: &'a Numbering,
+pub(super) struct WriteNumber<'a> {
+    write_numbers: &'a WriteNumbers,
     partition: PartitionId,
     request: u64,
 }
 
-impl Numbering {
-    pub(super) fn new(client: ClientId) -> Numbering {
-        Numbering { client, partitions: Mutex::default(), moved: Notify::new() }
+impl WriteNumbers {
+    pub(super) fn new(client: ClientId) -> WriteNumbers {
+        WriteNumbers { client, partitions: Mutex::default(), moved: Notify::new() }
     }
 
     /// Returns the next number for a partition. Waits while the window is full, because the primary would otherwise
     /// forget the oldest outstanding write.
-    pub(super) async fn take(&self, partition: PartitionId) -> Number<'_> {
+    pub(super) async fn take(&self, partition: PartitionId) -> WriteNumber<'_> {
         loop {
             let moved = self.moved.notified();
             if let Some(request) = self.counters().entry(partition).or_default().take() {
-                return Number { numbering: self, partition, request };
+                return WriteNumber { write_numbers: self, partition, request };
             }
             moved.await;
         }
@@ -72,13 +72,13 @@ impl Counter {
     }
 }
 
-impl Number<'_> {
+impl WriteNumber<'_> {
     /// The tag of a request that is sent now and was first sent `age` ago.
     pub(super) fn tag(&self, age: Duration) -> RequestTag {
-        let counters = self.numbering.counters();
+        let counters = self.write_numbers.counters();
         let acknowledged_below = counters.get(&self.partition).map_or(0, Counter::acknowledged_below);
         RequestTag {
-            client: self.numbering.client,
+            client: self.write_numbers.client,
             request: self.request,
             acknowledged_below,
             age_ms: u32::try_from(age.as_millis()).unwrap_or(u32::MAX),
@@ -86,13 +86,13 @@ impl Number<'_> {
     }
 }
 
-impl Drop for Number<'_> {
+impl Drop for WriteNumber<'_> {
     fn drop(&mut self) {
-        if let Some(counter) = self.numbering.counters().get_mut(&self.partition) {
+        if let Some(counter) = self.write_numbers.counters().get_mut(&self.partition) {
             let full = counter.next - counter.acknowledged_below() >= WINDOW_MAX as u64;
             counter.outstanding.remove(&self.request);
             if full {
-                self.numbering.moved.notify_waiters();
+                self.write_numbers.moved.notify_waiters();
             }
         }
     }
@@ -113,10 +113,10 @@ mod tests {
 
     #[test]
     fn numbers_are_dense_and_acknowledged_in_order() {
-        let numbering = Numbering::new(ClientId(1));
-        let first = now(numbering.take(PartitionId(3))).unwrap();
-        let second = now(numbering.take(PartitionId(3))).unwrap();
-        let other = now(numbering.take(PartitionId(4))).unwrap();
+        let write_numbers = WriteNumbers::new(ClientId(1));
+        let first = now(write_numbers.take(PartitionId(3))).unwrap();
+        let second = now(write_numbers.take(PartitionId(3))).unwrap();
+        let other = now(write_numbers.take(PartitionId(4))).unwrap();
         assert_eq!((first.request, second.request, other.request), (0, 1, 0));
         assert_eq!(second.tag(Duration::ZERO).acknowledged_below, 0);
         drop(first);
@@ -126,14 +126,14 @@ mod tests {
 
     #[test]
     fn a_full_window_waits_for_its_oldest() {
-        let numbering = Numbering::new(ClientId(1));
-        let mut held: Vec<Number<'_>> =
-            (0..WINDOW_MAX).map(|_| now(numbering.take(PartitionId(0))).unwrap()).collect();
+        let write_numbers = WriteNumbers::new(ClientId(1));
+        let mut held: Vec<WriteNumber<'_>> =
+            (0..WINDOW_MAX).map(|_| now(write_numbers.take(PartitionId(0))).unwrap()).collect();
         drop(held.pop());
-        assert!(now(numbering.take(PartitionId(0))).is_none(), "the span counts, not the number");
-        assert!(now(numbering.take(PartitionId(1))).is_some());
+        assert!(now(write_numbers.take(PartitionId(0))).is_none(), "the span counts, not the number");
+        assert!(now(write_numbers.take(PartitionId(1))).is_some());
         let oldest = held.remove(0);
-        let mut waiting = std::pin::pin!(numbering.take(PartitionId(0)));
+        let mut waiting = std::pin::pin!(write_numbers.take(PartitionId(0)));
         let mut context = Context::from_waker(Waker::noop());
         assert!(waiting.as_mut().poll(&mut context).is_pending());
         drop(oldest);

@@ -5,7 +5,7 @@ use crate::error::Error;
 use ringdove_core::ids::MapId;
 use std::fmt;
 
-/// A handle to the integer under one key. Clones are cheap and refer to the same integer.
+/// A handle to the integer that is stored at one key. Clones are cheap and refer to the same integer.
 #[derive(Clone)]
 pub struct Counter<C> {
     caller: C,
@@ -18,19 +18,19 @@ impl<C: Caller> Counter<C> {
         Counter { caller, map, key }
     }
 
-    /// Adds to the integer, and returns the sum. A key that doesn't exist counts as 0.
+    /// Adds `by` to the counter, and returns the new value. A key that doesn't exist counts as 0.
     ///
     /// # Errors
-    /// [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
+    /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
     pub async fn add(&self, by: i64) -> Result<i64, Error> {
         let by = by.to_string();
         reply::integer(self.caller.call(self.map, &[b"INCRBY", &self.key, by.as_bytes()]).await?)
     }
 
-    /// The current integer; 0 if the key doesn't exist.
+    /// Returns the value of the counter, or 0 if the key doesn't exist.
     ///
     /// # Errors
-    /// [`Error::Decode`] if the stored value isn't an integer.
+    /// Returns [`Error::Decode`] if the stored value isn't an integer.
     pub async fn get(&self) -> Result<i64, Error> {
         let stored = reply::bytes(self.caller.call(self.map, &[b"GET", &self.key]).await?)?;
         let Some(digits) = stored else { return Ok(0) };
@@ -38,10 +38,10 @@ impl<C: Caller> Counter<C> {
         integer.ok_or_else(|| Error::Decode("not an integer".to_owned()))
     }
 
-    /// Sets the integer.
+    /// Sets the value of the counter.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn set(&self, to: i64) -> Result<(), Error> {
         let to = to.to_string();
         reply::ok(self.caller.call(self.map, &[b"SET", &self.key, to.as_bytes()]).await?)

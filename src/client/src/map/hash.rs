@@ -32,11 +32,11 @@ pub struct Hash<F: ?Sized, V, C> {
 handle!(Hash<F: ?Sized, V>);
 
 impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
-    /// The value of a field.
+    /// Returns the value of a field, or `None` if the field doesn't exist.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds another type of value, [`Error::Decode`] if the stored value isn't a `V`;
-    /// else any [`Error`].
+    /// Returns [`Error::WrongType`] if the key holds another type of value, or [`Error::Decode`] if the stored value
+    /// isn't a `V`. Any other [`Error`] may also occur.
     pub async fn get<Q: Key + ?Sized>(&self, field: &Q) -> Result<Option<V>, Error>
     where
         F: Borrow<Q>,
@@ -48,7 +48,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Sets a field. Returns whether it is new.
     ///
     /// # Errors
-    /// As [`set_many`](Self::set_many).
+    /// Returns the same errors as [`set_many`](Self::set_many).
     pub async fn set<Q: Key + ?Sized>(&self, field: &Q, value: &V) -> Result<bool, Error>
     where
         F: Borrow<Q>,
@@ -57,11 +57,13 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::flag(self.collection.call("HSET", &[&field, &value]).await?)
     }
 
-    /// Adds to the integer in a field, and returns the sum. A field that doesn't exist counts as 0. The integer is stored
-    /// in decimal digits, as in Redis: read it by adding 0, or from a hash of [`Text`](super::Text).
+    /// Adds `by` to the integer in a field, and returns the new value. A field that doesn't exist counts as 0. The
+    /// integer is stored in decimal digits, as in Redis. To read it, add 0, or use a hash whose value type is
+    /// [`Text`](super::Text).
     ///
     /// # Errors
-    /// [`Error::Command`] if the stored value isn't such an integer, or the sum overflows; else as [`set`](Self::set).
+    /// Returns [`Error::Command`] if the stored value isn't a decimal integer, or if the sum overflows. The errors of
+    /// [`set`](Self::set) also apply.
     pub async fn increment<Q: Key + ?Sized>(&self, field: &Q, by: i64) -> Result<i64, Error>
     where
         F: Borrow<Q>,
@@ -74,7 +76,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Sets several fields at once. Returns how many of them are new.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds another type of value; else any [`Error`].
+    /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
     pub async fn set_many<'q, Q>(
         &self,
         fields: impl IntoIterator<Item = (&'q Q, &'q V)>,
@@ -98,7 +100,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Removes a field. Returns whether the field existed.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds another type of value; else any [`Error`].
+    /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
     pub async fn remove<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
         F: Borrow<Q>,
@@ -110,7 +112,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Sets a field that expires after `ttl`.
     ///
     /// # Errors
-    /// As [`set_many`](Self::set_many).
+    /// Returns the same errors as [`set_many`](Self::set_many).
     pub async fn set_with_ttl<Q: Key + ?Sized>(
         &self,
         field: &Q,
@@ -128,7 +130,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Returns the value of a field, and makes the field expire after `ttl`.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn get_and_expire<Q: Key + ?Sized>(&self, field: &Q, ttl: Duration) -> Result<Option<V>, Error>
     where
         F: Borrow<Q>,
@@ -139,7 +141,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Removes a field, and returns its value.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn take<Q: Key + ?Sized>(&self, field: &Q) -> Result<Option<V>, Error>
     where
         F: Borrow<Q>,
@@ -150,7 +152,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Makes a field expire after `ttl`. Returns whether there is such a field.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove).
+    /// Returns the same errors as [`remove`](Self::remove).
     pub async fn expire<Q: Key + ?Sized>(&self, field: &Q, ttl: Duration) -> Result<bool, Error>
     where
         F: Borrow<Q>,
@@ -162,7 +164,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Makes a field expire at a wall-clock time. Returns whether the field exists.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove).
+    /// Returns the same errors as [`remove`](Self::remove).
     pub async fn expire_at<Q: Key + ?Sized>(&self, field: &Q, at: SystemTime) -> Result<bool, Error>
     where
         F: Borrow<Q>,
@@ -171,10 +173,10 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         Ok(reply::integer(reply)? > 0)
     }
 
-    /// The remaining time to live of a field.
+    /// Returns the remaining time to live of a field.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove).
+    /// Returns the same errors as [`remove`](Self::remove).
     pub async fn ttl<Q: Key + ?Sized>(&self, field: &Q) -> Result<TimeToLive, Error>
     where
         F: Borrow<Q>,
@@ -185,7 +187,7 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
     /// Removes the expiry of a field. Returns whether it had one.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove).
+    /// Returns the same errors as [`remove`](Self::remove).
     pub async fn persist<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
         F: Borrow<Q>,
@@ -208,10 +210,10 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::single(self.collection.call(command, &args).await?)
     }
 
-    /// Whether there is such a field.
+    /// Returns whether the field exists.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove).
+    /// Returns the same errors as [`remove`](Self::remove).
     pub async fn contains<Q: Key + ?Sized>(&self, field: &Q) -> Result<bool, Error>
     where
         F: Borrow<Q>,
@@ -220,10 +222,10 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         reply::flag(self.collection.call("HEXISTS", &[&field]).await?)
     }
 
-    /// All fields and their values, in arbitrary order.
+    /// Returns all fields and their values, in arbitrary order.
     ///
     /// # Errors
-    /// As [`get`](Self::get), and [`Error::Decode`] if a field isn't an `F`.
+    /// Returns the same errors as [`get`](Self::get), and also [`Error::Decode`] if a field isn't an `F`.
     pub async fn get_all(&self) -> Result<Vec<(F::Owned, V)>, Error> {
         let pairs = reply::pairs(self.collection.call("HGETALL", &[]).await?)?;
         let decode = |(field, value)| {
@@ -233,18 +235,18 @@ impl<F: Key + ?Sized, V: Value, C: Caller> Hash<F, V, C> {
         pairs.into_iter().map(decode).collect()
     }
 
-    /// The number of fields.
+    /// Returns the number of fields.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove).
+    /// Returns the same errors as [`remove`](Self::remove).
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("HLEN", &[]).await?)
     }
 
-    /// Whether the hash has no fields, which means that it doesn't exist.
+    /// Returns whether the hash has no fields, which means that it doesn't exist.
     ///
     /// # Errors
-    /// As [`remove`](Self::remove).
+    /// Returns the same errors as [`remove`](Self::remove).
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }

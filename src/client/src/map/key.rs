@@ -13,16 +13,16 @@ pub trait Key {
     /// The type of the keys that a scan returns.
     type Owned;
 
-    /// The key as bytes.
+    /// Encodes the key as bytes.
     ///
     /// # Errors
-    /// [`Error::Encode`].
+    /// Returns [`Error::Encode`] if the key can't be encoded.
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error>;
 
     /// Decodes a key.
     ///
     /// # Errors
-    /// [`Error::Decode`] if the bytes aren't a key of this type.
+    /// Returns [`Error::Decode`] if the bytes aren't a key of this type.
     fn from_bytes(bytes: Vec<u8>) -> Result<Self::Owned, Error>;
 }
 
@@ -89,7 +89,7 @@ macro_rules! integer_keys {
 
             fn from_bytes(bytes: Vec<u8>) -> Result<$integer, Error> {
                 let text = str::from_bytes(bytes)?;
-                text.parse().map_err(|_| Error::Decode(format!("{text:?} is no {}", stringify!($integer))))
+                text.parse().map_err(|_| Error::Decode(format!("{text:?} is not a valid {}", stringify!($integer))))
             }
         }
     )*};

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 /// A handle to the list under one key. Clones refer to the same list.
 ///
-/// A list exists as long as it has items. Positions count from 0, negative ones from the end: -1 is the last item.
+/// A list exists as long as it has items. Position 0 is the first item. Negative positions count from the end, so -1 is
+/// the last item.
 ///
 /// ```no_run
 /// # async fn run(client: ringdove_client::Client) -> Result<(), ringdove_client::Error> {
@@ -26,18 +27,18 @@ pub struct List<V, C> {
 handle!(List<V>);
 
 impl<V: Value, C: Caller> List<V, C> {
-    /// Adds an item before the first. Returns the new length.
+    /// Adds an item at the front of the list, and returns the new length.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds another type of value; else any [`Error`].
+    /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
     pub async fn push_front(&self, item: &V) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("LPUSH", &[&item.to_bytes()?]).await?)
     }
 
-    /// Adds an item after the last. Returns the new length.
+    /// Adds an item at the back of the list, and returns the new length.
     ///
     /// # Errors
-    /// As [`push_front`](Self::push_front).
+    /// Returns the same errors as [`push_front`](Self::push_front).
     pub async fn push_back(&self, item: &V) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("RPUSH", &[&item.to_bytes()?]).await?)
     }
@@ -45,7 +46,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// Removes and returns the first item.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn pop_front(&self) -> Result<Option<V>, Error> {
         reply::value(self.collection.call("LPOP", &[]).await?)
     }
@@ -53,7 +54,7 @@ impl<V: Value, C: Caller> List<V, C> {
     /// Removes and returns the last item.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn pop_back(&self) -> Result<Option<V>, Error> {
         reply::value(self.collection.call("RPOP", &[]).await?)
     }
@@ -64,15 +65,15 @@ impl<V: Value, C: Caller> List<V, C> {
     /// This method is not cancel safe: if the future is dropped, an item that is popped for it is lost.
     ///
     /// # Errors
-    /// As [`get`](Self::get). After [`Error::InDoubt`], an item may have been removed.
+    /// Returns the same errors as [`get`](Self::get). After [`Error::InDoubt`], an item may have been removed.
     pub async fn pop_front_within(&self, wait: Duration) -> Result<Option<V>, Error> {
         self.pop_within("BLPOP", "LPOP", wait).await
     }
 
-    /// As [`pop_front_within`](Self::pop_front_within), for the last item.
+    /// Like [`pop_front_within`](Self::pop_front_within), but removes the last item.
     ///
     /// # Errors
-    /// As [`pop_front_within`](Self::pop_front_within).
+    /// Returns the same errors as [`pop_front_within`](Self::pop_front_within).
     pub async fn pop_back_within(&self, wait: Duration) -> Result<Option<V>, Error> {
         self.pop_within("BRPOP", "RPOP", wait).await
     }
@@ -90,18 +91,19 @@ impl<V: Value, C: Caller> List<V, C> {
         }
     }
 
-    /// The item at a position.
+    /// Returns the item at `position`, or `None` if the position is out of range.
     ///
     /// # Errors
-    /// As [`push_front`](Self::push_front), and [`Error::Decode`] if the stored item isn't a `V`.
+    /// Returns the same errors as [`push_front`](Self::push_front), and also [`Error::Decode`] if the stored item isn't
+    /// a `V`.
     pub async fn get(&self, position: i64) -> Result<Option<V>, Error> {
         reply::value(self.collection.call("LINDEX", &[position.to_string().as_bytes()]).await?)
     }
 
-    /// The items from the position `first` to `last`, both included.
+    /// Returns the items from the position `first` to `last`, both included.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn range(&self, first: i64, last: i64) -> Result<Vec<V>, Error> {
         let positions = [first, last].map(|position| position.to_string());
         let items =
@@ -112,24 +114,24 @@ impl<V: Value, C: Caller> List<V, C> {
     /// Keeps only the items at positions `first` to `last`, inclusive.
     ///
     /// # Errors
-    /// As [`push_front`](Self::push_front).
+    /// Returns the same errors as [`push_front`](Self::push_front).
     pub async fn trim(&self, first: i64, last: i64) -> Result<(), Error> {
         let positions = [first, last].map(|position| position.to_string());
         reply::ok(self.collection.call("LTRIM", &[positions[0].as_bytes(), positions[1].as_bytes()]).await?)
     }
 
-    /// The number of items.
+    /// Returns the number of items.
     ///
     /// # Errors
-    /// As [`push_front`](Self::push_front).
+    /// Returns the same errors as [`push_front`](Self::push_front).
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("LLEN", &[]).await?)
     }
 
-    /// Whether the list has no items, which means that it doesn't exist.
+    /// Returns whether the list has no items, which means that it doesn't exist.
     ///
     /// # Errors
-    /// As [`push_front`](Self::push_front).
+    /// Returns the same errors as [`push_front`](Self::push_front).
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }

@@ -67,15 +67,15 @@ impl<C: Caller> Lock<C> {
             if left.is_zero() {
                 return Ok(None);
             }
-            // Random pauses, so that waiting callers don't retry at the same time.
+            // Add jitter, so that waiting callers don't all retry at the same time.
             tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0)).min(left)).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }
 
-    /// The fencing token. Send it with each access to the resource that the lock protects. A
-    /// resource that stores the highest token it has seen, and refuses lower ones, is safe from a
-    /// holder that continues after its lease has expired.
+    /// Returns the fencing token. Send it with each access to the resource that the lock protects. A resource that
+    /// stores the highest token it has seen, and refuses lower ones, is safe from a holder that continues after its
+    /// lease has expired.
     pub fn token(&self) -> FencingToken {
         self.token
     }
@@ -83,7 +83,7 @@ impl<C: Caller> Lock<C> {
     /// Extends the lease to `lease` from now. Returns whether the lock was still held.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn extend(&self, lease: Duration) -> Result<bool, Error> {
         let lease_ms = millis(lease);
         let args: [&[u8]; 4] = [b"RD.EXTEND", &self.key, &self.owner, lease_ms.as_bytes()];
@@ -96,7 +96,7 @@ impl<C: Caller> Lock<C> {
     /// Releases the lock. Returns whether it was still held.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn unlock(self) -> Result<bool, Error> {
         match self.caller.call(self.map, &[b"RD.UNLOCK", &self.key, &self.owner]).await? {
             Reply::Null => Ok(false),

@@ -29,6 +29,7 @@ pub use key::{Coded, Key};
 pub use list::List;
 pub use lock::Lock;
 pub use options::{MapOptions, SetOptions, SetOutcome, TimeToLive};
+#[doc(inline)]
 pub use ringdove_core::token::FencingToken;
 pub use scan::Scan;
 pub use set::Set;
@@ -86,27 +87,27 @@ pub struct Versioned<V> {
 pub struct Inserted<V> {
     /// The key's value after the call.
     pub value: V,
-    /// Its version.
+    /// The version of `value`.
     pub version: Version,
-    /// Whether this call inserted it.
+    /// Whether this call inserted the value.
     pub inserted: bool,
 }
 
 impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
-    /// A handle to the map with this id, which runs its commands through `caller`.
+    /// Creates a handle to the map with this id. The handle runs its commands through `caller`.
     pub fn new(caller: C, id: MapId) -> Map<K, V, C> {
         Map { caller, id, types: PhantomData }
     }
 
-    /// The map's id; 0 is the unnamed map.
+    /// Returns the map's id; 0 is the unnamed map.
     pub fn id(&self) -> MapId {
         self.id
     }
 
-    /// The value of a key.
+    /// Returns the value of a key, or `None` if the key doesn't exist.
     ///
     /// # Errors
-    /// [`Error::Decode`] if the stored value isn't a `V`; else any [`Error`].
+    /// Returns [`Error::Decode`] if the stored value isn't a `V`. Any other [`Error`] may also occur.
     pub async fn get<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<V>, Error>
     where
         K: Borrow<Q>,
@@ -115,14 +116,14 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::value(self.call(&[b"GET", &key]).await?)
     }
 
-    /// Returns the value of a key without relying on clocks. Before the primary answers, every replica that
-    /// acknowledges writes confirms that it is still the primary, which costs one more round trip.
+    /// Returns the value of a key without relying on clocks. Before the primary answers, it asks every replica that
+    /// acknowledges writes to confirm that no other node has become the primary. This costs one more round trip.
     ///
     /// [`get`](Self::get) returns an equally current value, but relies on leases, which assume that the nodes' clocks
     /// run at about the same rate.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn get_fenced<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<V>, Error>
     where
         K: Borrow<Q>,
@@ -131,10 +132,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::value(self.call(&[b"RD.GETFENCED", &key]).await?)
     }
 
-    /// The value of a key with its version.
+    /// Returns the value of a key with its version.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn get_versioned<Q: Key + ?Sized>(&self, key: &Q) -> Result<Option<Versioned<V>>, Error>
     where
         K: Borrow<Q>,
@@ -148,10 +149,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         }
     }
 
-    /// The values of several keys, in the order of `keys`.
+    /// Returns the values of several keys, in the order of `keys`.
     ///
     /// # Errors
-    /// As [`get`](Self::get).
+    /// Returns the same errors as [`get`](Self::get).
     pub async fn get_many<'q, Q>(
         &self,
         keys: impl IntoIterator<Item = &'q Q>,
@@ -174,10 +175,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         values.into_iter().map(reply::value).collect()
     }
 
-    /// Whether the key exists.
+    /// Returns whether the key exists.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn contains<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
         K: Borrow<Q>,
@@ -190,7 +191,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// there is one.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn set<Q: Key + ?Sized>(&self, key: &Q, value: &V) -> Result<(), Error>
     where
         K: Borrow<Q>,
@@ -202,7 +203,8 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Sets a key with the given options. Returns whether the key was written and, if requested, the previous value.
     ///
     /// # Errors
-    /// [`Error::Decode`] if the previous value isn't a `V`: the write was done. Else any [`Error`].
+    /// Returns [`Error::Decode`] if the previous value isn't a `V`; the command has run in that case. Any other
+    /// [`Error`] may also occur.
     pub async fn set_with<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -224,7 +226,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// been done.
     ///
     /// # Errors
-    /// The first [`Error`] of any write.
+    /// Returns the error of the first write that fails.
     pub async fn set_many<'q, Q>(
         &self,
         entries: impl IntoIterator<Item = (&'q Q, &'q V)>,
@@ -236,15 +238,15 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         V: 'q,
     {
         let mut entries = entries.into_iter();
-        let mut under_way = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut written = 0;
         loop {
-            while under_way.len() < CONCURRENT_MAX
+            while in_flight.len() < CONCURRENT_MAX
                 && let Some((key, value)) = entries.next()
             {
-                under_way.push(self.set_with(key, value, options));
+                in_flight.push(self.set_with(key, value, options));
             }
-            match under_way.next().await {
+            match in_flight.next().await {
                 Some(outcome) => written += u64::from(outcome?.written),
                 None => return Ok(written),
             }
@@ -254,7 +256,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Deletes a key. Returns whether it existed.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn delete<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
         K: Borrow<Q>,
@@ -266,22 +268,22 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Deletes several keys, each independently. Returns the number of keys that existed.
     ///
     /// # Errors
-    /// The first [`Error`] of any deletion; some keys may have been deleted.
+    /// Returns the error of the first deletion that fails. Some keys may have been deleted by then.
     pub async fn delete_many<'q, Q>(&self, keys: impl IntoIterator<Item = &'q Q>) -> Result<u64, Error>
     where
         K: Borrow<Q>,
         Q: Key + ?Sized + 'q,
     {
         let mut keys = keys.into_iter();
-        let mut under_way = FuturesUnordered::new();
+        let mut in_flight = FuturesUnordered::new();
         let mut deleted = 0;
         loop {
-            while under_way.len() < CONCURRENT_MAX
+            while in_flight.len() < CONCURRENT_MAX
                 && let Some(key) = keys.next()
             {
-                under_way.push(self.delete(key));
+                in_flight.push(self.delete(key));
             }
-            match under_way.next().await {
+            match in_flight.next().await {
                 Some(existed) => deleted += u64::from(existed?),
                 None => return Ok(deleted),
             }
@@ -292,7 +294,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// version, or `None` if the version didn't match and nothing was written.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn compare_and_swap<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -319,7 +321,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Returns the value of a key, first setting the key to `value` if it doesn't exist.
     ///
     /// # Errors
-    /// [`Error::Decode`] if the stored value isn't a `V`; else any [`Error`].
+    /// Returns [`Error::Decode`] if the stored value isn't a `V`. Any other [`Error`] may also occur.
     pub async fn get_or_insert<Q: Key + ?Sized>(&self, key: &Q, value: &V) -> Result<Inserted<V>, Error>
     where
         K: Borrow<Q>,
@@ -327,10 +329,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         self.insert_if_absent(key, value, None).await
     }
 
-    /// As [`get_or_insert`](Self::get_or_insert), with a time to live for an inserted entry.
+    /// Like [`get_or_insert`](Self::get_or_insert), but a newly inserted entry expires after `ttl`.
     ///
     /// # Errors
-    /// As [`get_or_insert`](Self::get_or_insert).
+    /// Returns the same errors as [`get_or_insert`](Self::get_or_insert).
     pub async fn get_or_insert_with_ttl<Q: Key + ?Sized>(
         &self,
         key: &Q,
@@ -366,12 +368,12 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         })
     }
 
-    /// Adds to the integer under a key, and returns the sum. A key that doesn't exist counts as 0. The
-    /// integer is stored in decimal digits, as in Redis, and is read with [`Counter::get`] (or with
-    /// `get` of a map of [`Text`] or [`Raw`]).
+    /// Adds `by` to the integer at `key`, and returns the new value. A key that doesn't exist counts as 0. The integer
+    /// is stored in decimal digits, as in Redis. Read it with [`Counter::get`], or through a map whose value type is
+    /// [`Text`] or [`Raw`].
     ///
     /// # Errors
-    /// [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
+    /// Returns [`Error::Command`] if the stored value isn't an integer, or the sum overflows.
     pub async fn increment<Q: Key + ?Sized>(&self, key: &Q, by: i64) -> Result<i64, Error>
     where
         K: Borrow<Q>,
@@ -379,10 +381,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         self.counter(key)?.add(by).await
     }
 
-    /// A handle to the integer under a key.
+    /// Returns a handle to the integer under a key.
     ///
     /// # Errors
-    /// [`Error::Encode`] if the key can't be encoded.
+    /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn counter<Q: Key + ?Sized>(&self, key: &Q) -> Result<Counter<C>, Error>
     where
         K: Borrow<Q>,
@@ -393,7 +395,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Makes a key expire after `ttl`. Returns whether the key exists.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn expire<Q: Key + ?Sized>(&self, key: &Q, ttl: Duration) -> Result<bool, Error>
     where
         K: Borrow<Q>,
@@ -405,7 +407,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Makes a key expire at a wall-clock time. Returns whether the key exists.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn expire_at<Q: Key + ?Sized>(&self, key: &Q, at: SystemTime) -> Result<bool, Error>
     where
         K: Borrow<Q>,
@@ -414,10 +416,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::flag(self.call(&[b"PEXPIREAT", &key, options::unix_millis(at).as_bytes()]).await?)
     }
 
-    /// The remaining time to live of a key.
+    /// Returns the remaining time to live of a key.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn ttl<Q: Key + ?Sized>(&self, key: &Q) -> Result<TimeToLive, Error>
     where
         K: Borrow<Q>,
@@ -429,7 +431,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Removes the expiry of a key. Returns whether it had one.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn persist<Q: Key + ?Sized>(&self, key: &Q) -> Result<bool, Error>
     where
         K: Borrow<Q>,
@@ -438,19 +440,19 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         reply::flag(self.call(&[b"PERSIST", &key]).await?)
     }
 
-    /// The number of keys in the map.
+    /// Returns the number of keys in the map.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn len(&self) -> Result<u64, Error> {
         let count = reply::integer(self.call(&[b"DBSIZE"]).await?)?;
         u64::try_from(count).map_err(|_| Error::UnexpectedReply(format!("{count} keys")))
     }
 
-    /// Whether the map has no key.
+    /// Returns whether the map has no key.
     ///
     /// # Errors
-    /// Any [`Error`].
+    /// Returns an [`Error`] if the command fails.
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }
@@ -458,7 +460,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// Deletes all keys of the map, partition by partition.
     ///
     /// # Errors
-    /// Any [`Error`]; some partitions may have been cleared.
+    /// Returns an [`Error`] if the command fails. Some partitions may have been cleared by then.
     pub async fn clear(&self) -> Result<(), Error> {
         reply::ok(self.call(&[b"FLUSHDB"]).await?)
     }
@@ -469,11 +471,11 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Scan::new(self.caller.clone(), self.id)
     }
 
-    /// A handle to the hash at `key`, with fields of type `F` and values of type `W`. A key can't hold both a hash and
-    /// a plain value.
+    /// Returns a handle to the hash at `key`, with fields of type `F` and values of type `W`. A key can't hold both a
+    /// hash and a plain value.
     ///
     /// # Errors
-    /// [`Error::Encode`].
+    /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn hash<F: Key + ?Sized, W: Value, Q: Key + ?Sized>(&self, key: &Q) -> Result<Hash<F, W, C>, Error>
     where
         K: Borrow<Q>,
@@ -481,10 +483,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Ok(Hash { collection: self.collection(key)?, types: PhantomData })
     }
 
-    /// A handle to the list at `key`, with items of type `W`. A key can't hold both a list and a plain value.
+    /// Returns a handle to the list at `key`, with items of type `W`. A key can't hold both a list and a plain value.
     ///
     /// # Errors
-    /// [`Error::Encode`].
+    /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn list<W: Value, Q: Key + ?Sized>(&self, key: &Q) -> Result<List<W, C>, Error>
     where
         K: Borrow<Q>,
@@ -492,10 +494,10 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Ok(List { collection: self.collection(key)?, types: PhantomData })
     }
 
-    /// A handle to the set at `key`, with members of type `M`. A key can't hold both a set and a plain value.
+    /// Returns a handle to the set at `key`, with members of type `M`. A key can't hold both a set and a plain value.
     ///
     /// # Errors
-    /// [`Error::Encode`].
+    /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn set_of<M: Key + ?Sized, Q: Key + ?Sized>(&self, key: &Q) -> Result<Set<M, C>, Error>
     where
         K: Borrow<Q>,
@@ -503,11 +505,11 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
         Ok(Set { collection: self.collection(key)?, types: PhantomData })
     }
 
-    /// A handle to the sorted set at `key`, with members of type `M`. A key can't hold both a sorted set and a plain
-    /// value.
+    /// Returns a handle to the sorted set at `key`, with members of type `M`. A key can't hold both a sorted set and a
+    /// plain value.
     ///
     /// # Errors
-    /// [`Error::Encode`].
+    /// Returns [`Error::Encode`] if the key can't be encoded.
     pub fn sorted_set<M: Key + ?Sized, Q: Key + ?Sized>(&self, key: &Q) -> Result<SortedSet<M, C>, Error>
     where
         K: Borrow<Q>,
@@ -523,7 +525,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// lock is stored under its key, so that key can't also hold a value.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds a value; otherwise any [`Error`].
+    /// Returns [`Error::WrongType`] if the key holds a value. Any other [`Error`] may also occur.
     pub async fn try_lock<Q: Key + ?Sized>(&self, key: &Q, lease: Duration) -> Result<Option<Lock<C>>, Error>
     where
         K: Borrow<Q>,
@@ -536,7 +538,7 @@ impl<K: Key + ?Sized, V: Value, C: Caller> Map<K, V, C> {
     /// held at every attempt.
     ///
     /// # Errors
-    /// As [`try_lock`](Self::try_lock).
+    /// Returns the same errors as [`try_lock`](Self::try_lock).
     pub async fn lock<Q: Key + ?Sized>(
         &self,
         key: &Q,

@@ -11,17 +11,17 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// The defaults for a new map. They only apply when the map is created; an existing map keeps its defaults.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MapOptions {
-    /// Time to live of entries written without one.
+    /// The time to live of entries that are written without their own expiry.
     pub ttl: Option<Duration>,
     /// Entries expire after this time without a read or a write.
     pub idle: Option<Duration>,
-    /// Maximum bytes of the map's entries on one node. Beyond it, the least recently used entries
+    /// The maximum size of the map's entries on one node, in bytes. Above this size, the least recently used entries
     /// are evicted.
     pub bytes_max: Option<u64>,
 }
 
 impl MapOptions {
-    /// The options in the form in which the cluster stores them.
+    /// Returns the options in the form in which the cluster stores them.
     pub fn defaults(&self) -> MapDefaults {
         let ms = |duration: Option<Duration>| duration.map_or(0, whole_millis);
         MapDefaults { ttl_ms: ms(self.ttl), idle_ms: ms(self.idle), bytes_max: self.bytes_max.unwrap_or(0) }
@@ -47,7 +47,7 @@ pub struct SetOptions {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Expiry {
     #[default]
-    OfTheMap,
+    MapDefault,
     After(Duration),
     At(SystemTime),
     Keep,
@@ -113,13 +113,13 @@ impl SetOptions {
         self
     }
 
-    /// Write only if the key exists.
+    /// Writes only if the key exists.
     pub fn only_if_present(mut self) -> SetOptions {
         self.condition = Condition::Present;
         self
     }
 
-    /// Return the previous value.
+    /// Makes the write return the previous value, in [`SetOutcome::old`].
     pub fn return_old(mut self) -> SetOptions {
         self.return_old = true;
         self
@@ -129,7 +129,7 @@ impl SetOptions {
     pub(super) fn args(&self) -> Vec<Cow<'static, [u8]>> {
         let mut args: Vec<Cow<'static, [u8]>> = Vec::new();
         match self.expiry {
-            Expiry::OfTheMap => {}
+            Expiry::MapDefault => {}
             Expiry::After(ttl) => args.extend([Cow::from(&b"PX"[..]), millis(ttl).into_bytes().into()]),
             Expiry::At(at) => args.extend([Cow::from(&b"PXAT"[..]), unix_millis(at).into_bytes().into()]),
             Expiry::Keep => args.push(Cow::from(&b"KEEPTTL"[..])),
@@ -154,7 +154,7 @@ impl SetOptions {
             }
             return Ok(SetOutcome { written, old: None });
         }
-        // With GET the reply is the old value; whether the key was written follows from it.
+        // With GET, the reply is the old value. Whether that value exists tells whether the condition held.
         let old = reply::value(reply)?;
         let written = match self.condition {
             Condition::Always => true,

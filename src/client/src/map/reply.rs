@@ -13,15 +13,15 @@ fn unexpected(expected: &str, reply: &Reply) -> Error {
         Reply::Error(text) => return Error::of_reply(text),
         Reply::Integer(_) => "an integer",
         Reply::Bulk(_) => "a string",
-        Reply::Null => "nothing",
+        Reply::Null => "null",
         Reply::Array(_) => "an array",
         Reply::Map(_) => "a map",
         Reply::Set(_) => "a set",
         Reply::Double(_) => "a double",
-        Reply::Boolean(_) => "a truth value",
+        Reply::Boolean(_) => "a boolean",
         Reply::BigNumber(_) => "a big number",
     };
-    Error::UnexpectedReply(format!("{expected} was expected, {kind} came"))
+    Error::UnexpectedReply(format!("expected {expected}, got {kind}"))
 }
 
 pub(super) fn ok(reply: Reply) -> Result<(), Error> {
@@ -38,22 +38,21 @@ pub(super) fn integer(reply: Reply) -> Result<i64, Error> {
     }
 }
 
-/// A yes or no, as an integer or a boolean.
+/// Converts an integer or boolean reply to a `bool`.
 pub(super) fn flag(reply: Reply) -> Result<bool, Error> {
     match reply {
         Reply::Integer(integer) => Ok(integer != 0),
         Reply::Boolean(truth) => Ok(truth),
-        other => Err(unexpected("yes or no", &other)),
+        other => Err(unexpected("a boolean", &other)),
     }
 }
 
 pub(super) fn unsigned(reply: Reply) -> Result<u64, Error> {
     let integer = integer(reply)?;
-    u64::try_from(integer)
-        .map_err(|_| Error::UnexpectedReply(format!("{integer} where a count was expected")))
+    u64::try_from(integer).map_err(|_| Error::UnexpectedReply(format!("expected a count, got {integer}")))
 }
 
-/// A position, or nothing.
+/// Converts a reply to a position, or to `None` if the reply is null.
 pub(super) fn position(reply: Reply) -> Result<Option<u64>, Error> {
     match reply {
         Reply::Null => Ok(None),
@@ -118,7 +117,7 @@ pub(super) fn number(reply: Reply) -> Result<Option<f64>, Error> {
     }
 }
 
-/// Members with their scores.
+/// Converts a reply to pairs of member and score.
 pub(super) fn scored(reply: Reply) -> Result<Vec<(Reply, Reply)>, Error> {
     array(reply)?.into_iter().map(|pair| exactly(pair).map(|[member, score]| (member, score))).collect()
 }
@@ -127,7 +126,7 @@ fn exactly<const N: usize>(reply: Reply) -> Result<[Reply; N], Error> {
     let replies = array(reply)?;
     let count = replies.len();
     <[Reply; N]>::try_from(replies)
-        .map_err(|_| Error::UnexpectedReply(format!("{N} entries were expected, {count} came")))
+        .map_err(|_| Error::UnexpectedReply(format!("expected {N} entries, got {count}")))
 }
 
 /// The elements of a two-element array, or `None` for a null reply.
@@ -150,7 +149,7 @@ pub(super) fn time_to_live(reply: Reply) -> Result<TimeToLive, Error> {
         -1 => Ok(TimeToLive::Forever),
         ms => match u64::try_from(ms) {
             Ok(ms) => Ok(TimeToLive::For(Duration::from_millis(ms))),
-            Err(_) => Err(Error::UnexpectedReply(format!("{ms} ms to live"))),
+            Err(_) => Err(Error::UnexpectedReply(format!("a time to live of {ms} ms"))),
         },
     }
 }

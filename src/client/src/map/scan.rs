@@ -28,7 +28,7 @@ const PAGE_SIZE: usize = 1_000;
 pub struct Scan<K: ?Sized, C> {
     caller: C,
     map: MapId,
-    /// `None` after the last page.
+    /// The cursor of the next page; `None` after the last page.
     cursor: Option<Vec<u8>>,
     pattern: Option<Vec<u8>>,
     page_size: usize,
@@ -47,18 +47,18 @@ impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
         self
     }
 
-    /// Approximate number of keys to examine per page, at least 1. Default: 1,000.
+    /// Sets the approximate number of keys to examine per page, which is at least 1. The default is 1,000.
     pub fn page_size(mut self, count: usize) -> Scan<K, C> {
         self.page_size = count.max(1);
         self
     }
 
-    /// The next page of keys, which may be empty; `None` after the last page. After an error the
-    /// next call repeats the page, except after [`Error::Decode`].
+    /// Returns the next page of keys, or `None` after the last page. A page may be empty. After an error, the next call
+    /// requests the same page again, unless the error was [`Error::Decode`].
     ///
     /// # Errors
-    /// [`Error::Decode`] if a key isn't a `K`: the next call continues with the next page. Else any
-    /// [`Error`].
+    /// Returns [`Error::Decode`] if a key isn't a `K`; the next call then continues with the following page. Any other
+    /// [`Error`] may also occur.
     pub async fn next_page(&mut self) -> Result<Option<Vec<K::Owned>>, Error> {
         let Some(cursor) = &self.cursor else { return Ok(None) };
         let count = self.page_size.to_string();
@@ -68,7 +68,7 @@ impl<K: Key + ?Sized, C: Caller> Scan<K, C> {
         }
         let page = reply::pair(self.caller.call(self.map, &args).await?)?;
         let Some((cursor, keys)) = page else {
-            return Err(Error::UnexpectedReply("no page".to_owned()));
+            return Err(Error::UnexpectedReply("expected a page of keys, got null".to_owned()));
         };
         let cursor = reply::bytes(cursor)?;
         self.cursor = cursor.filter(|cursor| cursor != b"0");

@@ -29,7 +29,7 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
     /// Adds a member. Returns whether it is new.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds another type of value; else any [`Error`].
+    /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur.
     pub async fn insert<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: Borrow<Q>,
@@ -37,10 +37,10 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
         reply::flag(self.collection.call("SADD", &[&member.to_bytes()?]).await?)
     }
 
-    /// Removes a member. Returns whether it was there.
+    /// Removes a member. Returns whether the member existed.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn remove<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: Borrow<Q>,
@@ -48,10 +48,10 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
         reply::flag(self.collection.call("SREM", &[&member.to_bytes()?]).await?)
     }
 
-    /// Whether the set contains `member`.
+    /// Returns whether the set contains `member`.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn contains<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: Borrow<Q>,
@@ -59,27 +59,27 @@ impl<M: Key + ?Sized, C: Caller> Set<M, C> {
         reply::flag(self.collection.call("SISMEMBER", &[&member.to_bytes()?]).await?)
     }
 
-    /// All members, in arbitrary order.
+    /// Returns all members, in arbitrary order.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert), and [`Error::Decode`] if a member isn't an `M`.
+    /// Returns the same errors as [`insert`](Self::insert), and also [`Error::Decode`] if a member isn't an `M`.
     pub async fn members(&self) -> Result<Vec<M::Owned>, Error> {
         let members = reply::set(self.collection.call("SMEMBERS", &[]).await?)?;
         members.into_iter().map(|member| M::from_bytes(reply::bytes(member)?.unwrap_or_default())).collect()
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("SCARD", &[]).await?)
     }
 
-    /// Whether the set has no members, which means that it doesn't exist.
+    /// Returns whether the set has no members, which means that it doesn't exist.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }

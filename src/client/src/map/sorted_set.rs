@@ -30,8 +30,8 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Sets the score of a member. Returns whether the member is new.
     ///
     /// # Errors
-    /// [`Error::WrongType`] if the key holds another type of value; otherwise any [`Error`]. A score of NaN is
-    /// rejected.
+    /// Returns [`Error::WrongType`] if the key holds another type of value. Any other [`Error`] may also occur. A score
+    /// of NaN is rejected.
     pub async fn insert<Q: Key + ?Sized>(&self, member: &Q, score: f64) -> Result<bool, Error>
     where
         M: Borrow<Q>,
@@ -43,20 +43,20 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Adds `by` to a member's score, and returns the new score. A missing member starts at 0.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn increment<Q: Key + ?Sized>(&self, member: &Q, by: f64) -> Result<f64, Error>
     where
         M: Borrow<Q>,
     {
         let by = by.to_string();
         let score = self.collection.call("ZINCRBY", &[by.as_bytes(), &member.to_bytes()?]).await?;
-        reply::number(score)?.ok_or_else(|| Error::UnexpectedReply("no score came".to_owned()))
+        reply::number(score)?.ok_or_else(|| Error::UnexpectedReply("expected a score, got null".to_owned()))
     }
 
-    /// The score of a member.
+    /// Returns the score of a member, or `None` if the member doesn't exist.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn score<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<f64>, Error>
     where
         M: Borrow<Q>,
@@ -64,10 +64,10 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::number(self.collection.call("ZSCORE", &[&member.to_bytes()?]).await?)
     }
 
-    /// The rank of a member, counted from the lowest score.
+    /// Returns the rank of a member, counted from the lowest score.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
     where
         M: Borrow<Q>,
@@ -75,10 +75,10 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::position(self.collection.call("ZRANK", &[&member.to_bytes()?]).await?)
     }
 
-    /// The rank of a member, counted from the highest score.
+    /// Returns the rank of a member, counted from the highest score.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn reverse_rank<Q: Key + ?Sized>(&self, member: &Q) -> Result<Option<u64>, Error>
     where
         M: Borrow<Q>,
@@ -89,7 +89,7 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Removes the member with the lowest score, and returns it with its score.
     ///
     /// # Errors
-    /// As [`range`](Self::range). The member is removed even if it can't be decoded as an `M`.
+    /// Returns the same errors as [`range`](Self::range). The member is removed even if it can't be decoded as an `M`.
     pub async fn pop_lowest(&self) -> Result<Option<(M::Owned, f64)>, Error> {
         Ok(self.members("ZPOPMIN", &["1"]).await?.pop())
     }
@@ -97,15 +97,15 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
     /// Removes the member with the highest score, and returns it with its score.
     ///
     /// # Errors
-    /// As [`pop_lowest`](Self::pop_lowest).
+    /// Returns the same errors as [`pop_lowest`](Self::pop_lowest).
     pub async fn pop_highest(&self) -> Result<Option<(M::Owned, f64)>, Error> {
         Ok(self.members("ZPOPMAX", &["1"]).await?.pop())
     }
 
-    /// Removes a member. Returns whether it was there.
+    /// Removes a member. Returns whether the member existed.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn remove<Q: Key + ?Sized>(&self, member: &Q) -> Result<bool, Error>
     where
         M: Borrow<Q>,
@@ -113,26 +113,26 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::flag(self.collection.call("ZREM", &[&member.to_bytes()?]).await?)
     }
 
-    /// The members from the rank `first` to `last`, both included, with their scores.
+    /// Returns the members from the rank `first` to `last`, both included, with their scores.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert), and [`Error::Decode`] if a member isn't an `M`.
+    /// Returns the same errors as [`insert`](Self::insert), and also [`Error::Decode`] if a member isn't an `M`.
     pub async fn range(&self, first: i64, last: i64) -> Result<Vec<(M::Owned, f64)>, Error> {
         self.members("ZRANGE", &[&first.to_string(), &last.to_string(), "WITHSCORES"]).await
     }
 
-    /// As [`range`](Self::range), from the highest score down: 0 is the highest.
+    /// Like [`range`](Self::range), but in descending order, so that rank 0 is the member with the highest score.
     ///
     /// # Errors
-    /// As [`range`](Self::range).
+    /// Returns the same errors as [`range`](Self::range).
     pub async fn reverse_range(&self, first: i64, last: i64) -> Result<Vec<(M::Owned, f64)>, Error> {
         self.members("ZREVRANGE", &[&first.to_string(), &last.to_string(), "WITHSCORES"]).await
     }
 
-    /// The members with scores from `least` to `most`, both included, with their scores.
+    /// Returns the members with scores from `least` to `most`, both included, with their scores.
     ///
     /// # Errors
-    /// As [`range`](Self::range).
+    /// Returns the same errors as [`range`](Self::range).
     pub async fn range_by_score(&self, least: f64, most: f64) -> Result<Vec<(M::Owned, f64)>, Error> {
         self.members("ZRANGEBYSCORE", &[&least.to_string(), &most.to_string(), "WITHSCORES"]).await
     }
@@ -146,18 +146,18 @@ impl<M: Key + ?Sized, C: Caller> SortedSet<M, C> {
         reply::scored(self.collection.call(command, &args).await?)?.into_iter().map(decode).collect()
     }
 
-    /// The number of members.
+    /// Returns the number of members.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn len(&self) -> Result<u64, Error> {
         reply::unsigned(self.collection.call("ZCARD", &[]).await?)
     }
 
-    /// Whether the sorted set has no members, which means that it doesn't exist.
+    /// Returns whether the sorted set has no members, which means that it doesn't exist.
     ///
     /// # Errors
-    /// As [`insert`](Self::insert).
+    /// Returns the same errors as [`insert`](Self::insert).
     pub async fn is_empty(&self) -> Result<bool, Error> {
         Ok(self.len().await? == 0)
     }

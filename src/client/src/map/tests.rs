@@ -1,4 +1,4 @@
-//! Typed maps against real commands, by way of a fake cluster.
+//! Tests of typed maps against a fake cluster that runs the real commands.
 
 use super::{Coded, Inserted, Map, MapOptions, Raw, SetOptions, SetOutcome, Text, TimeToLive, Versioned};
 use crate::client::Client;
@@ -159,7 +159,7 @@ async fn expiry_is_set_taken_away_and_defaulted() {
 }
 
 #[tokio::test]
-async fn versions_decide_who_swaps() {
+async fn compare_and_swap_checks_the_version() {
     let cluster = FakeCluster::new(1);
     let map = sessions(&cluster).await;
     let first = map.compare_and_swap("a", None, &session(1), None).await.unwrap().unwrap();

@@ -5,19 +5,19 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::borrow::Cow;
 
-/// A type that can be a map's value: any type that serde supports, encoded with postcard, or
-/// [`Raw`] or [`Text`], stored unchanged.
+/// A type that can be a map's value. Every type that serde supports implements this trait, and is encoded with
+/// postcard. [`Raw`] and [`Text`] are stored unchanged.
 pub trait Value: Sized {
-    /// The value as bytes.
+    /// Encodes the value as bytes.
     ///
     /// # Errors
-    /// [`Error::Encode`].
+    /// Returns [`Error::Encode`] if the value can't be encoded.
     fn to_bytes(&self) -> Result<Cow<'_, [u8]>, Error>;
 
     /// Decodes a value.
     ///
     /// # Errors
-    /// [`Error::Decode`] if the bytes aren't a value of this type.
+    /// Returns [`Error::Decode`] if the bytes aren't a value of this type.
     fn from_bytes(bytes: Vec<u8>) -> Result<Self, Error>;
 }
 

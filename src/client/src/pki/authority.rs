@@ -11,18 +11,18 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 use std::time::{Duration, SystemTime};
 use zeroize::Zeroizing;
 
-/// Certificates are valid from this long before they are signed: clocks differ between machines.
+/// A certificate's validity starts this long before it is signed, because the clocks of machines differ.
 const BACKDATED: Duration = Duration::from_secs(24 * 3_600);
-/// PKCS #8 (RFC 8410) around a 32-byte Ed25519 seed.
+/// The bytes that precede a 32-byte Ed25519 seed in a PKCS #8 document (RFC 8410).
 const ED25519_PKCS8_PREFIX: [u8; 16] =
     [0x30, 0x2e, 0x02, 0x01, 0x00, 0x30, 0x05, 0x06, 0x03, 0x2b, 0x65, 0x70, 0x04, 0x22, 0x04, 0x20];
 
 /// The role that a certificate gives its holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub enum Role {
-    /// A member: serves, replicates, gossips.
+    /// The holder may join the cluster as a member.
     Node,
-    /// Sends commands only.
+    /// The holder may only send commands.
     Client,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Issued {
 }
 
 impl Authority {
-    /// Derives an authority from a seed: the same one on every node.
+    /// Derives an authority from a seed. All nodes with the same seed derive the same authority.
     pub(super) fn from_seed(seed: &[u8; 32]) -> Result<Authority, rcgen::Error> {
         let key = key_of_seed(seed)?;
         let params = authority_params();
@@ -75,7 +75,7 @@ impl Authority {
         &self.certificate
     }
 
-    /// Signs a certificate for a new key. `name` is for humans.
+    /// Generates a key and signs a certificate for it. `name` becomes the common name, which is only informational.
     pub(super) fn issue(
         &self,
         role: Role,
@@ -97,7 +97,8 @@ impl Authority {
         params.is_ca = IsCa::ExplicitNoCa;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = usages;
-        // Strict verifiers (RFC 5280, 4.2.1.1), such as Python's since 3.13, refuse a certificate without it.
+        // Strict verifiers, such as Python's since 3.13, refuse a certificate without this extension (RFC 5280,
+        // 4.2.1.1).
         params.use_authority_key_identifier_extension = true;
         let signed = params.signed_by(&key, &self.issuer)?;
         Ok(Issued { certificate: signed.der().clone(), certificate_pem: signed.pem(), key })
@@ -120,10 +121,11 @@ fn key_of_seed(seed: &[u8; 32]) -> Result<KeyPair, rcgen::Error> {
     KeyPair::from_pkcs8_der_and_sign_algo(&der, &PKCS_ED25519)
 }
 
-/// The subject key identifier of a certificate (RFC 5280, 4.2.1.2), by which the certificates that it signs refer to
-/// its key. It is read, not computed: other tools compute it in other ways.
+/// Extracts the subject key identifier from an authority's certificate (RFC 5280, 4.2.1.2). Issued certificates refer
+/// to the authority's key by this identifier. It can't be recomputed from the key, because tools derive it in different
+/// ways.
 fn subject_key_id(certificate: &[u8]) -> Option<&[u8]> {
-    // The object identifier 2.5.29.14, and an octet string in an octet string.
+    // The object identifier 2.5.29.14, and the tag of the outer of two nested octet strings that hold the value.
     const EXTENSION: [u8; 6] = [0x06, 0x03, 0x55, 0x1d, 0x0e, 0x04];
     let at = certificate.windows(EXTENSION.len()).position(|window| window == EXTENSION)?;
     let (&[outer, 0x04, inner], rest) = certificate[at + EXTENSION.len()..].split_first_chunk::<3>()? else {

@@ -1,4 +1,4 @@
-//! When certificates expire, and reminders before that.
+//! Finds out when a certificate expires, and schedules reminders before that date.
 
 use super::trust::provider;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
@@ -10,8 +10,8 @@ use std::time::{Duration, SystemTime};
 const DAY: Duration = Duration::from_secs(24 * 3_600);
 /// Reminders begin this long before a certificate expires.
 const NOTICE_TIME: Duration = Duration::from_secs(30 * DAY.as_secs());
-/// Later than any certificate expires: X.509 has years of four digits.
-const FOR_EVER: Duration = Duration::from_secs(1 << 40);
+/// A time at which every certificate has expired, because X.509 years have four digits.
+const FAR_FUTURE: Duration = Duration::from_secs(1 << 40);
 
 /// The time until which peers that trust `roots` accept `chain`. This is the earliest expiry of the leaf certificate
 /// and its intermediates; the dates of the roots don't count. `None` if the leaf certificate can't be parsed.
@@ -23,7 +23,7 @@ pub(super) fn accepted_until(roots: &RootCertStore, chain: &[CertificateDer<'_>]
     // reveals any certificate in the chain that expires earlier.
     let mut last = None;
     for _ in chain {
-        let at = UnixTime::since_unix_epoch(last.unwrap_or(FOR_EVER));
+        let at = UnixTime::since_unix_epoch(last.unwrap_or(FAR_FUTURE));
         match verify_server_cert_signed_by_trust_anchor(&first, roots, intermediates, at, algorithms) {
             Err(Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
                 last = Some(Duration::from_secs(not_after.as_secs()));
@@ -45,9 +45,9 @@ pub struct Expiry {
 /// A reminder about a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reminder {
-    /// It expires in this many whole days.
+    /// The certificate expires in this many whole days.
     DaysLeft(u64),
-    /// It has expired: peers don't accept it any more.
+    /// The certificate has expired, so peers no longer accept it.
     Expired,
 }
 
@@ -62,7 +62,7 @@ impl Expiry {
         self.at
     }
 
-    /// The reminder that is due: one per day, and one at once when the certificate expires.
+    /// Returns a reminder if one is due. Reminders are due once a day, and immediately when the certificate expires.
     pub fn reminder(&mut self, now: SystemTime) -> Option<Reminder> {
         let reminder = match self.at?.duration_since(now) {
             Ok(left) if left > NOTICE_TIME => return None,
@@ -84,7 +84,7 @@ pub struct Daily(Option<SystemTime>);
 impl Daily {
     /// Whether the message is due. If so, it is due again a day later.
     pub fn is_due(&mut self, now: SystemTime) -> bool {
-        // A clock that went back must not silence it for long.
+        // If the clock was set back, the message is due at once. It could otherwise be suppressed for a long time.
         let is_recent = |at| now.duration_since(at).is_ok_and(|passed| passed < DAY);
         let is_due = !self.0.is_some_and(is_recent);
         if is_due {

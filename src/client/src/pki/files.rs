@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 use zeroize::Zeroizing;
 
-/// The certificate of the authority, or of several: all nodes and clients trust them.
+/// The file with the certificates of the authorities that all nodes and clients trust.
 pub const CA_CERTIFICATE: &str = "ca.pem";
 /// The private key of the authority. Its holder can issue certificates, and so admit any node or client.
 pub const CA_KEY: &str = "ca.key";
@@ -42,11 +42,11 @@ pub enum FilesError {
     Content {
         /// The file.
         path: PathBuf,
-        /// The reason why it is refused.
+        /// The reason why the content was refused.
         reason: String,
     },
     /// The name can't be used as a directory name.
-    #[error("a name is 1 to 64 letters, digits, '-', '_' or '.', and starts with none of the last")]
+    #[error("a name must consist of 1 to 64 letters, digits, '-', '_' or '.', and must not start with '.'")]
     Name,
     /// The certificate can't be used.
     #[error(transparent)]
@@ -63,10 +63,10 @@ fn shown(path: &Path) -> String {
     }
 }
 
-/// Makes a new authority in `dir`: `ca.pem` and `ca.key`. Never overwrites one.
+/// Creates a new authority in `dir`, as the files `ca.pem` and `ca.key`. Never overwrites existing files.
 ///
 /// # Errors
-/// [`FilesError::Io`], among others if there is an authority already.
+/// Returns [`FilesError::Io`] if the files already exist or can't be written.
 pub fn init(dir: &Path) -> Result<(), FilesError> {
     create_dir(dir)?;
     let issued = Authority::generate(SystemTime::now(), AUTHORITY_VALIDITY).map_err(sign_failed)?;
@@ -78,7 +78,7 @@ pub fn init(dir: &Path) -> Result<(), FilesError> {
 /// files.
 ///
 /// # Errors
-/// [`FilesError`] if `dir` has no authority, `name` is not allowed, or the files already exist.
+/// Returns [`FilesError`] if `dir` has no authority, `name` is not allowed, or the files already exist.
 pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> {
     let allowed = |b: u8| b.is_ascii_alphanumeric() || b"-_.".contains(&b);
     if !(1..=64).contains(&name.len()) || name.starts_with('.') || !name.bytes().all(allowed) {
@@ -110,7 +110,7 @@ pub fn issue(dir: &Path, name: &str, role: Role) -> Result<PathBuf, FilesError> 
 /// `client.key` if they exist, and otherwise the node's files.
 ///
 /// # Errors
-/// [`FilesError`]: a file missing or malformed, or a certificate that peers would refuse.
+/// Fails if a file is missing or malformed, or if peers would refuse the certificate.
 pub fn load(dir: &Path, role: Role) -> Result<Trust, FilesError> {
     let role = if dir.join(names(role).0).exists() { role } else { Role::Node };
     let (certificate_name, key_name) = names(role);
@@ -125,19 +125,18 @@ pub fn of_node(dir: &Path) -> Vec<PathBuf> {
     [CA_CERTIFICATE, certificate_name, key_name].map(|name| dir.join(name)).into()
 }
 
-/// A server's configuration for clients without certificates: TLS 1.2 or 1.3 with the chain and the key of two PEM
-/// files. Also returns when the certificate expires, if that can be read.
+/// Builds a TLS 1.2 and 1.3 server configuration that requires no client certificates, from a certificate chain and a
+/// key in PEM files. Also returns the certificate's expiry date, if the date can be read.
 ///
 /// # Errors
-/// [`FilesError`]: a file missing or malformed, or a key that doesn't fit.
+/// Fails if a file is missing or malformed, or if the key doesn't match the certificate.
 pub fn public_server_config(
     cert_path: &Path,
     key_path: &Path,
 ) -> Result<(rustls::ServerConfig, Option<SystemTime>), FilesError> {
     let chain = certificates(cert_path)?;
     let key = private_key(key_path)?;
-    // Only the first certificate counts: which roots the clients trust, and so which part of the chain they use, is
-    // unknown.
+    // Check only the leaf certificate. Which intermediates a client uses depends on the roots that the client trusts.
     let valid_until = accepted_until(&rustls::RootCertStore::empty(), &chain[..1]);
     let config = rustls::ServerConfig::builder_with_provider(super::trust::provider())
         .with_protocol_versions(super::trust::PUBLIC_VERSIONS)
@@ -146,14 +145,14 @@ pub fn public_server_config(
     Ok((config, valid_until))
 }
 
-/// The certificates in a PEM file, at least one.
+/// Reads the certificates in a PEM file. Fails if there are none.
 fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, FilesError> {
     let content = |reason: String| FilesError::Content { path: path.to_owned(), reason };
     let found: Vec<_> = CertificateDer::pem_slice_iter(read(path)?.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|error| content(error.to_string()))?;
     match found.is_empty() {
-        true => Err(content("there is no certificate in it".to_owned())),
+        true => Err(content("the file contains no certificate".to_owned())),
         false => Ok(found),
     }
 }
@@ -177,7 +176,7 @@ fn sign_failed(error: rcgen::Error) -> FilesError {
 fn read(path: &Path) -> Result<Zeroizing<String>, FilesError> {
     let failed = |error| FilesError::Io { path: path.to_owned(), error };
     let mut text = Zeroizing::new(String::new());
-    // Pipes don't tell their length beforehand.
+    // Limit the read instead of checking the file's size, because the path may be a pipe.
     let mut file = fs::File::open(path).map_err(failed)?.take(FILE_BYTES_MAX + 1);
     let length = file.read_to_string(&mut text).map_err(failed)?;
     match length as u64 > FILE_BYTES_MAX {

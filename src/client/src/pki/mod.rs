@@ -7,8 +7,8 @@
 //! The name in a certificate determines its role: [`NODE_NAME`] or [`CLIENT_NAME`]. Only the holder of a node
 //! certificate may accept connections or introduce itself as a node.
 //!
-//! Certificates in files expire: [`Expiry`] gives reminders before that, and [`Watch`] notices new
-//! files.
+//! Certificates in files expire. [`Expiry`] gives reminders before they do, and [`Watch`] detects when the files are
+//! replaced.
 
 mod authority;
 mod expiry;

@@ -15,11 +15,11 @@ pub const SECRET_BYTES_MAX: usize = 4_096;
 /// The built-in development secret. It is public and protects nothing, so it is for loopback addresses only.
 const DEVELOPMENT: &[u8] = b"ringdove development secret, for loopback only";
 
-/// The secret that a cluster's nodes and clients share. Wiped from memory when dropped; never
-/// printed.
+/// The secret that a cluster's nodes and clients share. The secret is never printed, and is wiped from memory when it
+/// is dropped.
 ///
-/// It is used as a key, not stretched like a password: draw it at random, for example with
-/// `openssl rand -hex 32`.
+/// The secret is used as a key and is not stretched like a password, so it must be random. Generate one with `openssl
+/// rand -hex 32`, for example.
 #[derive(Clone)]
 pub struct Secret(Zeroizing<Vec<u8>>);
 
@@ -34,24 +34,24 @@ pub enum SecretError {
         /// The I/O error.
         error: io::Error,
     },
-    /// The secret is shorter than `SECRET_BYTES_MIN`.
+    /// The secret is shorter than 16 bytes.
     #[error(
         "the secret has {0} bytes, at least {SECRET_BYTES_MIN} are needed \
          (for example: openssl rand -hex 32)"
     )]
     TooShort(usize),
-    /// The secret is longer than `SECRET_BYTES_MAX`.
+    /// The secret is longer than 4,096 bytes.
     #[error("the secret has more than {SECRET_BYTES_MAX} bytes")]
     TooLong,
 }
 
 impl Secret {
-    /// A secret from bytes, such as the value of an environment variable. Line ends (`\n`, `\r\n`) after it are not
-    /// part of it. Everything else is, including blanks, quotes and a byte-order mark: running clusters have such
-    /// secrets, and while their nodes are replaced one by one, old and new nodes must read the same secret.
+    /// Creates a secret from bytes, such as the value of an environment variable. Trailing line ends (`\n`, `\r\n`) are
+    /// removed. Spaces, quotes and a byte-order mark are kept, because existing clusters may have such secrets, and old
+    /// and new nodes must read the same secret during a rolling upgrade.
     ///
     /// # Errors
-    /// [`SecretError::TooShort`], [`SecretError::TooLong`].
+    /// Returns [`SecretError::TooShort`] or [`SecretError::TooLong`] unless the secret has 16 to 4,096 bytes.
     pub fn new(bytes: impl Into<Vec<u8>>) -> Result<Secret, SecretError> {
         let mut bytes = Zeroizing::new(bytes.into());
         while let Some(b'\n' | b'\r') = bytes.last() {
@@ -64,12 +64,12 @@ impl Secret {
         }
     }
 
-    /// A secret from a file, which should be readable by its owner only.
+    /// Reads a secret from a file, which only its owner should be able to read.
     ///
     /// # Errors
-    /// All of [`SecretError`].
+    /// Fails if the file can't be read, or if the secret is too short or too long.
     pub fn from_file(path: &Path) -> Result<Secret, SecretError> {
-        // Reserved at once: a buffer that grows leaves copies of the secret in memory.
+        // Reserve the full size now, because a buffer that grows leaves copies of the secret in memory.
         let mut bytes = Zeroizing::new(Vec::with_capacity(SECRET_BYTES_MAX + 64));
         File::open(path)
             .and_then(|file| file.take(SECRET_BYTES_MAX as u64 + 3).read_to_end(&mut bytes))
@@ -88,7 +88,7 @@ impl Secret {
         self.0.as_slice() == DEVELOPMENT
     }
 
-    /// A 32-byte key for one purpose: HKDF-SHA256 (RFC 5869) with `purpose` as its info.
+    /// Derives a 32-byte key with HKDF-SHA256 (RFC 5869), using `purpose` as the `info` parameter.
     pub(super) fn derive(&self, purpose: &'static [u8]) -> Zeroizing<[u8; 32]> {
         derive(&self.0, purpose)
     }
@@ -99,7 +99,7 @@ pub(super) fn derive(input: &[u8], purpose: &'static [u8]) -> Zeroizing<[u8; 32]
     use ring::hkdf::{HKDF_SHA256, Salt};
     let key = Salt::new(HKDF_SHA256, b"ringdove v1").extract(input);
     let mut derived = Zeroizing::new([0u8; 32]);
-    // SHA-256 gives up to 255 × 32 bytes, so neither step can fail for 32.
+    // HKDF-SHA256 yields up to 255 × 32 bytes, so a request for 32 bytes can't fail.
     let filled = key.expand(&[purpose], HKDF_SHA256).and_then(|okm| okm.fill(derived.as_mut()));
     if filled.is_err() {
         derived.zeroize();
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_prints_it() {
+    fn the_secret_is_never_printed() {
         let secret = Secret::new("a secret of enough bytes").unwrap();
         assert_eq!(format!("{secret:?}"), "Secret(…)");
         let error = Secret::new("hunter2").unwrap_err();

@@ -19,7 +19,7 @@ use zeroize::Zeroizing;
 
 /// How long a certificate that a node signs for itself is valid.
 const VALIDITY: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// How old it may get before the node signs a new one.
+/// The age at which a node replaces a certificate that it has signed for itself.
 const RENEWED_AFTER: Duration = Duration::from_secs(24 * 3_600);
 /// The TLS versions for Redis clients, as in Redis; nodes and QUIC clients use TLS 1.3 only.
 pub(super) const PUBLIC_VERSIONS: &[&rustls::SupportedProtocolVersion] =
@@ -29,8 +29,8 @@ const ALPN: &[u8] = b"ringdove";
 
 /// The authorities that this process trusts, and its own certificate.
 ///
-/// Cheap to clone. With a secret, a new certificate is signed every day of uptime, so that a long-lived process
-/// always has a valid one; established connections aren't affected.
+/// Clones are cheap. A `Trust` that is derived from a secret signs a new certificate every day, so that a long-lived
+/// process always has a valid certificate. Established connections aren't affected.
 #[derive(Clone)]
 pub struct Trust {
     roots: Arc<RootCertStore>,
@@ -45,31 +45,31 @@ enum Source {
     Issued { role: Role, key: Arc<CertifiedKey>, valid_until: Option<SystemTime> },
 }
 
-/// Why no TLS configuration can be made.
+/// An error from building a TLS configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
-    /// The cryptography library refuses something.
+    /// The TLS library rejected a key, a certificate or a setting.
     #[error("{0}")]
     Rustls(#[from] rustls::Error),
     /// A certificate can't be signed.
     #[error("cannot sign a certificate: {0}")]
     Sign(#[from] rcgen::Error),
-    /// The trusted certificate can't be used to verify others.
+    /// The authority's certificate can't be used to verify other certificates.
     #[error("the authority's certificate cannot be used: {0}")]
     Authority(String),
-    /// Our own certificate wouldn't be accepted by peers.
+    /// Peers would not accept the certificate of this process.
     #[error("the certificate is not acceptable to peers: {0}")]
     Unacceptable(String),
-    /// A client's certificate where a node's is needed.
-    #[error("a node needs a certificate for the name {NODE_NAME}; this one is a client's")]
+    /// A node certificate is required, but the certificate was issued for a client.
+    #[error("a node needs a certificate for the name {NODE_NAME}, but this is a client certificate")]
     NotANode,
 }
 
 impl Trust {
-    /// Trust in all nodes and clients that know `secret`.
+    /// Creates credentials that trust all nodes and clients that know `secret`.
     ///
     /// # Errors
-    /// [`TlsError`] if the cryptography library rejects the derived key, which is not expected to happen.
+    /// Returns [`TlsError`] if the cryptography library rejects the derived key, which is not expected to happen.
     pub fn from_secret(secret: &Secret) -> Result<Trust, TlsError> {
         let authority = Authority::from_seed(&secret.derive(b"certificate authority, ed25519"))?;
         let mut roots = RootCertStore::empty();
@@ -82,11 +82,12 @@ impl Trust {
         })
     }
 
-    /// Trust in all certificates issued by `authorities`, with our own certificate in `chain` and its key.
+    /// Creates credentials that trust all certificates issued by `authorities`. This process presents the certificate
+    /// in `chain`, whose private key is `key`.
     ///
     /// # Errors
-    /// [`TlsError::Unacceptable`] if peers wouldn't accept the certificate: another authority's,
-    /// expired, not yet valid, or for neither role.
+    /// Returns [`TlsError::Unacceptable`] if the certificate is from another authority, has expired, is not yet valid,
+    /// or names neither role.
     pub(super) fn from_issued(
         authorities: Vec<CertificateDer<'static>>,
         chain: Vec<CertificateDer<'static>>,
@@ -110,9 +111,10 @@ impl Trust {
         })
     }
 
-    /// A node's trust in the authorities of the seeds `trusted`, with a certificate that the authority of the seed
-    /// `issuer` signed `age` ago for a day. It may have expired, which [`Trust::from_issued`] would refuse.
+    /// Creates node credentials for tests. `issuer` and `trusted` are the seeds of authorities. The certificate was
+    /// signed `age` ago and is valid for a day, so it may have expired.
     #[cfg(any(test, feature = "testing"))]
+    #[doc(hidden)]
     pub fn for_tests(issuer: u8, trusted: &[u8], age: Duration) -> Trust {
         let authority = |seed: u8| Authority::from_seed(&[seed; 32]).unwrap();
         let day = Duration::from_secs(24 * 3_600);
@@ -132,13 +134,14 @@ impl Trust {
         }
     }
 
-    /// Whether this is the trust of the built-in development secret, fit for loopback only.
+    /// Whether these credentials come from the built-in development secret, which is only safe on loopback.
     pub fn is_development(&self) -> bool {
         self.development
     }
 
-    /// When peers stop accepting our certificate. `None` for one that is derived from a secret: a new one is signed
-    /// every day, by an authority that doesn't expire.
+    /// Returns the time at which peers stop accepting the certificate of this process. Returns `None` for credentials
+    /// that are derived from a secret, because their certificate is renewed every day and their authority doesn't
+    /// expire.
     pub fn valid_until(&self) -> Option<SystemTime> {
         match self.source {
             Source::Derived(_) => None,
@@ -146,10 +149,11 @@ impl Trust {
         }
     }
 
-    /// The configuration of a node's listening side: TLS 1.3, with a certificate required from every peer.
+    /// Builds the configuration with which a node accepts connections. It uses TLS 1.3, and requires a certificate from
+    /// every peer.
     ///
     /// # Errors
-    /// [`TlsError::NotANode`] if our certificate is a client's.
+    /// Returns [`TlsError::NotANode`] if this process has a client certificate.
     pub fn server_config(&self) -> Result<ServerConfig, TlsError> {
         let identity = self.identity(Role::Node, "ringdove node")?;
         let verifier = client_verifier(&self.roots)?;
@@ -158,17 +162,17 @@ impl Trust {
             .with_client_cert_verifier(verifier)
             .with_cert_resolver(identity);
         config.alpn_protocols = vec![ALPN.to_vec()];
-        // No session is resumed, every connection does the full handshake: links are long-lived and few.
+        // Disable session resumption. Connections are few and long-lived, so full handshakes cost little.
         config.session_storage = Arc::new(NoServerSessionStorage {});
         config.send_tls13_tickets = 0;
         Ok(config)
     }
 
-    /// A server's configuration for clients without certificates, such as Redis clients: TLS 1.2 or 1.3
-    /// with our own certificate.
+    /// Builds a server configuration for clients that have no certificates, such as Redis clients. It uses TLS 1.2 or
+    /// 1.3, and presents the certificate of this process.
     ///
     /// # Errors
-    /// [`TlsError::NotANode`] if our certificate is a client's.
+    /// Returns [`TlsError::NotANode`] if this process has a client certificate.
     pub fn public_server_config(&self) -> Result<ServerConfig, TlsError> {
         let identity = self.identity(Role::Node, "ringdove node")?;
         Ok(ServerConfig::builder_with_provider(provider())
@@ -177,12 +181,12 @@ impl Trust {
             .with_cert_resolver(identity))
     }
 
-    /// The configuration of a dialling side, as a node or as a client.
+    /// Builds the configuration with which this process opens connections in the given role.
     ///
-    /// A node's certificate may dial as a client, not the other way round.
+    /// A node certificate allows both roles. A client certificate allows only [`Role::Client`].
     ///
     /// # Errors
-    /// [`TlsError::NotANode`] if our certificate is a client's and `role` is a node's.
+    /// Returns [`TlsError::NotANode`] if `role` is [`Role::Node`] and this process has a client certificate.
     pub fn client_config(&self, role: Role) -> Result<ClientConfig, TlsError> {
         let identity = self.identity(role, "ringdove")?;
         let mut config = ClientConfig::builder_with_provider(provider())
@@ -240,7 +244,8 @@ struct Renewed {
     authority: Arc<Authority>,
     role: Role,
     name: &'static str,
-    /// Locked only to read it, and once a day to sign a new one.
+    /// The time of signing, and the certificate. The lock is held only to read the certificate, and once a day to renew
+    /// it.
     current: Mutex<(SystemTime, Arc<CertifiedKey>)>,
 }
 
@@ -260,7 +265,7 @@ impl Renewed {
 
     fn current(&self, now: SystemTime) -> Arc<CertifiedKey> {
         let mut current = self.current.lock().unwrap_or_else(PoisonError::into_inner);
-        // A clock that went back makes a certificate look as if from the future: renew it too.
+        // If the clock was set back, the certificate seems to come from the future. Renew it in that case too.
         let fresh = now.duration_since(current.0).is_ok_and(|age| age < RENEWED_AFTER);
         if !fresh && let Ok(signed) = Renewed::sign(&self.authority, self.role, self.name, now) {
             *current = signed;

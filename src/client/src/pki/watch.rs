@@ -31,7 +31,8 @@ impl Watch {
         self.seen == before && self.seen != self.read
     }
 
-    /// To be called before the files are read, so that no later change goes unnoticed.
+    /// Marks the current state of the files as read. Call it before reading the files, so that no later change is
+    /// missed.
     pub fn begin_reading(&mut self) {
         self.seen = stamps(&self.files);
         self.read.clone_from(&self.seen);
@@ -51,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_reported_when_it_rests_until_it_is_read() {
+    fn a_settled_change_is_reported_until_the_files_are_read() {
         let dir = tempfile::tempdir().unwrap();
         let [certificate, key] = ["node.pem", "node.key"].map(|name| dir.path().join(name));
         fs::write(&certificate, "old").unwrap();

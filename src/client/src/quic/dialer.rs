@@ -11,15 +11,16 @@ use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The timeout of dialling, hellos included.
+/// The time limit for opening a connection, including the exchange of hellos.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longer than between nodes: a client stays connected to a node that is slow under load.
+/// These timeouts are longer than those between nodes, so that a client stays connected to a node that is slow under
+/// load.
 const TIMEOUTS: Timeouts =
     Timeouts { idle_timeout: Duration::from_secs(10), keep_alive: Duration::from_secs(2) };
 /// The longest idle timeout that a client can choose. Nodes keep silent client connections for as long.
 pub const SILENCE_MAX: Duration = Duration::from_secs(600);
 
-/// A connection between a client and a node, hellos exchanged.
+/// A connection between a client and a node, after both have sent their hellos.
 ///
 /// `send` and `recv` are the two halves of the first stream, positioned just after the hellos. The client may open more
 /// bidirectional streams on `connection`. A node must [close](ClientConnection::hang_up) the connection explicitly. A
@@ -52,8 +53,8 @@ impl ClientConnection {
     }
 }
 
-/// Dials nodes as a client, from one UDP socket. Usable from any tokio runtime; quinn batches best
-/// on a current_thread one.
+/// Opens client connections to nodes, all from one UDP socket. It works on any Tokio runtime, but quinn batches packets
+/// best on a current-thread runtime.
 #[derive(Clone, Debug)]
 pub struct ClientDialer {
     endpoint: Endpoint,
@@ -62,11 +63,11 @@ pub struct ClientDialer {
 }
 
 impl ClientDialer {
-    /// Binds a socket on a free port. `id` identifies the client in its hellos (draw it at random), `name` is for
-    /// humans, at most 255 bytes. Must be called inside a runtime.
+    /// Binds a socket on a free port. `id` should be random, and identifies the client in its hellos. `name` is a
+    /// display name of at most 255 bytes. This function must be called inside a Tokio runtime.
     ///
     /// # Errors
-    /// No socket can be bound, or the name is too long.
+    /// Fails if no socket can be bound, or if the name is too long.
     pub fn bind(trust: &Trust, id: u64, name: &str) -> io::Result<ClientDialer> {
         let invalid = |error| io::Error::new(io::ErrorKind::InvalidInput, error);
         if name.len() > NAME_BYTES_MAX {
@@ -96,7 +97,7 @@ impl ClientDialer {
             expects: None,
             wall_ms: 0,
         };
-        // A client is no member of a cluster, so it names none.
+        // A client is not a member of a cluster, so it sends no cluster name.
         Ok(ClientDialer { endpoint, config, introduction: Introduction::of(hello) })
     }
 
@@ -112,7 +113,7 @@ impl ClientDialer {
     /// Connects to the node at `addr`.
     ///
     /// # Errors
-    /// [`DialError`]; nothing has been asked of the node yet.
+    /// Returns a [`DialError`] if the connection can't be established. No request has been sent in that case.
     pub async fn connect(&self, addr: SocketAddr) -> Result<ClientConnection, DialError> {
         let config = self.config.clone();
         let Opened { connection, hello, send, recv, .. } =
@@ -123,7 +124,7 @@ impl ClientDialer {
         Ok(ClientConnection::new(connection, hello, send, recv))
     }
 
-    /// Closes all connections, and waits up to half a second for that to be sent.
+    /// Closes all connections, and waits up to half a second for the close frames to be sent.
     pub async fn close(&self) {
         let code = quinn::VarInt::from_u32(CloseCode::Shutdown as u32);
         self.endpoint.close(code, b"client closed");
@@ -132,10 +133,10 @@ impl ClientDialer {
     }
 }
 
-/// Connects to the node at `addr` from a socket of its own.
+/// Binds a new socket, and connects from it to the node at `addr`.
 ///
 /// # Errors
-/// [`DialError`]; nothing has been asked of the node yet.
+/// Returns a [`DialError`] if the connection can't be established. No request has been sent in that case.
 pub async fn connect_client(addr: SocketAddr, trust: &Trust) -> Result<ClientConnection, DialError> {
     let dialer = ClientDialer::bind(trust, rand::random(), "")
         .map_err(|error| DialError::Address(error.to_string()))?;

@@ -37,14 +37,14 @@ pub enum CloseCode {
     Protocol = 6,
     /// The certificate doesn't allow the role claimed.
     Role = 7,
-    /// Too many connections.
+    /// The node has too many connections.
     Busy = 8,
     /// The two nodes were given the names of different clusters.
     OtherCluster = 9,
 }
 
 impl CloseCode {
-    /// The code on the wire, or `None` if a later version defined it.
+    /// Decodes a close code. Returns `None` for a code that this version doesn't know.
     fn from_wire(code: VarInt) -> Option<CloseCode> {
         use CloseCode::*;
         [Shutdown, Version, Refused, Duplicate, WrongNode, Itself, Protocol, Role, Busy, OtherCluster]
@@ -53,7 +53,7 @@ impl CloseCode {
     }
 }
 
-/// Closes a connection for a reason.
+/// Closes a connection, and sends the code and the reason to the peer.
 pub fn close(connection: &Connection, code: CloseCode, reason: &str) {
     let reason = &reason.as_bytes()[..reason.len().min(REASON_BYTES_MAX)];
     connection.close(VarInt::from_u32(code as u32), reason);
@@ -62,28 +62,28 @@ pub fn close(connection: &Connection, code: CloseCode, reason: &str) {
 /// Why a link went down, or a connection ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DownReason {
-    /// The other side closed it. `None` is a code of a later version.
+    /// The peer closed the connection. The code is `None` if this version doesn't know it.
     Closed(Option<CloseCode>, String),
     /// Nothing was received for the idle timeout.
     TimedOut,
-    /// The process at the other end no longer knows the connection: it restarted.
+    /// The peer no longer knows the connection, because its process has restarted.
     Reset,
-    /// We closed it.
+    /// This side closed the connection.
     Local,
     /// One side doesn't accept the other's certificate.
     Untrusted,
     /// One side's certificate has expired, or isn't valid yet.
     Expired(CertificateOwner),
-    /// QUIC failed otherwise.
+    /// Any other QUIC error.
     Failed(String),
 }
 
-/// Whose certificate has expired, or isn't valid yet, by the clock of the other side.
+/// The side whose certificate was rejected because it has expired or isn't valid yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CertificateOwner {
-    /// Ours.
+    /// The peer rejected the certificate of this process.
     Ours,
-    /// The other side's.
+    /// This process rejected the peer's certificate.
     Theirs,
 }
 
@@ -101,9 +101,9 @@ impl fmt::Display for CertificateOwner {
 }
 
 /// The reason that a TLS alert about a certificate stands for.
-fn distrust(alert: u64, whose: CertificateOwner) -> DownReason {
+fn reason_of_alert(alert: u64, owner: CertificateOwner) -> DownReason {
     match alert {
-        CERTIFICATE_EXPIRED => DownReason::Expired(whose),
+        CERTIFICATE_EXPIRED => DownReason::Expired(owner),
         _ => DownReason::Untrusted,
     }
 }
@@ -119,12 +119,12 @@ impl From<ConnectionError> for DownReason {
             ConnectionError::Reset => DownReason::Reset,
             ConnectionError::LocallyClosed => DownReason::Local,
             ConnectionError::TransportError(ref failed) if TLS_ALERTS.contains(&u64::from(failed.code)) => {
-                distrust(failed.code.into(), CertificateOwner::Theirs)
+                reason_of_alert(failed.code.into(), CertificateOwner::Theirs)
             }
             ConnectionError::ConnectionClosed(ref close)
                 if TLS_ALERTS.contains(&u64::from(close.error_code)) =>
             {
-                distrust(close.error_code.into(), CertificateOwner::Ours)
+                reason_of_alert(close.error_code.into(), CertificateOwner::Ours)
             }
             error => DownReason::Failed(error.to_string()),
         }
@@ -140,7 +140,7 @@ impl fmt::Display for DownReason {
             DownReason::Reset => f.write_str("peer restarted"),
             DownReason::Local => f.write_str("closed"),
             DownReason::Untrusted => f.write_str("certificate not accepted"),
-            DownReason::Expired(whose) => whose.fmt(f),
+            DownReason::Expired(owner) => owner.fmt(f),
             DownReason::Failed(error) => f.write_str(error),
         }
     }
@@ -155,8 +155,10 @@ pub enum DialError {
     /// There was no answer in time.
     #[error("no answer")]
     NoAnswer,
-    /// One side doesn't accept the other's certificate: most likely another cluster's secret.
-    #[error("certificate not accepted: is it the same secret, are the clocks less than a day apart?")]
+    /// One side doesn't accept the other's certificate, most likely because their secrets differ.
+    #[error(
+        "certificate not accepted: check that the secrets match and that the clocks are less than a day apart"
+    )]
     Untrusted,
     /// One side's certificate has expired, or isn't valid yet.
     #[error("{0}")]
@@ -164,34 +166,34 @@ pub enum DialError {
     /// The protocol version ranges don't overlap.
     #[error("{0}")]
     Version(String),
-    /// The address is our own.
+    /// The address belongs to this node.
     #[error("this is our own address")]
     Itself,
-    /// There is another node at the address than the expected one.
-    #[error("another node lives there now")]
+    /// The node at the address is not the expected node.
+    #[error("a different node now has that address")]
     WrongNode,
     /// The other side was given the name of another cluster; the text has both names.
     #[error("{0}")]
     OtherCluster(String),
-    /// The other side, or our own handler, refuses this link.
+    /// The peer or this node refused the link.
     #[error("refused: {0}")]
     Refused(String),
-    /// The other side takes no links at the moment.
+    /// The peer accepts no connections at the moment.
     #[error("{0}")]
     Busy(String),
     /// The other side sent no hello.
     #[error("the other side sent no valid hello")]
     Protocol,
-    /// The mesh is closed.
+    /// The local endpoint is closed.
     #[error("closed")]
     Closed,
-    /// QUIC failed otherwise.
+    /// Any other QUIC error.
     #[error("{0}")]
     Failed(String),
 }
 
 impl DialError {
-    /// Whether there is a node at the address, and one of the two refused the other.
+    /// Whether a node answered at the address, but either side refused the connection.
     pub fn is_refusal(&self) -> bool {
         matches!(
             self,
@@ -223,7 +225,7 @@ impl From<DownReason> for DialError {
             DownReason::Closed(_, reason) => DialError::Refused(reason),
             DownReason::TimedOut => DialError::NoAnswer,
             DownReason::Untrusted => DialError::Untrusted,
-            DownReason::Expired(whose) => DialError::Expired(whose),
+            DownReason::Expired(owner) => DialError::Expired(owner),
             DownReason::Local => DialError::Closed,
             DownReason::Reset => DialError::Failed("reset".into()),
             DownReason::Failed(error) => DialError::Failed(error),
@@ -244,7 +246,7 @@ pub struct Opened {
     pub recv: RecvStream,
 }
 
-/// Dials, sends our hello and reads that of the other side, within `timeout`.
+/// Connects to `addr`, sends the hello `ours`, and reads the peer's hello, all within `timeout`.
 pub async fn open(
     endpoint: &Endpoint,
     config: quinn::ClientConfig,
@@ -281,8 +283,8 @@ pub async fn open(
     tokio::time::timeout(timeout, exchange).await.unwrap_or(Err(DialError::NoAnswer))
 }
 
-/// Reads the dialler's hello on a connection that it opened. Also returns the role that its certificate allows.
-/// `None`: the connection is of no use and has been closed.
+/// Reads the peer's hello on an incoming connection. Also returns the role that the peer's certificate allows. Returns
+/// `None`, with the connection closed, if the hello is missing or invalid, or claims a role that is not allowed.
 pub async fn read_dialler(connection: &Connection) -> Option<(Opened, Role)> {
     let (send, mut recv) = connection.accept_bi().await.ok()?;
     let Introduction { hello, cluster, serial } = match read_hello(&mut recv).await {
@@ -317,7 +319,9 @@ pub fn misdirected(ours: NodeId, theirs: &Hello) -> Option<(CloseCode, &'static 
         return Some((CloseCode::Itself, "you dialled yourself"));
     }
     match theirs.expects {
-        Some(expected) if expected != ours => Some((CloseCode::WrongNode, "another node lives here now")),
+        Some(expected) if expected != ours => {
+            Some((CloseCode::WrongNode, "a different node now has this address"))
+        }
         _ => None,
     }
 }
@@ -338,7 +342,7 @@ fn certified_role(connection: &Connection) -> Option<Role> {
     peer_role(chain)
 }
 
-/// `None` if the stream ends before a whole hello.
+/// Reads a hello. Returns `None` if the stream ends before the hello is complete.
 async fn read_hello(recv: &mut RecvStream) -> Option<Result<Introduction, HelloError>> {
     let mut length = [0; 2];
     recv.read_exact(&mut length).await.ok()?;

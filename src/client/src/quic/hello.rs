@@ -1,8 +1,8 @@
 //! The hello: the message with which each side introduces itself when a connection opens.
 //!
-//! On the wire: a length (u16, little-endian) and that many bytes of postcard. The version range comes first and
-//! later versions only append fields, so that any two versions can read each other's range and agree on a version, or
-//! close the connection with a reason.
+//! A hello is encoded as a length (u16, little-endian) followed by that many bytes of postcard. The version range comes
+//! first, and later versions only append fields. Any two versions can therefore read each other's range, and either
+//! agree on a version or close the connection with a reason.
 
 use crate::pki::Role;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
@@ -25,7 +25,7 @@ pub struct Hello {
     pub protocol_min: u16,
     /// The newest protocol version spoken.
     pub protocol_max: u16,
-    /// The role of the sender. Its certificate must allow it.
+    /// The role of the sender, which the sender's certificate must allow.
     pub role: Role,
     /// The id of the sender; for a client, a number that it drew at random.
     pub node: NodeId,
@@ -33,9 +33,9 @@ pub struct Hello {
     pub incarnation: Incarnation,
     /// Where the sender can be dialled; meaningless for a client.
     pub quic: SocketAddr,
-    /// The sender's name for people, at most [`NAME_BYTES_MAX`] bytes.
+    /// The sender's display name, at most [`NAME_BYTES_MAX`] bytes long.
     pub name: String,
-    /// The node that the dialler expects; any other closes the connection at once.
+    /// The node that the dialling side expects to reach. Any other node closes the connection at once.
     pub expects: Option<NodeId>,
     /// The time of the cluster that the sender forms or joins, in milliseconds since the Unix epoch; 0 if it
     /// knows of none.
@@ -45,11 +45,11 @@ pub struct Hello {
 /// Why a hello is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HelloError {
-    /// Not a hello.
+    /// The bytes are not a valid hello.
     #[error("malformed hello")]
     Malformed,
     /// The version ranges don't overlap.
-    #[error("{}", apart(*min, *max))]
+    #[error("{}", version_mismatch(*min, *max))]
     Version {
         /// The oldest version of the other side.
         min: u16,
@@ -64,15 +64,15 @@ impl Hello {
         common_version((self.protocol_min, self.protocol_max), (other.protocol_min, other.protocol_max))
     }
 
-    /// The bytes to send, length included.
+    /// Encodes the hello with its length prefix.
     pub fn encode(&self) -> Vec<u8> {
         with_length(&postcard::to_stdvec(self).unwrap_or_default())
     }
 
-    /// Reads a hello from the bytes that follow its length. Fields of later versions after it are ignored.
+    /// Decodes a hello from the bytes that follow the length prefix. Ignores fields that later versions have appended.
     ///
     /// # Errors
-    /// [`HelloError`]; the version is checked even if the rest can't be read.
+    /// Fails if the hello is malformed, or if the version ranges don't overlap. The versions are checked first.
     pub fn decode(body: &[u8]) -> Result<Hello, HelloError> {
         Hello::take(body).map(|(hello, _)| hello)
     }
@@ -111,17 +111,18 @@ impl Introduction {
         Introduction { hello, cluster: String::new(), serial: 0 }
     }
 
-    /// The bytes to send, length included.
+    /// Encodes the introduction with its length prefix.
     pub fn encode(&self) -> Vec<u8> {
         let mut body = postcard::to_stdvec(&self.hello).unwrap_or_default();
         body.extend(postcard::to_stdvec(&(&self.cluster, self.serial)).unwrap_or_default());
         with_length(&body)
     }
 
-    /// Reads an introduction from the bytes that follow its length. Fields of later builds after it are ignored.
+    /// Decodes an introduction from the bytes that follow the length prefix. Ignores fields that later versions have
+    /// appended.
     ///
     /// # Errors
-    /// As [`Hello::decode`].
+    /// Returns the same errors as [`Hello::decode`].
     pub fn decode(body: &[u8]) -> Result<Introduction, HelloError> {
         let (hello, rest) = Hello::take(body)?;
         let (cluster, rest) = appended::<String>(rest)?;
@@ -149,7 +150,7 @@ fn with_length(body: &[u8]) -> Vec<u8> {
 }
 
 /// Explains why this build can't share a cluster with a build that supports versions `min` to `max`.
-fn apart(min: u16, max: u16) -> String {
+fn version_mismatch(min: u16, max: u16) -> String {
     match min > Level::NEWEST.0 {
         true => Level(min).outdates(Level::NEWEST),
         false => Level::FIRST.outdates(Level(max)),
@@ -190,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_do_not_meet_are_named() {
+    fn disjoint_version_ranges_are_reported() {
         let mut later = hello();
         (later.protocol_min, later.protocol_max) = (Level::NEWEST.0 + 1, Level::NEWEST.0 + 2);
         let mut body = later.encode().split_off(2);
@@ -225,7 +226,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_bytes_make_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
+        fn decoding_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..100)) {
             let _ = Introduction::decode(&bytes);
         }
     }

@@ -12,11 +12,12 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// The flow-control window of a single stream: enough for a fast network, and a quarter of the connection's window,
-/// so that bulk data never takes the room of the other streams.
+/// The flow-control window of a single stream. It is large enough for a fast network, but only a quarter of the
+/// connection's window, so that bulk data can't starve the other streams.
 const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 4 * STREAM_WINDOW_BYTES;
-/// Default socket buffers lose packets even on loopback. The kernel may grant less.
+/// The requested size of the socket buffers, because the default size loses packets even on loopback. The kernel may
+/// grant less.
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// The largest packet that MTU discovery tries. quinn sends up to ten packets in one segmented write, which must stay
 /// under 65,507 bytes, UDP's largest payload; beyond that segmentation is lost, which costs more than larger packets
@@ -24,7 +25,7 @@ const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 const MTU_BYTES_MAX: u16 = 6_500;
 /// Maximum bytes of gossip datagrams that are queued, in each direction.
 const DATAGRAM_BUFFER_BYTES: usize = 1 << 20;
-/// The congestion window at the start: links are few, long-lived and mostly on a local network.
+/// The initial congestion window. It can be large, because links are few, long-lived and mostly on a local network.
 const INITIAL_WINDOW_BYTES: u64 = 256 << 10;
 /// The round-trip time assumed before the first measurement. With QUIC's own default (333 ms) a lost first packet
 /// costs a second.
@@ -34,9 +35,10 @@ const INITIAL_RTT: Duration = Duration::from_millis(100);
 /// size of the congestion window under heavy loss, which is a few packets, or every round trip would wait for the 25
 /// ms.
 const UNACKNOWLEDGED_MAX: u32 = 4;
-/// Streams a peer may have open: one per class, and room for those that are ending.
+/// The number of unidirectional streams that a peer may have open: one per message class, plus a margin for streams
+/// that are closing.
 const UNI_STREAMS_MAX: u32 = 16;
-/// Requests a peer may have in progress.
+/// The number of requests that a peer may have in progress. Each request uses one bidirectional stream.
 const BIDI_STREAMS_MAX: u32 = 256;
 
 /// The timeouts by which a silent peer is noticed.
@@ -52,7 +54,7 @@ pub fn bind(addr: SocketAddr) -> io::Result<UdpSocket> {
     if addr.is_ipv6() && addr.ip().is_unspecified() {
         socket.set_only_v6(false)?;
     }
-    // Smaller buffers work too, only slower: not a reason to fail.
+    // Ignore errors, because smaller buffers only make the connection slower.
     let _ = socket.set_recv_buffer_size(SOCKET_BUFFER_BYTES);
     let _ = socket.set_send_buffer_size(SOCKET_BUFFER_BYTES);
     tracing::debug!(
@@ -119,7 +121,7 @@ pub fn transport_config(timeouts: Timeouts) -> Arc<TransportConfig> {
     congestion.initial_window(INITIAL_WINDOW_BYTES);
     let mut acks = AckFrequencyConfig::default();
     acks.ack_eliciting_threshold(VarInt::from_u32(UNACKNOWLEDGED_MAX));
-    // A gap is reported at once, as without the extension.
+    // Acknowledge out-of-order packets at once, as QUIC does without the ACK frequency extension.
     acks.reordering_threshold(VarInt::from_u32(1));
     let mut config = TransportConfig::default();
     config

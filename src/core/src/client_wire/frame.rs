@@ -24,7 +24,7 @@ use crate::key::KeyRef;
 use crate::table::MapDefaults;
 use smallvec::SmallVec;
 
-/// Bytes of a frame before its kind.
+/// The size of a frame's length prefix, in bytes.
 pub const LENGTH_BYTES: usize = 4;
 /// The maximum number of arguments in one request.
 pub const ARGS_MAX: usize = 1 << 20;
@@ -59,7 +59,7 @@ pub struct RequestHead {
     /// The partition of the command's key as the client computed it, if there is a single key. Only
     /// a hint: the node computes the partition itself.
     pub partition: Option<PartitionId>,
-    /// Present on writes that may be sent again.
+    /// The deduplication tag. Only writes that may be retried have one.
     pub exactly_once: Option<RequestTag>,
 }
 
@@ -68,7 +68,7 @@ pub struct RequestHead {
 pub struct Request<'a> {
     /// Everything but the arguments.
     pub head: RequestHead,
-    /// The command's name and its arguments; at least the name.
+    /// The command's name, followed by its arguments. Never empty.
     pub args: Args<'a>,
 }
 
@@ -90,7 +90,7 @@ pub enum ToNode<'a> {
     },
     /// Asks for a [`FromNode::Pong`].
     Ping {
-        /// Comes back in the pong.
+        /// A number that the pong repeats.
         id: u64,
     },
     /// Subscribe to a channel or a pattern. The subscription ends with the connection.
@@ -111,7 +111,7 @@ pub enum Outcome {
     Ok,
     /// The request did not run, because the partition is changing its primary.
     TryAgain {
-        /// When to ask again, in milliseconds.
+        /// How long the client should wait before it retries, in milliseconds.
         retry_ms: u32,
     },
     /// The request did not run, because another node is the primary.
@@ -138,7 +138,7 @@ pub enum Refusal {
     ClusterDown,
     /// The request names a map that was never opened.
     UnknownMap,
-    /// The map could not be defined: a bad name, or too many maps.
+    /// The map could not be defined, because its name is invalid or there are too many maps.
     MapRefused,
     /// The key, the value or the request is larger than the cluster takes.
     TooLarge,
@@ -177,7 +177,7 @@ pub enum FromNode<'a> {
     },
     /// A message of a channel that the client has [subscribed](ToNode::Subscribe) to.
     Message {
-        /// The pattern that was subscribed to; `None` if it was the channel.
+        /// The pattern that matched the channel; `None` if the client subscribed to the channel itself.
         pattern: Option<&'a [u8]>,
         /// The channel.
         channel: &'a [u8],
@@ -214,7 +214,7 @@ pub enum WireError {
 /// the frame is not complete yet.
 ///
 /// # Errors
-/// If the frame is empty, or longer than `frame_bytes_max` (kind and body).
+/// Fails if the frame is empty, or longer than `frame_bytes_max` (kind and body).
 pub fn split(input: &[u8], frame_bytes_max: usize) -> Result<Option<(RawFrame<'_>, usize)>, WireError> {
     let Some((length, rest)) = input.split_first_chunk::<LENGTH_BYTES>() else {
         return Ok(None);
@@ -297,7 +297,7 @@ impl<'a> RawFrame<'a> {
     /// Decodes a client's frame.
     ///
     /// # Errors
-    /// If the frame is malformed, or is not of a kind that clients send.
+    /// Fails if the frame is malformed, or is not of a kind that clients send.
     pub fn to_node(self) -> Result<ToNode<'a>, WireError> {
         let mut body = Body { kind: self.kind, rest: self.body };
         let frame = match self.kind {
@@ -327,7 +327,7 @@ impl<'a> RawFrame<'a> {
     /// Decodes a node's frame.
     ///
     /// # Errors
-    /// If the frame is malformed, or is not of a kind that nodes send.
+    /// Fails if the frame is malformed, or is not of a kind that nodes send.
     pub fn from_node(self) -> Result<FromNode<'a>, WireError> {
         let mut body = Body { kind: self.kind, rest: self.body };
         let frame = match self.kind {
@@ -654,7 +654,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn requests_come_back(
+        fn requests_round_trip(
             id: u64, map: u16, partition in proptest::option::of(0u16..16_384),
             exactly_once in proptest::option::of(tag()),
             args in vec(vec(any::<u8>(), 0..40), 1..20),
@@ -681,7 +681,7 @@ mod tests {
         }
 
         #[test]
-        fn responses_come_back(id: u64, outcome in outcome(), reply in vec(any::<u8>(), 0..60)) {
+        fn responses_round_trip(id: u64, outcome in outcome(), reply in vec(any::<u8>(), 0..60)) {
             let mut bytes = Vec::new();
             let response = FromNode::Response { id, outcome, reply: &reply };
             response.encode(&mut bytes);
@@ -702,7 +702,7 @@ mod tests {
         }
 
         #[test]
-        fn subscriptions_and_messages_come_back(
+        fn subscriptions_and_messages_round_trip(
             id: u64, is_pattern: bool, name in vec(any::<u8>(), 0..40), payload in vec(any::<u8>(), 0..40),
         ) {
             let mut bytes = Vec::new();

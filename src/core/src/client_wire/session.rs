@@ -4,12 +4,12 @@
 //! order through [`ClientSession::complete`], and [`ClientSession::take_output`] yields the bytes to send. A driver
 //! runs this loop:
 //!
-//! 1. while [`ClientSession::wants_input`], read from the stream and `receive`;
-//! 2. when operations are done, `complete` each, then `receive(&[], …)` once: it handles requests that were
-//!    waiting for room;
-//! 3. when the partition table changes, [`ClientSession::push_view`];
-//! 4. after each of these, `take_output` and write it;
-//! 5. if the session [is behind](ClientSession::is_behind) after that, `receive(&[], …)` at once: received
+//! 1. While [`ClientSession::wants_input`] is true, read from the stream and call `receive`.
+//! 2. When operations finish, call `complete` for each. Then call `receive(&[], …)` once, to start the requests that a
+//!    limit has held back.
+//! 3. When the partition table changes, call [`ClientSession::push_view`].
+//! 4. After each of these steps, call `take_output` and write the output to the stream.
+//! 5. If the session then [is behind](ClientSession::is_behind), call `receive(&[], …)` at once, because buffered
 //!    requests are waiting.
 //!
 //! When `wants_input` returns false and the driver stops reading, QUIC's flow control stops the client.
@@ -22,9 +22,9 @@ use crate::table::MapDefaults;
 use arrayvec::ArrayVec;
 use std::sync::Arc;
 
-/// Buffers that grew beyond this are freed once they are empty, in bytes.
+/// A buffer that has grown beyond this many bytes is freed once it is empty.
 const RETAINED_BYTES_MAX: usize = 256 << 10;
-/// Maximum requests whose keys are prefetched together, before they run.
+/// The maximum number of requests whose keys are prefetched together, before they run.
 const REQUESTS_AHEAD: usize = 64;
 
 /// Identifies an operation between a session and its host. Never used twice by a session.
@@ -55,23 +55,23 @@ impl Default for SessionLimits {
     }
 }
 
-/// The node as a session sees it: it runs the client's requests.
+/// The interface through which a session asks its node to run the client's requests.
 pub trait ClientHost {
     /// Announces keys that will probably be accessed next, so that the host can prefetch their memory. Each key is
     /// given as its partition and its [`KeyRef::hash`](crate::key::KeyRef::hash).
     fn prefetch(&mut self, _keys: &[(PartitionId, u64)], _writes: bool) {}
-    /// Run a command. If it finishes at once, return its outcome, and append its reply to `reply` as
-    /// [`ClientSession::complete`] takes it. Otherwise call `complete` with the ticket later. The arguments are only
-    /// valid during the call.
-    fn submit(&mut self, request_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome>;
-    /// Find or define a map. Then call [`ClientSession::map_opened`] with the ticket or, on
-    /// failure, [`ClientSession::complete`].
-    fn open_map(&mut self, request_id: CallId, name: &str, defaults: MapDefaults);
-    /// Subscribe the connection to a channel, or to all that match a pattern. From now on, call
-    /// [`ClientSession::put_message`] for each message.
+    /// Runs a command. If the command finishes at once, the host returns its outcome and appends the reply to `reply`.
+    /// Otherwise the host returns `None`, and later calls [`ClientSession::complete`] with `call_id`. The arguments are
+    /// only valid during this call.
+    fn submit(&mut self, call_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome>;
+    /// Finds or defines a map. The host then calls [`ClientSession::map_opened`] with `call_id`, or
+    /// [`ClientSession::complete`] on failure.
+    fn open_map(&mut self, call_id: CallId, name: &str, defaults: MapDefaults);
+    /// Subscribes the connection to a channel or a pattern. From then on, the host calls [`ClientSession::put_message`]
+    /// for each message.
     ///
     /// # Errors
-    /// The RESP error, without the leading `-`.
+    /// Returns the RESP error, without the leading `-`.
     fn subscribe(&mut self, is_pattern: bool, name: &[u8]) -> Result<(), String>;
     /// The encoded [`ClusterView`](super::view::ClusterView) of the current partition table.
     fn view(&mut self) -> Arc<[u8]>;
@@ -81,16 +81,16 @@ pub trait ClientHost {
 #[derive(Debug)]
 pub struct ClientSession {
     limits: SessionLimits,
-    /// Bytes received and not yet handled: the start of a frame, or frames that wait for room.
+    /// Received bytes that are not handled yet: an incomplete frame, or frames that a limit has held back.
     input: Vec<u8>,
     output: Vec<u8>,
     /// The cluster view to send with the next output; a newer one replaces it.
     view: Option<Arc<[u8]>>,
-    /// The operations in progress, by ticket.
+    /// The operations in progress, by call id.
     in_flight: HashedMap<InFlight>,
     in_flight_bytes: usize,
     next_call_id: u64,
-    /// Whether the last call of [`ClientSession::receive`] ended without room for more requests.
+    /// Whether the last call of [`ClientSession::receive`] stopped because a limit was reached.
     held_back: bool,
     /// The number of bytes that are still to be received and skipped, of a request that was refused as too long.
     refused_bytes: usize,
@@ -118,21 +118,21 @@ impl ClientSession {
         }
     }
 
-    /// Takes bytes from the client and submits the complete requests in them, as far as there is room.
+    /// Takes bytes from the client, and submits the complete requests in them until a limit is reached.
     ///
     /// # Errors
-    /// If the client breaks the protocol. The connection is to be closed; operations in flight may
-    /// still be completed, to no effect.
+    /// Fails if the client violates the protocol. The caller must then close the connection. Completing the operations
+    /// in flight afterwards is harmless.
     pub fn receive(&mut self, bytes: &[u8], host: &mut impl ClientHost) -> Result<(), WireError> {
         let (refused, bytes) = bytes.split_at(self.refused_bytes.min(bytes.len()));
         self.refused_bytes -= refused.len();
         if self.input.is_empty() {
-            let taken = self.take_up(bytes, host)?;
+            let taken = self.handle_frames(bytes, host)?;
             self.input.extend_from_slice(&bytes[taken..]);
         } else {
             let mut input = std::mem::take(&mut self.input);
             input.extend_from_slice(bytes);
-            let taken = self.take_up(&input, host)?;
+            let taken = self.handle_frames(&input, host)?;
             input.drain(..taken);
             if !input.is_empty() || input.capacity() <= RETAINED_BYTES_MAX {
                 self.input = input;
@@ -143,26 +143,26 @@ impl ClientSession {
 
     /// Whether to read more from the client.
     pub fn wants_input(&self) -> bool {
-        self.has_room()
+        self.is_below_limits()
     }
 
     /// True if the last `receive` stopped at a limit and there is room again, usually because the output has been
     /// taken. Requests may then be waiting in the input buffer.
     pub fn is_behind(&self) -> bool {
-        self.held_back && self.has_room()
+        self.held_back && self.is_below_limits()
     }
 
-    /// Answers the operation of a ticket. `reply` is the RESP3 reply of [`Outcome::Ok`], else empty
-    /// or an explanation. An unknown ticket is ignored.
-    pub fn complete(&mut self, request_id: CallId, outcome: Outcome, reply: &[u8]) {
-        if let Some(id) = self.finish(request_id) {
+    /// Answers the operation `call_id`. For [`Outcome::Ok`], `reply` is the RESP3 reply; otherwise it is empty or an
+    /// explanation. An unknown id is ignored.
+    pub fn complete(&mut self, call_id: CallId, outcome: Outcome, reply: &[u8]) {
+        if let Some(id) = self.finish(call_id) {
             FromNode::Response { id, outcome, reply }.encode(&mut self.output);
         }
     }
 
-    /// Answers [`ClientHost::open_map`]. An unknown ticket is ignored.
-    pub fn map_opened(&mut self, request_id: CallId, map: MapId) {
-        if let Some(id) = self.finish(request_id) {
+    /// Answers [`ClientHost::open_map`]. An unknown call id is ignored.
+    pub fn map_opened(&mut self, call_id: CallId, map: MapId) {
+        if let Some(id) = self.finish(call_id) {
             FromNode::MapOpened { id, map }.encode(&mut self.output);
         }
     }
@@ -201,21 +201,22 @@ impl ClientSession {
         std::mem::swap(out, &mut self.output);
     }
 
-    /// Operations submitted and not yet complete.
+    /// The number of operations submitted and not yet complete.
     pub fn in_flight(&self) -> usize {
         self.in_flight.len()
     }
 
-    fn has_room(&self) -> bool {
+    fn is_below_limits(&self) -> bool {
         self.in_flight.len() < self.limits.in_flight_max
             && self.in_flight_bytes < self.limits.in_flight_bytes_max
             && self.output.len() < self.limits.output_bytes_max
     }
 
-    /// Submits the complete frames at the start of `input` while there is room. Returns how many bytes they took.
-    fn take_up(&mut self, input: &[u8], host: &mut impl ClientHost) -> Result<usize, WireError> {
-        let (mut taken, mut looked_at) = (0, 0);
-        while self.has_room() {
+    /// Submits the complete frames at the start of `input` until a limit is reached. Returns the number of bytes
+    /// consumed.
+    fn handle_frames(&mut self, input: &[u8], host: &mut impl ClientHost) -> Result<usize, WireError> {
+        let (mut taken, mut prefetched) = (0, 0);
+        while self.is_below_limits() {
             let (frame, bytes) = match frame::split(&input[taken..], self.limits.frame_bytes_max) {
                 Ok(Some(split)) => split,
                 Ok(None) => break,
@@ -223,13 +224,13 @@ impl ClientSession {
                     0 => break,
                     refused => {
                         taken += refused;
-                        looked_at = taken;
+                        prefetched = taken;
                         continue;
                     }
                 },
             };
-            if taken == looked_at {
-                looked_at += self.look_ahead(&input[taken..], host);
+            if taken == prefetched {
+                prefetched += self.prefetch_keys(&input[taken..], host);
             }
             taken += bytes;
             let frame = match frame.to_node() {
@@ -243,16 +244,16 @@ impl ClientSession {
             };
             match frame {
                 ToNode::Request(request) => {
-                    let (id, request_id) = (request.head.id, self.request_id());
-                    let run = |reply: &mut Vec<u8>| host.submit(request_id, &request, reply);
+                    let (id, call_id) = (request.head.id, self.call_id());
+                    let run = |reply: &mut Vec<u8>| host.submit(call_id, &request, reply);
                     if frame::respond(&mut self.output, id, run).is_none() {
-                        self.begin(request_id, id, bytes);
+                        self.begin(call_id, id, bytes);
                     }
                 }
                 ToNode::OpenMap { id, name, defaults } => {
-                    let request_id = self.request_id();
-                    self.begin(request_id, id, bytes);
-                    host.open_map(request_id, name, defaults);
+                    let call_id = self.call_id();
+                    self.begin(call_id, id, bytes);
+                    host.open_map(call_id, name, defaults);
                 }
                 ToNode::TableRequest => self.view = Some(host.view()),
                 ToNode::Ping { id } => FromNode::Pong { id }.encode(&mut self.output),
@@ -266,7 +267,7 @@ impl ClientSession {
                 }
             }
         }
-        self.held_back = !self.has_room();
+        self.held_back = !self.is_below_limits();
         Ok(taken)
     }
 
@@ -283,14 +284,14 @@ impl ClientSession {
         };
         FromNode::Response { id, outcome, reply: reply.as_bytes() }.encode(&mut self.output);
         let whole = frame::LENGTH_BYTES + bytes;
-        let there = whole.min(input.len());
-        self.refused_bytes = whole - there;
-        Ok(there)
+        let received = whole.min(input.len());
+        self.refused_bytes = whole - received;
+        Ok(received)
     }
 
     /// Lets the host prefetch the keys of the next requests in `input`, as many as may be started now. Returns the
     /// number of bytes that these requests occupy.
-    fn look_ahead(&self, input: &[u8], host: &mut impl ClientHost) -> usize {
+    fn prefetch_keys(&self, input: &[u8], host: &mut impl ClientHost) -> usize {
         let (mut keys, mut writes) = (ArrayVec::<_, REQUESTS_AHEAD>::new(), false);
         let mut seen = 0;
         for _ in 0..REQUESTS_AHEAD.min(self.limits.in_flight_max - self.in_flight.len()) {
@@ -309,20 +310,20 @@ impl ClientSession {
         seen
     }
 
-    fn request_id(&mut self) -> CallId {
-        let request_id = CallId(self.next_call_id);
+    fn call_id(&mut self) -> CallId {
+        let call_id = CallId(self.next_call_id);
         self.next_call_id += 1;
-        request_id
+        call_id
     }
 
     /// Notes an operation in progress.
-    fn begin(&mut self, request_id: CallId, id: u64, bytes: usize) {
-        self.in_flight.insert(request_id.0, InFlight { id, bytes });
+    fn begin(&mut self, call_id: CallId, id: u64, bytes: usize) {
+        self.in_flight.insert(call_id.0, InFlight { id, bytes });
         self.in_flight_bytes += bytes;
     }
 
-    fn finish(&mut self, request_id: CallId) -> Option<u64> {
-        let done = self.in_flight.remove(&request_id.0)?;
+    fn finish(&mut self, call_id: CallId) -> Option<u64> {
+        let done = self.in_flight.remove(&call_id.0)?;
         self.in_flight_bytes -= done.bytes;
         Some(done.id)
     }
@@ -342,12 +343,7 @@ mod tests {
     }
 
     impl ClientHost for Recorder {
-        fn submit(
-            &mut self,
-            request_id: CallId,
-            request: &Request<'_>,
-            reply: &mut Vec<u8>,
-        ) -> Option<Outcome> {
+        fn submit(&mut self, call_id: CallId, request: &Request<'_>, reply: &mut Vec<u8>) -> Option<Outcome> {
             let args: Vec<_> = request.args.iter().map(|arg| arg.to_vec()).collect();
             if let [name, said] = &args[..]
                 && name == b"ECHO"
@@ -355,14 +351,14 @@ mod tests {
                 reply.extend_from_slice(said);
                 return Some(if said.is_empty() { Outcome::InDoubt } else { Outcome::Ok });
             }
-            self.submitted.push((request_id, args));
+            self.submitted.push((call_id, args));
             None
         }
         fn prefetch(&mut self, keys: &[(PartitionId, u64)], _writes: bool) {
             self.touched.push(keys.len());
         }
-        fn open_map(&mut self, request_id: CallId, name: &str, _defaults: MapDefaults) {
-            self.opened.push((request_id, name.to_owned()));
+        fn open_map(&mut self, call_id: CallId, name: &str, _defaults: MapDefaults) {
+            self.opened.push((call_id, name.to_owned()));
         }
         fn subscribe(&mut self, _: bool, _: &[u8]) -> Result<(), String> {
             Ok(())
@@ -401,7 +397,7 @@ mod tests {
         assert_eq!(output(&mut session), expected(&[FromNode::Table(b"first")]));
         let bytes = [request(7, &[b"GET", b"a"]), request(8, &[b"GET", b"b"])].concat();
         session.receive(&bytes, &mut host).unwrap();
-        let requests: Vec<CallId> = host.submitted.iter().map(|(request_id, _)| *request_id).collect();
+        let requests: Vec<CallId> = host.submitted.iter().map(|(call_id, _)| *call_id).collect();
         session.complete(requests[1], Outcome::Ok, b"+b\r\n");
         session.complete(requests[0], Outcome::InDoubt, b"");
         session.complete(requests[0], Outcome::Ok, b"again");
@@ -425,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn the_host_is_told_of_what_comes_next() {
+    fn the_host_prefetches_the_keys_of_queued_requests() {
         let (mut session, mut host) = (session(SessionLimits::default()), Recorder::default());
         let get = |id, partition| {
             let head = RequestHead { id, map: MapId(0), partition, exactly_once: None };
@@ -518,7 +514,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_room_waits_for_it() {
+    fn requests_beyond_the_in_flight_limit_wait() {
         let limits = SessionLimits { in_flight_max: 2, ..SessionLimits::default() };
         let (mut session, mut host) = (session(limits), Recorder::default());
         let bytes: Vec<u8> = (0..5).flat_map(|id| request(id, &[b"PING"])).collect();
@@ -605,7 +601,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn pieces_mean_the_same_as_the_whole(cuts in proptest::collection::vec(1usize..40, 0..40)) {
+        fn input_may_be_split_anywhere(cuts in proptest::collection::vec(1usize..40, 0..40)) {
             let whole: Vec<u8> =
                 (0..20u64).flat_map(|id| request(id, &[b"SET", &id.to_le_bytes(), b"v"])).collect();
             let (mut session, mut host) = (session(SessionLimits::default()), Recorder::default());

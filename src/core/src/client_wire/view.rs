@@ -8,8 +8,8 @@ use std::net::SocketAddr;
 /// The maximum number of members in a view.
 pub const MEMBERS_MAX: usize = 65_535;
 
-/// In [`ClusterView::primaries`]: the partition has no live primary.
-const NOBODY: u16 = u16::MAX;
+/// The value in [`ClusterView::primaries`] for a partition that has no live primary.
+const NO_PRIMARY: u16 = u16::MAX;
 
 /// A client's view of the partition table, about two bytes per partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,13 +26,13 @@ pub struct ClusterView {
 pub struct ViewMember {
     /// The node.
     pub node: NodeId,
-    /// Its address (UDP).
+    /// The UDP address at which the node accepts QUIC connections.
     pub quic: SocketAddr,
 }
 
 /// The bytes are not a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a table view that doesn't decode")]
+#[error("cannot decode the view of the partition table")]
 pub struct ViewError;
 
 impl ClusterView {
@@ -51,7 +51,7 @@ impl ClusterView {
             .map(|assignment| {
                 // Members come from a map by node id, so they are sorted.
                 let found = members.binary_search_by_key(&assignment.primary, |member| member.node);
-                found.map_or(NOBODY, |index| index as u16)
+                found.map_or(NO_PRIMARY, |index| index as u16)
             })
             .collect();
         ClusterView { incarnation: table.incarnation, version: table.version, members, primaries }
@@ -66,7 +66,7 @@ impl ClusterView {
     /// Decodes a view.
     ///
     /// # Errors
-    /// If the bytes aren't a view, or name impossible members or partitions.
+    /// Fails if the bytes aren't a view, or name impossible members or partitions.
     pub fn decode(bytes: &[u8]) -> Result<ClusterView, ViewError> {
         let (view, rest) = postcard::take_from_bytes::<ClusterView>(bytes).map_err(|_| ViewError)?;
         let partitions = view.primaries.len();
@@ -74,16 +74,16 @@ impl ClusterView {
             && partitions.is_power_of_two()
             && partitions <= usize::from(PARTITION_COUNT_MAX)
             && view.members.len() <= MEMBERS_MAX
-            && view.primaries.iter().all(|&at| at == NOBODY || usize::from(at) < view.members.len());
+            && view.primaries.iter().all(|&at| at == NO_PRIMARY || usize::from(at) < view.members.len());
         if sound { Ok(view) } else { Err(ViewError) }
     }
 
-    /// The incarnation of the cluster that this view is of.
+    /// The incarnation of the cluster.
     pub fn incarnation(&self) -> Incarnation {
         self.incarnation
     }
 
-    /// The version of the partition table that this view is of.
+    /// The version of the partition table from which this view was built.
     pub fn version(&self) -> TableVersion {
         self.version
     }
@@ -109,7 +109,7 @@ impl ClusterView {
         self.members.get(usize::from(index)).copied()
     }
 
-    /// Whether this view replaces `other` at a client that holds `other`.
+    /// Whether this view is newer than `other`.
     pub fn supersedes(&self, other: &ClusterView) -> bool {
         (self.incarnation, self.version) > (other.incarnation, other.version)
     }
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_view_names_the_living() {
+    fn a_view_lists_only_live_members() {
         let view = ClusterView::of(&table());
         assert_eq!(view.members().len(), 2);
         assert_eq!(view.primary(PartitionId(0)).map(|member| member.node), Some(NodeId(10)));
@@ -166,13 +166,13 @@ mod tests {
     }
 
     #[test]
-    fn views_that_cannot_be_are_refused() {
+    fn invalid_views_are_refused() {
         let good = ClusterView::of(&table());
         for damage in [
             |view: &mut ClusterView| view.primaries.push(0),
             |view: &mut ClusterView| view.primaries.clear(),
             |view: &mut ClusterView| view.primaries[0] = 2,
-            |view: &mut ClusterView| view.primaries = vec![NOBODY; 32_768],
+            |view: &mut ClusterView| view.primaries = vec![NO_PRIMARY; 32_768],
         ] {
             let mut bad = good.clone();
             damage(&mut bad);

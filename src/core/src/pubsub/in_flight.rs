@@ -42,7 +42,7 @@ impl InFlight {
     /// publication if this was the last outstanding answer.
     ///
     /// # Errors
-    /// If the publication is unknown or is not waiting for an answer from `from`.
+    /// Fails if the publication is unknown or is not waiting for an answer from `from`.
     pub fn answered(
         &mut self,
         from: NodeId,
@@ -78,22 +78,22 @@ mod tests {
     #[test]
     fn a_publication_ends_when_nobody_has_to_answer_any_more() {
         let (a, b) = (NodeId(2), NodeId(3));
-        let mut under_way = InFlight::default();
+        let mut in_flight = InFlight::default();
         for number in [1, 2, 3] {
             let request_id = RequestId { sink: 1, number };
             let awaited = SmallVec::from_slice(&[a, b]);
-            under_way.begin(number, Waiting { request_id, receivers: 1, awaited, deadline_us: number * 100 });
+            in_flight.begin(number, Waiting { request_id, receivers: 1, awaited, deadline_us: number * 100 });
         }
-        assert!(under_way.answered(a, 1, 5).expect("owed").is_none());
-        assert_eq!(under_way.answered(a, 1, 5).unwrap_err(), UnexpectedAnswer, "once is enough");
-        assert_eq!(under_way.answered(a, 9, 5).unwrap_err(), UnexpectedAnswer);
-        assert_eq!(under_way.answered(b, 1, 2).expect("owed").expect("the last").receivers, 8);
-        // One node is lost; the other has answered the second already.
-        assert!(under_way.answered(b, 2, 7).expect("owed").is_none());
-        let ended = under_way.give_up(0, |node| node == a);
+        assert!(in_flight.answered(a, 1, 5).expect("owed").is_none());
+        assert_eq!(in_flight.answered(a, 1, 5).unwrap_err(), UnexpectedAnswer, "once is enough");
+        assert_eq!(in_flight.answered(a, 9, 5).unwrap_err(), UnexpectedAnswer);
+        assert_eq!(in_flight.answered(b, 1, 2).expect("owed").expect("the last").receivers, 8);
+        // One node is lost, and the other node has already answered the second publication.
+        assert!(in_flight.answered(b, 2, 7).expect("owed").is_none());
+        let ended = in_flight.give_up(0, |node| node == a);
         assert_eq!(ended.iter().map(|ended| ended.receivers).collect::<Vec<_>>(), [8]);
-        assert!(under_way.give_up(299, |_| false).is_empty());
-        assert_eq!(under_way.give_up(300, |_| false)[0].receivers, 1);
-        assert!(under_way.is_empty());
+        assert!(in_flight.give_up(299, |_| false).is_empty());
+        assert_eq!(in_flight.give_up(300, |_| false)[0].receivers, 1);
+        assert!(in_flight.is_empty());
     }
 }

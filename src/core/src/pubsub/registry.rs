@@ -59,7 +59,7 @@ impl Registry {
     /// Checks whether a connection may subscribe to these names as well. Call it before [`Registry::subscribe`].
     ///
     /// # Errors
-    /// If a name is too long, or the connection would have too many subscriptions.
+    /// Fails if a name is too long, or the connection would have too many subscriptions.
     pub fn admit(&self, sink: u64, names: &[&[u8]]) -> Result<(), SubscribeError> {
         if names.iter().any(|name| name.len() > NAME_BYTES_MAX) {
             return Err(SubscribeError::NameTooLong);
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_subscribes_hears_it_and_nobody_else() {
+    fn only_subscribers_receive_a_message() {
         let mut registry = Registry::default();
         for (sink, kind, name) in [
             (1, Kind::Channel, "news"),

@@ -8,22 +8,23 @@ use arrayvec::ArrayVec;
 use smallvec::SmallVec;
 use thiserror::Error;
 
-/// Maximum arguments of a command that [`Decoder::decode_common`] takes.
+/// The maximum number of arguments of a command that [`Decoder::decode_common`] takes.
 pub const COMMON_ARGS_MAX: usize = 64;
 
-/// Room for the arguments of one command that [`Decoder::decode_common`] takes.
+/// A buffer for the arguments of one command that [`Decoder::decode_common`] has decoded.
 pub type CommonArgs<'a> = ArrayVec<&'a [u8], COMMON_ARGS_MAX>;
 
 /// The longest line: an inline command, or the line that carries a count or a length.
 pub(super) const LINE_BYTES_MAX: usize = 64 * 1024;
-/// Arguments a command may have before the connection is authenticated.
+/// The number of arguments a command may have before the connection is authenticated.
 const UNTRUSTED_ARGS_MAX: i64 = 10;
-/// Bytes an argument may have before the connection is authenticated.
+/// The number of bytes an argument may have before the connection is authenticated.
 const UNTRUSTED_BULK_BYTES_MAX: i64 = 16_384;
 
-const STRANGER: Limit = Limit::Stranger(UNTRUSTED_ARGS_MAX as usize, UNTRUSTED_BULK_BYTES_MAX as usize);
+const UNAUTHENTICATED_LIMIT: Limit =
+    Limit::Stranger(UNTRUSTED_ARGS_MAX as usize, UNTRUSTED_BULK_BYTES_MAX as usize);
 
-/// The minimum length of a long value. A long argument can be received, and a long reply value sent, outside the
+/// The minimum length of a large value. A large argument can be received, and a large reply value sent, outside the
 /// connection's buffer, which avoids copying it.
 pub const LARGE_BYTES_MIN: usize = 256 << 10;
 
@@ -81,10 +82,10 @@ pub enum ProtocolError {
     InvalidLength,
     /// Too many arguments for a connection that has not authenticated.
     #[error("Protocol error: unauthenticated multibulk length")]
-    StrangerCount,
+    UnauthenticatedCount,
     /// Too long an argument for a connection that has not authenticated.
     #[error("Protocol error: unauthenticated bulk length")]
-    StrangerLength,
+    UnauthenticatedLength,
     /// An argument starts with a byte other than `$`.
     #[error("Protocol error: expected '$', got '{}'", char::from(*.0))]
     ExpectedBulk(u8),
@@ -105,7 +106,7 @@ impl ProtocolError {
 pub enum Decoded {
     /// A whole command: [`Decoder::args`] gives its arguments, possibly none (an empty line).
     Command {
-        /// Bytes of the buffer it took.
+        /// The number of bytes that the command occupies in the buffer.
         consumed: usize,
     },
     /// The buffer ends before the command does.
@@ -122,18 +123,18 @@ struct Span {
     end: usize,
 }
 
-/// The start of a [`Span`] that stands for a long value; its end is the index of that value in `Decoder::long`.
-const IS_LONG: usize = usize::MAX;
+/// The start of a [`Span`] that stands for a large value; its end is the index of that value in `Decoder::long`.
+const IS_LARGE: usize = usize::MAX;
 
 /// The cached start of the previous command on the fast path: its argument count and its name. Most commands in a
 /// pipeline start like their predecessor, and one comparison then replaces parsing these fields.
 #[derive(Clone, Copy, Debug)]
 pub struct Front<'a> {
-    /// `word` holds the first 16 bytes as an integer, and `mask` selects those that belong to the front. No input
-    /// matches until `Front::learn` has been called.
+    /// `word` holds the first 16 bytes as an integer, and `mask` selects those that belong to the prefix. No input
+    /// matches until `learn` has been called.
     word: u128,
     mask: u128,
-    /// The bytes of the front beyond the first 16, if the name is long.
+    /// The bytes of the prefix beyond the first 16, if the name is long.
     tail: &'a [u8],
     end: usize,
     count: usize,
@@ -142,7 +143,7 @@ pub struct Front<'a> {
 }
 
 impl<'a> Front<'a> {
-    /// A front that matches no input.
+    /// Creates a prefix that matches no input.
     pub const fn none() -> Front<'a> {
         Front { word: 1, mask: 0, tail: &[], end: 0, count: 0, name: &[], is_same: false }
     }
@@ -166,7 +167,7 @@ impl<'a> Front<'a> {
         })
     }
 
-    /// Whether the previous command had the same front: the same name, in the same case, and the same argument count.
+    /// Whether the previous command had the same argument count and the same name, in the same letter case.
     #[inline(always)]
     pub fn is_same(&self) -> bool {
         self.is_same
@@ -175,8 +176,8 @@ impl<'a> Front<'a> {
 
 /// Decodes one command at a time from the front of a buffer, remembering how far it got.
 ///
-/// Between calls that return [`Decoded::Incomplete`] the buffer may grow but must keep its front,
-/// so a command that arrives in pieces is scanned only once.
+/// After a call that returns [`Decoded::Incomplete`], the caller may append to the buffer, but must not change the
+/// bytes already in it. A command that arrives over several reads is then scanned only once.
 ///
 /// ```
 /// use ringdove_core::resp::{Decoded, Decoder, DecoderLimits, Trust};
@@ -193,15 +194,15 @@ impl<'a> Front<'a> {
 pub struct Decoder {
     limits: DecoderLimits,
     stage: Stage,
-    /// Bytes of the buffer that are decoded.
+    /// The number of bytes at the front of the buffer that are already decoded.
     position: usize,
-    /// Arguments still to come after those in `spans`.
+    /// The number of arguments still to come after those in `spans`.
     missing: usize,
     spans: SmallVec<[Span; 8]>,
     /// Arguments that were received separately.
     long: Vec<LargeValue>,
     /// The total size of the values in `long`, in bytes.
-    long_bytes: usize,
+    large_bytes: usize,
     /// The concatenated arguments of an inline command, with quotes removed.
     unquoted: Vec<u8>,
     is_inline: bool,
@@ -233,7 +234,7 @@ impl Decoder {
             missing: 0,
             spans: SmallVec::new(),
             long: Vec::new(),
-            long_bytes: 0,
+            large_bytes: 0,
             unquoted: Vec::new(),
             is_inline: false,
             excess: None,
@@ -243,7 +244,7 @@ impl Decoder {
     /// Decodes the command at the front of `buffer`, or continues with it.
     ///
     /// # Errors
-    /// When the bytes are not RESP or go beyond the limits. The connection can't be read any further, unless
+    /// Fails if the bytes are not RESP or go beyond the limits. The connection can't be read any further, unless
     /// [`Decoder::take_excess`] returns a way to skip the command.
     pub fn decode(&mut self, buffer: &[u8], trust: Trust) -> Result<Decoded, ProtocolError> {
         if self.stage == Stage::Complete {
@@ -269,7 +270,12 @@ impl Decoder {
                 return Err(self.exceed(Limit::Arguments(self.limits.args_max), rest, next, invalid));
             }
             if trust == Trust::Stranger && count > UNTRUSTED_ARGS_MAX {
-                return Err(self.exceed(STRANGER, rest, next, ProtocolError::StrangerCount));
+                return Err(self.exceed(
+                    UNAUTHENTICATED_LIMIT,
+                    rest,
+                    next,
+                    ProtocolError::UnauthenticatedCount,
+                ));
             }
             self.position = next;
             self.missing = usize::try_from(count).unwrap_or(0);
@@ -299,9 +305,14 @@ impl Decoder {
                     ));
                 }
                 if trust == Trust::Stranger && length > UNTRUSTED_BULK_BYTES_MAX {
-                    return Err(self.exceed(STRANGER, rest, next, ProtocolError::StrangerLength));
+                    return Err(self.exceed(
+                        UNAUTHENTICATED_LIMIT,
+                        rest,
+                        next,
+                        ProtocolError::UnauthenticatedLength,
+                    ));
                 }
-                if self.long_bytes + next + length as usize > self.limits.command_bytes_max {
+                if self.large_bytes + next + length as usize > self.limits.command_bytes_max {
                     let limit = Limit::Command(self.limits.command_bytes_max);
                     return Err(self.exceed(limit, rest, next, ProtocolError::CommandTooBig));
                 }
@@ -350,7 +361,7 @@ impl Decoder {
     pub fn args<'a>(&'a self, buffer: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
         let source = if self.is_inline { &self.unquoted[..] } else { buffer };
         let arg = |span: &Span| match *span {
-            Span { start: IS_LONG, end } => self.long.get(end).map_or(&[][..], |value| value.bytes()),
+            Span { start: IS_LARGE, end } => self.long.get(end).map_or(&[][..], |value| value.bytes()),
             Span { start, end } => source.get(start..end).unwrap_or_default(),
         };
         self.spans.iter().map(arg).collect()
@@ -370,8 +381,8 @@ impl Decoder {
     /// trailing CRLF.
     pub fn put_large(&mut self, value: LargeValue) {
         debug_assert_eq!(self.awaits_large().map(|(_, length)| length), Some(value.bytes().len()));
-        self.spans.push(Span { start: IS_LONG, end: self.long.len() });
-        self.long_bytes += value.bytes().len();
+        self.spans.push(Span { start: IS_LARGE, end: self.long.len() });
+        self.large_bytes += value.bytes().len();
         self.long.push(value);
         self.stage = Stage::LineEnd;
     }
@@ -382,17 +393,17 @@ impl Decoder {
     }
 
     /// Discards the decoded state, so that the current command is decoded again from its start. A complete command with
-    /// long values can't be parsed again, because these values aren't in the buffer; the next `decode` returns it from
+    /// large values can't be parsed again, because these values aren't in the buffer; the next `decode` returns it from
     /// the saved state instead.
     pub fn rewind(&mut self) {
         self.excess = None;
         self.stage = if self.long.is_empty() { Stage::Start } else { Stage::Length };
     }
 
-    /// Frees the long values, and returns to the start of a command.
+    /// Frees the large values, and returns to the start of a command.
     pub fn release(&mut self) {
         self.long.clear();
-        self.long_bytes = 0;
+        self.large_bytes = 0;
         self.stage = Stage::Start;
     }
 
@@ -514,11 +525,11 @@ fn short_length(line: &[u8]) -> Option<(usize, usize)> {
     match *line {
         [one @ b'1'..=b'9', b'\r', _, ..] => Some((digit(one), 3)),
         [ten @ b'1'..=b'9', one @ b'0'..=b'9', b'\r', _, ..] => Some((digit(ten) * 10 + digit(one), 4)),
-        _ => middling_length(line),
+        _ => medium_length(line),
     }
 }
 
-fn middling_length(line: &[u8]) -> Option<(usize, usize)> {
+fn medium_length(line: &[u8]) -> Option<(usize, usize)> {
     const DIGITS_MAX: usize = 8;
     let mut value = 0;
     for (at, &byte) in line.iter().take(DIGITS_MAX + 1).enumerate() {
@@ -664,11 +675,14 @@ mod tests {
     }
 
     #[test]
-    fn strangers_get_little() {
+    fn unauthenticated_clients_have_lower_limits() {
         let mut decoder = Decoder::new(DecoderLimits::default());
-        assert_eq!(decoder.decode(b"*11\r\n", Trust::Stranger), Err(ProtocolError::StrangerCount));
+        assert_eq!(decoder.decode(b"*11\r\n", Trust::Stranger), Err(ProtocolError::UnauthenticatedCount));
         let mut decoder = Decoder::new(DecoderLimits::default());
-        assert_eq!(decoder.decode(b"*1\r\n$16385\r\n", Trust::Stranger), Err(ProtocolError::StrangerLength));
+        assert_eq!(
+            decoder.decode(b"*1\r\n$16385\r\n", Trust::Stranger),
+            Err(ProtocolError::UnauthenticatedLength)
+        );
     }
 
     #[test]
@@ -707,7 +721,7 @@ mod tests {
                 let mut at = 0;
                 for expected in [before, words, words] {
                     let mut args = CommonArgs::new();
-                    // Commands with an empty argument are not common ones.
+                    // The fast path doesn't handle commands with an empty argument.
                     let common = decoder.decode_common(&input.as_bytes()[at..], &mut front, &mut args);
                     let Some(consumed) = common else {
                         assert!(expected.contains(&""), "{expected:?}");

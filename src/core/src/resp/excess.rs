@@ -5,25 +5,25 @@ use super::decoder::{LINE_BYTES_MAX, ProtocolError, length_at};
 use thiserror::Error;
 
 /// The most bytes that are skipped. If a command is longer, the connection is closed instead.
-const PASSED_BYTES_MAX: u64 = 1 << 30;
+const SKIPPED_BYTES_MAX: u64 = 1 << 30;
 /// The minimum encoded size of an argument, including its length line.
 const ARGUMENT_BYTES_MIN: u64 = 6;
-/// Bytes at the end of a line.
+/// The number of bytes at the end of a line.
 const LINE_END: u64 = 2;
 
 /// The limit that a command exceeds. Its text is the error that the client gets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum Limit {
-    /// Bytes of one argument.
+    /// The size in bytes of one argument.
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len, {0} bytes)")]
     Argument(usize),
-    /// Arguments, the command's name included.
+    /// The number of arguments, the command's name included.
     #[error("ERR argument list exceeds maximum allowed size ({0} arguments)")]
     Arguments(usize),
-    /// Bytes of the whole command.
+    /// The size in bytes of the whole command.
     #[error("ERR command exceeds maximum allowed size ({0} bytes)")]
     Command(usize),
-    /// Bytes of an inline command.
+    /// The size in bytes of an inline command.
     #[error("ERR inline command exceeds maximum allowed size ({0} bytes)")]
     Line(usize),
     /// The limits before authentication: arguments, and bytes of each.
@@ -39,7 +39,7 @@ pub struct Excess {
     /// The limit.
     pub limit: Limit,
     rest: Rest,
-    passed: u64,
+    skipped: u64,
 }
 
 /// The part of a command that is still to be skipped.
@@ -52,7 +52,7 @@ pub(super) enum Rest {
 }
 
 impl Excess {
-    /// `None` if the rest is longer than may be skipped.
+    /// Starts skipping `rest`. Returns `None` if `rest` is too long to be skipped.
     pub(super) fn new(limit: Limit, rest: Rest) -> Option<Excess> {
         let announced = match rest {
             Rest::Line => 0,
@@ -60,14 +60,14 @@ impl Excess {
                 bytes.saturating_add(count.saturating_mul(ARGUMENT_BYTES_MIN))
             }
         };
-        (announced <= PASSED_BYTES_MAX).then_some(Excess { limit, rest, passed: 0 })
+        (announced <= SKIPPED_BYTES_MAX).then_some(Excess { limit, rest, skipped: 0 })
     }
 
     /// Skips the received part of the command at the front of `input`. Returns how many bytes to drop, and whether
     /// the command ends with them.
     ///
     /// # Errors
-    /// When the bytes are no longer a valid command, or it is too long even to be skipped.
+    /// Fails if the bytes are no longer a valid command, or it is too long even to be skipped.
     pub fn pass(&mut self, input: &[u8]) -> Result<(usize, bool), ProtocolError> {
         let mut at = 0;
         let is_over = loop {
@@ -83,9 +83,9 @@ impl Excess {
                     }
                 },
                 Rest::Arguments { bytes, count } => {
-                    let there = (*bytes).min((input.len() - at) as u64);
-                    *bytes -= there;
-                    at += there as usize;
+                    let received = (*bytes).min((input.len() - at) as u64);
+                    *bytes -= received;
+                    at += received as usize;
                     if *bytes > 0 {
                         break false;
                     }
@@ -102,7 +102,7 @@ impl Excess {
                         break false;
                     };
                     let length = u64::try_from(length).map_err(|_| invalid)?;
-                    if length > PASSED_BYTES_MAX {
+                    if length > SKIPPED_BYTES_MAX {
                         return Err(invalid);
                     }
                     (*bytes, *count) = (length + LINE_END, *count - 1);
@@ -110,8 +110,8 @@ impl Excess {
                 }
             }
         };
-        self.passed += at as u64;
-        if !is_over && self.passed > PASSED_BYTES_MAX {
+        self.skipped += at as u64;
+        if !is_over && self.skipped > SKIPPED_BYTES_MAX {
             return Err(match self.rest {
                 Rest::Line => ProtocolError::InlineTooBig,
                 Rest::Arguments { .. } => ProtocolError::CommandTooBig,

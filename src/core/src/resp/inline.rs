@@ -1,4 +1,5 @@
-//! Splitting an inline command: the line a human types, with quotes.
+//! Splits an inline command into arguments. An inline command is a line as a person would type it, possibly with
+//! quotes.
 
 /// Splits `line` at blanks, honouring `"…"` with escapes (`\n \r \t \b \a \xHH`) and `'…'` with
 /// `\'`. Arguments are appended to `unquoted`; `visit` gets the range of each there.

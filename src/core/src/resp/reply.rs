@@ -6,7 +6,7 @@ use thiserror::Error;
 const DEPTH_MAX: usize = 32;
 /// The longest line of a simple string, an error or a number.
 const LINE_BYTES_MAX: usize = 64 * 1024;
-/// Entries reserved for an aggregate before any of them has been seen.
+/// The most entries for which memory is reserved before an array, map or set has been parsed.
 const RESERVED_MAX: usize = 1024;
 
 /// A reply of either version of the protocol.
@@ -14,23 +14,23 @@ const RESERVED_MAX: usize = 1024;
 pub enum Reply {
     /// A short text such as `OK`.
     Simple(String),
-    /// An error, its code first.
+    /// An error message, which starts with its error code.
     Error(String),
     /// An integer.
     Integer(i64),
-    /// A string of any bytes, or a verbatim one without its format.
+    /// A bulk string, or a RESP3 verbatim string without its format prefix.
     Bulk(Vec<u8>),
     /// No value.
     Null,
     /// An array, or a RESP3 push.
     Array(Vec<Reply>),
-    /// A RESP3 map, in the order it came.
+    /// A RESP3 map, with its pairs in the order in which they were received.
     Map(Vec<(Reply, Reply)>),
     /// A RESP3 set.
     Set(Vec<Reply>),
     /// A RESP3 double.
     Double(f64),
-    /// A RESP3 truth value.
+    /// A RESP3 boolean.
     Boolean(bool),
     /// A RESP3 number of any size, in decimal digits.
     BigNumber(String),
@@ -55,13 +55,13 @@ impl Default for ReplyLimits {
 /// An error from parsing a reply. The connection can't be read any further.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum ReplyError {
-    /// A type byte that neither version knows.
+    /// The type byte exists in neither RESP2 nor RESP3.
     #[error("unknown reply type 0x{0:02x}")]
     UnknownType(u8),
     /// An invalid number, length or line end.
     #[error("malformed reply")]
     Malformed,
-    /// A length beyond the limits, or nesting too deep.
+    /// A length exceeds the limits, or the reply is nested too deeply.
     #[error("reply beyond the limits")]
     TooBig,
 }
@@ -71,7 +71,7 @@ impl Reply {
     /// `None` if it is incomplete.
     ///
     /// # Errors
-    /// When the bytes are not RESP or go beyond the limits.
+    /// Fails if the bytes are not RESP or go beyond the limits.
     ///
     /// ```
     /// use ringdove_core::resp::{Reply, ReplyLimits};
@@ -166,7 +166,7 @@ impl<'a> Cursor<'a> {
         Ok(Some(reply))
     }
 
-    /// The line after the type byte at `position`, without its end; moves beyond it.
+    /// Consumes the line that follows the type byte at `position`, and returns the line without its CRLF.
     fn line(&mut self) -> Result<Option<&'a [u8]>, ReplyError> {
         let rest = &self.buffer[self.position + 1..];
         let seen = &rest[..rest.len().min(LINE_BYTES_MAX)];

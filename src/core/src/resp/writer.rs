@@ -8,7 +8,7 @@ use super::Proto;
 /// null bulks, doubles and verbatim strings as bulks, booleans as integers.
 #[derive(Debug)]
 pub struct ReplyWriter<'a> {
-    /// Where the bytes go.
+    /// The output buffer.
     pub out: &'a mut Vec<u8>,
     /// The client's version of the protocol.
     pub proto: Proto,
@@ -20,13 +20,13 @@ impl<'a> ReplyWriter<'a> {
         ReplyWriter { out, proto }
     }
 
-    /// `+OK`.
+    /// Writes `+OK`.
     #[inline]
     pub fn ok(&mut self) {
         self.out.extend_from_slice(b"+OK\r\n");
     }
 
-    /// A simple string. `text` must not contain a line break.
+    /// Writes a simple string. `text` must not contain a line break.
     pub fn simple(&mut self, text: &str) {
         debug_assert!(!text.contains(['\r', '\n']));
         self.out.push(b'+');
@@ -34,12 +34,13 @@ impl<'a> ReplyWriter<'a> {
         self.end_line();
     }
 
-    /// An error, starting with its code. Line breaks are replaced with spaces, because the text may quote client input.
+    /// Writes an error, starting with its code. Line breaks are replaced with spaces, because the text may quote client
+    /// input.
     pub fn error(&mut self, text: &str) {
         self.error_bytes(text.as_bytes());
     }
 
-    /// As [`ReplyWriter::error`], for a text that may not be UTF-8.
+    /// Like [`ReplyWriter::error`], for a text that may not be UTF-8.
     pub fn error_bytes(&mut self, text: &[u8]) {
         self.out.push(b'-');
         let clean = |&byte: &u8| if byte == b'\r' || byte == b'\n' { b' ' } else { byte };
@@ -47,7 +48,7 @@ impl<'a> ReplyWriter<'a> {
         self.end_line();
     }
 
-    /// An integer.
+    /// Writes an integer.
     #[inline]
     pub fn integer(&mut self, value: i64) {
         match value {
@@ -57,12 +58,12 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A count; beyond `i64::MAX` it is written as `i64::MAX`.
+    /// Writes a count; beyond `i64::MAX` it is written as `i64::MAX`.
     pub fn count(&mut self, value: u64) {
         self.integer(i64::try_from(value).unwrap_or(i64::MAX));
     }
 
-    /// A string of any bytes.
+    /// Writes a bulk string.
     #[inline]
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.bulk_inlined(bytes);
@@ -103,7 +104,7 @@ impl<'a> ReplyWriter<'a> {
         at
     }
 
-    /// The absence of a value.
+    /// Writes the null reply for a missing value.
     #[inline]
     pub fn null(&mut self) {
         self.out.extend_from_slice(match self.proto {
@@ -112,7 +113,7 @@ impl<'a> ReplyWriter<'a> {
         });
     }
 
-    /// The absence of an array.
+    /// Writes the null reply for a missing array.
     pub fn null_array(&mut self) {
         self.out.extend_from_slice(match self.proto {
             Proto::Resp2 => b"*-1\r\n",
@@ -120,13 +121,13 @@ impl<'a> ReplyWriter<'a> {
         });
     }
 
-    /// The start of an array of `length` replies.
+    /// Writes the start of an array of `length` replies.
     pub fn array(&mut self, length: usize) {
         self.number_line(b'*', length as i64);
     }
 
-    /// The start of a push message with `length` entries: a message that answers no command, or is one of several
-    /// replies to a command. RESP2 sends it as an array.
+    /// Writes the start of a push message with `length` entries: a message that answers no command, or is one of
+    /// several replies to a command. RESP2 sends it as an array.
     pub fn push(&mut self, length: usize) {
         match self.proto {
             Proto::Resp2 => self.array(length),
@@ -134,7 +135,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// The start of a map of `pairs` pairs: a key and a value reply each.
+    /// Writes the header of a map. The caller must then write a key and a value for each of the `pairs` pairs.
     pub fn map(&mut self, pairs: usize) {
         match self.proto {
             Proto::Resp2 => self.number_line(b'*', (pairs * 2) as i64),
@@ -142,7 +143,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// The start of a set of `length` replies.
+    /// Writes the start of a set of `length` replies.
     pub fn set(&mut self, length: usize) {
         match self.proto {
             Proto::Resp2 => self.number_line(b'*', length as i64),
@@ -150,8 +151,8 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A floating-point number, in the shortest form that parses back to the same value. Uses an exponent in the same
-    /// cases as C's `%.17g`.
+    /// Writes a floating-point number, in the shortest form that parses back to the same value. Uses an exponent in the
+    /// same cases as C's `%.17g`.
     pub fn double(&mut self, value: f64) {
         let text = if value.is_nan() {
             "nan".to_owned()
@@ -169,7 +170,7 @@ impl<'a> ReplyWriter<'a> {
         self.decimal(&text);
     }
 
-    /// A floating-point number that is already formatted as `text`.
+    /// Writes a floating-point number that is already formatted as `text`.
     pub fn decimal(&mut self, text: &str) {
         match self.proto {
             Proto::Resp2 => self.bulk(text.as_bytes()),
@@ -181,7 +182,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A truth value.
+    /// Writes a boolean.
     pub fn boolean(&mut self, value: bool) {
         match (self.proto, value) {
             (Proto::Resp2, _) => self.integer(i64::from(value)),
@@ -190,7 +191,7 @@ impl<'a> ReplyWriter<'a> {
         }
     }
 
-    /// A human-readable text, to be shown as it is.
+    /// Writes a human-readable text, to be shown as it is.
     pub fn verbatim(&mut self, text: &[u8]) {
         match self.proto {
             Proto::Resp2 => self.bulk(text),

@@ -1,4 +1,4 @@
-//! Applies agreed entries to the partition table.
+//! Applies committed Raft entries to the partition table.
 //!
 //! The rest of the system relies on every check here. The table must stay consistent even if a proposal arrives late,
 //! arrives twice, or comes from a deposed leader.
@@ -16,15 +16,15 @@ use std::sync::Arc;
 pub struct Applied {
     /// The table's version after the entry.
     pub version: TableVersion,
-    /// Changes that took effect.
+    /// The number of changes that took effect.
     pub applied: usize,
-    /// Changes that no longer fitted and had no effect.
+    /// The number of changes that were skipped because they no longer applied.
     pub skipped: usize,
 }
 
 impl Table {
-    /// Applies one agreed entry. Deterministic and total: a change that no longer fits is skipped
-    /// and counted.
+    /// Applies one committed Raft entry. This is deterministic and never fails: a change that no longer applies is
+    /// skipped and counted.
     pub fn apply(&mut self, entry: &[TableChange]) -> Applied {
         let applied = entry.iter().filter(|change| self.apply_change(change)).count();
         self.forget_eligible();
@@ -53,23 +53,24 @@ impl Table {
                 let live = self.is_live(*node);
                 let version = self.version.next();
                 self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
-                    let fits = live && !assignment.holds(*node) && assignment.ack_set().count() < HOLDERS_MAX;
-                    if fits {
+                    let applies =
+                        live && !assignment.holds(*node) && assignment.ack_set().count() < HOLDERS_MAX;
+                    if applies {
                         assignment.learners.push(*node);
                         assignment.since.insert(*node, version);
                     }
-                    fits
+                    applies
                 })
             }
             TableChange::RemoveLearner { partition, epoch, node } => {
                 self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
-                    let fits = take_learner(assignment, *node);
-                    if fits {
+                    let applies = take_learner(assignment, *node);
+                    if applies {
                         // The removed learner may be the only one that has the writes which the eligible replicas lack,
                         // so the partition can no longer be recovered from them.
                         assignment.eligible.clear();
                     }
-                    fits
+                    applies
                 })
             }
             TableChange::Complete { partition, epoch, node, since } => {
@@ -91,12 +92,12 @@ impl Table {
             TableChange::Handover { partition, epoch, to } => {
                 let live = self.is_live(*to);
                 self.in_epoch(*partition, *epoch).is_some_and(|assignment| {
-                    let fits = live && assignment.isr.contains(to) && assignment.primary != *to;
-                    if fits {
+                    let applies = live && assignment.isr.contains(to) && assignment.primary != *to;
+                    if applies {
                         assignment.primary = *to;
                         assignment.epoch = assignment.epoch.next();
                     }
-                    fits
+                    applies
                 })
             }
             TableChange::CancelHandover { partition, epoch } => {
@@ -108,24 +109,24 @@ impl Table {
             }
             TableChange::DefineMap(definition) => self.define_map(definition),
             TableChange::Shrunk => {
-                let fits = self.has_shrunk();
-                self.ever_three &= !fits;
-                fits
+                let applies = self.has_shrunk();
+                self.ever_three &= !applies;
+                applies
             }
             TableChange::NewIncarnation(incarnation) => {
-                let fits = *incarnation > self.incarnation;
-                if fits {
+                let applies = *incarnation > self.incarnation;
+                if applies {
                     self.incarnation = *incarnation;
                 }
-                fits
+                applies
             }
             TableChange::RaiseLevel(level) => {
-                // It is proposed only when all members support the level, so this build does, too.
-                let fits = *level > self.level && *level <= Level::NEWEST;
-                if fits {
+                // The leader only proposes a level that all members support, so this build should support it too.
+                let applies = *level > self.level && *level <= Level::NEWEST;
+                if applies {
                     self.level = *level;
                 }
-                fits
+                applies
             }
             TableChange::Notify(classes) => {
                 let is_new = self.notifications != *classes && self.level >= Level(3);
@@ -143,20 +144,20 @@ impl Table {
             }
             TableChange::SetReplicas(counts) => {
                 let CopyCounts { replicas, min_copies } = *counts;
-                let fits = *counts != self.settings.copies()
+                let applies = *counts != self.settings.copies()
                     && (1..=REPLICAS_MAX).contains(&replicas)
                     && (1..=replicas).contains(&min_copies);
-                if fits {
+                if applies {
                     (self.settings.replicas, self.settings.min_copies) = (replicas, min_copies);
                 }
-                fits
+                applies
             }
         }
     }
 
-    /// Removes eligible replicas that can no longer be recovered from: a write may now be acknowledged, or a read
-    /// served, without any learner, and no live node would know of it. Checked once per entry: primaries see only
-    /// whole entries.
+    /// Clears the eligible replicas of each partition whose primary may now acknowledge writes or serve reads without a
+    /// learner. Recovery from those replicas would no longer be safe. This runs once per Raft entry, because primaries
+    /// only see the result of whole entries.
     pub(super) fn forget_eligible(&mut self) {
         let needed = self.replicas_needed();
         for assignment in &mut self.partitions {
@@ -199,28 +200,28 @@ impl Table {
             }
         }
         self.members.insert(member.node, member);
-        self.note_three();
+        self.update_ever_three();
         true
     }
 
     fn set_status(&mut self, node: NodeId, status: MemberStatus) -> bool {
-        // A directory has one live process at a time.
+        // At most one live member may use a data directory.
         let is_superseded = status != MemberStatus::Down && self.has_successor(node);
         let Some(member) = self.members.get_mut(&node) else { return false };
-        let fits = member.status != status && may_become(member.status, status) && !is_superseded;
-        if fits {
+        let applies = member.status != status && may_become(member.status, status) && !is_superseded;
+        if applies {
             member.status = status;
-            self.note_three();
+            self.update_ever_three();
         }
-        fits
+        applies
     }
 
-    pub(super) fn note_three(&mut self) {
+    pub(super) fn update_ever_three(&mut self) {
         self.ever_three |= self.live_members().count() >= 3;
     }
 
-    /// Whether a cluster that once had three members is a small one now, and no member is down: the others left on
-    /// purpose.
+    /// Whether a cluster that once had three members now has fewer because members left on purpose. All remaining
+    /// members must be `Up`.
     pub fn has_shrunk(&self) -> bool {
         let all_up = self.members.values().all(|member| member.status == MemberStatus::Up);
         self.ever_three && self.settings.survival == Survival::Auto && self.members.len() < 3 && all_up
@@ -233,8 +234,8 @@ impl Table {
 
     fn remove_member(&mut self, node: NodeId) -> bool {
         let Some(member) = self.members.get(&node) else { return false };
-        let deserted = member.status == MemberStatus::Leaving && self.successors().next().is_none();
-        if deserted {
+        let has_no_successor = member.status == MemberStatus::Leaving && self.successors().next().is_none();
+        if has_no_successor {
             // No other member can take its replicas, but the node leaves anyway, so remove them from the table.
             let held = self.partitions.iter_mut().filter(|assignment| assignment.holds(node));
             for assignment in held.map(Arc::make_mut) {
@@ -248,7 +249,7 @@ impl Table {
         true
     }
 
-    /// Removes a member, and remembers that it was one.
+    /// Removes a member, and adds its id to `retired`.
     pub(super) fn retire(&mut self, node: NodeId) {
         self.members.remove(&node);
         self.stores.of.remove(&node);
@@ -275,36 +276,36 @@ impl Table {
             owners.push(node);
         }
         let Some(assignment) = self.partitions.get_mut(partition.index()) else { return false };
-        let fits = assignment.epoch == epoch;
-        if fits {
+        let applies = assignment.epoch == epoch;
+        if applies {
             let epoch = epoch.next();
             let begun = Assignment { epoch, origin: epoch, primary, isr: owners, ..Assignment::default() };
             *assignment = Arc::new(begun);
         }
-        fits
+        applies
     }
 
     fn complete(&mut self, partition: PartitionId, epoch: Epoch, node: NodeId, since: TableVersion) -> bool {
         // Ignore a report from a dead primary: the learner may already have been asked to seal.
-        let vouched = self.primary_is_live(partition) && self.is_live(node);
+        let are_live = self.primary_is_live(partition) && self.is_live(node);
         let needed = self.replicas_needed();
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
-            let fits =
-                vouched && assignment.attachment(node) == Some(since) && take_learner(assignment, node);
-            if fits {
+            let applies =
+                are_live && assignment.attachment(node) == Some(since) && take_learner(assignment, node);
+            if applies {
                 assignment.isr.push(node);
                 assignment.eligible.retain(|eligible| eligible.node != node);
                 if assignment.isr.len() >= needed {
-                    // Clear them now instead of at the end of the entry. The new replica has received writes that they
-                    // lack, and the same entry may remove it again.
+                    // Clear the eligible replicas now instead of at the end of the entry. They lack writes that the new
+                    // replica has received, and the same entry may remove the new replica again.
                     assignment.eligible.clear();
                 }
             }
-            fits
+            applies
         })
     }
 
-    /// Invariant (f): whether enough live in-sync replicas remain without `node`.
+    /// Whether enough live in-sync replicas remain without `node` (invariant f in `docs/replication.md`).
     fn may_remove(&self, partition: PartitionId, node: NodeId) -> bool {
         let Some(assignment) = self.assignment(partition) else { return false };
         let remaining = assignment.isr.iter().filter(|&&other| other != node && self.is_live(other)).count();
@@ -333,11 +334,11 @@ impl Table {
     ) -> bool {
         let live = isr.iter().all(|&node| self.is_live(node));
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
-            let fits = live
+            let applies = live
                 && isr.contains(&primary)
                 && is_distinct(isr)
                 && isr.iter().all(|node| assignment.isr.contains(node));
-            if fits {
+            if applies {
                 assignment.epoch = assignment.epoch.next();
                 assignment.primary = primary;
                 let left_out = std::mem::replace(&mut assignment.isr, isr.to_vec());
@@ -347,18 +348,18 @@ impl Table {
                 let left_out = left_out.into_iter().filter(|node| !isr.contains(node));
                 assignment.eligible.extend(left_out.map(|node| EligibleReplica { node, shared_until: last }));
             }
-            fits
+            applies
         })
     }
 
     fn recover(&mut self, partition: PartitionId, epoch: Epoch, primary: NodeId, accepted: bool) -> bool {
         let orphaned = self.is_dead(partition) && self.is_live(primary);
         self.in_epoch(partition, epoch).is_some_and(|assignment| {
-            let counted_on = !assignment.eligible.is_empty()
+            let is_candidate = !assignment.eligible.is_empty()
                 && (assignment.eligible.iter().any(|eligible| eligible.node == primary)
                     || assignment.learners.contains(&primary));
-            let fits = orphaned && (accepted || counted_on);
-            if fits {
+            let applies = orphaned && (accepted || is_candidate);
+            if applies {
                 assignment.epoch = assignment.epoch.next();
                 assignment.primary = primary;
                 assignment.isr = vec![primary];
@@ -366,7 +367,7 @@ impl Table {
                 assignment.since.clear();
                 assignment.eligible.clear();
             }
-            fits
+            applies
         })
     }
 
@@ -397,16 +398,16 @@ impl Table {
         absent: &[NodeId],
     ) -> bool {
         let were_in_sync = |held: &Assignment| absent.iter().all(|node| held.isr.contains(node));
-        let fits = self.level >= Level::DURABLE
+        let applies = self.level >= Level::DURABLE
             && is_distinct(absent)
             && self.assignment(partition).is_some_and(were_in_sync)
             && self.bring_back(partition, epoch, isr);
-        if fits && let Some(assignment) = self.in_epoch(partition, epoch.next()) {
+        if applies && let Some(assignment) = self.in_epoch(partition, epoch.next()) {
             assignment
                 .eligible
                 .extend(absent.iter().map(|&node| EligibleReplica { node, shared_until: last }));
         }
-        fits
+        applies
     }
 
     /// Exchanges the keys of two databases. Their primaries have stopped serving them in the present epochs.
@@ -417,10 +418,10 @@ impl Table {
             return false;
         }
         let partitions = self.places.partitions_of(databases, self.settings.partitions);
-        let fits = partitions.iter().zip(epochs).all(|(&partition, &epoch)| {
+        let applies = partitions.iter().zip(epochs).all(|(&partition, &epoch)| {
             self.primary_is_live(partition) && self.in_epoch(partition, epoch).is_some()
         });
-        if fits {
+        if applies {
             for (partition, epoch) in partitions.into_iter().zip(epochs) {
                 // Both databases may be in one partition.
                 if let Some(assignment) = self.in_epoch(partition, *epoch) {
@@ -432,7 +433,7 @@ impl Table {
             self.swaps.retain(|node, _| members.contains_key(node));
             self.swaps.insert(by, number);
         }
-        fits
+        applies
     }
 
     fn define_map(&mut self, definition: &MapDefinition) -> bool {
@@ -450,7 +451,7 @@ impl Table {
     }
 }
 
-/// A leaving member stays `Leaving` or becomes `Down`; everything else may change.
+/// Whether a member's status may change in this way. Only the change from `Leaving` to `Up` is forbidden.
 fn may_become(from: MemberStatus, to: MemberStatus) -> bool {
     !(from == MemberStatus::Leaving && to == MemberStatus::Up)
 }

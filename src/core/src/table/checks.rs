@@ -1,5 +1,5 @@
-//! Invariants of every partition table: checked by debug builds, tests and the simulator, and for tables from other
-//! nodes.
+//! The invariants of a partition table. Every table from another node is checked. Debug builds, tests and the simulator
+//! also check the tables that they produce.
 
 use super::apply::is_distinct;
 use super::stores::VOTERS_MAX;
@@ -13,7 +13,7 @@ impl Table {
     /// Checks what must be true of every table.
     ///
     /// # Errors
-    /// A description of the fault, for a human.
+    /// Returns a description of the violated invariant.
     pub fn checks(&self) -> Result<(), String> {
         self.check_whole()?;
         self.partition_ids().try_for_each(|partition| self.check_partition(partition))
@@ -23,7 +23,7 @@ impl Table {
     fn check_whole(&self) -> Result<(), String> {
         let count = self.settings.partitions;
         check(count.is_power_of_two() && count <= PARTITION_COUNT_MAX, || format!("{count} partitions"))?;
-        check(self.settings.replicas > 0, || "no copies at all".into())?;
+        check(self.settings.replicas > 0, || "the replica count is zero".into())?;
         let known = (Level::FIRST..=Level::NEWEST).contains(&self.level);
         check(known, || format!("this build doesn't support level {}", self.level))?;
         // The next version must not overflow.
@@ -32,19 +32,19 @@ impl Table {
             format!("{} assignments", self.partitions.len())
         })?;
         check(self.members.len() <= MEMBER_COUNT_MAX, || "too many members".into())?;
-        check(self.retired.len() <= RETIRED_COUNT_MAX, || "too many retired".into())?;
+        check(self.retired.len() <= RETIRED_COUNT_MAX, || "too many retired members".into())?;
         check(self.maps.len() <= MAP_COUNT_MAX, || "too many maps".into())?;
-        check(self.places.are_possible(), || "a database without a map".into())?;
+        check(self.places.is_valid(), || "a database without a map".into())?;
         check(self.swaps.len() <= MEMBER_COUNT_MAX, || "too many swaps".into())?;
         check(self.stores.voters.len() <= VOTERS_MAX, || "too many voters".into())?;
         let are_members = self.stores.of.keys().all(|node| self.members.contains_key(node));
         check(are_members, || "a data directory without a member".into())?;
         for (node, member) in &self.members {
-            check(*node == member.node, || format!("{node} filed under another id"))?;
+            check(*node == member.node, || format!("{node} is listed under another id"))?;
             check(!self.is_retired(*node), || format!("{node} is a removed member"))?;
             let zone_bytes = member.zone.as_ref().map_or(0, String::len);
             let named = member.name.len().max(zone_bytes) <= NAME_BYTES_MAX;
-            check(named, || format!("{node} has a name too long"))?;
+            check(named, || format!("{node} has a name that is too long"))?;
         }
         for (index, map) in self.maps.iter().enumerate() {
             let named = (1..=NAME_BYTES_MAX).contains(&map.name.len());
@@ -61,15 +61,15 @@ impl Table {
         if assignment.epoch == Epoch(0) {
             return match assignment.ack_set().count() {
                 0 => Ok(()),
-                _ => fail("copies before the first assignment"),
+                _ => fail("replicas before the first assignment"),
             };
         }
         let holders: Vec<_> = assignment.ack_set().collect();
         if !is_distinct(&holders) {
-            return fail("two copies on one node");
+            return fail("two replicas on one node");
         }
         if holders.len() > HOLDERS_MAX {
-            return fail("too many copies");
+            return fail("too many replicas");
         }
         let named = |learner| assignment.since.contains_key(learner);
         if assignment.since.len() != assignment.learners.len() || !assignment.learners.iter().all(named) {
@@ -82,7 +82,7 @@ impl Table {
             return fail("too many eligible replicas");
         }
         if !holders.iter().all(|node| self.members.contains_key(node)) {
-            return fail("a copy on a node that is no member");
+            return fail("a replica on a node that is not a member");
         }
         // The primary must be in sync, unless it has left the cluster as the last node with a replica.
         if self.members.contains_key(&assignment.primary) && !assignment.isr.contains(&assignment.primary) {
@@ -101,7 +101,7 @@ impl Table {
     /// passed the checks. Assignments that both tables share are only checked again if the members have changed.
     ///
     /// # Errors
-    /// A description of the fault, for a human.
+    /// Returns a description of the violated invariant.
     pub fn checks_after(&self, before: &Table) -> Result<(), String> {
         self.check_whole()?;
         let same_members = self.members.keys().eq(before.members.keys());

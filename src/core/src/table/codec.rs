@@ -13,14 +13,14 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// Fields of a table at the first level.
+/// The number of fields of a table at the first level.
 const FIELD_COUNT: usize = 9;
-/// Leading fields at later levels: the marker and the level.
+/// The number of leading fields at later levels: the marker and the level.
 const HEAD_COUNT: usize = 2;
-/// Trailing fields added in level 3.
-const THIRD_COUNT: usize = 3;
-/// Trailing fields added in level 4.
-const FOURTH_COUNT: usize = 1;
+/// The number of trailing fields added in level 3.
+const LEVEL_3_COUNT: usize = 3;
+/// The number of trailing fields added in level 4.
+const LEVEL_4_COUNT: usize = 1;
 
 impl Serialize for Table {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -42,8 +42,8 @@ impl Serialize for Table {
         } = self;
         let is_later = *level > Level::FIRST || incarnation.0 == 0;
         let head_count = if is_later { HEAD_COUNT } else { 0 };
-        let third_count = if *level >= Level(3) { THIRD_COUNT } else { 0 };
-        let fourth_count = if *level >= Level::DURABLE { FOURTH_COUNT } else { 0 };
+        let third_count = if *level >= Level(3) { LEVEL_3_COUNT } else { 0 };
+        let fourth_count = if *level >= Level::DURABLE { LEVEL_4_COUNT } else { 0 };
         let mut fields = serializer.serialize_tuple(head_count + FIELD_COUNT + third_count + fourth_count)?;
         if is_later {
             fields.serialize_element(&Incarnation(0))?;
@@ -72,7 +72,7 @@ impl Serialize for Table {
 
 impl<'de> Deserialize<'de> for Table {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Table, D::Error> {
-        deserializer.deserialize_tuple(HEAD_COUNT + FIELD_COUNT + THIRD_COUNT + FOURTH_COUNT, TableVisitor)
+        deserializer.deserialize_tuple(HEAD_COUNT + FIELD_COUNT + LEVEL_3_COUNT + LEVEL_4_COUNT, TableVisitor)
     }
 }
 

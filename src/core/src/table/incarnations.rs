@@ -60,7 +60,7 @@ impl Table {
         for member in self.members.values_mut().filter(|member| !survives(member.node)) {
             member.status = MemberStatus::Down;
         }
-        self.note_three();
+        self.update_ever_three();
         for partition in self.partition_ids() {
             // A live primary begins a new epoch: its log continues, but messages that were in flight don't count.
             let epoch = self.partitions[partition.index()].epoch;

@@ -27,7 +27,8 @@ impl Table {
         self.stores.of.get(&node).copied().unwrap_or(node.as_voter())
     }
 
-    /// The member that has a voter id: the live one if several processes of its directory are listed.
+    /// The member with this voter id. If the table lists several processes that used the same data directory, the live
+    /// one is returned.
     pub fn member_of(&self, voter: VoterId) -> Option<&Member> {
         self.processes_of(voter).max_by_key(|member| member.status != MemberStatus::Down)
     }
@@ -69,13 +70,13 @@ impl Table {
 
     /// Applies [`TableChange::NoteVoters`](super::TableChange::NoteVoters).
     pub(super) fn note_voters(&mut self, voters: &[VoterId]) -> bool {
-        let fits = self.level >= Level::DURABLE
+        let applies = self.level >= Level::DURABLE
             && voters.len() <= VOTERS_MAX
             && is_distinct(voters)
             && self.stores.voters != voters;
-        if fits {
+        if applies {
             self.stores.voters = voters.to_vec();
         }
-        fits
+        applies
     }
 }

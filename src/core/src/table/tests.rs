@@ -24,8 +24,8 @@ fn table(count: u64) -> Table {
     table
 }
 
-/// Regression: a leader whose entries committed late added a node of the earlier build in the entry after the one that
-/// raised the level.
+/// If entries commit late, the entry that admits a node of an older build may follow the entry that raises the level.
+/// That node must not be added.
 #[test]
 fn members_are_added_only_at_the_level_that_they_were_admitted_at() {
     let mut table = table(2);
@@ -38,7 +38,7 @@ fn members_are_added_only_at_the_level_that_they_were_admitted_at() {
     assert!(one(&mut table, TableChange::PutMember(leaving)), "members are still updated");
 }
 
-/// Applies one change as an entry of its own; whether it had an effect.
+/// Applies one change as a separate entry, and returns whether the change had an effect.
 fn one(table: &mut Table, change: TableChange) -> bool {
     let before = table.clone();
     let applied = table.apply(&[change]);
@@ -56,7 +56,7 @@ fn learner(id: u64) -> TableChange {
     TableChange::AddLearner { partition: P, epoch: Epoch(1), node: node(id) }
 }
 
-/// As reported by a primary that knows of the attachment.
+/// The change with which a primary reports that the learner `id` has completed its current attachment.
 fn complete(table: &Table, id: u64) -> TableChange {
     let since = table.partitions[0].attachment(node(id)).unwrap_or_default();
     TableChange::Complete { partition: P, epoch: Epoch(1), node: node(id), since }
@@ -71,7 +71,7 @@ fn down(id: u64) -> TableChange {
 }
 
 #[test]
-fn a_copy_attaches_then_completes_at_its_epoch_only() {
+fn a_learner_attaches_and_completes_only_at_its_epoch() {
     let mut table = table(3);
     assert!(
         !{
@@ -106,7 +106,7 @@ fn what_completed_an_earlier_attachment_completes_no_later_one() {
 }
 
 #[test]
-fn a_dead_primary_vouches_for_nobody() {
+fn a_dead_primary_cannot_complete_a_learner() {
     let mut table = table(3);
     assert!(one(&mut table, learner(3)));
     assert!(one(&mut table, down(1)));
@@ -117,7 +117,7 @@ fn a_dead_primary_vouches_for_nobody() {
 }
 
 #[test]
-fn copies_go_only_while_enough_remain() {
+fn replicas_are_removed_only_while_enough_remain() {
     let mut table = table(3);
     assert!(!one(&mut table, remove(2)), "one of two wanted");
     assert!(one(&mut table, learner(3)));
@@ -131,7 +131,7 @@ fn copies_go_only_while_enough_remain() {
 }
 
 #[test]
-fn the_dead_are_removed_while_somebody_lives() {
+fn dead_replicas_are_removed_only_while_a_live_one_remains() {
     let mut table = table(3);
     assert!(one(&mut table, down(2)));
     assert!(one(&mut table, remove(2)));
@@ -154,7 +154,7 @@ fn a_leaver_is_not_counted_on() {
 }
 
 #[test]
-fn who_is_named_is_not_forgotten() {
+fn a_member_in_an_assignment_is_not_removed() {
     let mut table = table(3);
     assert!(one(&mut table, down(2)));
     assert!(!one(&mut table, TableChange::RemoveMember(node(2))));
@@ -163,7 +163,7 @@ fn who_is_named_is_not_forgotten() {
 }
 
 #[test]
-fn a_handover_goes_to_a_live_copy_and_ends_the_epoch() {
+fn a_handover_goes_to_a_live_replica_and_ends_the_epoch() {
     let mut table = table(3);
     let to = |id, epoch| TableChange::Handover { partition: P, epoch: Epoch(epoch), to: node(id) };
     assert!(!one(&mut table, to(3, 1)), "no copy");
@@ -178,7 +178,7 @@ fn a_handover_goes_to_a_live_copy_and_ends_the_epoch() {
 }
 
 #[test]
-fn a_failover_stays_within_the_copies() {
+fn a_failover_stays_within_the_in_sync_replicas() {
     let mut table = table(4);
     let failover = |primary, isr: &[u64]| TableChange::Failover {
         partition: P,
@@ -200,7 +200,7 @@ fn a_failover_stays_within_the_copies() {
 }
 
 #[test]
-fn only_the_dead_are_given_up() {
+fn loss_is_accepted_only_for_offline_partitions() {
     let mut table = table(4);
     let accept = |primary| TableChange::AcceptLoss {
         partition: P,
@@ -220,7 +220,7 @@ fn only_the_dead_are_given_up() {
 }
 
 #[test]
-fn the_last_owner_may_leave_with_its_copies() {
+fn the_last_owner_may_leave_with_its_replicas() {
     let mut table = table(2);
     for id in [1, 2] {
         assert!(!one(&mut table, TableChange::RemoveMember(node(id))));
@@ -234,7 +234,7 @@ fn the_last_owner_may_leave_with_its_copies() {
 }
 
 #[test]
-fn three_at_once_are_remembered() {
+fn three_live_members_set_ever_three() {
     let mut table = table(2);
     assert!(one(&mut table, down(2)));
     assert!(one(&mut table, TableChange::PutMember(member(3))));
@@ -334,8 +334,8 @@ fn the_checks_see_what_is_wrong() {
     assert!(spoil(|t| t.version = TableVersion(0)).checks_after(&good).is_err());
 }
 
-/// Partition 0 on nodes 1 and 2, of which one is removed from the in-sync set while 3 is attached
-/// as a learner: node 1 with `by_failover`, otherwise 2.
+/// Builds a table in which partition 0 was on nodes 1 and 2, and has node 3 as a learner. Node 1 has left the in-sync
+/// set if `by_failover` is true, and node 2 otherwise.
 fn exposed(last: Sequence, by_failover: bool) -> Table {
     let mut table = table(3);
     let (from, left) = if by_failover { (1, 2) } else { (2, 1) };
@@ -358,7 +358,7 @@ fn exposed(last: Sequence, by_failover: bool) -> Table {
 }
 
 #[test]
-fn who_is_counted_out_is_remembered_while_only_learners_take_writes() {
+fn a_removed_replica_stays_eligible_while_writes_need_a_learner() {
     let table = exposed(Sequence(9), false);
     let eligible = &table.partitions[0].eligible;
     assert_eq!(eligible[..], [EligibleReplica { node: node(2), shared_until: Sequence(u64::MAX) }]);
@@ -382,12 +382,12 @@ fn who_is_counted_out_is_remembered_while_only_learners_take_writes() {
 }
 
 #[test]
-fn a_former_copy_is_forgotten_once_writes_may_be_missing_from_it() {
-    // No learner has the writes since then.
+fn an_eligible_replica_is_forgotten_once_it_may_lack_writes() {
+    // Once the learner is removed, no learner has the writes that the eligible replica lacks.
     let mut table = exposed(Sequence(9), false);
     assert!(one(&mut table, TableChange::RemoveLearner { partition: P, epoch: Epoch(1), node: node(3) }));
     assert!(table.partitions[0].eligible.is_empty());
-    // The same if another learner follows at once: it lacks the records of the first one.
+    // A second learner that is added at once doesn't help, because it lacks the records of the first learner.
     let mut table = exposed(Sequence(9), false);
     let swap = [
         TableChange::RemoveLearner { partition: P, epoch: Epoch(1), node: node(3) },
@@ -395,12 +395,13 @@ fn a_former_copy_is_forgotten_once_writes_may_be_missing_from_it() {
     ];
     assert_eq!(table.apply(&swap).applied, 2);
     assert!(table.partitions[0].eligible.is_empty());
-    // Two complete copies acknowledge writes without any other node.
+    // Two in-sync replicas acknowledge writes without any other node.
     let mut table = exposed(Sequence(9), false);
     let change = complete(&table, 3);
     assert!(one(&mut table, change));
     assert!(table.partitions[0].eligible.is_empty());
-    // The same if the new replica is removed again in the same entry, because it received writes before.
+    // The eligible replica is also forgotten if the same entry removes the new replica again, which has already
+    // received writes.
     let mut table = exposed(Sequence(9), false);
     let swap = [
         complete(&table, 3),
@@ -417,7 +418,7 @@ fn a_former_copy_is_forgotten_once_writes_may_be_missing_from_it() {
 }
 
 #[test]
-fn recovery_is_for_dead_partitions_and_those_that_are_counted_on() {
+fn recovery_needs_an_offline_partition_and_a_listed_replica() {
     let recover = |epoch, who, accepted| TableChange::Recover {
         partition: P,
         epoch: Epoch(epoch),
@@ -446,7 +447,7 @@ fn recovery_is_for_dead_partitions_and_those_that_are_counted_on() {
 }
 
 #[test]
-fn tables_that_nothing_leads_to_are_none() {
+fn impossible_tables_are_refused() {
     let sound = table(3);
     assert_eq!(sound.checks(), Ok(()));
     let refused = |change: fn(&mut Table)| {
@@ -454,7 +455,7 @@ fn tables_that_nothing_leads_to_are_none() {
         change(&mut table);
         assert!(table.checks().is_err(), "{table:?}");
     };
-    // Found by fuzzing: a table of no partitions passed, and clients could not read it.
+    // Clients could not read a table without partitions.
     refused(|table| {
         table.settings.partitions = 0;
         table.partitions.clear();

@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
 
 /// Clocks that differ by at most this many milliseconds are not adjusted, because network latency would add more error
 /// than the adjustment removes.
-const AGREE_MS: i64 = 250;
+const TOLERANCE_MS: i64 = 250;
 /// The smallest change of the wall clock relative to the boot-time clock that counts as a step, in milliseconds.
 const STEP_MS_MIN: i64 = 20;
 /// Answers with a longer round trip are discarded as too inaccurate, in microseconds.
@@ -25,45 +25,45 @@ const ANSWER_US_MAX: u64 = 1_000_000;
 /// The stricter round-trip limit for answers that adjust the time of a running member, in microseconds.
 const COMPARED_ANSWER_US_MAX: u64 = 200_000;
 /// How long a received time is used, in microseconds.
-const HEARD_US: u64 = 60_000_000;
-/// A node that is ahead slows its time by `1 / SLOWER`.
-const SLOWER: u64 = 8;
+const SAMPLE_AGE_US_MAX: u64 = 60_000_000;
+/// A node that is ahead slows its time by `1 / SLEW_DIVISOR`.
+const SLEW_DIVISOR: u64 = 8;
 
 /// How far a wall clock is ahead of the boot-time clock of this machine, in milliseconds.
 fn offset_ms(wall_ms: u64, mono_us: u64) -> i64 {
     wall_ms.cast_signed() - (mono_us / 1_000).cast_signed()
 }
 
-/// The time of another node, as received.
+/// A clock reading that another node has sent.
 #[derive(Clone, Copy, Debug)]
-struct Heard {
+struct ClockSample {
     /// The other node's time minus this machine's boot-time clock.
     offset_ms: i64,
     /// The cluster that the time belongs to; 0 if the other node reported its own wall clock.
     incarnation: Incarnation,
     at_us: u64,
-    took_us: u64,
+    round_trip_us: u64,
 }
 
 /// Converts the boot-time clock to cluster time. The cluster time was `from_ms` at the boot time `from_us`, and runs
 /// slowly until `slow_until_us`.
 #[derive(Clone, Copy, Debug)]
-struct Count {
+struct ClockMapping {
     from_us: u64,
     from_ms: u64,
     slow_until_us: u64,
 }
 
-impl Count {
-    fn new(mono_us: u64, offset_ms: i64) -> Count {
+impl ClockMapping {
+    fn new(mono_us: u64, offset_ms: i64) -> ClockMapping {
         let from_ms = (mono_us / 1_000).saturating_add_signed(offset_ms);
-        Count { from_us: mono_us, from_ms, slow_until_us: 0 }
+        ClockMapping { from_us: mono_us, from_ms, slow_until_us: 0 }
     }
 
     fn at(&self, mono_us: u64) -> u64 {
         let elapsed_us = mono_us.saturating_sub(self.from_us);
         let slow_us = elapsed_us.min(self.slow_until_us.saturating_sub(self.from_us));
-        self.from_ms + (elapsed_us - slow_us / SLOWER) / 1_000
+        self.from_ms + (elapsed_us - slow_us / SLEW_DIVISOR) / 1_000
     }
 }
 
@@ -71,31 +71,31 @@ impl Count {
 #[derive(Debug, Default)]
 pub struct ClusterTime {
     /// `None` until the machine's clocks have been read; until then, readings are used unchanged.
-    count: Option<Count>,
+    mapping: Option<ClockMapping>,
     /// The cluster whose time this is. While it is `None`, the time follows the local wall clock, including its steps.
     cluster: Option<Incarnation>,
     /// The machine's wall clock minus its boot-time clock, at the last reading.
     machine_offset_ms: Option<i64>,
     /// The nodes with an unanswered time request, and when each request was sent.
     asked: BTreeMap<NodeId, u64>,
-    heard: BTreeMap<NodeId, Heard>,
+    samples: BTreeMap<NodeId, ClockSample>,
 }
 
 impl ClusterTime {
     /// Returns `reading` with its wall time replaced by the cluster's time.
     pub fn read(&self, reading: Now) -> Now {
-        match &self.count {
-            Some(count) => Now { wall_ms: count.at(reading.mono_us), ..reading },
+        match &self.mapping {
+            Some(mapping) => Now { wall_ms: mapping.at(reading.mono_us), ..reading },
             None => reading,
         }
     }
 
-    /// Processes a reading of the machine's clocks. Returns by how many milliseconds the wall clock was stepped since
-    /// the last one, if it was.
+    /// Processes a reading of the machine's clocks. If the wall clock was stepped since the previous reading, returns
+    /// the size of the step in milliseconds.
     pub fn notice(&mut self, reading: Now) -> Option<i64> {
         let offset_ms = offset_ms(reading.wall_ms, reading.mono_us);
         if self.cluster.is_none() {
-            self.count = Some(Count::new(reading.mono_us, offset_ms));
+            self.mapping = Some(ClockMapping::new(reading.mono_us, offset_ms));
         }
         let before_ms = self.machine_offset_ms.replace(offset_ms)?;
         let step_ms = offset_ms - before_ms;
@@ -126,12 +126,12 @@ impl ClusterTime {
     pub fn begin(&mut self, now: Now, incarnation: Incarnation) {
         self.cluster = Some(incarnation);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
-        let mut offsets_ms: Vec<i64> = self.lately_heard(now).map(|heard| heard.offset_ms).collect();
+        let mut offsets_ms: Vec<i64> = self.recent_samples(now).map(|sample| sample.offset_ms).collect();
         offsets_ms.push(own_ms);
         offsets_ms.sort_unstable();
         let (low, high) = (offsets_ms[(offsets_ms.len() - 1) / 2], offsets_ms[offsets_ms.len() / 2]);
         // With two nodes there is no way to tell which clock is right, so the node keeps its own.
-        self.set(now, agreed(own_ms, own_ms.clamp(low, high), 0));
+        self.set(now, choose_offset(own_ms, own_ms.clamp(low, high), 0));
     }
 
     /// Resumes a cluster's time after a restart. That time was `ahead_ms` ahead of the machine's wall clock, and had
@@ -142,33 +142,36 @@ impl ClusterTime {
         self.set(now, own_ms.saturating_add(ahead_ms).max(offset_ms(latest_ms, now.mono_us)));
     }
 
-    /// Adopts the time of the cluster of `incarnation`, as received from a member. False if none has sent it.
+    /// Adopts the time that a member of the cluster of `incarnation` has sent. Returns false if no member has sent its
+    /// time.
     pub fn join(&mut self, now: Now, incarnation: Incarnation) -> bool {
-        let told = self.lately_heard(now).filter(|heard| heard.incarnation == incarnation);
-        let Some(&Heard { offset_ms, took_us, .. }) = told.min_by_key(|heard| heard.took_us) else {
+        let samples = self.recent_samples(now).filter(|sample| sample.incarnation == incarnation);
+        let Some(&ClockSample { offset_ms, round_trip_us, .. }) =
+            samples.min_by_key(|sample| sample.round_trip_us)
+        else {
             return false;
         };
         self.cluster = Some(incarnation);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms);
-        self.set(now, agreed(own_ms, offset_ms, took_us));
+        self.set(now, choose_offset(own_ms, offset_ms, round_trip_us));
         true
     }
 
     /// Like [`ClusterTime::join`], for a `member` that runs the first release, which doesn't answer time requests. Uses
     /// the time from the member's hello if there is one, and otherwise the local wall clock, as that release does.
     pub fn join_unasked(&mut self, now: Now, member: NodeId, incarnation: Incarnation) {
-        let heard = self.heard.get(&member);
+        let sample = self.samples.get(&member);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
-        let offset_ms = heard.map_or(own_ms, |heard| heard.offset_ms);
+        let offset_ms = sample.map_or(own_ms, |sample| sample.offset_ms);
         self.cluster = Some(incarnation);
-        self.set(now, agreed(own_ms, offset_ms, 0));
+        self.set(now, choose_offset(own_ms, offset_ms, 0));
     }
 
     /// Records `wall_ms`, the cluster time that `member` sent in its hello.
     pub fn greeted(&mut self, now: Now, member: NodeId, incarnation: Incarnation, wall_ms: u64) {
         let offset_ms = offset_ms(wall_ms, now.mono_us);
-        let heard = Heard { offset_ms, incarnation, at_us: now.mono_us, took_us: ANSWER_US_MAX };
-        self.heard.insert(member, heard);
+        let sample = ClockSample { offset_ms, incarnation, at_us: now.mono_us, round_trip_us: ANSWER_US_MAX };
+        self.samples.insert(member, sample);
     }
 
     /// Moves this node's time towards the median of its own time and the times received from other members. Of two
@@ -176,27 +179,29 @@ impl ClusterTime {
     /// how many milliseconds the time jumped forward.
     pub fn compare(&mut self, now: Now, incarnation: Incarnation) -> i64 {
         let own_ms = offset_ms(now.wall_ms, now.mono_us);
-        let told = self.lately_heard(now).filter(|heard| {
-            heard.took_us <= COMPARED_ANSWER_US_MAX && heard.incarnation.same_lineage(incarnation)
+        let samples = self.recent_samples(now).filter(|sample| {
+            sample.round_trip_us <= COMPARED_ANSWER_US_MAX && sample.incarnation.same_lineage(incarnation)
         });
-        let mut offsets_ms: Vec<i64> = told.map(|heard| heard.offset_ms).collect();
+        let mut offsets_ms: Vec<i64> = samples.map(|sample| sample.offset_ms).collect();
         offsets_ms.push(own_ms);
         offsets_ms.sort_unstable();
         let ahead_ms = offsets_ms[offsets_ms.len() / 2] - own_ms;
-        if ahead_ms > AGREE_MS {
+        if ahead_ms > TOLERANCE_MS {
             self.set(now, own_ms + ahead_ms);
             return ahead_ms;
         }
-        if ahead_ms < -AGREE_MS && self.cluster.is_some() {
-            let slow_us = ahead_ms.unsigned_abs() * 1_000 * SLOWER;
-            self.count =
-                Some(Count { slow_until_us: now.mono_us + slow_us, ..Count::new(now.mono_us, own_ms) });
+        if ahead_ms < -TOLERANCE_MS && self.cluster.is_some() {
+            let slow_us = ahead_ms.unsigned_abs() * 1_000 * SLEW_DIVISOR;
+            self.mapping = Some(ClockMapping {
+                slow_until_us: now.mono_us + slow_us,
+                ..ClockMapping::new(now.mono_us, own_ms)
+            });
         }
         0
     }
 
     fn set(&mut self, now: Now, offset_ms: i64) {
-        self.count = Some(Count::new(now.mono_us, offset_ms));
+        self.mapping = Some(ClockMapping::new(now.mono_us, offset_ms));
     }
 
     /// Returns whether to ask `node` for its time now, and if so records the request. Returns false while an earlier
@@ -228,10 +233,10 @@ impl ClusterTime {
             return false;
         }
         self.asked.remove(&node);
-        let took_us = now_us.saturating_sub(asked_us);
-        if took_us <= ANSWER_US_MAX {
-            let offset_ms = offset_ms(wall_ms, now_us) + (took_us / 2_000).cast_signed();
-            self.heard.insert(node, Heard { offset_ms, incarnation, at_us: now_us, took_us });
+        let round_trip_us = now_us.saturating_sub(asked_us);
+        if round_trip_us <= ANSWER_US_MAX {
+            let offset_ms = offset_ms(wall_ms, now_us) + (round_trip_us / 2_000).cast_signed();
+            self.samples.insert(node, ClockSample { offset_ms, incarnation, at_us: now_us, round_trip_us });
         }
         true
     }
@@ -239,19 +244,19 @@ impl ClusterTime {
     /// Forgets the request to `node` and its last answer, because the link was lost.
     pub fn forget(&mut self, node: NodeId) {
         self.asked.remove(&node);
-        self.heard.remove(&node);
+        self.samples.remove(&node);
     }
 
-    fn lately_heard(&self, now: Now) -> impl Iterator<Item = &Heard> {
-        self.heard.values().filter(move |heard| now.mono_us <= heard.at_us + HEARD_US)
+    fn recent_samples(&self, now: Now) -> impl Iterator<Item = &ClockSample> {
+        self.samples.values().filter(move |sample| now.mono_us <= sample.at_us + SAMPLE_AGE_US_MAX)
     }
 }
 
 /// Chooses between two clock offsets. Keeps `own_ms` if both agree within the accuracy of an answer that took
-/// `took_us`, and otherwise returns `other_ms`.
-fn agreed(own_ms: i64, other_ms: i64, took_us: u64) -> i64 {
+/// `round_trip_us`, and otherwise returns `other_ms`.
+fn choose_offset(own_ms: i64, other_ms: i64, round_trip_us: u64) -> i64 {
     let apart_ms = (own_ms - other_ms).unsigned_abs();
-    if apart_ms <= AGREE_MS.unsigned_abs() + took_us / 2_000 { own_ms } else { other_ms }
+    if apart_ms <= TOLERANCE_MS.unsigned_abs() + round_trip_us / 2_000 { own_ms } else { other_ms }
 }
 
 #[cfg(test)]
@@ -303,7 +308,7 @@ mod tests {
             (HOUR_MS, vec![0, 10], 10),
             (0, vec![0, HOUR_MS], 0),
             (100, vec![0, 0], 100),
-            // Nothing says which of two is right.
+            // With two nodes, there is no way to tell which clock is right.
             (HOUR_MS, vec![0], HOUR_MS),
             (HOUR_MS, vec![], HOUR_MS),
         ] {

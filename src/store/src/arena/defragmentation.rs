@@ -43,10 +43,10 @@ impl Arena {
             .filter(|&(bytes, _)| bytes * 8 <= BLOCK_BYTES as u64 * 7)
             .collect();
         blocks.sort_unstable();
-        let mut room = Room::of(self);
+        let mut free_space = FreeSpace::of(self);
         for (_, block) in blocks {
-            if let Some(left) = room.without(self, block) {
-                room = left;
+            if let Some(left) = free_space.without(self, block) {
+                free_space = left;
                 self.drain(block);
             }
         }
@@ -72,24 +72,24 @@ impl Arena {
     }
 }
 
-/// The free room in the blocks that stay, for planning which blocks to drain.
+/// The free space in the blocks that are not being drained. It is used to plan which further blocks can be drained.
 #[derive(Clone)]
-struct Room {
+struct FreeSpace {
     /// Free slots by class.
     slots: Vec<i64>,
     vacant_pages: i64,
 }
 
-impl Room {
-    fn of(arena: &Arena) -> Room {
+impl FreeSpace {
+    fn of(arena: &Arena) -> FreeSpace {
         let free_slots = |page: &u32| arena.pages[*page as usize].free_slots();
-        let slots = |class: usize| arena.with_room[class].iter().map(free_slots).sum();
-        Room { slots: (0..CLASS_COUNT).map(slots).collect(), vacant_pages: arena.vacant.len() as i64 }
+        let slots = |class: usize| arena.partial_pages[class].iter().map(free_slots).sum();
+        FreeSpace { slots: (0..CLASS_COUNT).map(slots).collect(), vacant_pages: arena.vacant.len() as i64 }
     }
 
-    /// The room that is left after draining a block: without its own free slots, and without the
-    /// slots that its entries need elsewhere. `None` if there is not enough.
-    fn without(&self, arena: &Arena, block: usize) -> Option<Room> {
+    /// The free space that would remain after draining `block`. The block's free slots are lost, and its entries need
+    /// slots elsewhere. Returns `None` if the entries would not fit.
+    fn without(&self, arena: &Arena, block: usize) -> Option<FreeSpace> {
         let mut left = self.clone();
         left.vacant_pages -=
             pages_of(block).filter(|&page| arena.vacant.contains(&(page as u32))).count() as i64;

@@ -1,4 +1,4 @@
-//! The packed encoding of elements, used in small collections, in the pieces of large ones, and in records.
+//! The packed encoding of elements, used in small collections, in the leaves of large ones, and in records.
 //!
 //! Elements follow each other directly. Each consists of `name_len << 2 | flags` and `value_len` as varints,
 //! `expire_at_ms u48` (little-endian) if the `EXPIRES` flag is set, the name, and the value. The `REMOVED` flag marks
@@ -28,7 +28,7 @@ pub struct Element<'a> {
     pub name: &'a [u8],
     /// The value of the field; empty for a member.
     pub value: &'a [u8],
-    /// Absolute expiry in wall milliseconds, [`EXPIRY_MS_MAX`] at most; 0 is never.
+    /// Absolute expiry in wall milliseconds, [`EXPIRY_MS_MAX`] at most; 0 means never.
     pub expire_at_ms: u64,
 }
 
@@ -59,7 +59,7 @@ impl<'a> Element<'a> {
         self.hash_with(name_hash(self.name))
     }
 
-    /// As [`Element::hash`], where the [`name_hash`] is known.
+    /// Like [`Element::hash`], where the [`name_hash`] is known.
     #[inline]
     pub fn hash_with(&self, name_hash: u64) -> u64 {
         xxh3_64_with_seed(self.value, name_hash ^ self.expire_at_ms.rotate_left(32))
@@ -94,14 +94,14 @@ pub fn sort_key_of(order: Order, name: &[u8]) -> SortKey {
     SortKey::from_slice(sort_key_in(order, name, &mut [0; 8]))
 }
 
-/// Like [`sort_key_of`], but without copying: returns `name` itself, or its hash written to `room`.
+/// Like [`sort_key_of`], but without copying: returns `name` itself, or its hash written to `scratch`.
 #[inline]
-pub fn sort_key_in<'n>(order: Order, name: &'n [u8], room: &'n mut [u8; 8]) -> &'n [u8] {
+pub fn sort_key_in<'n>(order: Order, name: &'n [u8], scratch: &'n mut [u8; 8]) -> &'n [u8] {
     if order == Order::Name {
         return name;
     }
-    *room = hashed_sort_key(name);
-    room
+    *scratch = hashed_sort_key(name);
+    scratch
 }
 
 /// The sort key at which a scan cursor continues; cursor 0 is the start.
@@ -199,7 +199,7 @@ pub fn len_of(change: &Change<'_>) -> usize {
 #[inline(always)]
 pub fn encode<'a>(change: &Change<'a>, header: &'a mut Header) -> [&'a [u8]; 3] {
     match *change {
-        // Most elements: each length takes a byte.
+        // Fast path for most elements, whose lengths each fit into one byte.
         Change::Put(Element { name, value, expire_at_ms: 0 })
             if name.len() << FLAG_BITS | value.len() < 0x80 =>
         {
@@ -247,11 +247,11 @@ pub fn push(change: &Change<'_>, out: &mut Vec<u8>) {
     out.extend_from_slice(value);
 }
 
-/// Takes the next element; `None` at the end, or if the bytes are no element.
+/// Decodes the next change and advances `rest`. Returns `None` at the end, or if the bytes are malformed.
 #[inline(always)]
 fn take<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
     match **rest {
-        // Most elements: each length takes a byte.
+        // Fast path for most elements, whose lengths each fit into one byte.
         [head @ 0..0x80, value_len @ 0..0x80, ..] if usize::from(head) & (EXPIRES | REMOVED) == 0 => {
             let (name, tail) = rest[2..].split_at_checked(usize::from(head >> FLAG_BITS))?;
             let (value, tail) = tail.split_at_checked(usize::from(value_len))?;
@@ -268,7 +268,7 @@ fn take<'a>(rest: &mut &'a [u8]) -> Option<Change<'a>> {
     }
 }
 
-/// Takes the next element of a piece. Pieces contain no removals.
+/// Takes the next element of a leaf. Leaves contain no removals.
 #[inline(always)]
 pub fn take_element<'a>(rest: &mut &'a [u8]) -> Option<Element<'a>> {
     match take(rest)? {
@@ -355,7 +355,7 @@ pub fn is_valid(mut bytes: &[u8]) -> bool {
     true
 }
 
-/// The elements in a piece.
+/// The elements in a leaf.
 pub fn elements(bytes: &[u8]) -> impl Iterator<Item = Element<'_>> {
     changes(bytes).filter_map(|change| match change {
         Change::Put(element) => Some(element),
@@ -364,7 +364,7 @@ pub fn elements(bytes: &[u8]) -> impl Iterator<Item = Element<'_>> {
 }
 
 /// Returns the number of elements, and their earliest expiry rounded up to wall seconds.
-pub fn survey(bytes: &[u8]) -> (usize, u32) {
+pub fn count_and_due_s(bytes: &[u8]) -> (usize, u32) {
     elements(bytes).fold((0, NEVER_S), |(count, first_s), element| match element.expire_at_ms {
         0 => (count + 1, first_s),
         ms => (count + 1, first_s.min(due_s(ms))),
@@ -374,11 +374,11 @@ pub fn survey(bytes: &[u8]) -> (usize, u32) {
 /// The element with this name, and its byte range.
 #[inline]
 pub fn find<'a>(bytes: &'a [u8], name: &[u8]) -> Option<(Range<usize>, Element<'a>)> {
-    let (sort_key, found) = seek(Order::Hash, bytes, name);
-    found.map(|element| (sort_key, element))
+    let (range, found) = seek(Order::Hash, bytes, name);
+    found.map(|element| (range, element))
 }
 
-/// Looks up a name in a piece of a large collection. Returns the element's byte range and the element, or else an empty
+/// Looks up a name in a leaf of a large collection. Returns the element's byte range and the element, or else an empty
 /// range at the offset where it would be inserted.
 #[inline(always)]
 pub fn seek<'a>(order: Order, bytes: &'a [u8], name: &[u8]) -> (Range<usize>, Option<Element<'a>>) {
@@ -414,7 +414,7 @@ pub fn is_before(name: &[u8], other: &[u8]) -> bool {
     }
 }
 
-/// The digest of the elements in a piece, whatever their order.
+/// The digest of the elements in a leaf, whatever their order.
 #[inline(never)] // So that the path of strings, which have no elements, is short.
 pub fn digest(bytes: &[u8]) -> u64 {
     elements(bytes).fold(0, |sum, element| sum.wrapping_add(element.hash()))
@@ -452,9 +452,9 @@ mod tests {
         written.iter().for_each(|change| push(change, &mut bytes));
         assert!(changes(&bytes).eq(written));
         assert!(is_valid(&bytes) && !is_valid(&bytes[..bytes.len() - 1]));
-        let (sort_key, element) = find(&bytes, b"a").expect("it is there");
+        let (range, element) = find(&bytes, b"a").expect("it is there");
         assert_eq!((element.value, find(&bytes, b"gone")), (&long[..], None));
-        assert!(changes(&bytes[sort_key]).eq([written[2]]));
+        assert!(changes(&bytes[range]).eq([written[2]]));
         let cut: Vec<usize> = parts(&bytes, 100).map(|part| changes(part).count()).collect();
         assert_eq!(cut, [3, 1, 1]);
         assert_eq!(parts(&bytes, 100).collect::<Vec<_>>().concat(), bytes);
@@ -462,7 +462,7 @@ mod tests {
 
     /// The encoding must stay stable, because nodes that run other builds read it.
     #[test]
-    fn elements_have_the_bytes_that_are_noted() {
+    fn the_encoding_of_elements_is_stable() {
         let mut bytes = Vec::new();
         push(&Change::Put(Element::new(b"name", b"v")), &mut bytes);
         push(&Change::Put(Element { name: b"n", value: b"", expire_at_ms: 0x0605_0403_0201 }), &mut bytes);

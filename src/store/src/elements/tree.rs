@@ -1,17 +1,17 @@
-//! A large collection: a shallow tree whose leaves are pieces of packed elements, in the [`Order`] of the collection.
+//! A large collection: a shallow tree whose leaves hold packed elements, in the [`Order`] of the collection.
 //!
-//! A *piece* holds the elements whose places (sort keys) lie between its own lower bound and that of the next piece. Up
-//! to [`GROUP_LEN_MAX`] pieces form a *group*. A change therefore moves bytes only within one piece, and occasionally
-//! splits or merges pieces. An element's place never changes, so scans and snapshots can resume from a place.
+//! A *leaf* holds the elements whose sort keys lie between its own lower bound and that of the next leaf. Up to
+//! [`GROUP_LEN_MAX`] leaves form a *group*. A change therefore moves bytes only within one leaf, and occasionally
+//! splits or merges leaves. An element's sort key never changes, so scans and snapshots can resume from a sort key.
 //!
-//! Pieces are copy-on-write: clones of a collection share them until one clone changes.
+//! Leaves are copy-on-write: clones of a collection share them until one clone changes.
 
 use super::packed::{self, Change, Element};
 use super::{Changed, LEAF_BYTES_MAX, Order, SortKey};
 use crate::ScanLimit;
 use crate::due::NEVER_S;
 use arrayvec::ArrayVec;
-use bound::{Bound, Sought};
+use bound::{Bound, SearchKey};
 use buffer::OVERHEAD_BYTES;
 use expiry::Expiries;
 use leaf::Leaf;
@@ -36,29 +36,29 @@ mod sizes;
 #[cfg(test)]
 mod tests;
 
-pub use bulk_load::BUILT_BYTES_MIN;
+pub use bulk_load::BULK_LOAD_BYTES_MIN;
 pub use iter::Iter;
 use prefetch::HINTS_MAX;
 pub use prefetch::Hint;
 
-/// Pieces of lists are larger, to offset the ten bytes that each item's name adds.
+/// Leaves of lists are larger, to offset the ten bytes that each item's name adds.
 const LIST_LEAF_BYTES_MAX: usize = 2 * LEAF_BYTES_MAX;
-/// The most list items that are removed in one batch. They are adjacent, so batches lose nothing. Other collections
-/// take all consecutive removals as one batch, because the names must be sorted first.
+/// The most list items that are removed in one batch. The items are adjacent, so a larger batch would not be faster.
+/// Other collections take all consecutive removals as one batch, because the names must be sorted first.
 const ITEMS_MAX: usize = 4_096;
 const GROUP_LEN_MAX: usize = 128;
-/// Looking at this many pieces takes as long as freeing one.
-const LEAVES_PASSED: usize = 16;
+/// Skipping this many shared leaves takes as long as freeing one leaf.
+const LEAVES_SKIPPED_PER_FREE: usize = 16;
 
 #[derive(Clone, Debug)]
 struct Group {
-    /// The lower bound of its first piece.
+    /// The lower bound of the group's first leaf.
     from: Bound,
     count: usize,
-    /// The sum of its elements' hashes.
+    /// The sum of the hashes of the group's elements.
     digest: u64,
     expiries: Expiries,
-    /// Never empty.
+    /// The group's leaves. There is always at least one.
     leaves: Arc<Vec<Leaf>>,
 }
 
@@ -95,28 +95,28 @@ impl Index {
 #[derive(Clone, Debug)]
 pub struct Elements {
     order: Order,
-    /// A piece with several elements is split when it exceeds this many bytes.
+    /// A leaf with several elements is split when it exceeds this many bytes.
     leaf_bytes_max: usize,
     groups: Vec<Group>,
     count: usize,
     /// The sum of the elements' hashes.
     digest: u64,
-    /// Bytes of memory that the pieces take.
+    /// The memory that the leaves use, in bytes.
     bytes: u64,
     /// A sorted set's second index, which orders the same elements by score.
     ranking: Option<Box<Elements>>,
     index: Index,
-    /// Groups that a cut has detached and that are not freed yet. They count towards `bytes`, but not `count` or
-    /// `digest`.
+    /// Groups that a range delete has detached and that are not freed yet. They count towards `bytes`, but not `count`
+    /// or `digest`.
     detached: Vec<Group>,
-    /// The number of elements in `cut`.
+    /// The number of elements in `detached`.
     lazy_free_count: usize,
     /// The earliest expiry of any element, rounded up to wall seconds. During [`Elements::change`] it may be too early.
     due_s: u32,
     is_due_too_early: bool,
     /// Every element, present or past, has fewer than `2^longest_bits` bytes of name and value.
     longest_bits: u8,
-    /// The indexes of the group and the piece that the next lookup tries first, set by the last lookup or by
+    /// The indexes of the group and the leaf that the next lookup tries first, set by the last lookup or by
     /// prefetching.
     expected: Cell<(usize, usize)>,
 }
@@ -159,7 +159,7 @@ fn member_of<'a>(entry: &Element<'a>) -> Element<'a> {
 }
 
 impl Group {
-    /// A group of these pieces, of which there is at least one.
+    /// A group of these leaves, of which there is at least one.
     fn of(leaves: Vec<Leaf>, digest: u64) -> Group {
         Group {
             from: leaves[0].from.clone(),
@@ -184,11 +184,16 @@ fn hashed(name: &[u8]) -> u64 {
     u64::from_be_bytes(packed::hashed_sort_key(name))
 }
 
-/// Finds which of `items` (groups or pieces) holds the element at `position`. Returns the item's index and the position
+/// Finds which of `items` (groups or leaves) holds the element at `position`. Returns the item's index and the position
 /// within the item. `len` is the total number of elements, and `count` gives the number in one item. The search starts
 /// from the nearer end, because lists are mostly accessed at their ends.
 #[inline(always)]
-fn holding<T>(items: &[T], len: usize, position: usize, count: impl Fn(&T) -> usize) -> (usize, usize) {
+fn locate_position<T>(
+    items: &[T],
+    len: usize,
+    position: usize,
+    count: impl Fn(&T) -> usize,
+) -> (usize, usize) {
     /// The number of items to skip at a time, until the position is near.
     const STEP: usize = 8;
     const NEAR: usize = 128;
@@ -237,7 +242,7 @@ impl Elements {
             }
         }
         let is_put = |change| matches!(change, Change::Put(_));
-        if bytes.len() >= BUILT_BYTES_MIN && packed::changes(bytes).all(is_put) {
+        if bytes.len() >= BULK_LOAD_BYTES_MIN && packed::changes(bytes).all(is_put) {
             elements.build(packed::elements(bytes).collect());
         } else {
             elements.change(packed::changes(bytes));
@@ -245,8 +250,8 @@ impl Elements {
         elements
     }
 
-    /// The index that defines the positions of the elements and has no [stale](cut) ones. For a sorted set this is the
-    /// index by value; otherwise it is `self`.
+    /// The index that defines the positions of the elements and has no [stale](Elements::is_stale) members. For a
+    /// sorted set this is the index by value; otherwise it is `self`.
     #[inline(always)]
     fn ordered(&self) -> &Elements {
         self.ranking.as_deref().unwrap_or(self)
@@ -292,7 +297,7 @@ impl Elements {
         self.stored(name).filter(|element| !self.is_stale(element))
     }
 
-    /// Like [`Elements::get`], but also finds a stale member: one that a cut has removed but not freed yet.
+    /// Like [`Elements::get`], but also finds a stale member: one that a range delete has removed but not freed yet.
     #[inline(always)]
     fn stored(&self, name: &[u8]) -> Option<Element<'_>> {
         let (group_at, at) = self.locate(packed::sort_key_in(self.order, name, &mut [0; 8]))?;
@@ -303,9 +308,9 @@ impl Elements {
     #[inline(always)]
     pub fn at(&self, position: usize) -> Option<Element<'_>> {
         let &Elements { ref groups, count, index, .. } = self.ordered();
-        let (at, position) = holding(groups, count, position, |group| group.count);
+        let (at, position) = locate_position(groups, count, position, |group| group.count);
         let Group { leaves, count, .. } = groups.get(at)?;
-        let (at, position) = holding(leaves, *count, position, |leaf| leaf.count as usize);
+        let (at, position) = locate_position(leaves, *count, position, |leaf| leaf.count as usize);
         leaves[at].at(position).map(|entry| index.element_of(entry))
     }
 
@@ -313,9 +318,10 @@ impl Elements {
     #[inline(always)]
     pub fn iter_from(&self, position: usize) -> Iter<'_> {
         let &Elements { ref groups, count, index, .. } = self.ordered();
-        let (at, position) = holding(groups, count, position, |group| group.count);
+        let (at, position) = locate_position(groups, count, position, |group| group.count);
         let [group, groups @ ..] = &groups[at..] else { return Iter::default() };
-        let (at, position) = holding(&group.leaves, group.count, position, |leaf| leaf.count as usize);
+        let (at, position) =
+            locate_position(&group.leaves, group.count, position, |leaf| leaf.count as usize);
         Iter::new(group.leaves[at].after(position), &group.leaves[at + 1..], groups, index)
     }
 
@@ -324,7 +330,7 @@ impl Elements {
         self.count_before(&ranked(&Element::new(name, value)))
     }
 
-    /// How many elements of a list or a sorted set come before a [place](Order::range_key).
+    /// How many elements of a list or a sorted set come before a [sort key](Order::range_key).
     pub fn count_before(&self, sort_key: &[u8]) -> usize {
         let ordered = self.ordered();
         let Some((group_at, leaf_at)) = ordered.locate(sort_key) else { return 0 };
@@ -340,8 +346,8 @@ impl Elements {
         Iter::new(&[], &[], &self.ordered().groups, self.ordered().index)
     }
 
-    /// Visits the elements from the place `from` on, piece by piece, and stops when `goes_on` returns false after a
-    /// piece. Returns the place to continue from; `None` at the end.
+    /// Visits the elements from the sort key `from` on, leaf by leaf, and stops when `should_continue` returns false after a
+    /// leaf. Returns the sort key to continue from; `None` at the end.
     ///
     /// An element that exists throughout the walk is visited exactly once, whatever else changes between two calls.
     /// [Stale](Elements::is_stale) members are visited, too.
@@ -349,32 +355,32 @@ impl Elements {
         &'a self,
         from: &SortKey,
         mut visit: impl FnMut(Element<'a>),
-        mut goes_on: impl FnMut() -> bool,
+        mut should_continue: impl FnMut() -> bool,
     ) -> Option<SortKey> {
         let (group_at, at) = self.locate(from)?;
         let mut leaves =
             self.groups[group_at..].iter().flat_map(|group| group.leaves.iter()).skip(at).peekable();
-        // The piece that contains `from` may begin before it.
+        // The leaf that contains `from` may begin before it.
         if let Some(leaf) = leaves.next_if(|leaf| *leaf.from < **from) {
             let later = packed::elements(&leaf.bytes);
             later
                 .filter(|element| packed::sort_key_of(self.order, element.name) >= *from)
                 .for_each(&mut visit);
-            if !goes_on() {
+            if !should_continue() {
                 return leaves.peek().map(|leaf| SortKey::from_slice(&leaf.from));
             }
         }
         for leaf in leaves.by_ref() {
             packed::elements(&leaf.bytes).for_each(&mut visit);
-            if !goes_on() {
+            if !should_continue() {
                 break;
             }
         }
         leaves.peek().map(|leaf| SortKey::from_slice(&leaf.from))
     }
 
-    /// Appends the packed elements from the place `from` on, and stops after the piece in which `limit` is reached.
-    /// Returns the place to continue from (`None` at the end) and the number of elements appended.
+    /// Appends the packed elements from the sort key `from` on, and stops after the leaf in which `limit` is reached.
+    /// Returns the sort key to continue from (`None` at the end) and the number of elements appended.
     ///
     /// A sorted set is read by value: a member whose value changes between two calls may be missed, or read twice.
     pub fn read(&self, from: &SortKey, limit: ScanLimit, out: &mut Vec<u8>) -> (Option<SortKey>, usize) {
@@ -389,7 +395,7 @@ impl Elements {
         (next, count.get())
     }
 
-    /// The place of the last element for [`Elements::read`]; `None` in the order by hash.
+    /// The sort key of the last element, as [`Elements::read`] uses it; `None` if the collection is ordered by hash.
     pub fn last_sort_key(&self) -> Option<SortKey> {
         self.order.range_key(&self.at(self.len().checked_sub(1)?)?)
     }
@@ -450,13 +456,13 @@ impl Elements {
         self.len() - before
     }
 
-    /// Removes the named elements, with one operation for neighbours in the same piece. Returns how many existed.
+    /// Removes the named elements, with one operation for neighbours in the same leaf. Returns how many existed.
     fn remove(&mut self, mut names: Vec<&[u8]>) -> usize {
         let before = self.len();
         let ranking = self.ranking.take().map(|mut ranking| {
             // Sort the names separately for each index, because neighbours in one index are scattered in the other.
-            let there = names.iter().filter_map(|name| self.stored(name));
-            let mut entries: Vec<_> = there.map(|element| ranked(&element)).collect();
+            let existing = names.iter().filter_map(|name| self.stored(name));
+            let mut entries: Vec<_> = existing.map(|element| ranked(&element)).collect();
             entries.sort_unstable();
             ranking.remove(entries.iter().map(SmallVec::as_slice).collect());
             ranking
@@ -472,7 +478,7 @@ impl Elements {
         before - self.len()
     }
 
-    /// Removes `first`, which is the first of `names`, and the following names that belong to the same piece. Returns
+    /// Removes `first`, which is the first of `names`, and the following names that belong to the same leaf. Returns
     /// how many names were processed.
     fn remove_first(&mut self, first: &[u8], names: &[&[u8]]) -> usize {
         let located = self.locate(packed::sort_key_in(self.order, first, &mut [0; 8]));
@@ -485,7 +491,7 @@ impl Elements {
             0
         };
         let is_here = |name: &&&[u8]| {
-            self.covers((group_at, at), Sought::new(packed::sort_key_in(self.order, name, &mut [0; 8])))
+            self.covers((group_at, at), SearchKey::new(packed::sort_key_in(self.order, name, &mut [0; 8])))
         };
         let others = &names[removed..];
         let others = &others[..others.iter().take_while(is_here).count()];
@@ -497,25 +503,25 @@ impl Elements {
         if !others.is_empty() {
             removed += self.remove_from(group_at, at, others);
         }
-        self.restore_sizes(group_at, at, removed > 0);
+        self.rebalance(group_at, at, removed > 0);
         of_leaf
     }
 
-    /// Removes a run of adjacent elements from a piece that is ordered by name. The run starts at the name `from`, and
-    /// ends before the first element that `goes` rejects or that has an expiry. Returns the number removed.
+    /// Removes a run of adjacent elements from a leaf that is ordered by name. The run starts at the name `from`, and
+    /// ends before the first element that `should_remove` rejects or that has an expiry. Returns the number removed.
     #[inline(always)]
     fn remove_neighbours(
         &mut self,
         (group_at, at): (usize, usize),
         from: &[u8],
-        mut goes: impl FnMut(&[u8]) -> bool,
+        mut should_remove: impl FnMut(&[u8]) -> bool,
     ) -> usize {
         let group = &mut self.groups[group_at];
         let leaf = &mut Arc::make_mut(&mut group.leaves)[at];
         let start = leaf.seek(Order::Name, from).0.start;
         let (mut rest, mut end, mut count, mut lost) = (&leaf.bytes[start..], start, 0, 0u64);
         while let Some(element) = packed::take_element(&mut rest)
-            && goes(element.name)
+            && should_remove(element.name)
             && element.expire_at_ms == 0
         {
             lost = lost.wrapping_add(self.index.hash_of(&element));
@@ -552,14 +558,14 @@ impl Elements {
         (0, 0)
     }
 
-    /// As [`Elements::change_one`], in the piece that covers the element.
+    /// Like [`Elements::change_one`], in the leaf that covers the element.
     fn change_at(&mut self, group_at: usize, at: usize, change: &Change<'_>) -> i32 {
         let is_last_group = group_at + 1 == self.groups.len();
         let group = &mut self.groups[group_at];
         let leaves = Arc::make_mut(&mut group.leaves);
         let is_last = is_last_group && at + 1 == leaves.len();
         let leaf = &mut leaves[at];
-        let (sort_key, found) = leaf.seek(self.order, change.name());
+        let (range, found) = leaf.seek(self.order, change.name());
         let name_hash = (self.index == Index::Only).then(|| packed::name_hash(change.name()));
         let hash = |element: &Element<'_>| match name_hash {
             Some(name_hash) => element.hash_with(name_hash),
@@ -573,7 +579,7 @@ impl Elements {
         {
             self.digest = self.digest.wrapping_add(gained);
             group.digest = group.digest.wrapping_add(gained);
-            leaf.bytes.overwrite(sort_key.end - new.value.len(), new.value);
+            leaf.bytes.overwrite(range.end - new.value.len(), new.value);
             return 0;
         }
         if self.order == Order::Name
@@ -581,8 +587,8 @@ impl Elements {
             && leaf.count > 0
             && leaf.bytes.len() + packed::len_of(change) > self.leaf_bytes_max
         {
-            let is_first = group_at + at + sort_key.start == 0;
-            if is_first || (is_last && sort_key.end == leaf.bytes.len()) {
+            let is_first = group_at + at + range.start == 0;
+            if is_first || (is_last && range.end == leaf.bytes.len()) {
                 self.add_leaf(is_first, change.name());
                 return self.change_one(change);
             }
@@ -601,7 +607,7 @@ impl Elements {
         self.digest = self.digest.wrapping_add(gained);
         group.digest = group.digest.wrapping_add(gained);
         self.bytes -= leaf.size();
-        leaf.change(sort_key, change);
+        leaf.change(range, change);
         let len = leaf.bytes.len();
         self.bytes += leaf.size();
         group.count = group.count.wrapping_add_signed(grown as isize);
@@ -610,12 +616,12 @@ impl Elements {
             self.note_expiry(group_at, at, old_ms, new_ms);
         }
         if len > self.leaf_bytes_max || (grown < 0 && len < LEAF_BYTES_MIN) {
-            self.restore_sizes(group_at, at, grown < 0);
+            self.rebalance(group_at, at, grown < 0);
         }
         ranking_grown.unwrap_or(grown)
     }
 
-    /// Frees up to `budget` pieces. Returns whether none are left.
+    /// Frees up to `budget` leaves. Returns whether none are left.
     pub fn free_some(&mut self, mut budget: usize) -> bool {
         if let Some(ranking) = &mut self.ranking {
             if !ranking.free_some(budget) {
@@ -634,7 +640,7 @@ impl Elements {
             } else {
                 // The group is empty, or a clone of the collection shares it.
                 self.bytes -= group.leaves.iter().map(Leaf::size).sum::<u64>();
-                budget = budget.saturating_sub(1 + group.leaves.len() / LEAVES_PASSED);
+                budget = budget.saturating_sub(1 + group.leaves.len() / LEAVES_SKIPPED_PER_FREE);
                 self.groups.pop();
             }
         }

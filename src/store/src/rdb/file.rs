@@ -214,14 +214,16 @@ pub enum FileError {
         number: u8,
     },
     /// More data follows the end of the RDB contents.
-    #[error("more follows after its end, as in an append-only file: have Redis write a dump.rdb with SAVE")]
+    #[error(
+        "it has extra data after the RDB contents, like an append-only file; run SAVE in Redis to get a dump.rdb"
+    )]
     Trailing,
 }
 
 /// An entry of a file.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The number of its database.
+    /// The number of the entry's database.
     pub database: u64,
     /// The key.
     pub key: Vec<u8>,

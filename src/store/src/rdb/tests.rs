@@ -5,7 +5,7 @@ use crate::elements::Element;
 use crate::value::sorted_set::Score;
 use proptest::prelude::*;
 
-/// A dump, and what is in it.
+/// Each case has a description, a dump in hexadecimal, and the expected items.
 const DUMPS: &[(&str, &str, &str)] = &[
     ("a string", "000268690a00af6b9fe88e311b14", "hi"),
     ("an integer of 8 bits", "00c0f40a004474ced75aa7ef82", "-12"),
@@ -150,16 +150,16 @@ fn every_type_byte_has_one_owner() {
 fn hostile_values_are_refused() {
     let refused: [&[u8]; 17] = [
         b"",
-        // Of no type, of a later one, of a module.
+        // An unknown type, a truncated hash with expiring fields, and the type of a module.
         b"\x08",
         b"\x18\x01a",
         b"\x07\0",
-        // More than there is, and less.
+        // Lengths that announce more or fewer bytes than follow.
         b"\0\x02h",
         b"\0\x01hi",
         b"\x01\x81\xff\xff\xff\xff\xff\xff\xff\xff\x01a",
         b"\x04\x81\x80\0\0\0\0\0\0\0\x01a",
-        // Nothing, the same twice, no number.
+        // An empty list, a duplicate member, and a score of NaN.
         b"\x01\0",
         b"\x02\x02\x01a\x01a",
         b"\x05\x01\x01a\0\0\0\0\0\0\xf8\x7f",
@@ -167,7 +167,7 @@ fn hostile_values_are_refused() {
         b"\x18\xff\xff\xff\xff\xff\xff\xff\xff\x01\x02\x01f\x01v",
         b"\x18\0\0\0\0\0\0\x01\0\x01\x01\x01f\x01v",
         b"\x19\0\0\0\0\0\0\0\0\x09\x09\0\0\0\x01\0\x01\x01\xff",
-        // Compressed to less than is possible, to something else, and from before the beginning.
+        // Compressed strings with an impossible length, a wrong length, and a reference to bytes before the start.
         b"\0\xc3\x02\x80\xff\xff\xff\xff\0a",
         b"\0\xc3\x02\x02\0a",
         b"\0\xc3\x04\x04\0a\x20\x01",
@@ -179,7 +179,7 @@ fn hostile_values_are_refused() {
 }
 
 proptest! {
-    /// The footer of hostile bytes may fit, too.
+    /// A corrupted value must be handled safely even if its checksum is correct.
     #[test]
     fn changed_values_are_read_or_refused(
         which in 0..DUMPS.len(),

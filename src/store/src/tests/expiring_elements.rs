@@ -44,7 +44,7 @@ fn check(primary: &mut Primary, key: &[u8], model: &Fields) {
 }
 
 #[test]
-fn they_are_gone_in_time_and_removed_in_steps() {
+fn expired_fields_are_hidden_at_once_and_removed_in_steps() {
     for seed in 0..8 {
         let mut random = Random(seed << 32);
         let mut primary = Primary::new();
@@ -59,7 +59,7 @@ fn they_are_gone_in_time_and_removed_in_steps() {
             match random.below(100) {
                 0..75 => {
                     let value = vec![step as u8; random.below(40) as usize];
-                    // Many expire in the same second.
+                    // Many fields expire in the same second.
                     let expire_at_ms = match random.below(3) {
                         0 => 0,
                         1 => now_ms + 1 + random.below(20_000),
@@ -131,7 +131,7 @@ fn a_large_hash_is_deleted_as_a_whole_when_all_of_it_has_expired() {
     assert_eq!(primary.arena.bytes_held(), primary.arena.bytes_used());
 }
 
-/// Bytes that an expiry adds to each of `hashes` with this many fields.
+/// The number of bytes that an expiry adds to each of `hashes` with this many fields.
 fn expiry_bytes(hashes: u32, fields: u32) -> f64 {
     let taken = [0, START_MS + 500_000].map(|expire_at_ms| {
         let mut primary = Primary::new();

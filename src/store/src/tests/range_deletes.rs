@@ -1,4 +1,4 @@
-//! Tests of cuts on a primary and a replica, which free the memory at different times.
+//! Tests of range deletes on a primary and a replica, which free the memory at different times.
 
 use super::*;
 use crate::elements::{Change, Element, packed};
@@ -14,7 +14,7 @@ fn put(primary: &mut Primary, key: KeyRef<'_>, kind: EntryKind, elements: &[([u8
     primary.keyspace().change(key, kind, &bytes, 0);
 }
 
-/// Elements whose values are in the order of their names.
+/// Builds elements whose values are in the order of their names.
 fn numbered(numbers: impl Iterator<Item = u64>) -> Model {
     numbers.map(|number| ((number / 3).to_be_bytes(), number.to_be_bytes())).collect()
 }
@@ -27,7 +27,7 @@ fn elements_of(shard: &Shard, arena: &Arena, key: KeyRef<'_>) -> Model {
 }
 
 #[test]
-fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
+fn a_range_delete_is_one_short_record_and_is_freed_for_each_key() {
     for kind in [EntryKind::List, EntryKind::SortedSet] {
         let mut primary = Primary::new();
         let (mut backup, mut backup_arena) = (Shard::new(), Arena::new());
@@ -67,9 +67,9 @@ fn a_cut_is_one_short_record_and_its_memory_is_freed_for_each_key() {
 
 /// During the replay of a journal whose first segments were deleted, a replica has only some of the elements.
 #[test]
-fn a_copy_with_some_of_the_elements_loses_those_of_the_range() {
+fn a_partial_replica_applies_a_range_delete() {
     for kind in [EntryKind::List, EntryKind::SortedSet] {
-        // None, one piece, many pieces.
+        // The replica has no elements, one leaf of elements, or many leaves.
         for every in [5_000, 250, 2] {
             let (mut primary, mut partial) = (Primary::new(), Primary::new());
             let key = KeyRef::new(UNNAMED, b"key");
@@ -85,9 +85,9 @@ fn a_copy_with_some_of_the_elements_loses_those_of_the_range() {
     }
 }
 
-/// Only a faulty node sends these.
+/// Only a faulty node sends such records.
 #[test]
-fn a_cut_that_fits_no_collection_removes_nothing() {
+fn a_range_delete_that_fits_no_collection_removes_nothing() {
     let mut primary = Primary::new();
     primary.put(b"text", b"value");
     let [hash, list] = [b"hash", b"list"].map(|key| KeyRef::new(UNNAMED, key));
@@ -111,9 +111,9 @@ fn a_cut_that_fits_no_collection_removes_nothing() {
     assert!([hash, list].iter().all(|&key| elements_of(&primary.shard, &primary.arena, key).len() == 1_000));
 }
 
-/// Regression: entries were evicted for memory that was about to be freed.
+/// No entry may be evicted because of memory that is about to be freed.
 #[test]
-fn the_memory_of_a_cut_is_not_part_of_the_budget_of_its_map() {
+fn a_deleted_range_does_not_count_against_the_budget_of_its_map() {
     let (mut primary, key) = (Primary::new(), KeyRef::new(BOUNDED, b"key"));
     put(&mut primary, key, EntryKind::SortedSet, &numbered(0..20_000));
     assert!(primary.keyspace().delete_range(key, 100..20_000));

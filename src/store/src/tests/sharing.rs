@@ -106,7 +106,7 @@ fn each_key_changes_on_its_own() {
             }
         }
         assert!(shared > 50, "{shared} records");
-        // What several keys share is counted for each of them, and freed with each.
+        // Shared elements count towards the memory of each key, and each key releases its own count.
         for (shard, mut arena) in [(primary.shard, primary.arena), (backup, backup_arena)] {
             shard.release(&mut arena);
             while arena.free_some(10) {}
@@ -136,7 +136,7 @@ fn a_copy_is_one_short_record_if_all_receivers_can_look_the_elements_up() {
     };
     assert!(logged(true, false) < 100);
     assert!(logged(false, false) > 900_000);
-    // The set of receiving replicas may change before a trial is kept, so a trial logs all elements.
+    // The set of receiving replicas may change before a transaction is committed, so a transaction logs all elements.
     assert!(logged(true, true) > 900_000);
 }
 

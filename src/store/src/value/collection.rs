@@ -4,7 +4,7 @@ use super::{EntryKind, Value};
 use crate::elements::{Element, Elements, Iter, packed};
 
 /// The longest element that Redis stores in a list pack.
-const LISTED_BYTES_MAX: usize = 64;
+const LISTPACK_BYTES_MAX: usize = 64;
 
 /// A read-only view of a collection's elements. The view can hide elements that have expired.
 #[derive(Clone, Copy, Debug)]
@@ -137,7 +137,7 @@ impl<'a> Collection<'a> {
                     }
                 };
                 let next = elements.walk(&packed::sort_key_at(cursor), visit, || seen.get() < count);
-                next.map_or(0, |place| packed::cursor_at(&place))
+                next.map_or(0, |sort_key| packed::cursor_at(&sort_key))
             }
         }
     }
@@ -145,9 +145,10 @@ impl<'a> Collection<'a> {
 
 /// The reply to OBJECT ENCODING for a collection that Redis keeps as a list pack up to `count_max` elements.
 pub(super) fn encoding(value: &Value<'_>, count_max: usize) -> &'static str {
-    let is_listed = value.collection(value.kind).is_some_and(|collection| {
-        let is_short = |element: Element<'_>| element.name.len().max(element.value.len()) <= LISTED_BYTES_MAX;
+    let is_listpack = value.collection(value.kind).is_some_and(|collection| {
+        let is_short =
+            |element: Element<'_>| element.name.len().max(element.value.len()) <= LISTPACK_BYTES_MAX;
         collection.len() <= count_max && collection.iter().all(is_short)
     });
-    if is_listed { "listpack" } else { "hashtable" }
+    if is_listpack { "listpack" } else { "hashtable" }
 }

@@ -15,9 +15,9 @@ pub(super) const TRAITS: Traits =
 /// A lock that is held.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lock<'a> {
-    /// Distinguishes its holder from all earlier ones.
+    /// The token that distinguishes this holder from all earlier holders.
     pub token: FencingToken,
-    /// The name of its holder.
+    /// The name of the lock's holder.
     pub owner: &'a [u8],
 }
 

@@ -1,4 +1,4 @@
-//! Strings: any bytes. Long ones are reference-counted.
+//! Strings, which hold arbitrary bytes. Large strings are reference-counted.
 
 use super::{EntryKind, Traits, Value};
 use crate::rdb::{Codec, Encoded, RdbType, VERSION, push_string};
@@ -41,9 +41,9 @@ const RDB: Codec = Codec {
 /// A string as it is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StringValue<'a> {
-    /// Its bytes.
+    /// The bytes of the string.
     pub bytes: &'a [u8],
-    /// The same bytes, if the string is long and can be shared.
+    /// The same bytes, if the string is large and can be shared.
     pub long: Option<&'a LargeValue>,
 }
 

@@ -1,9 +1,10 @@
-//! The lower bounds of pieces. Their first 8 bytes are stored inline, so that most comparisons are of integers.
+//! The lower bounds of leaves. Their first 8 bytes are stored inline, so that most comparisons are of integers.
 
 use crate::elements::SortKey;
 use std::ops::Deref;
 
-/// The *head* of a place: its first 8 bytes, padded with zeros. Places with different heads sort like their heads.
+/// The *head* of a sort key: its first 8 bytes, padded with zeros. Sort keys with different heads sort like their
+/// heads.
 #[inline]
 fn head_of(sort_key: &[u8]) -> [u8; 8] {
     sort_key
@@ -12,25 +13,26 @@ fn head_of(sort_key: &[u8]) -> [u8; 8] {
         .unwrap_or_else(|| std::array::from_fn(|at| *sort_key.get(at).unwrap_or(&0)))
 }
 
-/// The place that a search looks for, with its head as an integer.
+/// The sort key that a search looks for, with its head as an integer.
 #[derive(Clone, Copy)]
-pub(super) struct Sought<'a> {
+pub(super) struct SearchKey<'a> {
     pub head: u64,
     sort_key: &'a [u8],
 }
 
-impl Sought<'_> {
+impl SearchKey<'_> {
     #[inline]
-    pub(super) fn new(sort_key: &[u8]) -> Sought<'_> {
-        Sought { head: u64::from_be_bytes(head_of(sort_key)), sort_key }
+    pub(super) fn new(sort_key: &[u8]) -> SearchKey<'_> {
+        SearchKey { head: u64::from_be_bytes(head_of(sort_key)), sort_key }
     }
 }
 
-/// The lowest place that an element of a piece can have. By default it is the empty one.
+/// The lowest sort key that an element of a leaf can have. The default is the empty sort key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Bound {
     head: [u8; 8],
-    /// The full place, if `head` alone can't represent it. Without it, a head of all zeros means the empty place.
+    /// The full sort key, if `head` alone can't represent it. If this is `None`, a head of all zeros means the empty
+    /// sort key.
     other: Option<Box<SortKey>>,
 }
 
@@ -53,7 +55,7 @@ impl Bound {
     }
 
     #[inline]
-    pub(super) fn is_above(&self, sought: Sought<'_>) -> bool {
+    pub(super) fn is_above(&self, sought: SearchKey<'_>) -> bool {
         if self.head() == sought.head {
             self.is_above_sort_key(sought.sort_key)
         } else {
@@ -86,7 +88,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// With few different bytes, heads are often equal.
+        /// The keys use only a few different bytes, so that their heads are often equal.
         #[test]
         fn bounds_are_compared_as_their_sort_keys(
             sort_keys in vec((0..10usize, vec(0..2u8, 0..4)), 2..8),
@@ -96,7 +98,7 @@ mod tests {
                 let bound = Bound::new(sort_key);
                 prop_assert_eq!(&*bound, &sort_key[..]);
                 for other in &sort_keys {
-                    prop_assert_eq!(bound.is_above(Sought::new(other)), sort_key > other);
+                    prop_assert_eq!(bound.is_above(SearchKey::new(other)), sort_key > other);
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! The copy-on-write buffer of a piece. It is changed in place unless a clone of the collection shares it.
+//! The copy-on-write buffer of a leaf. It is changed in place unless a clone of the collection shares it.
 
 use crate::arena::heap_bytes;
 use std::ops::{Deref, Range};
@@ -12,13 +12,13 @@ const STEP_BYTES: usize = 128;
 /// A byte buffer whose allocation size depends only on its current length.
 #[derive(Clone, Debug)]
 pub(super) struct Buffer {
-    room: Arc<[u8]>,
+    storage: Arc<[u8]>,
     len: usize,
 }
 
 /// The usable capacity of the allocation for `len` bytes.
 #[inline]
-fn room_for(len: usize) -> usize {
+fn capacity_for(len: usize) -> usize {
     heap_bytes((len + OVERHEAD_BYTES).next_multiple_of(STEP_BYTES)) as usize - OVERHEAD_BYTES
 }
 
@@ -26,20 +26,20 @@ impl Buffer {
     /// A buffer with the concatenation of `parts`.
     pub(super) fn of(parts: &[&[u8]]) -> Buffer {
         let len = parts.iter().map(|part| part.len()).sum();
-        let mut room: Arc<[u8]> = std::iter::repeat_n(0, room_for(len)).collect();
-        fill(Arc::make_mut(&mut room), parts);
-        Buffer { room, len }
+        let mut storage: Arc<[u8]> = std::iter::repeat_n(0, capacity_for(len)).collect();
+        fill(Arc::make_mut(&mut storage), parts);
+        Buffer { storage, len }
     }
 
-    /// Bytes of memory that it takes.
+    /// The memory that the buffer uses, in bytes.
     pub(super) fn size(&self) -> u64 {
-        (self.room.len() + OVERHEAD_BYTES) as u64
+        (self.storage.len() + OVERHEAD_BYTES) as u64
     }
 
     /// Overwrites bytes from an offset on.
     #[inline]
     pub(super) fn overwrite(&mut self, at: usize, new: &[u8]) {
-        Arc::make_mut(&mut self.room)[at..at + new.len()].copy_from_slice(new);
+        Arc::make_mut(&mut self.storage)[at..at + new.len()].copy_from_slice(new);
     }
 
     /// Replaces a range by the parts of an element.
@@ -47,13 +47,13 @@ impl Buffer {
     pub(super) fn replace(&mut self, range: Range<usize>, new: [&[u8]; 3]) {
         let new_end = range.start + new.iter().map(|part| part.len()).sum::<usize>();
         let len = new_end + self.len - range.end;
-        if room_for(len) == self.room.len()
-            && let Some(room) = Arc::get_mut(&mut self.room)
+        if capacity_for(len) == self.storage.len()
+            && let Some(storage) = Arc::get_mut(&mut self.storage)
         {
             if new_end != range.end {
-                room.copy_within(range.end..self.len, new_end);
+                storage.copy_within(range.end..self.len, new_end);
             }
-            fill(&mut room[range.start..], &new);
+            fill(&mut storage[range.start..], &new);
             self.len = len;
         } else {
             *self = Buffer::of(&[&self[..range.start], new[0], new[1], new[2], &self[range.end..]]);
@@ -62,10 +62,10 @@ impl Buffer {
 }
 
 #[inline]
-fn fill(room: &mut [u8], parts: &[&[u8]]) {
+fn fill(storage: &mut [u8], parts: &[&[u8]]) {
     let mut at = 0;
     for part in parts.iter().filter(|part| !part.is_empty()) {
-        room[at..at + part.len()].copy_from_slice(part);
+        storage[at..at + part.len()].copy_from_slice(part);
         at += part.len();
     }
 }
@@ -75,7 +75,7 @@ impl Deref for Buffer {
 
     #[inline]
     fn deref(&self) -> &[u8] {
-        &self.room[..self.len]
+        &self.storage[..self.len]
     }
 }
 
@@ -87,7 +87,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_changes_as_a_vector_and_its_copies_stay(
+        fn a_buffer_behaves_as_a_vector_and_its_clones_are_unaffected(
             steps in vec((0..2_000usize, 0..60usize, vec(any::<u8>(), 0..90), any::<bool>()), 0..80),
         ) {
             let (mut buffer, mut model) = (Buffer::of(&[]), Vec::new());

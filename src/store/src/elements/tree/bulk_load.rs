@@ -1,4 +1,4 @@
-//! Bulk loading: builds a large collection by sorting its elements first, so that each piece is written only once.
+//! Bulk loading: builds a large collection by sorting its elements first, so that each leaf is written only once.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, Group, Leaf, OVERHEAD_BYTES, hashed, ranked};
 use crate::due::NEVER_S;
@@ -6,8 +6,8 @@ use crate::elements::packed::{self, Change, Element};
 use crate::elements::{LEAF_BYTES_MAX, Order, SortKey};
 
 /// From this many bytes of elements on, bulk loading is faster than inserting one by one.
-pub const BUILT_BYTES_MIN: usize = 8 * LEAF_BYTES_MAX;
-/// New pieces and groups have some room for later elements.
+pub const BULK_LOAD_BYTES_MIN: usize = 8 * LEAF_BYTES_MAX;
+/// New leaves and groups have some room for later elements.
 const LEAF_BYTES: usize = LEAF_BYTES_MAX / 8 * 7 - OVERHEAD_BYTES;
 const GROUP_LEN: usize = GROUP_LEN_MAX / 4 * 3;
 
@@ -21,7 +21,7 @@ impl Elements {
                 elements.into_iter().map(|element| (hashed(element.name), element)).collect()
             }
         };
-        // Stable: equal names keep their order.
+        // The sort is stable, so elements with equal names keep their order.
         sorted.sort_by(|(sort_key, element), (other_sort_key, other)| {
             (sort_key, element.name).cmp(&(other_sort_key, other.name))
         });
@@ -36,7 +36,7 @@ impl Elements {
         }
         self.count = elements.len();
         elements.iter().for_each(|element| self.note_len(element));
-        let leaves = pieces_of(order, &elements);
+        let leaves = pack_leaves(order, &elements);
         self.bytes = leaves.iter().map(Leaf::size).sum();
         self.due_s = leaves.iter().map(|leaf| leaf.due_s).min().unwrap_or(NEVER_S);
         let mut leaves = leaves.into_iter().peekable();
@@ -49,14 +49,14 @@ impl Elements {
     }
 }
 
-/// Packs elements that are in order.
-fn pieces_of(order: Order, elements: &[Element<'_>]) -> Vec<Leaf> {
+/// Packs sorted elements into leaves.
+fn pack_leaves(order: Order, elements: &[Element<'_>]) -> Vec<Leaf> {
     let mut leaves = Vec::new();
     let (mut from, mut last) = (Bound::default(), SortKey::new());
     let mut bytes = Vec::with_capacity(LEAF_BYTES_MAX);
     for element in elements {
         let (change, sort_key) = (Change::Put(*element), packed::sort_key_of(order, element.name));
-        // Elements with the same sort key must stay in the same piece.
+        // Elements with the same sort key must stay in the same leaf.
         if !bytes.is_empty() && bytes.len() + packed::len_of(&change) > LEAF_BYTES && sort_key != last {
             leaves.push(Leaf::new(std::mem::take(&mut from), &[&bytes]));
             bytes.clear();

@@ -4,13 +4,13 @@ use super::{Bound, Elements, GROUP_LEN_MAX, Leaf};
 use crate::elements::packed::{self, Element};
 use std::sync::Arc;
 
-/// The number of pieces that are split off into a new group at an end. It is small, because their elements are hashed
+/// The number of leaves that are split off into a new group at an end. It is small, because their elements are hashed
 /// again. It is more than one, because a list used as a stack would otherwise keep adding and removing the group.
 const END_GROUP_LEN: usize = 4;
 
 impl Elements {
-    /// Adds a prefix of `new` to the first or last piece in one operation, and returns the prefix's length. The prefix
-    /// ends when the piece is full, or at an item that has an expiry or doesn't extend that end of the collection.
+    /// Adds a prefix of `new` to the first or last leaf in one operation, and returns the prefix's length. The prefix
+    /// ends when the leaf is full, or at an item that has an expiry or doesn't extend that end of the collection.
     pub(super) fn add_at_end(&mut self, new: &[Element<'_>]) -> usize {
         let ([first, second, ..], Some(last_at)) = (new, self.groups.len().checked_sub(1)) else { return 0 };
         let is_front = packed::is_before(second.name, first.name);
@@ -40,7 +40,7 @@ impl Elements {
         added.len()
     }
 
-    /// Adds an empty piece at one end, for an element with this name. Unlike a split, this keeps the other pieces full
+    /// Adds an empty leaf at one end, for an element with this name. Unlike a split, this keeps the other leaves full
     /// while a list grows.
     pub(super) fn add_leaf(&mut self, is_first: bool, name: &[u8]) {
         let group_at = if is_first { 0 } else { self.groups.len() - 1 };
@@ -51,7 +51,7 @@ impl Elements {
         let neighbour = if is_first { 0 } else { leaves[at].count as usize - 1 };
         let neighbour = leaves[at].at(neighbour).map_or(&[][..], |element| element.name);
         if is_first {
-            // The first piece has the lowest bound, whatever it contains.
+            // The first leaf has the lowest bound, whatever it contains.
             let from = Bound::between(name, neighbour);
             leaf.from = std::mem::replace(&mut leaves[0].from, from);
             leaves.insert(0, leaf);

@@ -1,6 +1,6 @@
-//! Expiry bookkeeping for the elements of a large collection. Each piece and each group keeps a summary of its
-//! expiries, so that expired elements can usually be counted and found without visiting every element, even if millions
-//! expire at once.
+//! Expiry bookkeeping for the elements of a large collection. Each leaf and each group keeps a summary of its expiries,
+//! so that expired elements can usually be counted and found without visiting every element, even if millions expire at
+//! once.
 
 use super::{Elements, Group, Leaf};
 use crate::due::{NEVER_S, due_s};
@@ -27,7 +27,7 @@ impl Default for Expiries {
 }
 
 impl Expiries {
-    /// Computes the summary for these pieces.
+    /// Computes the summary for these leaves.
     pub(super) fn of(leaves: &[Leaf]) -> Expiries {
         let mut expiries = Expiries::default();
         for leaf in leaves.iter().filter(|leaf| leaf.due_s != NEVER_S) {
@@ -51,7 +51,7 @@ impl Expiries {
         }
     }
 
-    /// Records that the expiry of an element in piece `at` changed from `old_ms` to `new_ms`. 0 means that the element
+    /// Records that the expiry of an element in leaf `at` changed from `old_ms` to `new_ms`. 0 means that the element
     /// has no expiry or doesn't exist.
     fn note(&mut self, leaves: &mut [Leaf], at: usize, old_ms: u64, new_ms: u64) {
         if new_ms != 0 {
@@ -63,7 +63,7 @@ impl Expiries {
         let before_s = leaf.due_s;
         leaf.due_s = match due_s(new_ms) {
             new_s if new_s <= before_s => new_s,
-            _ if due_s(old_ms) == before_s => packed::survey(&leaf.bytes).1,
+            _ if due_s(old_ms) == before_s => packed::count_and_due_s(&leaf.bytes).1,
             _ => before_s,
         };
         self.note_gone(usize::from(old_ms != 0));
@@ -78,7 +78,7 @@ impl Expiries {
         }
     }
 
-    /// Updates `due_s` after the earliest expiry of piece `at` has changed from `before_s`.
+    /// Updates `due_s` after the earliest expiry of leaf `at` has changed from `before_s`.
     fn note_due(&mut self, leaves: &[Leaf], at: usize, before_s: u32) {
         if leaves[at].due_s <= self.due_s {
             self.due_s = leaves[at].due_s;
@@ -129,7 +129,7 @@ impl Elements {
         }
     }
 
-    /// Removes several elements of one piece: the piece is copied only once. Returns how many of them were there.
+    /// Removes several elements from one leaf, copying the leaf only once. Returns how many of the elements existed.
     pub(super) fn remove_from(&mut self, group_at: usize, at: usize, names: &[&[u8]]) -> usize {
         let group = &mut self.groups[group_at];
         let leaves = Arc::make_mut(&mut group.leaves);
@@ -137,7 +137,7 @@ impl Elements {
         let kept_max = if names.len() < leaf.count as usize { leaf.bytes.len() } else { 0 };
         let (mut kept, mut next, mut expired) = (Vec::with_capacity(kept_max), 0, 0);
         for element in packed::elements(&leaf.bytes) {
-            // The names are usually in the same order as the piece's elements.
+            // The names are usually in the same order as the leaf's elements.
             match names[next..].iter().position(|name| packed::is_same(name, element.name)) {
                 Some(0) => next += 1,
                 Some(_) => {}
@@ -173,7 +173,7 @@ impl Elements {
     #[cfg(test)]
     pub(super) fn check_expiries(&self) {
         for group in &self.groups {
-            assert!(group.leaves.iter().all(|leaf| leaf.due_s == packed::survey(&leaf.bytes).1));
+            assert!(group.leaves.iter().all(|leaf| leaf.due_s == packed::count_and_due_s(&leaf.bytes).1));
             let (known, exact) = (group.expiries, Expiries::of(&group.leaves));
             assert_eq!((known.count, known.due_s), (exact.count, exact.due_s));
             assert!(known.from_ms <= exact.from_ms && known.until_ms >= exact.until_ms);

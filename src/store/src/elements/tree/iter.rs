@@ -14,12 +14,12 @@ pub struct Iter<'a> {
 }
 
 impl<'a> Iter<'a> {
-    /// The elements in one piece of bytes.
+    /// Iterates over a slice of packed elements.
     pub fn packed(rest: &'a [u8]) -> Iter<'a> {
         Iter { rest, ..Iter::default() }
     }
 
-    /// The elements in `rest`, then those of the pieces, and of the groups.
+    /// Iterates over the elements in `rest`, then over those in `leaves`, and then over those in `groups`.
     pub(super) fn new(rest: &'a [u8], leaves: &'a [Leaf], groups: &'a [Group], index: Index) -> Iter<'a> {
         Iter { rest, leaves: leaves.iter(), groups: groups.iter(), index }
     }

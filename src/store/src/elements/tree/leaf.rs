@@ -1,4 +1,4 @@
-//! A piece: one leaf of a large collection, which holds a run of packed elements.
+//! A leaf of a large collection, which holds a run of packed elements.
 
 use super::bound::Bound;
 use super::buffer::Buffer;
@@ -21,7 +21,7 @@ pub(super) struct Leaf {
 impl Leaf {
     pub(super) fn new(from: Bound, parts: &[&[u8]]) -> Leaf {
         let bytes = Buffer::of(parts);
-        let (count, due_s) = packed::survey(&bytes);
+        let (count, due_s) = packed::count_and_due_s(&bytes);
         let stride = bytes.len() / count.max(1);
         let is_even = packed::parts(&bytes, 1).all(|element| element.len() == stride);
         Leaf { from, count: count as u32, due_s, stride: if is_even { stride as u32 } else { 0 }, bytes }
@@ -46,19 +46,19 @@ impl Leaf {
         packed::take_element(&mut self.after(position))
     }
 
-    /// As [`packed::seek`].
+    /// Like [`packed::seek`].
     #[inline]
     pub(super) fn seek(&self, order: Order, name: &[u8]) -> (Range<usize>, Option<Element<'_>>) {
         let skipped = if order == Order::Name && self.stride > 0 { self.bytes_before(name) } else { 0 };
-        let (sort_key, found) = packed::seek(order, &self.bytes[skipped..], name);
-        (skipped + sort_key.start..skipped + sort_key.end, found)
+        let (range, found) = packed::seek(order, &self.bytes[skipped..], name);
+        (skipped + range.start..skipped + range.end, found)
     }
 
     /// The byte offset at which to start searching for `name`: that of the first element not before `name`, or of the
-    /// element preceding that one. The piece must be ordered by name and have a stride.
+    /// element preceding that one. The leaf must be ordered by name and have a stride.
     fn bytes_before(&self, name: &[u8]) -> usize {
         let is_before = |at| self.is_before(at, name);
-        // Lists are used at their ends.
+        // Check both ends first, because lists are mostly accessed there.
         let (mut low, mut high) = match self.count as usize {
             _ if !is_before(0) => (0, 0),
             count @ 2.. if is_before(count - 2) => return (count - 1) * self.stride as usize,
@@ -71,7 +71,7 @@ impl Leaf {
         low * self.stride as usize
     }
 
-    /// Whether there is an element at a position, and it comes before a name.
+    /// Whether an element exists at `position` and sorts before `name`.
     #[inline(always)]
     fn is_before(&self, position: usize, name: &[u8]) -> bool {
         self.at(position).is_some_and(|element| packed::is_before(element.name, name))
@@ -79,15 +79,15 @@ impl Leaf {
 
     /// Applies a change at the byte range that [`Leaf::seek`] returned.
     #[inline]
-    pub(super) fn change(&mut self, sort_key: Range<usize>, change: &Change<'_>) {
-        self.count -= u32::from(!sort_key.is_empty());
-        let Change::Put(_) = change else { return self.bytes.replace(sort_key, [&[]; 3]) };
+    pub(super) fn change(&mut self, range: Range<usize>, change: &Change<'_>) {
+        self.count -= u32::from(!range.is_empty());
+        let Change::Put(_) = change else { return self.bytes.replace(range, [&[]; 3]) };
         let mut header = packed::Header::new();
         let parts = packed::encode(change, &mut header);
         let len = parts.iter().map(|part| part.len()).sum::<usize>() as u32;
         self.stride = if self.count == 0 || len == self.stride { len } else { 0 };
         self.count += 1;
-        self.bytes.replace(sort_key, parts);
+        self.bytes.replace(range, parts);
     }
 
     /// Adds elements without an expiry at the back, or at the front in reverse order.
@@ -111,7 +111,7 @@ impl Leaf {
         self.count -= count as u32;
     }
 
-    /// Moves the upper half of the elements into a new piece; `None` if there is no valid split point.
+    /// Moves the upper half of the elements into a new leaf; `None` if there is no valid split point.
     pub(super) fn split(&mut self, order: Order) -> Option<Leaf> {
         let (lower, upper) =
             if order == Order::Name { self.halves_by_name() } else { self.halves_by_hash() }?;
@@ -132,9 +132,9 @@ impl Leaf {
         let mut sorted = Vec::with_capacity(self.count as usize);
         sorted.extend(sort_keys.zip(packed::parts(&self.bytes, 1)));
         sorted.sort_unstable_by_key(|&(sort_key, _)| sort_key);
-        // Elements with the same sort key must stay in the same piece.
-        let cuts = (1..sorted.len()).filter(|&at| sorted[at - 1].0 != sorted[at].0);
-        let middle = cuts.min_by_key(|at| at.abs_diff(sorted.len() / 2))?;
+        // Elements with the same sort key must stay in the same leaf.
+        let split_points = (1..sorted.len()).filter(|&at| sorted[at - 1].0 != sorted[at].0);
+        let middle = split_points.min_by_key(|at| at.abs_diff(sorted.len() / 2))?;
         let from = Bound::new(&sorted[middle].0.to_be_bytes());
         let parts: Vec<&[u8]> = sorted.iter().map(|&(_, part)| part).collect();
         Some((Leaf::new(self.from.clone(), &parts[..middle]), Leaf::new(from, &parts[middle..])))
@@ -148,7 +148,7 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
-        /// Most values have one length, so that pieces gain and lose their stride.
+        /// Most values have one length, so that leaves gain and lose their stride.
         #[test]
         fn a_stride_changes_no_result(steps in vec((0..24u8, 0..40usize, any::<bool>()), 0..120)) {
             let mut leaf = Leaf::new(Bound::default(), &[]);

@@ -1,24 +1,24 @@
 //! Prefetching for the lookups of later commands.
 //!
-//! A lookup in a large collection has two cache misses: one for the bounds of the pieces, and one for the elements.
+//! A lookup in a large collection has two cache misses: one for the bounds of the leaves, and one for the elements.
 //! Each miss first needs an address translation, which is slow in a virtual machine. The CPU stalls on translations but
-//! can do several in parallel, so this module requests those of a whole batch together. The rest of a command's piece
-//! is prefetched while the previous command runs.
+//! can do several in parallel, so this module requests those of a whole batch together. The rest of a command's leaf is
+//! prefetched while the previous command runs.
 
-use super::{Elements, Group, Leaf, Sought};
+use super::{Elements, Group, Leaf, SearchKey};
 use crate::elements::{Order, packed};
 use arrayvec::ArrayVec;
 use prefetch_index::prefetch_index;
 
 const CACHE_LINE_BYTES: usize = 64;
-/// For longer pieces the processor's own prefetcher reads ahead.
+/// For longer leaves the processor's own prefetcher reads ahead.
 const LINES_MAX: usize = 32;
 /// The number of lookups that are prefetched together, so that their cache misses overlap.
 pub const HINTS_MAX: usize = 16;
-/// In a batch of lookups, each one prefetches the piece for the lookup this many positions later.
+/// In a batch of lookups, each one prefetches the leaf for the lookup this many positions later.
 const AHEAD: usize = 2;
 
-/// The indexes of the group and the piece in which a lookup will probably end. This is only a hint, because the
+/// The indexes of the group and the leaf in which a lookup will probably end. This is only a hint, because the
 /// collection may change before the lookup.
 #[derive(Clone, Copy, Debug)]
 pub struct Hint(usize, usize);
@@ -45,13 +45,13 @@ impl Elements {
         }
     }
 
-    /// Finds the piece for each name, and prefetches the piece's first and last bytes. A lookup gets no hint if its
-    /// piece is probably cached already.
+    /// Finds the leaf for each name, and prefetches the leaf's first and last bytes. A lookup gets no hint if its leaf
+    /// is probably cached already.
     pub fn find_hints<'a, 'h>(lookups: impl Iterator<Item = (&'a Elements, &'a [u8], &'h mut Option<Hint>)>) {
         let far = lookups.filter(|(elements, ..)| elements.groups.len() > 1 && elements.order != Order::Name);
         let mut guesses = far.filter_map(|(elements, name, hint)| {
             let sort_key = packed::hashed_sort_key(name);
-            let (group_at, guess) = elements.approach(Sought::new(&sort_key))?;
+            let (group_at, guess) = elements.guess_leaf(SearchKey::new(&sort_key))?;
             Some((&elements.groups[group_at], sort_key, hint.insert(Hint(group_at, guess))))
         });
         // Keep each loop that misses the cache short, so that more misses overlap.
@@ -62,7 +62,7 @@ impl Elements {
             next.iter().for_each(|(group, _, hint)| group.prefetch_around(hint.1));
             let mut leaves = [&[][..]; HINTS_MAX];
             for ((group, sort_key, hint), bytes) in next.iter_mut().zip(&mut leaves) {
-                hint.1 = group.covering(Sought::new(sort_key), hint.1);
+                hint.1 = group.covering(SearchKey::new(sort_key), hint.1);
                 *bytes = &group.leaves[hint.1].bytes;
             }
             for bytes in &leaves[..next.len()] {
@@ -75,7 +75,7 @@ impl Elements {
         }
     }
 
-    /// Prefetches all elements of a piece.
+    /// Prefetches all elements of a leaf.
     #[inline]
     pub fn prefetch(&self, Hint(group_at, at): Hint) {
         if let Some(leaf) = self.groups.get(group_at).and_then(|group| group.leaves.get(at)) {
@@ -83,7 +83,7 @@ impl Elements {
         }
     }
 
-    /// Makes the next lookup try this piece first.
+    /// Makes the next lookup try this leaf first.
     #[inline]
     pub fn expect(&self, Hint(group_at, at): Hint) {
         self.expected.set((group_at, at));
@@ -100,7 +100,7 @@ impl Group {
 }
 
 impl Leaf {
-    /// Prefetches its elements.
+    /// Prefetches the elements of this leaf.
     #[inline(always)]
     pub(super) fn prefetch(&self) {
         let lines = self.bytes.len().div_ceil(CACHE_LINE_BYTES).min(LINES_MAX);

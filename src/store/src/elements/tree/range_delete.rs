@@ -1,7 +1,7 @@
-//! Cuts (range deletes): removing a range of a list or a sorted set in a time that hardly depends on its length.
+//! Range deletes, which remove a range of a list or a sorted set in a time that hardly depends on the range's length.
 //!
-//! The groups in the range are detached intact, and are freed later, piece by piece. Until then, the removed members of
-//! a sorted set remain in its index by name, where they are called *stale*. A member exists only if the index by value
+//! The groups in the range are detached intact, and are freed later, leaf by leaf. Until then, the removed members of a
+//! sorted set remain in its index by name, where they are called *stale*. A member exists only if the index by value
 //! has it, too.
 
 use super::{Bound, Elements, GROUP_LEN_MAX, HINTS_MAX, Leaf, member_of, ranked};
@@ -11,13 +11,14 @@ use crate::elements::{Changed, Order, SortKey};
 use std::ops::Range;
 use std::sync::Arc;
 
-/// Freeing this many pieces of a list takes about as long as removing the stale members of one piece.
+/// Freeing this many leaves of a list takes about as long as removing the stale members of one leaf.
 const LIST_LEAVES_PER_STEP: usize = 64;
-/// A range of a list counts as short up to this many pieces. Detaching groups may have to hash as many pieces.
+/// A range of a list is removed in place if it spans at most this many leaves. Detaching groups would be no faster,
+/// because splitting a group may hash the same number of leaves.
 const SHORT_LEAVES_MAX: usize = GROUP_LEN_MAX / 2;
 
 impl Order {
-    /// The sort key by which cuts select an element; `None` for unordered collections.
+    /// The sort key by which range deletes select an element; `None` for unordered collections.
     pub fn range_key(self, element: &Element<'_>) -> Option<SortKey> {
         match self {
             Order::Hash => None,
@@ -28,8 +29,8 @@ impl Order {
 }
 
 impl Elements {
-    /// Removes the elements whose [places](Order::range_key) are in a range. Call [`Elements::lazy_free_step`] later to free
-    /// the remaining memory.
+    /// Removes the elements whose [sort keys](Order::range_key) are in a range. Call [`Elements::lazy_free_step`] later
+    /// to free the remaining memory.
     pub fn delete_range(&mut self, sort_keys: Range<&[u8]>) -> Changed {
         let before = self.len();
         match &mut self.ranking {
@@ -55,11 +56,11 @@ impl Elements {
             self.remove_leaves(group_at, first + 1..last.1);
             self.delete_from_leaf((group_at, first + 1), &sort_keys);
         }
-        // The pieces may have been merged.
+        // The leaves may have been merged.
         self.locate(sort_keys.start).into_iter().for_each(|first| self.delete_from_leaf(first, &sort_keys));
     }
 
-    /// Removes whole pieces. The range must not include the first piece of the group.
+    /// Removes whole leaves. The range must not include the first leaf of the group.
     fn remove_leaves(&mut self, group_at: usize, range: Range<usize>) {
         let group = &mut self.groups[group_at];
         let lost = self.index.digest_of(&group.leaves[range.clone()]);
@@ -74,7 +75,7 @@ impl Elements {
         let removed = self.remove_neighbours((group_at, at), sort_keys.start, |name| {
             packed::is_before(name, sort_keys.end)
         });
-        self.restore_sizes(group_at, at, removed > 0);
+        self.rebalance(group_at, at, removed > 0);
     }
 
     fn detach_groups(&mut self, sort_keys: Range<&[u8]>) {
@@ -93,7 +94,7 @@ impl Elements {
         self.correct_due();
     }
 
-    /// Splits the piece and the group that cover a place. Returns the number of groups before it.
+    /// Splits the leaf and the group that cover `sort_key`. Returns the number of groups before `sort_key`.
     fn split_at(&mut self, sort_key: &[u8]) -> usize {
         let Some((group_at, at)) = self.locate(sort_key) else { return 0 };
         let leaves = Arc::make_mut(&mut self.groups[group_at].leaves);
@@ -113,7 +114,7 @@ impl Elements {
         group_at + usize::from(before > 0)
     }
 
-    /// Whether memory of a cut is still to be freed.
+    /// Whether a range delete has left memory that is not freed yet.
     #[inline]
     pub fn needs_lazy_free(&self) -> bool {
         !self.ordered().detached.is_empty()
@@ -129,7 +130,7 @@ impl Elements {
         }
     }
 
-    /// Whether an element of the index by name was removed by a cut.
+    /// Whether an element of the index by name was removed by a range delete.
     #[inline]
     pub fn is_stale(&self, element: &Element<'_>) -> bool {
         self.ranking.as_deref().is_some_and(|ranking| !ranking.detached.is_empty() && ranking.lacks(element))
@@ -141,14 +142,15 @@ impl Elements {
         self.stored(&ranked(member)).is_none()
     }
 
-    /// Frees some memory of a cut, in a few microseconds. The collection's elements stay the same.
+    /// Frees some of the memory that a range delete has left, which takes a few microseconds. The collection's elements
+    /// stay the same.
     pub fn lazy_free_step(&mut self) {
         let Some(mut ranking) = self.ranking.take() else {
             return std::iter::from_fn(|| self.pop_detached()).take(LIST_LEAVES_PER_STEP).for_each(drop);
         };
         if let Some(leaf) = ranking.pop_detached() {
             let members = packed::elements(&leaf.bytes).map(|entry| member_of(&entry));
-            // Some may have been added again since.
+            // Skip the members that have been added again since the range delete.
             let gone: Vec<_> = members.filter(|member| ranking.lacks(member)).collect();
             for gone in gone.chunks(HINTS_MAX) {
                 let hints = self.hints(gone.iter().map(|member| member.name));
@@ -163,7 +165,7 @@ impl Elements {
         self.ranking = Some(ranking);
     }
 
-    /// Removes one piece from the detached groups, so that the caller can free it.
+    /// Removes one leaf from the detached groups, so that the caller can free it.
     pub(super) fn pop_detached(&mut self) -> Option<Leaf> {
         let leaves = Arc::make_mut(&mut self.detached.last_mut()?.leaves);
         let leaf = leaves.pop();

@@ -1,10 +1,10 @@
-//! Tests of lists and sorted sets against a model, while ranges are cut and their memory is freed.
+//! Tests of lists and sorted sets against a model, while ranges are deleted and their memory is freed.
 
 use super::tests::{Model, check};
 use super::*;
 use crate::keyspace::mix;
 
-/// The places of the elements for cuts, in order, with their names.
+/// The sort keys by which range deletes select the elements, in order, each with the element's name.
 fn sort_keys(order: Order, model: &Model) -> Vec<(SortKey, Vec<u8>)> {
     let sort_key = |name, value| order.range_key(&Element::new(name, value)).expect("an order");
     let mut all: Vec<_> =
@@ -31,7 +31,7 @@ fn check_readers(elements: &Elements, order: Order, model: &Model) {
 }
 
 #[test]
-fn what_is_cut_is_gone_at_once_and_may_be_added_again() {
+fn a_deleted_range_is_gone_at_once_and_may_be_added_again() {
     const NAMES: u64 = 30_000;
     for (seed, order) in [Order::Name, Order::Value, Order::Name, Order::Value].into_iter().enumerate() {
         let mut draws = 0;
@@ -42,7 +42,8 @@ fn what_is_cut_is_gone_at_once_and_may_be_added_again() {
         let (mut elements, mut model) = (Elements::of(order, &[]), Model::new());
         for round in 0..24 {
             for _ in 0..below(if round % 4 == 0 { 2_000 } else { 100 }) {
-                // Neighbours in either direction, with few values: many return with the one that they had.
+                // Change adjacent names, ascending or descending. There are few values, so many elements are added
+                // again with their old value.
                 let (first, is_down, is_put) = (below(NAMES) + 20, below(2) == 0, below(5) > 0);
                 let numbers = (0..1 + below(20)).map(|at| if is_down { first - at } else { first + at });
                 let new: Vec<_> =
@@ -106,17 +107,17 @@ fn items_that_are_added_together_fill_the_leaves_at_the_ends() {
 }
 
 #[test]
-fn short_ranges_of_a_list_are_cut_wherever_they_lie() {
+fn short_ranges_of_a_list_are_deleted_at_any_position() {
     let (mut elements, mut model) = (Elements::of(Order::Name, &[]), Model::new());
     for step in 0..6_000 {
         let below = |draw: u64, bound: u64| mix(step, draw) % bound;
-        // Long stretches of one length have a stride.
+        // Use long runs of equally sized items, so that leaves have a stride.
         let (first, value) =
             (below(0, 30_000), vec![7; if step % 40 == 0 { below(1, 3_000) as usize } else { 16 }]);
         let names: Vec<_> = (first..first + below(2, 100)).map(u64::to_be_bytes).collect();
         elements.change(names.iter().map(|name| Change::Put(Element::new(name, &value))));
         model.extend(names.iter().map(|name| (name.to_vec(), (value.clone(), 0))));
-        // Some are empty, or end before their start.
+        // Some ranges are empty, or end before their start.
         let [from, until] = [10, below(4, if step % 20 == 0 { 2_000 } else { 150 })]
             .map(|add| (below(3, 30_000) + add).to_be_bytes().to_vec());
         let gone = model.extract_if(from.clone()..until.clone().max(from.clone()), |_, _| true).count();
@@ -128,7 +129,7 @@ fn short_ranges_of_a_list_are_cut_wherever_they_lie() {
     check_readers(&elements, Order::Name, &model);
 }
 
-/// Regression: groups that were emptied beside large ones stayed, and every pop passed all of them.
+/// An empty group must be removed even if its neighbours are large, or every pop would have to skip it.
 #[test]
 fn a_queue_leaves_nothing_behind() {
     const LEN: u64 = 3_000;

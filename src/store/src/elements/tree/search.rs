@@ -1,13 +1,13 @@
-//! Finds the piece that covers a place (sort key), with few cache misses.
+//! Finds the leaf that covers a sort key, with few cache misses.
 //!
 //! Hashes and list ordinals are evenly distributed, and so are most scores within a group. The search therefore starts
 //! at an interpolated guess.
 
-use super::{Elements, GROUP_LEN_MAX, Group, Sought};
+use super::{Elements, GROUP_LEN_MAX, Group, SearchKey};
 use crate::elements::Order;
 use std::ops::Range;
 
-/// Estimates which of a group's `len` pieces covers `head`, assuming that they divide the range `heads` evenly.
+/// Estimates which of a group's `len` leaves covers `head`, assuming that they divide the range `heads` evenly.
 #[inline]
 fn interpolated(head: u64, heads: Range<u64>, len: usize) -> usize {
     // Drop enough low bits that the product below can't overflow.
@@ -33,21 +33,21 @@ fn covering<T>(items: &[T], guess: usize, is_above: impl Fn(&T) -> bool) -> usiz
 
 impl Group {
     #[inline(always)]
-    pub(super) fn covering(&self, sort_key: Sought<'_>, guess: usize) -> usize {
+    pub(super) fn covering(&self, sort_key: SearchKey<'_>, guess: usize) -> usize {
         covering(&self.leaves, guess, |leaf| leaf.from.is_above(sort_key))
     }
 }
 
 impl Elements {
-    /// The index of the group that covers a place, and a guess at the index of the piece.
+    /// The index of the group that covers a sort key, and a guess at the index of the leaf.
     #[inline(always)]
-    pub(super) fn approach(&self, sort_key: Sought<'_>) -> Option<(usize, usize)> {
+    pub(super) fn guess_leaf(&self, sort_key: SearchKey<'_>) -> Option<(usize, usize)> {
         let groups = &self.groups[..];
         let is_above = |group: &Group| group.from.is_above(sort_key);
         let at = match groups {
             [] => return None,
             _ if self.order != Order::Name => self.hashed_group(sort_key),
-            // Lists are used at their ends.
+            // Check both ends first, because lists are mostly accessed there.
             [_, second, ..] if is_above(second) => return Some((0, 0)),
             [.., last] if !is_above(last) => return Some((groups.len() - 1, last.leaves.len() - 1)),
             _ => groups.partition_point(|group| !is_above(group)).saturating_sub(1),
@@ -55,23 +55,23 @@ impl Elements {
         Some((at, self.guess(at, sort_key)))
     }
 
-    /// The index of the group that covers a place in the order by hash.
+    /// The index of the group that covers `sort_key`, in a collection that is ordered by hash.
     #[inline(always)]
-    fn hashed_group(&self, sort_key: Sought<'_>) -> usize {
+    fn hashed_group(&self, sort_key: SearchKey<'_>) -> usize {
         let guess = (u128::from(sort_key.head) * self.groups.len() as u128) >> u64::BITS;
         covering(&self.groups, guess as usize, |group| group.from.is_above(sort_key))
     }
 
-    /// A guess at the index of the piece that covers a place, in the group at an index.
+    /// Estimates which leaf of group `at` covers `sort_key`.
     #[inline(always)]
-    fn guess(&self, at: usize, sort_key: Sought<'_>) -> usize {
+    fn guess(&self, at: usize, sort_key: SearchKey<'_>) -> usize {
         let end = self.groups.get(at + 1).map_or(u64::MAX, |next| next.from.head());
         interpolated(sort_key.head, self.groups[at].from.head()..end, self.groups[at].leaves.len())
     }
 
-    /// Whether the piece at these indexes covers a place.
+    /// Whether the leaf at these indexes covers a sort key.
     #[inline(always)]
-    pub(super) fn covers(&self, (group_at, at): (usize, usize), sort_key: Sought<'_>) -> bool {
+    pub(super) fn covers(&self, (group_at, at): (usize, usize), sort_key: SearchKey<'_>) -> bool {
         let Some([leaf, later @ ..]) = self.groups.get(group_at).and_then(|group| group.leaves.get(at..))
         else {
             return false;
@@ -81,16 +81,16 @@ impl Elements {
         !leaf.from.is_above(sort_key) && end.is_none_or(|end| end.is_above(sort_key))
     }
 
-    /// The indexes of the group and the piece that cover a place; `None` if there are no pieces.
+    /// The indexes of the group and the leaf that cover a sort key; `None` if there are no leaves.
     #[inline(always)]
     pub(super) fn locate(&self, sort_key: &[u8]) -> Option<(usize, usize)> {
-        let (sort_key, expected) = (Sought::new(sort_key), self.expected.get());
+        let (sort_key, expected) = (SearchKey::new(sort_key), self.expected.get());
         if self.covers(expected, sort_key) { Some(expected) } else { self.search(sort_key) }
     }
 
     #[inline(never)]
-    fn search(&self, sort_key: Sought<'_>) -> Option<(usize, usize)> {
-        let (group_at, guess) = self.approach(sort_key)?;
+    fn search(&self, sort_key: SearchKey<'_>) -> Option<(usize, usize)> {
+        let (group_at, guess) = self.guess_leaf(sort_key)?;
         let group = &self.groups[group_at];
         // The ends of a list are probably cached, so they need no prefetching.
         let is_end = (group_at, guess) == (0, 0)

@@ -1,16 +1,16 @@
-//! Pieces and groups are split and merged as they grow and shrink.
+//! Leaves and groups are split and merged as they grow and shrink.
 
 use super::{Bound, Elements, Expiries, GROUP_LEN_MAX, Group, Leaf};
 use crate::elements::LEAF_BYTES_MAX;
 use std::sync::Arc;
 
-/// A piece that gets smaller than this is merged with a neighbour.
+/// A leaf that gets smaller than this is merged with a neighbour.
 pub(super) const LEAF_BYTES_MIN: usize = LEAF_BYTES_MAX / 4;
 const GROUP_LEN_MIN: usize = GROUP_LEN_MAX / 8;
 
 impl Elements {
-    /// Splits or merges the piece at a position, if a change has made it too large or too small.
-    pub(super) fn restore_sizes(&mut self, group_at: usize, at: usize, has_shrunk: bool) {
+    /// Splits or merges the leaf at a position, if a change has made it too large or too small.
+    pub(super) fn rebalance(&mut self, group_at: usize, at: usize, has_shrunk: bool) {
         let leaves = Arc::make_mut(&mut self.groups[group_at].leaves);
         let leaf = &mut leaves[at];
         if leaf.bytes.len() > self.leaf_bytes_max && leaf.count > 1 {
@@ -44,7 +44,7 @@ impl Elements {
         }
     }
 
-    /// Moves the pieces of a group from an index on into a new group.
+    /// Moves the leaves of group `at`, starting at index `leaves_at`, into a new group.
     pub(super) fn split_group(&mut self, at: usize, leaves_at: usize) {
         let lower = &mut self.groups[at];
         let leaves = Arc::make_mut(&mut lower.leaves);
@@ -55,7 +55,7 @@ impl Elements {
             false => lower.digest.wrapping_sub(self.index.digest_of(leaves)),
         };
         let upper = Group::of(upper, digest);
-        // Release the spare capacity, because a list that grows at its end adds no more pieces to this group.
+        // Release the spare capacity, because a list that grows at its end adds no more leaves to this group.
         leaves.shrink_to_fit();
         lower.count -= upper.count;
         lower.digest = lower.digest.wrapping_sub(upper.digest);
@@ -82,7 +82,7 @@ impl Elements {
         }
     }
 
-    /// Gives the first piece the lowest bound, after the groups before it were removed.
+    /// Gives the first leaf the lowest bound, after the groups before it were removed.
     pub(super) fn lower_first_bound(&mut self) {
         if let Some(group) = self.groups.first_mut().filter(|group| !group.from.is_empty()) {
             group.from = Bound::default();

@@ -40,7 +40,7 @@ fn check_index(elements: &Elements) {
 
 /// Long random histories, in which the collection grows and shrinks by turns.
 #[test]
-fn it_behaves_as_a_map() {
+fn a_collection_behaves_as_a_map() {
     for seed in 0..6u64 {
         let mut random = seed * 2 + 1;
         let mut below = |bound: u64| {
@@ -65,7 +65,7 @@ fn it_behaves_as_a_map() {
                 assert_eq!((changed.removed, changed.added), (0, usize::from(is_new)));
             }
             if below(300) == 0 {
-                // Neighbours, some of which stay, and others that may not be there.
+                // Remove some of a run of adjacent elements, and some names that may not exist.
                 let first = below(elements.len() as u64 + 1) as usize;
                 let near = elements.iter_from(first).take(120).map(|element| element.name.to_vec());
                 let mut gone: Vec<Vec<u8>> = near.filter(|_| below(5) > 0).collect();
@@ -105,7 +105,7 @@ fn a_walk_visits_what_stays_exactly_once() {
             seen += 1;
             seen < 3
         });
-        // Meanwhile, half of them go and others come: pieces are merged and split.
+        // During the walk, half of the elements are removed and others are added, so that leaves are merged and split.
         for _ in 0..60 {
             step += 1;
             elements.change([Change::Remove(&name(step * 2 % 5_000))].into_iter());
@@ -138,14 +138,14 @@ fn elements_are_in_order_by_name_or_value() {
         by_name.change([change].into_iter());
         by_value.change([change].into_iter());
         if step % 500 == 0 {
-            // Neighbours by value, and a name twice.
+            // Remove members that are adjacent by value, and name one member twice.
             let near = by_value.iter_from(model.len() / 3).take(step as usize / 100);
             let mut gone: Vec<Vec<u8>> = near.map(|element| element.name.to_vec()).collect();
             gone.extend(gone.first().cloned());
-            let there = gone.iter().filter(|name| model.remove(&name[..]).is_some()).count();
+            let existing = gone.iter().filter(|name| model.remove(&name[..]).is_some()).count();
             for elements in [&mut by_name, &mut by_value] {
                 let changed = elements.change(gone.iter().map(|name| Change::Remove(name)));
-                assert_eq!((changed.removed, changed.count), (there, model.len()));
+                assert_eq!((changed.removed, changed.count), (existing, model.len()));
             }
         }
     }
@@ -186,7 +186,7 @@ fn many_elements_are_the_same_built_at_once_or_one_by_one() {
         assert_eq!((built.due_s, built.digest()), (grown.due_s, grown.digest()));
         assert!(built.bytes() < grown.bytes(), "{} {}", built.bytes(), grown.bytes());
         assert!(order == Order::Hash || built.iter().eq(grown.iter()));
-        // It changes like any other.
+        // A bulk-loaded collection can be changed like any other.
         for _ in 0..30_000 {
             let (name, value) = (below(20_000).to_string().into_bytes(), below(100).to_be_bytes());
             let change = match below(3) {
@@ -222,7 +222,7 @@ fn a_collection_grows_and_shrinks_at_its_ends() {
     let per_element = elements.bytes() as f64 / 60_000.0;
     assert!((26.0..31.0).contains(&per_element), "{per_element}");
     while first < last {
-        // One from the left, several from the right.
+        // Remove one item from the front and several from the back.
         let count = (last - first - 1).min(first % 90);
         let gone: Vec<[u8; 8]> = (last - count..last).rev().map(u64::to_be_bytes).collect();
         elements.change([Change::Remove(&first.to_be_bytes())].into_iter());
@@ -253,7 +253,7 @@ fn a_short_field_takes_little_more_than_its_bytes() {
     assert!((50.0..66.0).contains(&per_element), "{per_element}");
 }
 
-/// Between a hint and its lookup, earlier commands split and merge pieces and groups.
+/// Between a hint and its lookup, earlier commands split and merge leaves and groups.
 #[test]
 fn outdated_hints_change_no_result() {
     let name = |number: u64| (number % 20_000).to_string().into_bytes();
@@ -300,6 +300,8 @@ fn every_position_is_found_from_either_end() {
     for counts in [vec![0], vec![5], (0..70).map(|at| at * 7 % 41).collect(), vec![300; 17]] {
         let len = counts.iter().sum();
         let expected = counts.iter().enumerate().flat_map(|(at, &count)| (0..count).map(move |it| (at, it)));
-        assert!((0..len).map(|position| holding(&counts, len, position, |&count| count)).eq(expected));
+        assert!(
+            (0..len).map(|position| locate_position(&counts, len, position, |&count| count)).eq(expected)
+        );
     }
 }
