@@ -17,7 +17,7 @@ pub struct ClusterView {
     incarnation: Incarnation,
     version: TableVersion,
     members: Vec<ViewMember>,
-    /// By partition: an index into `members`, or [`NOBODY`].
+    /// By partition: an index into `members`, or [`NO_PRIMARY`].
     primaries: Vec<u16>,
 }
 

@@ -27,7 +27,7 @@ pub struct Hint(usize, usize);
 pub struct Hints([Option<Hint>; HINTS_MAX + AHEAD]);
 
 impl Elements {
-    /// Begins to prefetch for lookups of the first [`HINTS_MAX`] of these names.
+    /// Begins to prefetch for lookups of the first `HINTS_MAX` of these names.
     #[inline]
     pub fn hints<'a>(&'a self, names: impl Iterator<Item = &'a [u8]>) -> Hints {
         let mut hints = [None; HINTS_MAX + AHEAD];
