@@ -4,8 +4,8 @@
 //! run the commands on a partition's keyspace.
 //!
 //! A [`session`] is the state of one client connection. It decodes commands, answers those that concern only the
-//! connection, and submits the others as [operations](op) to a [`Backend`](session::Backend). The engine implements that
-//! trait, so this crate knows nothing about replication.
+//! connection, and submits the others as [operations](op) to a [`Backend`](session::Backend). The engine implements
+//! that trait, so this crate knows nothing about replication.
 //!
 //! **Architecture Invariant:** this crate uses no Tokio, sockets, clocks, threads, locks or global random number
 //! generators. It receives time and entropy as arguments, and returns its results as values.

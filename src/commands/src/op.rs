@@ -22,9 +22,9 @@ use std::cell::Cell;
 pub struct Op<'a> {
     /// The command.
     pub spec: &'static CommandSpec,
-    /// The partition that it runs in.
+    /// The partition in which the operation runs.
     pub partition: PartitionId,
-    /// The map of its keys.
+    /// The map that contains the command's keys.
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,
@@ -32,7 +32,7 @@ pub struct Op<'a> {
     pub exactly_once: Option<RequestTag>,
     /// True if this is an exactly-once write that was sent before, to a node that never reported its outcome.
     pub may_have_run: bool,
-    /// The [`KeyRef::hash`] of its first key, if it is already known.
+    /// The [`KeyRef::hash`] of the command's first key, if the hash is already known.
     pub key_hash: Option<u64>,
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
@@ -70,7 +70,7 @@ impl LargeArgs {
 
     /// Stores a large value of the reply. Returns false if that is not allowed, in which case the caller must copy the
     /// value to the output buffer.
-    pub fn leave(&self, splice: impl FnOnce() -> Splice) -> bool {
+    pub fn store_reply(&self, splice: impl FnOnce() -> Splice) -> bool {
         let is_open = self.is_open.replace(false);
         if is_open {
             self.reply.set(Some(splice()));
@@ -87,7 +87,7 @@ impl LargeArgs {
 
 impl std::fmt::Debug for LargeArgs {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Long").field("args", &self.args).finish_non_exhaustive()
+        f.debug_struct("LargeArgs").field("args", &self.args).finish_non_exhaustive()
     }
 }
 
@@ -131,7 +131,7 @@ impl<'a> Op<'a> {
     }
 }
 
-/// An error of the engine itself, in place of a partition's answer.
+/// An error that the engine returns when it has no reply from the partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Failure {
     /// The outcome of the operation.
@@ -144,7 +144,7 @@ pub struct Failure {
 pub const IN_DOUBT: Failure =
     Failure { outcome: OpOutcome::InDoubt, error: "INDOUBT The write was sent and its outcome is unknown" };
 
-/// The error for a write that was sent again after its reply was forgotten.
+/// The error for a write that was retried after the primary had discarded its deduplication record.
 pub const FORGOTTEN: Failure =
     Failure { outcome: OpOutcome::Forgotten, error: "INDOUBT The retried request is no longer remembered" };
 
@@ -194,7 +194,7 @@ impl ReplyBytes {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// Makes room for exactly this many more bytes.
+    /// Reserves capacity for exactly this many more bytes.
     pub fn reserve_exact(&mut self, bytes: usize) {
         self.bytes.reserve_exact(bytes);
     }
@@ -232,8 +232,8 @@ pub enum Submitted {
     Done,
     /// An error of the engine itself has been appended to the output.
     Failed(OpOutcome),
-    /// The reply will arrive later, as a completion of the ticket. The number says how many bytes of the reply are
-    /// already held in memory. Callers that submit many operations in a row should count these bytes.
+    /// The reply will arrive later, as a completion with the operation's ID. The number says how many bytes of the
+    /// reply are already held in memory. Callers that submit many operations in a row should count these bytes.
     Pending(usize),
 }
 
@@ -254,7 +254,7 @@ impl Submitted {
     }
 }
 
-/// An operation as it is queued and sent: encoded, little-endian.
+/// An operation that is encoded for queueing or forwarding. All numbers are little-endian.
 ///
 /// `partition u16, map u16, flags u8, [client u64, request u64, below u64, age_ms u32], argc u32, (len u32, bytes)…`
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -339,7 +339,7 @@ impl OwnedOp {
         OwnedOp { encoded }
     }
 
-    /// Sets the partition that it runs in.
+    /// Sets the partition in which the operation runs.
     pub fn set_partition(&mut self, partition: PartitionId) {
         self.encoded[..2].copy_from_slice(&partition.0.to_le_bytes());
     }
@@ -362,7 +362,7 @@ impl OwnedOp {
     }
 }
 
-/// An [`OwnedOp`]'s bytes, perhaps from another node; checked when they are opened.
+/// The bytes of an [`OwnedOp`], which may come from another node. [`EncodedOp::open`] validates them.
 #[derive(Clone, Copy, Debug)]
 pub struct EncodedOp<'a>(pub &'a [u8]);
 
@@ -376,7 +376,7 @@ impl<'a> EncodedOp<'a> {
         self.0.get(FLAGS_AT).is_some_and(|flags| flags & flag != 0)
     }
 
-    /// Whether it may write.
+    /// Whether the operation may write.
     pub fn writes(self) -> bool {
         self.has(FLAG_WRITES)
     }
@@ -391,7 +391,7 @@ impl<'a> EncodedOp<'a> {
         self.has(FLAG_MAY_HAVE_RUN)
     }
 
-    /// Whether a receiver that isn't the primary should forward it.
+    /// Whether a receiver that isn't the primary should forward the operation.
     pub fn wants_relay(self) -> bool {
         self.has(FLAG_RELAY)
     }
@@ -401,7 +401,7 @@ impl<'a> EncodedOp<'a> {
         self.has(FLAG_EXACTLY_ONCE) || self.has(FLAG_REPEATABLE)
     }
 
-    /// The partition that it runs in.
+    /// The partition in which the operation runs.
     pub fn partition(self) -> PartitionId {
         match self.0.first_chunk::<2>() {
             Some(bytes) => PartitionId(u16::from_le_bytes(*bytes)),

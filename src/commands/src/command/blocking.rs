@@ -41,7 +41,7 @@ pub enum Sources {
     /// All keys, because the command has just arrived.
     All,
     /// All keys, and the command must not block, because it is part of a transaction.
-    AllAtOnce,
+    NonBlocking,
     /// Only the key with this [hash](KeyRef::hash), which has woken the command.
     Only(u64),
     /// No keys, because other blocked pops are ahead of this one, or because it has timed out.
@@ -51,7 +51,7 @@ pub enum Sources {
 impl Sources {
     pub(super) fn has(self, key: &KeyRef<'_>) -> bool {
         match self {
-            Sources::All | Sources::AllAtOnce => true,
+            Sources::All | Sources::NonBlocking => true,
             Sources::Only(hash) => hash == key.hash,
             Sources::None => false,
         }

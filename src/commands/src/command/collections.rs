@@ -18,14 +18,14 @@ use ringdove_store::{EntryKind, Keyspace};
 use std::collections::HashSet;
 use std::ops::Range;
 
-/// The minimum number of sorted set members for a range delete (cut). Shorter ranges are removed member by member,
-/// because a cut may have to hash the members of two groups.
+/// The minimum number of sorted set members for a range delete. Shorter ranges are removed member by member, because a
+/// range delete may have to hash the members of two groups.
 const RANGE_DELETE_MEMBERS_MIN: usize = 512;
-/// The minimum number of list items for a range delete. It is low because lists are cut at their ends, where only the
-/// removed items are hashed.
+/// The minimum number of list items for a range delete. The minimum is low because ranges are deleted at the ends of a
+/// list, where only the removed items are hashed.
 const RANGE_DELETE_ITEMS_MIN: usize = 2;
 /// The size of the first allocation, once the changes of a command no longer fit on the stack.
-const LONG_BYTES: usize = 1 << 10;
+const HEAP_BYTES_MIN: usize = 1 << 10;
 
 /// The collection at a key, if there is one. Refuses a value of another kind.
 #[inline]
@@ -42,37 +42,37 @@ pub(super) fn collection_at<'k>(
 /// Changes to a collection that a command is about to make.
 #[derive(Default)]
 pub(super) struct Changes {
-    /// Holds the encoded changes until they outgrow it and move to `long`. Most commands change one short element, and
+    /// Holds the encoded changes until they outgrow it and move to `heap`. Most commands change one short element, and
     /// so allocate nothing.
-    short: ArrayVec<u8, 64>,
-    long: Vec<u8>,
+    stack: ArrayVec<u8, 64>,
+    heap: Vec<u8>,
 }
 
 impl Changes {
     #[inline(always)]
     fn push(&mut self, change: &Change<'_>) {
-        if self.long.capacity() == 0 {
+        if self.heap.capacity() == 0 {
             let mut header = packed::Header::new();
             let [header, name, value] = packed::encode(change, &mut header);
-            if header.len() + name.len() + value.len() <= self.short.remaining_capacity() {
-                header.iter().for_each(|&byte| self.short.push(byte));
+            if header.len() + name.len() + value.len() <= self.stack.remaining_capacity() {
+                header.iter().for_each(|&byte| self.stack.push(byte));
                 let _fits =
-                    self.short.try_extend_from_slice(name).and(self.short.try_extend_from_slice(value));
+                    self.stack.try_extend_from_slice(name).and(self.stack.try_extend_from_slice(value));
                 return;
             }
-            self.make_large();
+            self.spill();
         }
-        packed::push(change, &mut self.long);
+        packed::push(change, &mut self.heap);
     }
 
     #[inline(never)]
-    fn make_large(&mut self) {
-        self.long.reserve(LONG_BYTES);
-        self.long.extend_from_slice(&self.short);
+    fn spill(&mut self) {
+        self.heap.reserve(HEAP_BYTES_MIN);
+        self.heap.extend_from_slice(&self.stack);
     }
 
     fn bytes(&self) -> &[u8] {
-        if self.long.is_empty() { &self.short } else { &self.long }
+        if self.heap.is_empty() { &self.stack } else { &self.heap }
     }
 
     /// Adds or replaces an element. Refuses an element whose name or value is too long.
@@ -94,7 +94,7 @@ impl Changes {
     }
 
     /// Like [`put`](Changes::put), but without the length checks, for an element that is already stored somewhere.
-    pub fn put_known(&mut self, element: Element<'_>) {
+    pub fn put_unchecked(&mut self, element: Element<'_>) {
         self.push(&Change::Put(element));
     }
 
@@ -111,7 +111,7 @@ impl Changes {
     /// Applies the changes, or refuses if the key holds a value of another kind. If there are no changes, nothing is
     /// checked or replicated.
     #[inline(always)]
-    pub fn make(
+    pub fn apply(
         self,
         e: &mut Execution<'_, '_>,
         key: KeyRef<'_>,
@@ -164,10 +164,10 @@ pub(super) fn contains(
 pub(super) fn remove(e: &mut Execution<'_, '_>, kind: EntryKind) -> Result<(), CommandError> {
     let (key, mut changes) = (e.key(1), Changes::default());
     if let Some(collection) = collection_at(e.keys, key, kind)? {
-        let there = e.args[2..].iter().filter(|name| collection.get(name).is_some());
-        there.for_each(|name| changes.remove(name));
+        let existing = e.args[2..].iter().filter(|name| collection.get(name).is_some());
+        existing.for_each(|name| changes.remove(name));
     }
-    let removed = changes.make(e, key, kind)?.removed;
+    let removed = changes.apply(e, key, kind)?.removed;
     e.reply.count(removed as u64);
     Ok(())
 }
@@ -187,9 +187,9 @@ pub(super) fn remove_range(
         return Ok(());
     }
     let (all, mut changes) = (collection_at(e.keys, key, kind)?, Changes::default());
-    let gone = all.unwrap_or(Collection::EMPTY).iter_from(positions.start).take(positions.len());
-    gone.for_each(|element| changes.remove(element.name));
-    changes.make(e, key, kind).map(drop)
+    let removed = all.unwrap_or(Collection::EMPTY).iter_from(positions.start).take(positions.len());
+    removed.for_each(|element| changes.remove(element.name));
+    changes.apply(e, key, kind).map(drop)
 }
 
 /// Replaces any value at a key by a collection, and returns its length.
@@ -201,7 +201,7 @@ pub(super) fn replace(
 ) -> Result<usize, CommandError> {
     changes.check(e)?;
     e.keys.delete(to);
-    Ok(changes.make(e, to, kind)?.count)
+    Ok(changes.apply(e, to, kind)?.count)
 }
 
 /// Replaces any value at a key by a collection, and replies with its length.

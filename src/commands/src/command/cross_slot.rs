@@ -22,16 +22,16 @@ use ringdove_store::{Arena, Keyspace, KeyspaceContext, Shard};
 
 #[rustfmt::skip] // One row per line.
 pub(super) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::SHOWS), records, "0.1.1", "Get a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots"),
+    CommandSpec::key(Group::RINGDOVE, "rd.records", 3, Flags::READONLY.and(Flags::RETURNS_VALUES), records, "0.1.1", "Get a value of any type as records, or its length if that exceeds a number of bytes: for reads of keys in several slots"),
 ];
 
 /// The maximum total size of the values that one command may copy, in bytes.
 const BYTES_MAX: usize = if cfg!(test) { 64 << 10 } else { 128 << 20 };
-/// The maximum size of a short value, as decimal text. Longer values are copied one at a time, so that only one of them
+/// The maximum size of a small value, as decimal text. Larger values are copied one at a time, so that only one of them
 /// is in flight.
-const SHORT_BYTES_MAX: &str = if cfg!(test) { "4096" } else { "1048576" };
-/// The maximum number of requests for short values that are in flight at the same time.
-const AT_ONCE: usize = 64;
+const SMALL_BYTES_MAX: &str = if cfg!(test) { "4096" } else { "1048576" };
+/// The maximum number of requests for small values that are in flight at the same time.
+const IN_FLIGHT_MAX: usize = 64;
 
 /// `RD.RECORDS key bytes-max` replies with the value encoded as records, or only with its length if that exceeds
 /// `bytes-max`.
@@ -61,8 +61,8 @@ pub(super) struct Copies {
     /// How many keys there are.
     count: u32,
     /// The indices of the keys whose values were too long for the first request, and must be requested again.
-    long: Vec<u32>,
-    /// The bytes that may still be copied, also as text.
+    large_keys: Vec<u32>,
+    /// The number of bytes that may still be copied. The next field holds the same number as text.
     bytes_left: usize,
     bytes_left_text: String,
     shard: Shard,
@@ -83,7 +83,7 @@ impl Copies {
             map,
             first: usize::from(first),
             count: spec.keys.of(args).count() as u32,
-            long: Vec::new(),
+            large_keys: Vec::new(),
             bytes_left: BYTES_MAX,
             bytes_left_text: BYTES_MAX.to_string(),
             shard: Shard::new(),
@@ -93,21 +93,23 @@ impl Copies {
         }
     }
 
-    /// The number of parts known so far: one per key, and another for each value that turned out to be long.
+    /// The number of parts known so far: one per key, and another for each value that turned out to be large.
     pub fn parts(&self) -> u32 {
-        self.count + self.long.len() as u32
+        self.count + self.large_keys.len() as u32
     }
 
     /// The limit on the number of parts in progress, including this one, that applies when `part` is submitted.
     pub fn window(&self, part: u32) -> usize {
-        if part < self.count { AT_ONCE } else { 1 }
+        if part < self.count { IN_FLIGHT_MAX } else { 1 }
     }
 
     /// The index of a part's key among the arguments, and the maximum length of the value.
     pub fn key_and_limit(&self, part: u32) -> (usize, &[u8]) {
         match part.checked_sub(self.count) {
-            None => (self.first + part as usize, SHORT_BYTES_MAX.as_bytes()),
-            Some(again) => (self.first + self.long[again as usize] as usize, self.bytes_left_text.as_bytes()),
+            None => (self.first + part as usize, SMALL_BYTES_MAX.as_bytes()),
+            Some(again) => {
+                (self.first + self.large_keys[again as usize] as usize, self.bytes_left_text.as_bytes())
+            }
         }
     }
 
@@ -117,7 +119,7 @@ impl Copies {
             if part >= self.count {
                 return Err(CommandError::CopiesTooLong { bytes_max: BYTES_MAX });
             }
-            self.long.push(part);
+            self.large_keys.push(part);
             return Ok(());
         }
         let Some((length, rest)) = number_of(reply, b'$') else {
@@ -145,7 +147,7 @@ impl Copies {
     pub fn run(&mut self, spec: &'static CommandSpec, args: &[&[u8]], proto: Proto, out: &mut Vec<u8>) {
         let Copies { map, shard, arena, hlc, log, .. } = self;
         let context = KeyspaceContext {
-            // No value expires here: those that had expired were not copied.
+            // At time 0, no value counts as expired. The primaries have already left out the expired values.
             now: Now::default(),
             partition: PartitionId(0),
             partition_count: 1,
@@ -204,7 +206,7 @@ mod tests {
         );
     }
 
-    /// Adds `members` of 100 bytes, and returns the bytes that a reply with them has.
+    /// Adds `members` members of 100 bytes each to a set, and returns them as they appear in a reply.
     fn add(node: &mut TestNode, key: &str, members: usize) -> String {
         let mut connection = node.connect();
         let members: Vec<String> = (0..members).map(|number| format!("{key}{number:0>99}")).collect();
@@ -216,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn long_values_are_copied_one_after_the_other_within_a_limit() {
+    fn large_values_are_copied_one_at_a_time_within_a_limit() {
         let mut node = TestNode::new(16);
         let short = add(&mut node, "a", 2);
         for key in ["b", "c"] {
@@ -234,7 +236,7 @@ mod tests {
 
         node.deferring = true;
         connection.receive(b"SDIFF a b c\r\nSADD a x\r\n", &mut node);
-        // Nothing overtakes the copies.
+        // The SADD must wait until the values have been copied.
         assert_eq!(node.waiting.len(), 3);
         (0..3).rev().for_each(|index| node.release(index, &mut connection));
         for _ in 0..2 {
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn replies_that_are_no_records_are_refused() {
+    fn malformed_record_replies_are_refused() {
         let args = [&b"SUNION"[..], b"a", b"b"];
         let spec = crate::command::resolve(&args).expect("a command");
         let copies = || Copies::new(spec, &args, MapId(0));

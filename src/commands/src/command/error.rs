@@ -10,7 +10,7 @@ pub(super) const REPLY_BYTES_MAX: usize = if cfg!(test) { 96 << 20 } else { 512 
 /// A command that was refused *before* it changed anything. Its `Display` is the RESP error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum CommandError {
-    /// No command of this name; the text quotes the name and the arguments.
+    /// There is no command of this name. The error text quotes the name and the arguments.
     #[error("ERR unknown command '{name}', with args beginning with: {arguments}")]
     UnknownCommand {
         /// The name as sent, at most 128 bytes of it.
@@ -43,7 +43,7 @@ pub enum CommandError {
          common {{tag}}, or use a database from 1 to 15"
     )]
     CopiesTooLong {
-        /// The limit.
+        /// The maximum size, in bytes.
         bytes_max: usize,
     },
     /// The key holds a value of another type than the command works on.
@@ -70,22 +70,22 @@ pub enum CommandError {
     /// A negative offset.
     #[error("ERR offset is out of range")]
     Offset,
-    /// A value beyond the limit.
+    /// A value exceeds the maximum length.
     #[error("ERR string exceeds maximum allowed size (proto-max-bulk-len)")]
     ValueTooLong,
-    /// A key beyond the limit.
+    /// A key exceeds the maximum length.
     #[error("ERR key exceeds maximum allowed size ({bytes_max} bytes)")]
     KeyTooLong {
-        /// The limit.
+        /// The maximum size, in bytes.
         bytes_max: usize,
     },
-    /// A field of a hash or a member of a set beyond the limit.
+    /// A field of a hash or a member of a set exceeds the maximum length.
     #[error("ERR field or member exceeds maximum allowed size ({bytes_max} bytes)")]
     ElementTooLong {
-        /// The limit.
+        /// The maximum size, in bytes.
         bytes_max: usize,
     },
-    /// A reply beyond the limit.
+    /// A reply exceeds the maximum length.
     #[error("ERR reply exceeds maximum allowed size ({} bytes)", REPLY_BYTES_MAX)]
     ReplyTooLong,
     /// One part of a command that spans several partitions returned a reply of an unexpected type.
@@ -97,7 +97,7 @@ pub enum CommandError {
     /// The source and the destination of COPY or MOVE are the same.
     #[error("ERR source and destination objects are the same")]
     SameObject,
-    /// A database beyond the last one.
+    /// There is no database with this index.
     #[error("ERR DB index is out of range")]
     DatabaseIndex,
     /// A database index that is not a 32-bit number.
@@ -106,10 +106,10 @@ pub enum CommandError {
     /// An invalid SCAN cursor.
     #[error("ERR invalid cursor")]
     Cursor,
-    /// NX with XX, GT or LT.
+    /// The option NX was combined with XX, GT or LT.
     #[error("ERR NX and XX, GT or LT options at the same time are not compatible")]
     ExpireNx,
-    /// GT with LT.
+    /// The options GT and LT were combined.
     #[error("ERR GT and LT options at the same time are not compatible")]
     ExpireGtLt,
     /// An unknown option of the EXPIRE family.

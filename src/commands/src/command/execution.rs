@@ -16,13 +16,13 @@ use ringdove_store::{EntryView, Keyspace, Value};
 /// The input of [`execute`].
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Name and arguments.
+    /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
-    /// The map it works on.
+    /// The map that contains the command's keys.
     pub map: MapId,
     /// How the reply is encoded.
     pub proto: Proto,
-    /// The [`KeyRef::hash`] of its first key, if it is already known.
+    /// The [`KeyRef::hash`] of the command's first key, if the hash is already known.
     pub key_hash: Option<u64>,
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
@@ -37,11 +37,11 @@ pub struct Execution<'a, 'k> {
     pub spec: &'static CommandSpec,
     /// The partition's keys.
     pub keys: &'a mut Keyspace<'k>,
-    /// Name and arguments; their number fits the command's arity.
+    /// The command's name and arguments. Their number fits the command's arity.
     pub args: &'a [&'a [u8]],
-    /// The map it works on.
+    /// The map that contains the command's keys.
     pub map: MapId,
-    /// Where the reply goes.
+    /// The writer for the command's reply.
     pub reply: ReplyWriter<'a>,
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
@@ -80,10 +80,10 @@ pub(super) fn run(
         let reply = ReplyWriter::new(out, proto);
         (spec.exec)(&mut Execution { spec, keys, args, map, reply, long, sources, key_hash })
     };
-    if let Err(refusal) = outcome {
+    if let Err(error) = outcome {
         debug_assert_eq!(out.len(), start, "{} wrote a reply and then refused", spec.name);
         out.truncate(start);
-        ReplyWriter::new(out, proto).error(&refusal.to_string());
+        ReplyWriter::new(out, proto).error(&error.to_string());
     }
 }
 
@@ -99,7 +99,7 @@ impl<'a> Execution<'a, '_> {
         }
     }
 
-    /// A key whose hash isn't known.
+    /// Hashes and returns the key at argument `index`.
     #[inline(never)]
     fn other_key(&self, index: usize) -> KeyRef<'a> {
         KeyRef::new(self.map, self.args[index])
@@ -112,7 +112,7 @@ impl<'a> Execution<'a, '_> {
         StringValue { bytes, long: self.long.and_then(|long| long.value(bytes)) }.into()
     }
 
-    /// The absolute expiry of an entry written without one: the map's default, 0 for never.
+    /// The absolute expiry that the map's default TTL gives to a new entry, or 0 if the map has no default TTL.
     #[inline]
     pub(super) fn default_expiry(&self) -> u64 {
         if self.map == MapId(0) {
@@ -176,8 +176,8 @@ pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, long: Option<&LargeArgs>,
 #[inline(never)]
 fn reply_large(reply: &mut ReplyWriter<'_>, long: Option<&LargeArgs>, bytes: &Bytes) {
     let splice = || Splice { at: reply.bulk_around(bytes.len()), bytes: bytes.clone() };
-    let is_left = bytes.len() >= LARGE_BYTES_MIN && long.is_some_and(|long| long.leave(splice));
-    if !is_left {
+    let is_shared = bytes.len() >= LARGE_BYTES_MIN && long.is_some_and(|long| long.store_reply(splice));
+    if !is_shared {
         reply.bulk(bytes);
     }
 }

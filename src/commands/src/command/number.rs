@@ -1,4 +1,4 @@
-//! Numbers as Redis reads them.
+//! Parses database numbers, with the same errors as Redis.
 
 use super::error::CommandError;
 use ringdove_core::database::DATABASES;

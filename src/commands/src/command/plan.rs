@@ -11,7 +11,7 @@ use ringdove_core::resp::Proto;
 /// Where a command runs.
 #[derive(Debug)]
 pub enum Plan {
-    /// Here, at the connection.
+    /// At the connection that received the command.
     Session(SessionOp),
     /// At the primary of one partition.
     One {
@@ -20,7 +20,7 @@ pub enum Plan {
         /// The slot of its keys.
         slot: Slot,
     },
-    /// In parts, whose replies are combined here.
+    /// In parts at several partitions. The receiving node combines their replies.
     Gather(Box<Gather>),
 }
 

@@ -30,25 +30,25 @@ pub struct CommandSpec {
     pub name: &'static str,
     /// Number of arguments, names included: exactly `arity`, or at least `-arity` if it is negative.
     pub arity: i16,
-    /// Its properties, and the conditions under which it runs.
+    /// The command's properties, and the conditions under which it runs.
     pub flags: Flags,
     /// Which arguments are keys.
     pub keys: KeySpec,
-    /// Which of its keys it may change.
+    /// Which of its keys the command may change.
     pub changes: Changes,
-    /// The maximum bytes of values that it may write.
+    /// The maximum bytes of values that the command may write.
     pub size: Size,
-    /// Where it runs.
+    /// Where the command runs.
     pub route: Route,
     /// The function that runs at the partition. For a [`Route::Session`] command, this function only returns an error.
     pub exec: Exec,
     /// A one-line description, for COMMAND DOCS and HELP.
     pub summary: &'static str,
-    /// The family it is documented with.
+    /// The group of the command, which determines its documentation and the class of its events.
     pub group: Group,
     /// The version of Redis that introduced the command, or the version of ringdove for ringdove's own commands.
     pub since: &'static str,
-    /// Its subcommands, if it is a container.
+    /// The subcommands, if the command is a container such as CLIENT.
     pub subcommands: &'static [CommandSpec],
     /// An optional fast path for a command that only reads one collection.
     pub collection_read: Option<&'static CollectionRead>,
@@ -86,23 +86,23 @@ type Reader = fn(&Collection<'_>, &[&[u8]], &mut ReplyWriter<'_>) -> Result<(), 
 pub struct Flags(u32);
 
 impl Flags {
-    /// None.
+    /// No flags.
     pub const NONE: Flags = Flags(0);
     /// The command changes keys, and therefore needs enough replicas to be available.
     pub const WRITE: Flags = Flags(1);
     /// Reads keys and changes none.
     pub const READONLY: Flags = Flags(1 << 1);
-    /// Refused when memory is full, as it may use more.
+    /// The command may allocate memory, so it is refused when memory is full.
     pub const DENYOOM: Flags = Flags(1 << 2);
-    /// For operators.
+    /// The command is meant for operators.
     pub const ADMIN: Flags = Flags(1 << 3);
-    /// Constant or logarithmic time.
+    /// The command runs in constant or logarithmic time.
     pub const FAST: Flags = Flags(1 << 4);
     /// Allowed before authentication.
     pub const NO_AUTH: Flags = Flags(1 << 5);
-    /// Not allowed in scripts. There are no scripts here: only COMMAND INFO shows it.
+    /// Not allowed in scripts. Ringdove has no scripts, so this flag only appears in COMMAND INFO.
     pub const NOSCRIPT: Flags = Flags(1 << 6);
-    /// Also answered while the cluster has no majority.
+    /// The command is answered even while the cluster has no quorum.
     pub const STALE: Flags = Flags(1 << 7);
     /// A read that doesn't rely on clocks: all replicas confirm the primary before the read is answered.
     pub const FENCED: Flags = Flags(1 << 8);
@@ -110,25 +110,25 @@ impl Flags {
     /// If its only argument is one key, the command just replies with the string at that key. A multi-key command wraps
     /// the string in an array of one element. Such reads can take a fast path.
     pub const PLAIN_READ: Flags = Flags(1 << 9);
-    /// Runs other commands.
+    /// The command runs other commands as a transaction.
     pub const TRANSACTION: Flags = Flags(1 << 10);
     /// The reply may contain stored values.
-    pub const SHOWS: Flags = Flags(1 << 11);
+    pub const RETURNS_VALUES: Flags = Flags(1 << 11);
     /// May also read keys that its arguments don't name.
     pub const ANY_KEY: Flags = Flags(1 << 12);
 
     /// Publishes, subscribes, or reports subscriptions.
     pub const PUBSUB: Flags = Flags(1 << 13);
-    /// May wait for a key.
+    /// The command may block until a key is written. Rows set this flag by calling `blocking`.
     pub const BLOCKING: Flags = Flags(1 << 14);
 
     /// The command is idempotent: running it again changes nothing further, and returns the same reply.
     pub const REPEATABLE: Flags = Flags(1 << 15);
     /// The size of the command's reply or of its writes can't be predicted from its arguments and the values at its
     /// keys.
-    pub const UNFORESEEN: Flags = Flags(1 << 16);
+    pub const UNBOUNDED: Flags = Flags(1 << 16);
     /// The command is as quick as a [`FAST`](Flags::FAST) command, although Redis doesn't give it that flag.
-    pub const BRIEF: Flags = Flags(1 << 17);
+    pub const CHEAP: Flags = Flags(1 << 17);
     /// The command applies to all databases, regardless of which one the client has selected.
     pub const ALL_DATABASES: Flags = Flags(1 << 18);
     /// The reply may contain stored values only if the command has optional arguments, as in SET with GET.
@@ -192,8 +192,8 @@ pub enum Route {
     Slot,
     /// One command per key, each at the partition of its key; a single command if all keys share one slot.
     PerKey(Gathering),
-    /// A read, at the partition of its keys. If they are in several slots, it runs on copies of their values, on the
-    /// node that received the command.
+    /// At the partition of the command's keys, which the command only reads. If the keys are in several slots, the
+    /// command runs on copies of their values, on the node that received the command.
     Copies,
     /// At every partition.
     PerPartition(Gathering),
@@ -308,7 +308,7 @@ pub enum SessionOp {
     Watch,
 }
 
-/// The family under which a command is documented. Some families define their group in their own file.
+/// The properties that a group of related commands shares. A family may define its group in its own directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Group {
     /// The name that COMMAND DOCS shows.
@@ -394,7 +394,7 @@ impl Group {
 }
 
 impl CommandSpec {
-    /// A command on one key, its first argument.
+    /// Creates the row of a command whose first argument is its only key.
     pub(super) const fn key(
         group: Group,
         name: &'static str,
@@ -430,7 +430,7 @@ impl CommandSpec {
         }
     }
 
-    /// A command that the connection answers.
+    /// Creates the row of a command that the connection answers itself.
     pub(super) const fn session(
         group: Group,
         name: &'static str,
@@ -526,18 +526,18 @@ impl CommandSpec {
         self.keys.of(args).enumerate().map(move |(index, key)| (key, changes.access(index, count)))
     }
 
-    /// Whether the bytes that it may write grow with the stored value.
+    /// Whether the size of the command's writes grows with the size of the stored value.
     pub(super) fn extends(&self, args: &[&[u8]]) -> bool {
         (self.size)(args, VALUE_BYTES_MAX as usize) > (self.size)(args, 0)
     }
 
-    /// Whether it changes keys.
+    /// Whether the command may change keys.
     #[inline(always)]
     pub const fn is_write(&self) -> bool {
         self.flags.has(Flags::WRITE)
     }
 
-    /// The least number of arguments, names included.
+    /// The minimum number of arguments, including the command's name.
     #[inline]
     pub fn args_min(&self) -> usize {
         self.arity.unsigned_abs().into()

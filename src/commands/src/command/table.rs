@@ -37,9 +37,9 @@ const FAMILIES: &[&[CommandSpec]] = &[
     super::server::olric::SPECS,
 ];
 
-/// Buckets of the index: a power of two, well above the number of commands.
+/// The number of buckets in the index: a power of two, well above the number of commands.
 const BUCKETS: usize = 512;
-/// The longest name in the table.
+/// The maximum length of a command's name.
 const NAME_BYTES_MAX: usize = 20;
 
 /// The index of the command table: open addressing, built at compile time.
@@ -158,9 +158,9 @@ fn unknown(args: &[&[u8]]) -> CommandError {
         if arguments.len() >= 128 {
             break;
         }
-        let room = 128 - arguments.len();
+        let bytes_left = 128 - arguments.len();
         arguments.push('\'');
-        arguments.push_str(&quote(arg, room));
+        arguments.push_str(&quote(arg, bytes_left));
         arguments.push_str("' ");
     }
     CommandError::UnknownCommand { name: quote(args.first().copied().unwrap_or_default(), 128), arguments }
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_the_texts_of_redis() {
+    fn errors_have_the_texts_of_redis() {
         let check = |args: &[&str], expected: &str| {
             let args: Vec<&[u8]> = args.iter().map(|arg| arg.as_bytes()).collect();
             assert_eq!(resolve(&args).unwrap_err().to_string(), expected);

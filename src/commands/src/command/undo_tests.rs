@@ -1,5 +1,5 @@
-//! Runs every write command in a `UndoLog` (undo log). An undone trial must leave no trace, and a kept trial must have
-//! the same result as running the command without a trial.
+//! Runs every write command with an undo log. A rollback must leave no trace, and a commit must have the same result as
+//! running the command without an undo log.
 
 use super::transaction::size::written;
 use super::{CommandSpec, Request, Route, all, execute, resolve};
@@ -243,7 +243,7 @@ struct Primary {
     long: LargeValue,
 }
 
-/// The state that an undone trial must not change.
+/// The state that a rollback must restore.
 #[derive(Debug, PartialEq)]
 struct State {
     digest: u64,
@@ -511,7 +511,7 @@ fn commands_change_and_write_no_more_than_the_table_says() {
 }
 
 #[test]
-fn a_transaction_that_is_kept_is_as_if_there_was_none() {
+fn a_committed_transaction_equals_direct_execution() {
     let long = large_value(300_000);
     each_case(&["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
         let (mut plain, mut tried) = (Primary::new(&long), Primary::new(&long));
@@ -536,7 +536,7 @@ fn a_transaction_that_is_kept_is_as_if_there_was_none() {
 }
 
 #[test]
-fn many_changes_are_taken_back_in_their_order() {
+fn many_changes_are_rolled_back_in_order() {
     let long = large_value(300_000);
     let mut primary = Primary::new(&long);
     for number in 0..5_000 {

@@ -28,7 +28,7 @@ pub(super) fn acl(
             }
             match resolve(&args[3..]) {
                 Ok(_) => reply.ok(),
-                Err(refusal @ CommandError::Arity(_)) => return Err(refusal),
+                Err(error @ CommandError::Arity(_)) => return Err(error),
                 Err(_) => {
                     let name = String::from_utf8_lossy(args[3]);
                     return Err(CommandError::err(format_args!("Command '{name}' not found")));

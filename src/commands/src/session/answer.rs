@@ -24,14 +24,14 @@ pub(super) enum Answer {
     /// The reply has been written, and nothing else remains to be done.
     Written,
     /// The reply has been written, and is sent even if CLIENT REPLY has turned replies off.
-    Aloud,
-    /// Like [`Answer::Aloud`], and no pub/sub message may be sent before the reply.
+    AlwaysSent,
+    /// Like [`Answer::AlwaysSent`], and no pub/sub message may be sent before the reply.
     Confirmed,
     /// Publish the message. The reply comes when other nodes have answered.
     Publish(Kind),
     /// The reply has been written. No pub/sub message may be sent before it, because HELLO may have changed the
     /// encoding of messages.
-    Greeted,
+    Handshake,
     /// There is no reply.
     Silent,
     /// The reply is written. Close the connection after it.
@@ -39,18 +39,18 @@ pub(super) enum Answer {
     /// The reply comes after this many microseconds.
     Sleep(u64),
     /// Reply once all nodes have the change to the partition table that this node has requested.
-    Agreed,
+    AwaitTable,
     /// Swap these databases. The reply comes when that is done.
     Swap([u8; 2]),
     /// Execute the queued transaction, and send its reply.
     Exec,
     /// Fetch the versions of the keys to watch, and then reply.
     Watch,
-    /// Translate this Olric command into commands for partitions, and build the reply from theirs.
+    /// Translate this Olric command into commands for partitions, and build the reply from their replies.
     Translate(DMapOp),
 }
 
-/// Answers a session command: writes its reply, unless it is refused.
+/// Runs a session command and writes its reply. If the command fails, the caller writes the error.
 pub(super) fn answer(
     session: &mut Session,
     spec: &'static CommandSpec,
@@ -86,12 +86,12 @@ pub(super) fn answer(
             session.reset(host.password());
             pubsub::end(session, host);
             reply.simple("RESET");
-            return Ok(Answer::Aloud);
+            return Ok(Answer::AlwaysSent);
         }
         Op::Hello => {
             hello::hello(session, args, host, reply)?;
-            pubsub::settle(session);
-            return Ok(Answer::Greeted);
+            pubsub::update_access(session);
+            return Ok(Answer::Handshake);
         }
         Op::Auth => hello::auth(session, args, host, reply)?,
         Op::Wait => wait(args, host, reply)?,
@@ -197,9 +197,9 @@ pub(super) fn answer(
 /// SWAPDB, with the checks of Redis.
 fn swap(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result<Answer, CommandError> {
     let mut databases = [0; 2];
-    for ((number, arg), place) in databases.iter_mut().zip(args).zip(["first", "second"]) {
-        *number =
-            parse_integer(arg).ok_or_else(|| CommandError::err(format_args!("invalid {place} DB index")))?;
+    for ((number, arg), ordinal) in databases.iter_mut().zip(args).zip(["first", "second"]) {
+        *number = parse_integer(arg)
+            .ok_or_else(|| CommandError::err(format_args!("invalid {ordinal} DB index")))?;
     }
     if databases.iter().any(|number| !(0..i64::from(DATABASES)).contains(number)) {
         return Err(CommandError::DatabaseIndex);
@@ -228,7 +228,7 @@ fn wait(args: &[&[u8]], host: &impl Host, reply: &mut ReplyWriter<'_>) -> Result
         Some(timeout_ms) if timeout_ms < 0 => return Err(CommandError::err("timeout is negative")),
         Some(_) => {}
     }
-    reply.integer(cluster::backups_in_sync(host.table()) as i64);
+    reply.integer(cluster::replicas_in_sync(host.table()) as i64);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use ringdove_core::pubsub::Publication;
 pub trait Backend {
     /// How many partitions there are.
     fn partition_count(&self) -> u16;
-    /// The level of the cluster.
+    /// The protocol level that all members of the cluster support.
     fn level(&self) -> Level;
     /// Runs an operation at its partition, here or at another node.
     ///
@@ -32,7 +32,7 @@ pub trait Backend {
     fn use_hints(&self, _next: Option<&Lookup<'_>>, _later: Option<&Lookup<'_>>) {}
     /// Cancels the blocked operations (such as BLPOP) of a client that has disconnected.
     fn stop_waiting(&mut self) {}
-    /// Random bits.
+    /// Returns 64 random bits.
     fn entropy(&mut self) -> u64;
     /// Accepts the loss of data or of members, so that the cluster can continue. Returns the number of lost
     /// partitions or members.

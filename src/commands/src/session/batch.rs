@@ -11,11 +11,11 @@ use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::resp::{COMMON_ARGS_MAX, Decoded, Decoder, Front, ProtocolError, Trust};
 
-/// Commands decoded at a time.
+/// The maximum number of commands in a batch.
 const COMMANDS_MAX: usize = 64;
 /// Maximum number of arguments in a batch. The last command may exceed it by up to `COMMON_ARGS_MAX`.
 const ARGS_MAX: usize = 192;
-const ARGS_ROOM: usize = ARGS_MAX + COMMON_ARGS_MAX;
+const ARGS_CAPACITY: usize = ARGS_MAX + COMMON_ARGS_MAX;
 /// A longer first argument is unlikely to be a key, so it is not hashed in advance.
 const KEY_BYTES_MAX: usize = 256;
 
@@ -23,15 +23,15 @@ const KEY_BYTES_MAX: usize = 256;
 pub(super) type Key = (PartitionId, u64);
 
 /// A decoded command that has not run yet.
-pub(super) struct Ahead {
+pub(super) struct DecodedCommand {
     /// `None` if the command is refused. Resolve it again to get the reason.
     pub spec: Option<&'static CommandSpec>,
-    /// The range of its arguments in [`Batch::args`].
+    /// The range of the command's arguments in [`Batch::args`].
     args_at: u32,
     args_end: u32,
-    /// The index of its key in [`Batch::keys`], if it has exactly one key.
+    /// The index of the command's key in [`Batch::keys`], if the command has exactly one key.
     key_at: Option<u32>,
-    /// The offset in the input at which it ends.
+    /// The offset in the input at which the command ends.
     pub end: usize,
 }
 
@@ -41,17 +41,17 @@ pub(super) enum Stop {
     Full,
     /// The next command, of this many bytes, was not decoded by the fast path and runs outside the batch.
     /// [`Decoder::args`] has its arguments.
-    Apart(usize),
+    Unbatched(usize),
     /// The next command is incomplete: at least this many bytes are missing.
     Incomplete(usize),
     /// The next command is not valid RESP, or exceeds a limit.
-    Broken(ProtocolError),
+    Invalid(ProtocolError),
 }
 
 /// Commands decoded from the input buffer. Avoid moving this struct, because that would copy several KiB.
 pub(super) struct Batch<'a> {
-    pub commands: ArrayVec<Ahead, COMMANDS_MAX>,
-    args: ArrayVec<&'a [u8], ARGS_ROOM>,
+    pub commands: ArrayVec<DecodedCommand, COMMANDS_MAX>,
+    args: ArrayVec<&'a [u8], ARGS_CAPACITY>,
     keys: ArrayVec<Key, COMMANDS_MAX>,
     /// The bytes of the last key in `keys`.
     last_key: &'a [u8],
@@ -79,12 +79,12 @@ impl<'a> Batch<'a> {
     }
 
     #[inline(always)]
-    pub(super) fn args_of(&self, command: &Ahead) -> &[&'a [u8]] {
+    pub(super) fn args_of(&self, command: &DecodedCommand) -> &[&'a [u8]] {
         &self.args[command.args_at as usize..command.args_end as usize]
     }
 
     #[inline(always)]
-    pub(super) fn key_of(&self, command: &Ahead) -> Option<Key> {
+    pub(super) fn key_of(&self, command: &DecodedCommand) -> Option<Key> {
         command.key_at.map(|at| self.keys[at as usize])
     }
 
@@ -118,9 +118,9 @@ impl<'a> Batch<'a> {
             };
             let Some(consumed) = common else {
                 return match decoder.decode(rest, trust) {
-                    Ok(Decoded::Command { consumed }) => Stop::Apart(consumed),
+                    Ok(Decoded::Command { consumed }) => Stop::Unbatched(consumed),
                     Ok(Decoded::Incomplete { needed }) => Stop::Incomplete(needed),
-                    Err(error) => Stop::Broken(error),
+                    Err(error) => Stop::Invalid(error),
                 };
             };
             end += consumed;
@@ -143,7 +143,7 @@ impl<'a> Batch<'a> {
             self.keys.len() as u32 - 1
         });
         let (args_at, args_end) = (args_at as u32, self.args.len() as u32);
-        self.commands.push(Ahead { spec, args_at, args_end, key_at, end });
+        self.commands.push(DecodedCommand { spec, args_at, args_end, key_at, end });
     }
 
     /// Looks up the command whose arguments start at `args_at`. It is usually the same as the previous command, and
@@ -177,8 +177,8 @@ impl<'a> Batch<'a> {
         spec
     }
 
-    /// Prefetches the entries of the keys, so that the cache misses of a batch overlap. Also starts to prefetch the elements
-    /// that the commands look up in collections.
+    /// Prefetches the entries of the keys, so that the cache misses of a batch overlap. Also starts to prefetch the
+    /// elements that the commands look up in collections.
     #[inline(always)]
     pub(super) fn prefetch(&self, lookups: &mut Lookups<'a>, backend: &impl Backend) {
         if self.keys.len() > 1 {

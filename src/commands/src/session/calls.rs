@@ -27,20 +27,20 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 /// A command, and how it is to run.
 #[derive(Clone, Copy)]
 pub(super) struct Command<'a> {
-    /// Its row of the command table.
+    /// The command's row in the command table.
     pub spec: &'static CommandSpec,
-    /// The map of its keys.
+    /// The map that contains the command's keys.
     pub map: MapId,
     /// How to encode the reply.
     pub proto: Proto,
-    /// Its large values (256 KiB or more), which are shared instead of copied.
+    /// The command's large values (256 KiB or more), which are shared instead of copied.
     pub long: Option<&'a LargeArgs>,
-    /// Its name and arguments.
+    /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
 }
 
 /// The state of a command after [`begin`].
-pub(super) enum Begun {
+pub(super) enum Dispatch {
     /// The caller has to answer the command.
     Session(SessionOp),
     /// The command is a single operation, which the caller has to submit.
@@ -51,16 +51,17 @@ pub(super) enum Begun {
     FanOut(FanOut),
 }
 
-/// Plans a command, and submits its parts if it has several. The tickets of the parts are numbered from `first` on.
+/// Plans a command, and submits its parts if it has several. The operation IDs of the parts are numbered from `first`
+/// on.
 ///
 /// # Errors
-/// If it is refused before anything runs. Nothing has been appended to `out` then.
+/// If the command is refused before any part runs. In that case, nothing has been appended to `out`.
 pub(super) fn begin(
     command: &Command<'_>,
     first: OpId,
     backend: &mut impl Backend,
     out: &mut Vec<u8>,
-) -> Result<Begun, CommandError> {
+) -> Result<Dispatch, CommandError> {
     let Command { spec, map, proto, args, .. } = *command;
     let spread = Spread { map, partitions: backend.partition_count() };
     if let Route::PerKey(gathering) = spec.route
@@ -71,13 +72,13 @@ pub(super) fn begin(
     // Only keyless commands need random bits, and those commands are rare.
     let entropy = if spec.keys.first == 0 { backend.entropy() } else { 0 };
     Ok(match plan(spec, args, proto, spread, entropy)? {
-        Plan::Session(op) => Begun::Session(op),
-        Plan::One { partition, slot } => Begun::One { partition, slot },
+        Plan::Session(op) => Dispatch::Session(op),
+        Plan::One { partition, slot } => Dispatch::One { partition, slot },
         // Nodes of the first release don't support copying a value from one partition to another.
         Plan::Gather(_) if spec.route == Route::Copies && backend.level() < Level(3) => {
             return Err(CommandError::CrossSlot);
         }
-        Plan::Gather(gather) => FanOut::new(gather, command, first).go_on(backend, out),
+        Plan::Gather(gather) => FanOut::new(gather, command, first).resume(backend, out),
     })
 }
 
@@ -86,7 +87,7 @@ pub(super) fn publication<'a>(kind: Kind, args: &[&'a [u8]]) -> Publication<'a> 
     Publication { sharded: kind == Kind::Shard, channel: args[1], payload: args[2] }
 }
 
-/// RD.LEAVE: writes the reply.
+/// Runs RD.LEAVE and writes its reply.
 ///
 /// # Errors
 /// No other member can take this node's partitions over.
@@ -105,7 +106,7 @@ pub(super) fn leave(
     Ok(OpOutcome::Answered)
 }
 
-/// RD.ACCEPTLOSS: writes the reply.
+/// Runs RD.ACCEPTLOSS and writes its reply.
 ///
 /// # Errors
 /// If the arguments are invalid.
@@ -114,15 +115,15 @@ pub(super) fn accept_loss(
     backend: &mut impl Backend,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<OpOutcome, CommandError> {
-    let refusal = match backend.accept_loss(Loss::of(args).ok_or(CommandError::Syntax)?) {
+    let error = match backend.accept_loss(Loss::of(args).ok_or(CommandError::Syntax)?) {
         Ok(count) => {
             reply.count(count as u64);
             return Ok(OpOutcome::Answered);
         }
-        Err(refusal) => refusal,
+        Err(error) => error,
     };
-    reply.error(&refusal.resp_error());
-    Ok(match refusal {
+    reply.error(&error.resp_error());
+    Ok(match error {
         AcceptLossError::TooEarly => OpOutcome::NotRun(Unavailable::TryAgain),
         AcceptLossError::NoMajority => OpOutcome::NotRun(Unavailable::NoPrimary),
         AcceptLossError::Majority | AcceptLossError::NoMember | AcceptLossError::Another { .. } => {

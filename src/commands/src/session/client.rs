@@ -64,7 +64,7 @@ fn reply_mode(
     if mode.eq_ignore_ascii_case(b"ON") {
         session.replies = ReplyMode::On;
         reply.ok();
-        return Ok(Answer::Aloud);
+        return Ok(Answer::AlwaysSent);
     }
     if mode.eq_ignore_ascii_case(b"OFF") {
         session.replies = ReplyMode::Off;
@@ -86,7 +86,7 @@ fn on_or_off(text: &[u8]) -> Result<bool, CommandError> {
     }
 }
 
-/// A client's name: printable ASCII without blanks, possibly empty.
+/// Validates a client name, which may be empty and must consist of printable ASCII characters without spaces.
 pub(super) fn check_name(name: &[u8]) -> Result<String, CommandError> {
     printable(name).ok_or_else(|| {
         CommandError::err("Client names cannot contain spaces, newlines or special characters.")
@@ -99,7 +99,7 @@ fn printable(text: &[u8]) -> Option<String> {
 }
 
 fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), CommandError> {
-    let (place, name) = if option.eq_ignore_ascii_case(b"LIB-NAME") {
+    let (field, name) = if option.eq_ignore_ascii_case(b"LIB-NAME") {
         (&mut session.info.lib_name, "lib-name")
     } else if option.eq_ignore_ascii_case(b"LIB-VER") {
         (&mut session.info.lib_version, "lib-ver")
@@ -109,9 +109,9 @@ fn set_info(session: &mut Session, option: &[u8], value: &[u8]) -> Result<(), Co
             String::from_utf8_lossy(option)
         )));
     };
-    let refusal =
+    let error =
         || CommandError::err(format_args!("{name} cannot contain spaces, newlines or special characters."));
-    *place = printable(value).ok_or_else(refusal)?;
+    *field = printable(value).ok_or_else(error)?;
     Ok(())
 }
 
@@ -178,40 +178,40 @@ fn list(
 
 /// The connections that CLIENT KILL selects.
 #[derive(Default)]
-struct Victims {
+struct KillFilter {
     id: Option<ConnectionId>,
     remote: Option<String>,
     local: Option<String>,
     kind: Option<ClientType>,
-    spare_me: bool,
+    skip_me: bool,
 }
 
-impl Victims {
-    fn parse(args: &[&[u8]]) -> Result<Victims, CommandError> {
-        let mut victims = Victims { spare_me: true, ..Victims::default() };
+impl KillFilter {
+    fn parse(args: &[&[u8]]) -> Result<KillFilter, CommandError> {
+        let mut filter = KillFilter { skip_me: true, ..KillFilter::default() };
         for option in args.chunks(2) {
             let [name, value] = option else { return Err(CommandError::Syntax) };
             let text = String::from_utf8_lossy(value);
             match name.to_ascii_uppercase().as_slice() {
                 b"ID" => {
                     let id = parse_integer(value).and_then(|id| u64::try_from(id).ok()).filter(|&id| id > 0);
-                    let refusal = || CommandError::err("client-id should be greater than 0");
-                    victims.id = Some(ConnectionId(id.ok_or_else(refusal)?));
+                    let error = || CommandError::err("client-id should be greater than 0");
+                    filter.id = Some(ConnectionId(id.ok_or_else(error)?));
                 }
-                b"TYPE" => victims.kind = Some(ClientType::parse(value)?),
-                b"ADDR" => victims.remote = Some(text.into_owned()),
-                b"LADDR" => victims.local = Some(text.into_owned()),
+                b"TYPE" => filter.kind = Some(ClientType::parse(value)?),
+                b"ADDR" => filter.remote = Some(text.into_owned()),
+                b"LADDR" => filter.local = Some(text.into_owned()),
                 b"USER" if text == "default" => {}
                 b"USER" => return Err(CommandError::err(format_args!("No such user '{text}'"))),
-                b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => victims.spare_me = true,
-                b"SKIPME" if value.eq_ignore_ascii_case(b"no") => victims.spare_me = false,
+                b"SKIPME" if value.eq_ignore_ascii_case(b"yes") => filter.skip_me = true,
+                b"SKIPME" if value.eq_ignore_ascii_case(b"no") => filter.skip_me = false,
                 _ => return Err(CommandError::Syntax),
             }
         }
-        Ok(victims)
+        Ok(filter)
     }
 
-    fn include(&self, info: &ClientInfo) -> bool {
+    fn matches(&self, info: &ClientInfo) -> bool {
         self.kind.is_none_or(|kind| kind == ClientType::of(info))
             && self.id.is_none_or(|id| id == info.id)
             && self.remote.as_ref().is_none_or(|address| *address == info.remote.to_string())
@@ -225,27 +225,28 @@ fn kill(
     host: &mut impl Host,
     reply: &mut ReplyWriter<'_>,
 ) -> Result<Answer, CommandError> {
-    let victims = match args {
-        [address] => {
-            Victims { remote: Some(String::from_utf8_lossy(address).into_owned()), ..Victims::default() }
-        }
-        options => Victims::parse(options)?,
+    let filter = match args {
+        [address] => KillFilter {
+            remote: Some(String::from_utf8_lossy(address).into_owned()),
+            ..KillFilter::default()
+        },
+        options => KillFilter::parse(options)?,
     };
     let mut ids = Vec::new();
     host.clients(&mut |info| {
-        if victims.include(info) {
+        if filter.matches(info) {
             ids.push(info.id);
         }
     });
     ids.iter().for_each(|&id| host.kill(id));
-    let me_too = !victims.spare_me && victims.include(&session.info);
-    let count = ids.len() + usize::from(me_too);
+    let kills_self = !filter.skip_me && filter.matches(&session.info);
+    let count = ids.len() + usize::from(kills_self);
     match (args.len(), count) {
         (1, 0) => return Err(CommandError::err("No such client")),
         (1, _) => reply.ok(),
         _ => reply.integer(count as i64),
     }
-    Ok(if me_too { Answer::Close } else { Answer::Written })
+    Ok(if kills_self { Answer::Close } else { Answer::Written })
 }
 
 /// One line of CLIENT LIST. Fields without a counterpart here have the values that Redis has for
@@ -253,7 +254,7 @@ fn kill(
 fn write_line(text: &mut String, info: &ClientInfo, now: Now) {
     let seconds_since = |us: u64| now.mono_us.saturating_sub(us) / 1_000_000;
     let Counts { channels, patterns, shards } = info.subscriptions;
-    // In the order of Redis.
+    // The flags are in the same order as in Redis.
     let flags = [
         ('P', !info.subscriptions.is_none()),
         ('x', info.queued.is_some()),

@@ -36,9 +36,9 @@ fn ranges(table: &Table) -> Vec<SlotRange> {
 }
 
 /// The number of in-sync replicas in addition to the primary, as the minimum over all partitions.
-pub(super) fn backups_in_sync(table: &Table) -> usize {
-    let copies = table.partitions.iter().map(|assignment| assignment.isr.len()).min();
-    copies.unwrap_or(0).saturating_sub(1)
+pub(super) fn replicas_in_sync(table: &Table) -> usize {
+    let replicas = table.partitions.iter().map(|assignment| assignment.isr.len()).min();
+    replicas.unwrap_or(0).saturating_sub(1)
 }
 
 /// A node's id, padded to the 40 digits of a Redis node id.

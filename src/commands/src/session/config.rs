@@ -89,9 +89,9 @@ pub(super) fn set(
         slow_settings.extend(slow_setting(name, value)?.map(|value| (name, value)));
     }
     parameters.retain(|(name, _)| !slow_settings.iter().any(|(slow, _)| slow == name));
-    host.config_set(&parameters).map_err(|(index, refusal)| {
+    host.config_set(&parameters).map_err(|(index, error)| {
         let name = parameters.get(index).map_or("", |(name, _)| name);
-        match refusal {
+        match error {
             ConfigSetError::Unknown => CommandError::err(format_args!(
                 "Unknown option or number of arguments for CONFIG SET - '{name}'"
             )),
@@ -107,7 +107,7 @@ pub(super) fn set(
     }
     // Delay the reply until all nodes have the new setting, because applications rely on it from their next command.
     if parameters.iter().any(|(name, _)| *name == EVENTS) {
-        return Ok(Answer::Agreed);
+        return Ok(Answer::AwaitTable);
     }
     reply.ok();
     Ok(Answer::Written)

@@ -10,12 +10,12 @@ mod transactions;
 
 use large::LargeOutput;
 use ringdove_core::database::Spread;
-use timing::{Kept, KeptAt, Lap, is_measured_alone};
+use timing::{CommandPrefixes, Lap, PrefixRange, is_measured_alone};
 
 use super::answer::{Answer, answer};
 use super::backend::Backend;
 use super::batch::{Batch, Key, Lookups, Stop};
-use super::calls::{self, Begun, Command, FanOut};
+use super::calls::{self, Command, Dispatch, FanOut};
 use super::cluster;
 use super::host::{ClientInfo, ConnectionId, Host, Op, OpId, Submitted};
 use super::olric::{Progress, translate_error};
@@ -23,7 +23,7 @@ use super::state::{Access, Session};
 use super::telemetry::Telemetry;
 use crate::command::{CommandError, CommandList, CommandSpec, SessionOp, resolve};
 use crate::op::LargeArgs;
-use olric::{Translated, is_of_olric};
+use olric::{Translated, is_olric_command};
 use ringdove_core::ids::{MapId, PartitionId, Slot};
 use ringdove_core::large::LargeInput;
 use ringdove_core::outcome::OpOutcome;
@@ -35,7 +35,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use transactions::Split;
 
-/// The number of low bits in a ticket that hold the part number. The bits above them hold the command's number.
+/// The number of low bits in an operation ID that hold the part number. The bits above them hold the command's number.
 const PART_BITS: u32 = 21;
 /// The reply buffer `scratch` is freed if its capacity exceeds this, in bytes.
 const RETAINED_BYTES_MAX: usize = 1 << 20;
@@ -54,7 +54,7 @@ pub struct ConnectionLimits {
 }
 
 impl Default for ConnectionLimits {
-    /// 1,024 commands, 1 MiB of replies.
+    /// Allows 1,024 pending commands and 1 MiB of replies.
     fn default() -> ConnectionLimits {
         ConnectionLimits { decoder: DecoderLimits::default(), pending_max: 1_024, output_bytes_max: 1 << 20 }
     }
@@ -63,7 +63,7 @@ impl Default for ConnectionLimits {
 /// One RESP connection. A driver runs this loop around it:
 ///
 /// 1. While [`Connection::wants_input`], read into [`Connection::input`] and call [`process`](Connection::process).
-///    Read no more at a time than there is [`room`](Connection::input_room) for.
+///    Read at most [`Connection::input_room`] bytes at a time.
 /// 2. When an operation is done, [`complete`](Connection::complete) it.
 /// 3. After each of these steps, if [`Connection::output_is_due`], write all [pieces](Connection::output_piece) and
 ///    call [`Connection::output_written`]. Then call `process` again, to continue with input that a limit held back.
@@ -91,7 +91,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// A client that has just connected. It must authenticate if the node has a `password`.
+    /// Creates the connection of a new client. The client must authenticate if the node has a `password`.
     pub fn new(
         id: ConnectionId,
         remote: SocketAddr,
@@ -130,7 +130,7 @@ impl Connection {
                 commands: 0,
                 awaited: 0,
                 has_run: false,
-                kept: Kept::default(),
+                prefixes: CommandPrefixes::default(),
                 telemetry: Rc::default(),
             },
         }
@@ -191,7 +191,8 @@ impl Connection {
         self.needed
     }
 
-    /// Whether to read more input. If not, leave it in the socket: that slows the client down.
+    /// Whether to read more input. If not, the driver leaves the input in the socket, which applies backpressure to the
+    /// client.
     pub fn wants_input(&self) -> bool {
         self.pipeline.may_begin() && self.pipeline.split.is_none()
     }
@@ -247,7 +248,7 @@ impl Connection {
         !self.pipeline.pending.is_empty()
     }
 
-    /// Commands begun so far.
+    /// The number of commands that have begun on this connection.
     pub fn commands(&self) -> u64 {
         self.pipeline.commands
     }
@@ -291,7 +292,7 @@ impl Connection {
         if pipeline.session.info.map != MapId(0) && !pipeline.follow_database(host) {
             return;
         }
-        if pipeline.split.is_some() && !pipeline.go_on(host) {
+        if pipeline.split.is_some() && !pipeline.resume_split(host) {
             return;
         }
         if input.is_empty() {
@@ -355,7 +356,7 @@ impl Connection {
                     let has_reply = pipeline.begin(args, command.spec, key, host);
                     lap.note(begun, has_reply == Some(true));
                     if has_reply == Some(false) {
-                        pipeline.keep(&input[start..at + command.end]);
+                        pipeline.save_prefix(&input[start..at + command.end]);
                     }
                     if is_alone {
                         pipeline.end_lap(&mut lap, begun + 1, true, &batch, host);
@@ -377,13 +378,13 @@ impl Connection {
             *needed = 0;
             match stop {
                 Stop::Full => {}
-                Stop::Apart(consumed) if pipeline.may_begin() => {
+                Stop::Unbatched(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
                     if !args.is_empty() {
                         pipeline.long = LargeArgs::of(decoder.long().to_vec());
                         if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
                             if !has_reply {
-                                pipeline.keep_args(&args);
+                                pipeline.save_prefix_of_args(&args);
                             }
                             pipeline.end_call(&args, has_reply, host);
                         }
@@ -393,14 +394,14 @@ impl Connection {
                     decoder.release();
                     at += consumed;
                 }
-                Stop::Apart(_) => decoder.rewind(),
+                Stop::Unbatched(_) => decoder.rewind(),
                 Stop::Incomplete(missing) => {
                     *needed = missing;
                     break;
                 }
-                Stop::Broken(error) => match decoder.take_excess() {
+                Stop::Invalid(error) => match decoder.take_excess() {
                     Some((consumed, rest)) => {
-                        pipeline.translates_excess = is_of_olric(&input[at..]);
+                        pipeline.translates_excess = is_olric_command(&input[at..]);
                         at += consumed;
                         *excess = Some(Box::new(rest));
                     }
@@ -412,7 +413,7 @@ impl Connection {
             }
         }
         if !pipeline.closing {
-            *long = receive_apart(decoder, input, at, needed);
+            *long = begin_large_input(decoder, input, at, needed);
         }
         if pipeline.closing || at == input.len() {
             input.clear();
@@ -422,7 +423,7 @@ impl Connection {
     }
 
     /// Takes the encoded reply of a [`Submitted::Pending`] operation, and then continues with any remaining input.
-    /// Tickets of commands that are not pending are ignored.
+    /// Operation IDs of commands that are not pending are ignored.
     pub fn complete(&mut self, op_id: OpId, reply: &[u8], host: &mut impl Host) {
         self.complete_as(op_id, OpOutcome::Answered, reply, host);
     }
@@ -436,7 +437,7 @@ impl Connection {
 
 /// If the command at `at` is waiting for the rest of a large argument, moves that argument into its own buffer, which
 /// then receives the rest. The argument is not copied again after that.
-fn receive_apart(
+fn begin_large_input(
     decoder: &Decoder,
     input: &mut Vec<u8>,
     at: usize,
@@ -445,14 +446,14 @@ fn receive_apart(
     const LINE_END: usize = 2;
     let (start, length) = decoder.awaits_large()?;
     let start = at + start;
-    let there = input.len().checked_sub(start).filter(|there| there + LINE_END < length)?;
+    let received = input.len().checked_sub(start).filter(|received| received + LINE_END < length)?;
     // If this much contiguous memory is not available, the argument arrives in the input buffer, which grows piece by
     // piece.
     let mut long = LargeInput::new(length).ok()?;
     long.bytes().extend_from_slice(&input[start..]);
     long.advance();
     input.truncate(start);
-    *needed = length - there;
+    *needed = length - received;
     Some(long)
 }
 
@@ -497,7 +498,7 @@ struct Pipeline {
     awaited: u64,
     /// Whether the command that just returned an error had started to run. It then counts as failed, not rejected.
     has_run: bool,
-    kept: Kept,
+    prefixes: CommandPrefixes,
     telemetry: Rc<Telemetry>,
 }
 
@@ -507,16 +508,16 @@ struct Pending {
     /// The read in which the command was received.
     read: u64,
     /// Whether the client wants the reply (see CLIENT REPLY).
-    heard: bool,
+    wants_reply: bool,
     /// The command's name. `begun_us` is the time at which it began.
     name: &'static str,
     begun_us: u64,
-    kept: KeptAt,
+    prefix: PrefixRange,
 }
 
 #[derive(Debug)]
 enum State {
-    /// Waits for one reply. The node already holds this many bytes of it.
+    /// Waits for one reply. The node already holds this many bytes of the reply.
     Waiting(usize),
     /// Waits for the replies of parts.
     Gathering(FanOut),
@@ -525,9 +526,9 @@ enum State {
     /// Waits for the reply of a transaction, then publishes the transaction's messages. The node already holds this
     /// many bytes of the reply.
     Publishing(usize, Box<CommandList>),
-    /// Waits for a reply to the translation of an Olric command. The node already holds this many bytes of it.
+    /// Waits for a reply to the translation of an Olric command. The node already holds this many bytes of the reply.
     Translating(usize, Box<Translated>),
-    /// Has this reply, and waits for the replies before it.
+    /// The command has this reply, which is sent after the replies to all earlier commands.
     Ready(SmallVec<[u8; 24]>),
 }
 
@@ -589,12 +590,12 @@ impl Pipeline {
         host: &mut impl Host,
     ) -> Option<bool> {
         self.commands += 1;
-        let (heard, awaited) = (self.session.hears_next(), self.awaited);
-        if let Err(refusal) = self.try_begin(args, spec, key, heard, host) {
-            self.session.spoil();
+        let (wants_reply, awaited) = (self.session.wants_next_reply(), self.awaited);
+        if let Err(error) = self.try_begin(args, spec, key, wants_reply, host) {
+            self.session.abort_transaction();
             let has_run = std::mem::take(&mut self.has_run);
-            self.note_refusal(&refusal, has_run);
-            self.refuse(&refusal, heard);
+            self.note_command_error(&error, has_run);
+            self.refuse(&error, wants_reply);
             return has_run.then_some(true);
         }
         Some(self.awaited == awaited)
@@ -604,12 +605,12 @@ impl Pipeline {
     #[cold]
     fn refuse_excess(&mut self, limit: Limit) {
         self.commands += 1;
-        let heard = self.session.hears_next();
-        self.session.spoil();
+        let wants_reply = self.session.wants_next_reply();
+        self.session.abort_transaction();
         let text = limit.to_string();
-        let refusal = CommandError::Text(if self.translates_excess { translate_error(&text) } else { text });
-        self.telemetry.note_error(None, false, refusal.to_string().as_bytes());
-        self.refuse(&refusal, heard);
+        let error = CommandError::Text(if self.translates_excess { translate_error(&text) } else { text });
+        self.telemetry.note_error(None, false, error.to_string().as_bytes());
+        self.refuse(&error, wants_reply);
     }
 
     /// Ends the connection after a protocol error: the rest of the input can't be parsed.
@@ -625,7 +626,7 @@ impl Pipeline {
         args: &[&[u8]],
         spec: Option<&'static CommandSpec>,
         key: Option<Key>,
-        heard: bool,
+        wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         let spec = match spec {
@@ -633,14 +634,14 @@ impl Pipeline {
             None => resolve(args)?,
         };
         self.session.info.command = spec.name;
-        if self.session.access != Access::All && self.hold(spec, args, heard, host)? {
+        if self.session.access != Access::All && self.check_or_queue(spec, args, wants_reply, host)? {
             return Ok(());
         }
         if let Some((partition, hash)) = key {
             let slot = || Slot::of(args[usize::from(spec.keys.first)]);
-            return self.one(spec, partition, slot, Some(hash), args, heard, host);
+            return self.begin_single(spec, partition, slot, Some(hash), args, wants_reply, host);
         }
-        self.begin_other(spec, args, heard, host)
+        self.begin_other(spec, args, wants_reply, host)
     }
 
     /// Begins a command that has no key, or several keys.
@@ -649,7 +650,7 @@ impl Pipeline {
         &mut self,
         spec: &'static CommandSpec,
         args: &[&[u8]],
-        heard: bool,
+        wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         let direct = self.pending.is_empty();
@@ -661,14 +662,16 @@ impl Pipeline {
         let before = out.len();
         let command = Command { spec, map: self.session.info.map, proto, long: Some(&self.long), args };
         match calls::begin(&command, first, host.backend(), out)? {
-            Begun::One { partition, slot } => self.one(spec, partition, || slot, None, args, heard, host)?,
-            Begun::Session(op) => self.answer(spec, op, args, heard, host)?,
-            Begun::Answered(_) if direct => self.sent_directly(spec, before, heard),
-            Begun::Answered(_) => self.push_scratch(heard),
-            Begun::FanOut(fan_out) => {
+            Dispatch::One { partition, slot } => {
+                self.begin_single(spec, partition, || slot, None, args, wants_reply, host)?
+            }
+            Dispatch::Session(op) => self.answer(spec, op, args, wants_reply, host)?,
+            Dispatch::Answered(_) if direct => self.sent_directly(spec, before, wants_reply),
+            Dispatch::Answered(_) => self.push_scratch(wants_reply),
+            Dispatch::FanOut(fan_out) => {
                 // Later commands must not run before parts that have not begun yet.
                 self.barrier = fan_out.has_more();
-                self.push(State::Gathering(fan_out), heard);
+                self.push(State::Gathering(fan_out), wants_reply);
             }
         }
         Ok(())
@@ -677,11 +680,11 @@ impl Pipeline {
     /// Handles a reply that was written directly to the output, at offset `before`. Counts the reply if it is an error,
     /// and removes it if the client has turned replies off.
     #[inline(always)]
-    fn sent_directly(&mut self, spec: &'static CommandSpec, before: usize, heard: bool) {
+    fn sent_directly(&mut self, spec: &'static CommandSpec, before: usize, wants_reply: bool) {
         if self.output.get(before) == Some(&b'-') {
             self.telemetry.note_error(Some(spec.name), true, &self.output[before..]);
         }
-        if !heard {
+        if !wants_reply {
             self.output.truncate(before);
         }
     }
@@ -689,14 +692,14 @@ impl Pipeline {
     /// Begins a command that runs in a single partition.
     #[allow(clippy::too_many_arguments)]
     #[inline(always)]
-    fn one(
+    fn begin_single(
         &mut self,
         spec: &'static CommandSpec,
         partition: PartitionId,
         slot: impl FnOnce() -> Slot,
         key_hash: Option<u64>,
         args: &[&[u8]],
-        heard: bool,
+        wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         // Don't redirect a client that has selected a database other than 0, because it is not a cluster client.
@@ -722,19 +725,19 @@ impl Pipeline {
         match submitted {
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
-                // As in Redis, nothing overtakes a command that may wait for a key.
+                // As in Redis, later commands wait until a blocking command has finished.
                 self.barrier = op.wait_us() > 0;
-                self.push(State::Waiting(bytes), heard);
+                self.push(State::Waiting(bytes), wants_reply);
             }
             _ if direct => {
-                self.sent_directly(spec, before, heard);
+                self.sent_directly(spec, before, wants_reply);
                 if let Some(splice) = splice
-                    && heard
+                    && wants_reply
                 {
                     self.large_output.push(splice);
                 }
             }
-            _ => self.push_scratch(heard),
+            _ => self.push_scratch(wants_reply),
         }
         Ok(())
     }
@@ -744,7 +747,7 @@ impl Pipeline {
         spec: &'static CommandSpec,
         op: SessionOp,
         args: &[&[u8]],
-        heard: bool,
+        wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         let mut reply = ReplyWriter::new(&mut self.scratch, self.session.proto());
@@ -754,86 +757,86 @@ impl Pipeline {
             self.has_run = true;
         }
         match outcome? {
-            Answer::Written => self.push_scratch(heard),
-            Answer::Aloud => self.push_scratch(true),
+            Answer::Written => self.push_scratch(wants_reply),
+            Answer::AlwaysSent => self.push_scratch(true),
             Answer::Confirmed => {
                 self.push_scratch(true);
                 self.messages_after = self.next;
             }
-            Answer::Greeted => {
-                self.push_scratch(heard);
+            Answer::Handshake => {
+                self.push_scratch(wants_reply);
                 self.messages_after = self.next;
             }
-            Answer::Publish(kind) => self.publish(kind, args, heard, host),
+            Answer::Publish(kind) => self.publish(kind, args, wants_reply, host),
             Answer::Silent => self.scratch.clear(),
             Answer::Close => {
-                self.push_scratch(heard);
+                self.push_scratch(wants_reply);
                 self.closing = true;
             }
             Answer::Sleep(us) => {
                 host.sleep(op_id(self.next, 0), us);
-                self.push(State::Waiting(0), heard);
+                self.push(State::Waiting(0), wants_reply);
                 self.barrier = true;
             }
-            Answer::Agreed => {
+            Answer::AwaitTable => {
                 host.await_agreement(op_id(self.next, 0));
-                self.push(State::Waiting(0), heard);
+                self.push(State::Waiting(0), wants_reply);
                 self.barrier = true;
             }
             Answer::Swap(databases) => {
                 host.swap(op_id(self.next, 0), databases);
-                self.push(State::Waiting(0), heard);
+                self.push(State::Waiting(0), wants_reply);
                 self.barrier = true;
             }
-            Answer::Exec => self.exec(heard, host)?,
-            Answer::Watch => self.watch(args, heard, host)?,
-            Answer::Translate(op) => self.translate(op, args, heard, host)?,
+            Answer::Exec => self.exec(wants_reply, host)?,
+            Answer::Watch => self.watch(args, wants_reply, host)?,
+            Answer::Translate(op) => self.translate(op, args, wants_reply, host)?,
         }
         Ok(())
     }
 
     /// Replies with an error.
-    fn refuse(&mut self, refusal: &CommandError, heard: bool) {
-        ReplyWriter::new(&mut self.scratch, self.session.proto()).error(&refusal.to_string());
-        self.file_scratch(heard);
+    fn refuse(&mut self, error: &CommandError, wants_reply: bool) {
+        ReplyWriter::new(&mut self.scratch, self.session.proto()).error(&error.to_string());
+        self.enqueue_scratch(wants_reply);
     }
 
     /// Moves the reply in `scratch` to the output, or queues it behind the commands that are still pending.
-    fn push_scratch(&mut self, heard: bool) {
+    fn push_scratch(&mut self, wants_reply: bool) {
         if self.scratch.first() == Some(&b'-') {
             self.telemetry.note_error(Some(self.session.info.command), true, &self.scratch);
         }
-        self.file_scratch(heard);
+        self.enqueue_scratch(wants_reply);
     }
 
-    fn file_scratch(&mut self, heard: bool) {
-        if !heard {
+    fn enqueue_scratch(&mut self, wants_reply: bool) {
+        if !wants_reply {
             self.scratch.clear();
         }
         if self.pending.is_empty() {
             self.reply_of(self.read);
             self.output.append(&mut self.scratch);
-        } else if heard {
+        } else if wants_reply {
             self.pending_bytes += self.scratch.len();
             let reply = SmallVec::from_slice(&self.scratch);
             self.scratch.clear();
-            self.push(State::Ready(reply), heard);
+            self.push(State::Ready(reply), wants_reply);
         }
         if self.scratch.capacity() > RETAINED_BYTES_MAX {
             self.scratch = Vec::new();
         }
     }
 
-    fn push(&mut self, state: State, heard: bool) {
+    fn push(&mut self, state: State, wants_reply: bool) {
         self.awaited += u64::from(!matches!(state, State::Ready(_)));
         let (name, begun_us) = (self.session.info.command, self.session.info.active_at_us);
         self.pending.push_back(Pending {
             state,
             read: self.read,
-            heard,
+            wants_reply,
             name,
             begun_us,
-            kept: KeptAt::default(),
+            prefix: PrefixRange::default(),
         });
         self.next += 1;
     }

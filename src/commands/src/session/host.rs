@@ -1,5 +1,5 @@
-//! The interface between a connection and its node. `NodeInfo` is a read-only view of the node and its cluster, and `Host`
-//! adds the actions that a connection can request. A driver implements both.
+//! The interface between a connection and its node. `NodeInfo` is a read-only view of the node and its cluster, and
+//! `Host` adds the actions that a connection can request. A driver implements both.
 
 use super::backend::Backend;
 pub use crate::op::{Op, Submitted};
@@ -24,7 +24,7 @@ pub struct OpId(pub u64);
 pub enum ConfigSetError {
     /// There is no such parameter.
     Unknown,
-    /// It can't be changed while the node runs.
+    /// The parameter can't be changed while the node runs.
     Immutable,
     /// The value is invalid, for this reason.
     Invalid(String),
@@ -32,18 +32,18 @@ pub enum ConfigSetError {
 
 /// Information about a node and its cluster.
 pub trait NodeInfo {
-    /// The time.
+    /// The current time.
     fn now(&self) -> Now;
-    /// The current reading of the monotonic clock, in microseconds. [`now`](NodeInfo::now) may have been read before the
-    /// latest commands ran. For measurements only.
+    /// The current reading of the monotonic clock, in microseconds. [`now`](NodeInfo::now) may have been read before
+    /// the latest commands ran. For measurements only.
     fn clock_us(&self) -> u64 {
         self.now().mono_us
     }
-    /// This node.
+    /// The ID of this node.
     fn me(&self) -> NodeId;
     /// The partition table as this node knows it.
     fn table(&self) -> &Table;
-    /// Numbers for INFO, as of now.
+    /// The current statistics for INFO.
     fn stats(&self) -> Stats;
     /// The password that clients have to send, if there is one.
     fn password(&self) -> Option<&[u8]>;
@@ -74,16 +74,16 @@ pub trait NodeInfo {
     fn splits_transactions(&self) -> bool;
 }
 
-/// The services of a node for a connection.
+/// The actions that a connection can request from its node.
 pub trait Host: NodeInfo {
-    /// Runs the connection's commands.
+    /// The backend that runs the connection's commands.
     fn backend(&mut self) -> &mut impl Backend;
     /// The subscriptions at this node. Connections are identified by their [`ConnectionId`].
     fn registry(&mut self) -> &mut Registry;
     /// The address to redirect a client to, if the node is configured to send redirects and the partition's primary
     /// is another node.
     fn redirect(&self, partition: PartitionId) -> Option<SocketAddr>;
-    /// Sets parameters, all or none.
+    /// Sets all of the parameters, or none of them if one is invalid.
     ///
     /// # Errors
     /// The index of the first parameter that can't be set, and the reason.
@@ -92,15 +92,16 @@ pub trait Host: NodeInfo {
     fn reset_stats(&mut self);
     /// Closes another connection.
     fn kill(&mut self, connection: ConnectionId);
-    /// Completes the ticket with `+OK` after `us` microseconds.
+    /// Completes the operation `op_id` with `+OK` after `us` microseconds.
     fn sleep(&mut self, op_id: OpId, us: u64);
-    /// Completes the ticket with `+OK` once all nodes have the change to the partition table that this node has
-    /// requested.
+    /// Completes the operation `op_id` with `+OK` once all nodes have the change to the partition table that this node
+    /// has requested.
     fn await_agreement(&mut self, op_id: OpId);
-    /// Exchanges the keys of two databases. Completes the ticket with `+OK` once that is done, or with an error.
+    /// Exchanges the keys of two databases. Completes the operation `op_id` with `+OK` once that is done, or with an
+    /// error.
     fn swap(&mut self, op_id: OpId, databases: [u8; 2]);
-    /// Defines a map that the partition table doesn't have yet. Completes the ticket with `+OK` once the table has
-    /// the map, or with an error if it can't be defined.
+    /// Defines a map that the partition table doesn't have yet. Completes the operation `op_id` with `+OK` once the
+    /// table has the map, or with an error if it can't be defined.
     fn open_map(&mut self, op_id: OpId, name: &str);
 }
 
@@ -131,25 +132,25 @@ pub struct LinkInfo {
 /// A connection as CLIENT LIST shows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientInfo {
-    /// Its number.
+    /// The ID of the connection.
     pub id: ConnectionId,
     /// The client's address.
     pub remote: SocketAddr,
     /// The node's address that the client connected to.
     pub local: SocketAddr,
-    /// The name it gave itself; empty if none.
+    /// The name from CLIENT SETNAME; empty if the client has not set one.
     pub name: String,
-    /// The client library's name; empty if it did not say.
+    /// The client library's name; empty if the client has not reported it.
     pub lib_name: String,
-    /// The client library's version; empty if it did not say.
+    /// The client library's version; empty if the client has not reported it.
     pub lib_version: String,
     /// The last command, in lower case.
     pub command: &'static str,
-    /// The number of its database.
+    /// The number of the selected database.
     pub database: u16,
-    /// The map of its database.
+    /// The map of the selected database.
     pub map: MapId,
-    /// The protocol version that it uses.
+    /// The protocol version that the client uses.
     pub proto: Proto,
     /// Number of commands queued until EXEC; `None` outside a transaction.
     pub queued: Option<usize>,
@@ -157,13 +158,13 @@ pub struct ClientInfo {
     pub is_blocked: bool,
     /// Whether the client has sent CLIENT NO-EVICT ON.
     pub no_evict: bool,
-    /// Whether it sent READONLY last, not READWRITE.
+    /// Whether the client has sent READONLY, and no READWRITE since then.
     pub read_only: bool,
-    /// When it connected, on the monotonic clock.
+    /// When the client connected, on the monotonic clock.
     pub connected_at_us: u64,
-    /// When its last command came, on the monotonic clock.
+    /// When the client's last command arrived, on the monotonic clock.
     pub active_at_us: u64,
-    /// The number of its subscriptions, by kind.
+    /// The number of the client's subscriptions, by kind.
     pub subscriptions: Counts,
     /// Bytes received and not yet run.
     pub input_bytes: usize,
@@ -171,7 +172,7 @@ pub struct ClientInfo {
     pub output_bytes: usize,
 }
 
-/// Numbers about a journal, for INFO.
+/// The statistics of the journal that INFO reports.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct JournalStats {
     /// The size of the journal in bytes.
@@ -190,7 +191,7 @@ pub struct JournalStats {
     pub replay_ms: u64,
 }
 
-/// Numbers for INFO.
+/// The statistics of a node that INFO reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
     /// The id of the process.
@@ -207,27 +208,27 @@ pub struct Stats {
     pub clients: u64,
     /// Connections that wait for a reply from a partition.
     pub clients_blocked: u64,
-    /// The most connections allowed.
+    /// The maximum number of client connections.
     pub clients_max: u64,
-    /// Bytes that entries take.
+    /// The memory used by entries, in bytes.
     pub memory_used_bytes: u64,
     /// The highest value of `memory_used_bytes` so far.
     pub memory_peak_bytes: u64,
-    /// Bytes the process has resident.
+    /// The resident memory of the process, in bytes.
     pub memory_resident_bytes: u64,
     /// The memory limit in bytes; 0 for none.
     pub memory_max_bytes: u64,
     /// The eviction policy at the limit, as CONFIG names it.
     pub memory_policy: &'static str,
-    /// Connections accepted in all.
+    /// The total number of accepted connections.
     pub connections_received: u64,
-    /// Connections refused in all.
+    /// The total number of rejected connections.
     pub connections_rejected: u64,
     /// Connections that were closed because their clients did not read their replies.
     pub connections_slow: u64,
     /// TLS handshakes of Redis clients that failed.
     pub handshakes_failed: u64,
-    /// Commands run in all.
+    /// The total number of commands processed.
     pub commands: u64,
     /// Recent commands per second.
     pub commands_per_s: u64,
@@ -243,7 +244,7 @@ pub struct Stats {
     pub keys_evicted: u64,
     /// Reads that found their key.
     pub hits: u64,
-    /// Reads that did not.
+    /// Reads that did not find their key.
     pub misses: u64,
     /// Channels with subscribers at this node.
     pub channels: u64,

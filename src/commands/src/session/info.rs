@@ -8,7 +8,7 @@ use std::fmt::Write;
 /// The version of Redis whose commands and replies ringdove follows. Clients use it to decide which features to enable.
 pub(super) const REDIS_VERSION: &str = "7.2.4";
 
-/// The sources of the figures.
+/// The data from which the sections of INFO are built.
 struct Sources<'a> {
     node_info: &'a dyn NodeInfo,
     stats: Stats,
@@ -146,7 +146,7 @@ fn persistence(text: &mut Text, Sources { telemetry, stats, .. }: &Sources<'_>) 
     }
 }
 
-/// How far the journal has been read.
+/// Writes the fields that show the progress of the journal replay.
 fn loading(text: &mut Text, telemetry: &Telemetry, journal: &JournalStats) {
     let JournalStats { replay_bytes, replayed_bytes, replay_ms, .. } = *journal;
     let left_bytes = replay_bytes.saturating_sub(replayed_bytes);
@@ -181,7 +181,7 @@ fn stats(text: &mut Text, Sources { stats, telemetry, .. }: &Sources<'_>) {
 
 fn replication(text: &mut Text, Sources { node_info, .. }: &Sources<'_>) {
     text.line("role", "master");
-    text.line("connected_slaves", super::cluster::backups_in_sync(node_info.table()));
+    text.line("connected_slaves", super::cluster::replicas_in_sync(node_info.table()));
     text.line("master_replid", super::cluster::redis_id(node_info.me()));
     text.line("master_repl_offset", 0);
     text.line("min_copies", node_info.table().settings.min_copies);

@@ -97,7 +97,7 @@ fn check_pieces(whole: &[u8], expected: &[u8], cuts: &[usize]) {
 }
 
 #[test]
-fn long_values_in_pieces_cut_around_every_boundary() {
+fn large_values_survive_splits_at_every_boundary() {
     let (commands, expected) = conversation();
     let whole = commands.concat();
     check_pieces(&whole, &expected, &[]);
@@ -120,7 +120,7 @@ fn long_values_in_pieces_cut_around_every_boundary() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
     #[test]
-    fn long_values_in_any_pieces(cuts in proptest::collection::btree_set(0usize..2_800_000, 0..40)) {
+    fn large_values_survive_random_splits(cuts in proptest::collection::btree_set(0usize..2_800_000, 0..40)) {
         let (commands, expected) = conversation();
         let whole = commands.concat();
         let cuts: Vec<usize> = cuts.into_iter().filter(|&cut| cut <= whole.len()).collect();
@@ -129,7 +129,7 @@ proptest! {
 }
 
 #[test]
-fn a_long_value_is_kept_and_sent_where_it_was_received() {
+fn a_large_value_is_stored_and_sent_without_copying() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
     let long = value(3, LARGE_BYTES_MIN + 7);
@@ -173,7 +173,7 @@ fn replies_that_wait_are_whole() {
     node.deferring = true;
     connection.receive(b"GET k\r\nPING\r\n", &mut node);
     node.deferring = false;
-    // This one is queued after a reply that is missing.
+    // This reply is queued behind a reply that is still pending.
     connection.receive(b"GET k\r\n", &mut node);
     assert_eq!(connection.output_len(), 0);
     node.release(0, &mut connection);
@@ -181,7 +181,7 @@ fn replies_that_wait_are_whole() {
 }
 
 #[test]
-fn a_command_with_long_values_waits_for_room() {
+fn a_command_with_large_values_respects_the_output_limit() {
     let mut node = TestNode::new(1);
     let limits = ConnectionLimits { output_bytes_max: 1_000, ..ConnectionLimits::default() };
     let mut connection = node.connect_with(limits);
@@ -224,7 +224,7 @@ fn a_command_with_long_values_waits_for_room() {
 }
 
 #[test]
-fn long_values_are_bounded_before_any_room_is_made() {
+fn large_values_are_checked_before_memory_is_allocated() {
     let mut node = TestNode::new(1);
     let decoder = DecoderLimits {
         bulk_bytes_max: LARGE_BYTES_MIN * 2,
@@ -268,7 +268,7 @@ fn long_values_are_bounded_before_any_room_is_made() {
 }
 
 #[test]
-fn silenced_replies_leave_no_long_values() {
+fn suppressed_replies_leave_no_large_values() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
     let long = value(9, LARGE_BYTES_MIN);

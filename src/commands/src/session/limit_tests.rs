@@ -41,7 +41,7 @@ fn the_limit_is_named_and_the_connection_stays_open() {
 }
 
 #[test]
-fn strangers_are_told_to_authenticate() {
+fn unauthenticated_clients_are_asked_to_authenticate() {
     let expected =
         "-NOAUTH Authentication required. Before it, a command may have 10 arguments of 16384 bytes at most";
     let limits = DecoderLimits::default();
@@ -51,7 +51,7 @@ fn strangers_are_told_to_authenticate() {
 
 /// Large arguments (256 KiB or more) are received into their own buffers.
 #[test]
-fn long_arguments_before_the_one_that_is_too_long_are_let_go() {
+fn large_arguments_of_an_oversized_command_are_released() {
     let limits = DecoderLimits { bulk_bytes_max: 400_000, ..DecoderLimits::default() };
     let bytes = command(&[b"MSET", b"a", &[b'a'; 300_000], b"b", &[b'b'; 400_001], b"c", &[b'c'; 300_000]]);
     let expected = "-ERR string exceeds maximum allowed size (proto-max-bulk-len, 400000 bytes)";
@@ -59,7 +59,7 @@ fn long_arguments_before_the_one_that_is_too_long_are_let_go() {
 }
 
 #[test]
-fn a_transaction_with_such_a_command_does_nothing() {
+fn an_oversized_command_aborts_its_transaction() {
     let mut node = TestNode::new(4);
     let limits = DecoderLimits { bulk_bytes_max: 10, ..DecoderLimits::default() };
     let mut connection =
@@ -85,7 +85,7 @@ fn ends(bytes: &[u8]) -> (String, bool) {
 }
 
 #[test]
-fn what_is_far_too_long_or_no_command_closes_the_connection() {
+fn huge_or_malformed_input_closes_the_connection() {
     let cases: [(&[u8], &str); 5] = [
         (b"*2\r\n$3\r\nGET\r\n$2000000000\r\n", "invalid bulk length"),
         (b"*300000000\r\n", "invalid multibulk length"),
@@ -113,7 +113,7 @@ fn what_is_far_too_long_or_no_command_closes_the_connection() {
 
 /// Half a gigabyte is skipped without being stored.
 #[test]
-fn what_is_passed_over_takes_no_memory() {
+fn skipped_input_takes_no_memory() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
     connection.receive(b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$500000000\r\n", &mut node);

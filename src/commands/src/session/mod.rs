@@ -5,7 +5,7 @@
 //! - [`Connection`] turns the bytes of a Redis client into commands, and their replies into bytes. It keeps the replies
 //!   in order and enforces the connection's limits.
 //! - [`Session`] is the server's state for a client: protocol, name, authentication.
-//! - [`Backend`] runs commands. [`EngineSink`] implements it for an engine.
+//! - [`Backend`] runs commands. The engine's `EngineSink` implements this trait.
 //! - [`NodeInfo`] and [`Host`] provide everything else that a connection needs from its node. A driver implements them.
 //!
 //! Commands about the connection, the server or the cluster are answered here. All others go to partitions through

@@ -96,7 +96,7 @@ fn slow_commands(
     Ok(())
 }
 
-/// LATENCY HISTOGRAM: of the named commands, or of all.
+/// Writes the reply to LATENCY HISTOGRAM for the named commands, or for all commands if `names` is empty.
 fn histogram(names: &[&[u8]], telemetry: &Telemetry, reply: &mut ReplyWriter<'_>) {
     let is_wanted = |name: &str| {
         let container = name.split('|').next().unwrap_or_default();
@@ -128,7 +128,7 @@ fn ratio(part: u64, whole: u64) -> f64 {
     part as f64 / whole.max(1) as f64
 }
 
-/// MEMORY DOCTOR.
+/// Returns the report of MEMORY DOCTOR.
 fn diagnosis(node_info: &impl NodeInfo) -> String {
     let stats = node_info.stats();
     let (used, resident, max) =
@@ -150,7 +150,7 @@ fn diagnosis(node_info: &impl NodeInfo) -> String {
     if found.is_empty() { "No memory problem was found.\n".to_owned() } else { found }
 }
 
-/// MEMORY STATS: the fields of Redis. Those without a counterpart here are zero.
+/// MEMORY STATS: the fields of Redis. Fields that have no counterpart in ringdove are zero.
 fn memory_stats(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let stats = node_info.stats();
     let (used, resident) = (stats.memory_used_bytes, stats.memory_resident_bytes);

@@ -80,7 +80,7 @@ fn replies_of_resp3() {
 }
 
 #[test]
-fn a_password_is_not_told() {
+fn the_password_is_not_revealed() {
     let mut node = TestNode::new(1);
     node.password = Some(b"hush".to_vec());
     let mut connection = node.connect();

@@ -31,12 +31,13 @@ pub(super) fn subscribe(
         host.registry().subscribe(sink, kind, name);
         confirm(session, kind, confirmations(kind)[0], Some(name), host.registry(), reply);
     }
-    settle(session);
+    update_access(session);
     Ok(Answer::Confirmed)
 }
 
-/// UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE: ends the subscriptions to the given names, or all. Confirms each. If
-/// there was none to end, sends one confirmation without a name.
+/// UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE: ends the subscriptions to the given names, or all subscriptions if `names`
+/// is empty. Sends one confirmation per name. If there was no subscription to end, sends one confirmation without a
+/// name.
 pub(super) fn unsubscribe(
     session: &mut Session,
     kind: Kind,
@@ -54,7 +55,7 @@ pub(super) fn unsubscribe(
     if all.is_empty() && names.is_empty() {
         confirm(session, kind, confirmation, None, host.registry(), reply);
     }
-    settle(session);
+    update_access(session);
     Answer::Confirmed
 }
 
@@ -84,7 +85,7 @@ pub(super) fn end(session: &mut Session, host: &mut impl Host) {
 
 /// Updates the set of commands that the client may run, after its subscriptions or its protocol have changed. RESP2
 /// doesn't distinguish messages from replies, so a RESP2 subscriber is restricted to a few commands.
-pub(super) fn settle(session: &mut Session) {
+pub(super) fn update_access(session: &mut Session) {
     if matches!(session.access, Access::All | Access::Subscriber) {
         let is_bound = session.info.proto == Proto::Resp2 && !session.info.subscriptions.is_none();
         session.access = if is_bound { Access::Subscriber } else { Access::All };
@@ -98,7 +99,7 @@ pub(super) fn is_for_subscribers(route: Route) -> bool {
 }
 
 /// The error for a command that a RESP2 subscriber may not run.
-pub(super) fn refusal(spec: &CommandSpec) -> CommandError {
+pub(super) fn subscriber_error(spec: &CommandSpec) -> CommandError {
     CommandError::err(format_args!(
         "Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this context",
         spec.name
@@ -124,8 +125,8 @@ pub(super) fn channels(
         [pattern] => Some(*pattern),
         _ => return Err(CommandError::Syntax),
     };
-    let is_meant = |name: &&bytes::Bytes| pattern.is_none_or(|pattern| glob_matches(pattern, name));
-    let names: Vec<_> = host.registry().names(kind).filter(is_meant).collect();
+    let is_match = |name: &&bytes::Bytes| pattern.is_none_or(|pattern| glob_matches(pattern, name));
+    let names: Vec<_> = host.registry().names(kind).filter(is_match).collect();
     reply.array(names.len());
     names.into_iter().for_each(|name| reply.bulk(name));
     Ok(())

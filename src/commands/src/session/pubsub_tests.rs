@@ -25,7 +25,7 @@ fn take(node: &mut TestNode, connection: &mut Connection) {
 }
 
 #[test]
-fn resp2_confirms_each_and_runs_little_else() {
+fn resp2_subscribers_get_confirmations_and_may_run_few_commands() {
     script(
         "UNSUBSCRIBE => *3 $11 unsubscribe $-1 :0
          PUNSUBSCRIBE => *3 $12 punsubscribe $-1 :0
@@ -85,13 +85,13 @@ fn resp3_tells_messages_from_replies() {
         sent(&mut connection),
         ">3 $7 message $1 a $1 1 >4 $8 pmessage $2 a* $1 a $1 1 >3 $8 smessage $1 s $1 1"
     );
-    // Back in RESP2, it has the limits of any subscriber.
+    // After switching back to RESP2, the client has the restrictions of any subscriber.
     connection.receive(b"HELLO 2\r\nGET x\r\nCLIENT REPLY OFF\r\n", &mut node);
     assert!(sent(&mut connection).contains("Can't execute 'get'"));
 }
 
 #[test]
-fn messages_are_heard_whatever_the_reply_mode() {
+fn messages_are_delivered_in_every_reply_mode() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     connection.receive(b"CLIENT REPLY OFF\r\nSUBSCRIBE a\r\nPING\r\n", &mut node);
@@ -142,7 +142,7 @@ fn publish_waits_for_other_nodes_and_keeps_its_place() {
 }
 
 #[test]
-fn long_messages_are_shared() {
+fn large_messages_are_shared() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     connection.receive(b"SUBSCRIBE a\r\n", &mut node);

@@ -13,37 +13,37 @@ use std::net::SocketAddr;
 /// Which commands get replies, as set by CLIENT REPLY.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ReplyMode {
-    /// All.
+    /// Every command gets a reply.
     On,
-    /// None.
+    /// No command gets a reply.
     Off,
-    /// All but the next.
+    /// Every command except the next one gets a reply.
     SkipNext,
 }
 
 /// The commands that a client may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
-    /// Commands that need no authentication: the client is not authenticated.
-    Stranger,
-    /// Everything.
+    /// The client is not authenticated, and may only run commands such as AUTH and HELLO.
+    Unauthenticated,
+    /// The client may run all commands.
     All,
-    /// Everything, but most commands are queued until EXEC.
+    /// The client has sent MULTI, so most commands are queued until EXEC.
     Transaction,
-    /// Subscriptions, PING, QUIT and RESET: the client has subscriptions and uses RESP2.
+    /// The client is a RESP2 subscriber. It may only change its subscriptions, or send PING, QUIT and RESET.
     Subscriber,
 }
 
 impl Access {
-    fn without_name(password: Option<&[u8]>) -> Access {
-        if password.is_none() { Access::All } else { Access::Stranger }
+    fn initial(password: Option<&[u8]>) -> Access {
+        if password.is_none() { Access::All } else { Access::Unauthenticated }
     }
 }
 
 /// The server's state for a client.
 #[derive(Debug)]
 pub struct Session {
-    /// As CLIENT LIST shows it.
+    /// The details that CLIENT LIST shows.
     pub(super) info: ClientInfo,
     pub(super) access: Access,
     pub(super) replies: ReplyMode,
@@ -52,7 +52,7 @@ pub struct Session {
 }
 
 impl Session {
-    /// A client that has just connected. It is authenticated if there is no `password`.
+    /// Creates the session of a new client. The client is authenticated if there is no `password`.
     pub(super) fn new(
         id: ConnectionId,
         remote: SocketAddr,
@@ -83,7 +83,7 @@ impl Session {
             input_bytes: 0,
             output_bytes: 0,
         };
-        Session { info, access: Access::without_name(password), replies: ReplyMode::On, transaction: None }
+        Session { info, access: Access::initial(password), replies: ReplyMode::On, transaction: None }
     }
 
     /// The protocol version that the client uses.
@@ -93,7 +93,7 @@ impl Session {
 
     /// Whether the client is authenticated.
     pub fn is_authenticated(&self) -> bool {
-        self.access != Access::Stranger
+        self.access != Access::Unauthenticated
     }
 
     /// Whether commands are queued until EXEC.
@@ -104,16 +104,18 @@ impl Session {
     /// Refuses a command that the client may not run.
     pub(super) fn check_access(&self, spec: &CommandSpec) -> Result<(), CommandError> {
         match self.access {
-            Access::Stranger if !spec.flags.has(Flags::NO_AUTH) => {
+            Access::Unauthenticated if !spec.flags.has(Flags::NO_AUTH) => {
                 Err(CommandError::Text("NOAUTH Authentication required.".to_owned()))
             }
-            Access::Subscriber if !pubsub::is_for_subscribers(spec.route) => Err(pubsub::refusal(spec)),
+            Access::Subscriber if !pubsub::is_for_subscribers(spec.route) => {
+                Err(pubsub::subscriber_error(spec))
+            }
             _ => Ok(()),
         }
     }
 
     /// Whether the next command gets a reply. Call this once per command: it ends CLIENT REPLY SKIP.
-    pub(super) fn hears_next(&mut self) -> bool {
+    pub(super) fn wants_next_reply(&mut self) -> bool {
         match self.replies {
             ReplyMode::On => true,
             ReplyMode::Off => false,
@@ -131,7 +133,7 @@ impl Session {
         self.info.no_evict = false;
         self.info.read_only = false;
         (self.info.database, self.info.map) = (0, MapId(0));
-        self.access = Access::without_name(password);
+        self.access = Access::initial(password);
         self.replies = ReplyMode::On;
         self.transaction = None;
     }

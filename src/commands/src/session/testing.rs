@@ -42,10 +42,10 @@ pub struct TestNode {
     pub limits: Limits,
     /// Whether submissions wait in `waiting` for [`TestNode::release`].
     pub deferring: bool,
-    /// Maps to be defined, with the tickets that wait for them.
+    /// Maps to be defined, with the operation IDs that wait for them.
     pub opening: Vec<(OpId, String)>,
     /// Number of submissions that are answered at once before `deferring` applies.
-    pub at_once: usize,
+    pub inline: usize,
     pub waiting: VecDeque<(OpId, Vec<u8>)>,
     pub registry: Registry,
     /// Messages that were published, with the connections that they are for.
@@ -95,7 +95,7 @@ impl TestNode {
             limits: Limits { value_bytes_max: 1 << 20, ..Limits::default() },
             deferring: false,
             opening: Vec::new(),
-            at_once: 0,
+            inline: 0,
             waiting: VecDeque::new(),
             registry: Registry::default(),
             messages: VecDeque::new(),
@@ -241,8 +241,8 @@ impl Backend for TestNode {
         self.table.level
     }
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        if !self.deferring || self.at_once > 0 {
-            self.at_once = self.at_once.saturating_sub(1);
+        if !self.deferring || self.inline > 0 {
+            self.inline = self.inline.saturating_sub(1);
             self.run(op, out);
             return Submitted::Done;
         }

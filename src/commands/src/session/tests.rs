@@ -7,7 +7,7 @@ use ringdove_core::outcome::OpOutcome;
 use ringdove_core::resp::{Reply, ReplyLimits};
 
 #[test]
-fn the_small_ones() {
+fn simple_connection_commands() {
     script(
         "
         PING => +PONG
@@ -290,7 +290,7 @@ fn info() {
 
 /// Regression: a single node reported the configured number of replicas instead of the actual number.
 #[test]
-fn only_copies_in_sync_are_told() {
+fn only_in_sync_replicas_are_reported() {
     let mut node = TestNode::new(4);
     let mut connection = node.connect();
     for backups in [1, 0] {
@@ -469,18 +469,18 @@ fn parts_that_reply_at_once_and_parts_that_wait_make_one_reply() {
         ("DEL a b none1 none2 none3", ":2"),
     ];
     for (command, expected) in commands {
-        for at_once in 0..=5 {
+        for inline in 0..=5 {
             script_on(&mut node, &mut connection, "MSET a 1 b 2 c 3 d 4 => +OK");
-            (node.deferring, node.at_once) = (true, at_once);
+            (node.deferring, node.inline) = (true, inline);
             connection.receive(format!("{command}\r\nPING\r\n").as_bytes(), &mut node);
-            assert_eq!(node.waiting.len(), 5 - at_once, "{command}");
+            assert_eq!(node.waiting.len(), 5 - inline, "{command}");
             while !node.waiting.is_empty() {
                 let last = node.waiting.len() - 1;
                 node.release(last, &mut connection);
             }
-            assert_eq!(sent(&mut connection), format!("{expected} +PONG"), "{command}, {at_once} at once");
+            assert_eq!(sent(&mut connection), format!("{expected} +PONG"), "{command}, {inline} at once");
             assert!(!connection.is_waiting());
-            (node.deferring, node.at_once) = (false, 0);
+            (node.deferring, node.inline) = (false, 0);
         }
     }
     connection.receive(b"CLIENT REPLY SKIP\r\nMGET a b\r\nPING\r\n", &mut node);
@@ -577,7 +577,7 @@ fn limits_hold_commands_back() {
 fn replies_to_commands_that_came_together_leave_together() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    (node.deferring, node.at_once) = (true, 1);
+    (node.deferring, node.inline) = (true, 1);
     connection.receive(&b"INCR k\r\n".repeat(3), &mut node);
     assert!(!connection.output().is_empty() && !connection.output_is_due(), "two more are to come");
     node.release(1, &mut connection);
@@ -604,14 +604,14 @@ fn replies_to_commands_that_came_together_leave_together() {
     node.release(0, &mut connection);
     assert!(connection.output_is_due());
     connection.output_written();
-    node.at_once = 1;
+    node.inline = 1;
     node.release(0, &mut connection);
     connection.receive(b"INCR k\r\nINCR k\r\n", &mut node);
     assert!(connection.output_is_due());
 }
 
 #[test]
-fn a_breach_of_protocol_closes_behind_earlier_replies() {
+fn a_protocol_error_closes_the_connection_after_earlier_replies() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
     node.deferring = true;
@@ -667,7 +667,7 @@ fn every_split_of_a_pipeline_gives_the_same_replies() {
 
 /// A client of a single server would have lost its connection.
 #[test]
-fn the_connection_ends_when_nobody_knows_whether_an_item_was_taken() {
+fn a_blocking_pop_in_doubt_closes_the_connection() {
     for (command, is_closed) in [("BLPOP a b 0", true), ("BZPOPMIN a 0", true), ("LPOP a", false)] {
         let mut node = TestNode::new(1);
         let mut connection = node.connect();

@@ -1,7 +1,7 @@
 //! MULTI, EXEC, DISCARD, WATCH and UNWATCH: the state of a client's transaction.
 //!
-//! Its commands are queued here until EXEC sends them to the partition of their keys as one operation, with the
-//! expected versions of watched keys (`connection/transactions.rs`, `engine/command/transaction.rs`).
+//! A transaction's commands are queued here until EXEC sends them to the partition of their keys as one operation, with
+//! the expected versions of watched keys (`connection/transactions.rs`, `command/transaction/`).
 
 use super::state::{Access, Session};
 use crate::command::{CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp};
@@ -27,23 +27,23 @@ pub(super) fn check_watched(count: usize) -> Result<(), CommandError> {
 /// Where the commands of a transaction run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum TransactionRoute {
-    /// Anywhere: none has a key.
+    /// No command has a key, so the transaction can run on any node.
     #[default]
     Anywhere,
     /// All keys are in one slot.
     Slot(Slot),
     /// The keys are in several slots, or a command works on all partitions.
-    Apart,
+    CrossSlot,
 }
 
 impl TransactionRoute {
-    /// The combined location after adding a command that runs at `place`.
-    fn and(self, place: Locality) -> TransactionRoute {
-        match (self, place) {
+    /// The combined location after adding a command that runs at `locality`.
+    fn and(self, locality: Locality) -> TransactionRoute {
+        match (self, locality) {
             (_, Locality::Anywhere) => self,
             (TransactionRoute::Anywhere, Locality::Slot(slot)) => TransactionRoute::Slot(slot),
             (TransactionRoute::Slot(slot), Locality::Slot(other)) if slot == other => self,
-            (_, Locality::Slot(_) | Locality::Apart) => TransactionRoute::Apart,
+            (_, Locality::Slot(_) | Locality::CrossSlot) => TransactionRoute::CrossSlot,
         }
     }
 }
@@ -62,13 +62,13 @@ pub(super) struct Transaction {
     /// list) are not known yet.
     pub watched: Vec<Watched>,
     pub commands: CommandList,
-    pub whereabouts: TransactionRoute,
+    pub route: TransactionRoute,
     /// The first command that works on the whole cluster, such as DBSIZE.
     pub whole_cluster: Option<&'static str>,
     /// The flags of all commands together.
     pub flags: Flags,
     /// True if a command was refused, in which case EXEC runs none of the commands.
-    is_spoiled: bool,
+    is_aborted: bool,
 }
 
 /// MULTI: the following commands are queued.
@@ -99,7 +99,7 @@ fn end(session: &mut Session, by: &str) -> Result<Transaction, CommandError> {
 /// EXEC: ends the transaction and returns it, unless one of its commands was refused.
 pub(super) fn exec(session: &mut Session) -> Result<Transaction, CommandError> {
     let transaction = end(session, "EXEC")?;
-    if transaction.is_spoiled {
+    if transaction.is_aborted {
         return Err(CommandError::Text(
             "EXECABORT Transaction discarded because of previous errors.".to_owned(),
         ));
@@ -118,23 +118,23 @@ impl Session {
     pub(super) fn queue(
         &mut self,
         spec: &CommandSpec,
-        place: Locality,
+        locality: Locality,
         args: &[&[u8]],
     ) -> Result<(), CommandError> {
         let transaction = self.transaction.get_or_insert_default();
-        if transaction.is_spoiled {
+        if transaction.is_aborted {
             return Ok(());
         }
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         if transaction.commands.bytes() + bytes > TOGETHER_BYTES_MAX {
             return Err(CommandError::err(
-                "the transaction is too large: it may have 64 MiB; send fewer commands at a time",
+                "the transaction is too large: the limit is 64 MiB; send fewer commands at a time",
             ));
         }
         transaction.commands.push(args);
-        transaction.whereabouts = transaction.whereabouts.and(place);
+        transaction.route = transaction.route.and(locality);
         transaction.flags = transaction.flags | spec.flags;
-        if matches!(spec.route, Route::PerPartition(_)) && place == Locality::Apart {
+        if matches!(spec.route, Route::PerPartition(_)) && locality == Locality::CrossSlot {
             transaction.whole_cluster.get_or_insert(spec.name);
         }
         Ok(())
@@ -142,10 +142,10 @@ impl Session {
 
     /// Notes that a command was refused. If it belongs to a transaction, EXEC runs none of its commands.
     #[cold]
-    pub(super) fn spoil(&mut self) {
+    pub(super) fn abort_transaction(&mut self) {
         if self.access == Access::Transaction {
             let transaction = self.transaction.get_or_insert_default();
-            transaction.is_spoiled = true;
+            transaction.is_aborted = true;
             transaction.commands = CommandList::default();
         }
     }
@@ -215,7 +215,7 @@ impl Session {
         b"+OK\r\n".to_vec()
     }
 
-    /// UNWATCH.
+    /// Stops watching all keys.
     pub(super) fn unwatch(&mut self) {
         self.transaction = None;
     }

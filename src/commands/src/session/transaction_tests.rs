@@ -263,7 +263,7 @@ fn nothing_runs_if_a_watched_key_changed() {
         WATCH b => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
         MULTI => +OK
         GET b => +QUEUED
-        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of those that are watched
+        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
         ",
     );
 }
@@ -310,14 +310,14 @@ fn keys_of_several_slots_are_refused_unless_it_may_be_split() {
         MULTI => +OK
         GET a => +QUEUED
         GET b => +QUEUED
-        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of those that are watched
+        EXEC => -CROSSSLOT Keys in transaction don't hash to the slot of the watched keys
         GET a => $1 1
         ",
     );
 }
 
 #[test]
-fn others_see_how_many_commands_wait() {
+fn client_info_counts_queued_commands() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     assert_eq!(connection.info().queued, None);
@@ -341,7 +341,7 @@ fn finish(node: &mut TestNode, connection: &mut Connection) -> String {
 }
 
 #[test]
-fn a_split_transaction_waits_for_room_and_what_is_behind_it_for_its_end() {
+fn a_split_transaction_respects_limits_and_delays_later_commands() {
     let limits = ConnectionLimits { pending_max: 3, ..ConnectionLimits::default() };
     let mut node = TestNode::new(16);
     node.splits = true;
@@ -364,7 +364,7 @@ fn a_split_transaction_waits_for_room_and_what_is_behind_it_for_its_end() {
 }
 
 #[test]
-fn what_is_watched_is_known_before_anything_else_begins() {
+fn watch_completes_before_later_commands_begin() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     node.deferring = true;
@@ -379,7 +379,7 @@ fn what_is_watched_is_known_before_anything_else_begins() {
 }
 
 #[test]
-fn a_silent_client_hears_nothing_of_its_transaction() {
+fn client_reply_off_suppresses_transaction_replies() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     node.splits = true;
@@ -392,7 +392,7 @@ fn a_silent_client_hears_nothing_of_its_transaction() {
 }
 
 #[test]
-fn who_asks_for_redirects_is_sent_elsewhere() {
+fn transactions_are_redirected_if_redirects_are_enabled() {
     let mut node = TestNode::new(16);
     node.moved = Some(([10, 0, 0, 1], 6379).into());
     let mut connection = node.connect();
@@ -412,7 +412,7 @@ fn who_asks_for_redirects_is_sent_elsewhere() {
 
 /// Connections send transactions as `RD.EXEC`, but any client may send that.
 #[test]
-fn what_comes_from_elsewhere_is_checked() {
+fn rd_exec_from_a_client_is_validated() {
     const MISDIRECTED: &str = "-ERR the transaction was sent to a partition that its slot doesn't belong to";
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
@@ -438,8 +438,8 @@ fn what_comes_from_elsewhere_is_checked() {
         RD.EXEC READ 7629 0 0 => -ERR syntax error
         RD.EXEC READ 7629 0 1 GET => -ERR wrong number of arguments for 'get' command
         RD.EXEC READ 7629 0 1 FOO => -ERR unknown command 'FOO', with args beginning with:
-        RD.EXEC READ 7629 0 2 DEL k => -ERR 'del' does more than 'rd.exec|read' may
-        RD.EXEC WRITE 7629 0 3 SET k 2 => -ERR 'set' does more than 'rd.exec|write' may
+        RD.EXEC READ 7629 0 2 DEL k => -ERR 'del' is not allowed in 'rd.exec|read'
+        RD.EXEC WRITE 7629 0 3 SET k 2 => -ERR 'set' is not allowed in 'rd.exec|write'
         RD.EXEC GROW 7629 0 4 MSET k 2 {k} => *1 -ERR wrong number of arguments for 'mset' command
         RD.EXEC GROW 7629 0 3 SET k 2 1 FLUSHALL => -CROSSSLOT Keys in request don't hash to the same slot: give them a common {tag}, or use a database from 1 to 15
         RD.EXEC GROW 7629 0 3 SET k 2 1 QUIT => -ERR Command not allowed inside a transaction
@@ -485,7 +485,7 @@ fn repeated(node: &mut TestNode, connection: &mut super::Connection, command: &s
 
 /// A few bytes of input can cause writes that are too large to send to the other replicas.
 #[test]
-fn what_no_message_holds_is_refused_before_it_runs() {
+fn an_oversized_transaction_is_refused_before_it_runs() {
     let mut node = TestNode::new(16);
     let mut connection = node.connect();
     let mut run = |command: &str, times: usize| {
@@ -493,7 +493,7 @@ fn what_no_message_holds_is_refused_before_it_runs() {
     };
     assert_eq!(run("SETRANGE k 1000000 x", 1), "*1 :1000001");
     for command in ["SETRANGE k 1000000 x", "APPEND k x", "COPY k k2{k} REPLACE", "GET k", "GETEX k"] {
-        assert_eq!(run(command, 80), "-ERR the transaction is too large: what ", "{command}");
+        assert_eq!(run(command, 80), "-ERR the transaction is too large: its w", "{command}");
     }
     assert_eq!(run("INCRBYFLOAT long{k} 1e4000", 3)[..10], *"*3 $4000 9");
     assert_eq!(run("STRLEN k", 80), format!("*80 {}", ":1000001 ".repeat(5))[..40]);
@@ -558,8 +558,8 @@ fn messages_leave_in_order_whether_in_a_transaction_or_not() {
     node.deferring = true;
     connection.receive(b"MULTI\r\nSET k v\r\nPUBLISH news 1\r\nEXEC\r\nPUBLISH news 2\r\n", &mut node);
     finish(&mut node, &mut connection);
-    let heard: Vec<&[u8]> = node.messages.iter().map(|(_, message)| &message.payload[..]).collect();
-    assert_eq!(heard, [b"1", b"2"]);
+    let wants_reply: Vec<&[u8]> = node.messages.iter().map(|(_, message)| &message.payload[..]).collect();
+    assert_eq!(wants_reply, [b"1", b"2"]);
 }
 
 /// The size of a transaction's writes and replies is estimated before it runs. In tests, the estimate is also checked
@@ -642,7 +642,8 @@ fn many_commands_on_few_elements_of_large_collections_fit() {
     assert!(run(moves.trim_end(), 1).starts_with("-ERR the transaction is too large"));
 }
 
-/// Regression: the estimates of the sources were multiplied with each command, and those of LINSERT were the whole list.
+/// Regression: the estimates of the sources were multiplied with each command, and those of LINSERT were the whole
+/// list.
 #[test]
 fn many_commands_that_store_or_insert_fit() {
     let mut node = TestNode::new(16);
@@ -675,7 +676,7 @@ fn many_commands_that_store_or_insert_fit() {
 
 /// The estimates don't know which values SORT will find.
 #[test]
-fn a_reply_that_was_not_foreseen_may_use_what_the_others_leave() {
+fn an_unbounded_reply_may_use_the_remaining_size_budget() {
     let (mut node, sort) = (TestNode::new(16), "SORT {t}l BY nosort GET {t}*");
     let mut connection = node.connect();
     let items = " v".repeat(80);
@@ -690,7 +691,7 @@ fn a_reply_that_was_not_foreseen_may_use_what_the_others_leave() {
     assert!(reply.len() > 80 * 500_000 && reply.ends_with(end), "{}", &reply[reply.len() - 200..]);
 }
 
-/// Regression: these were refused with CROSSSLOT.
+/// Regression: commands on the whole keyspace were refused with CROSSSLOT.
 #[test]
 fn commands_on_all_keys_run_in_a_database_that_is_kept_together() {
     for (partitions, database, flush) in [(16, 1, "FLUSHDB"), (1, 0, "FLUSHDB"), (1, 0, "FLUSHALL")] {

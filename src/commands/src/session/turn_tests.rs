@@ -1,4 +1,4 @@
-//! A connection runs for a limited time before others have their turns, then goes on by itself.
+//! A connection runs for a limited time before it yields to other connections, and later resumes without new input.
 
 use super::Connection;
 use super::testing::{TestNode, command, sent};
@@ -26,10 +26,10 @@ fn commands_that_arrive_together_take_several_turns() {
         (command(&[b"LRANGE", b"l", b"0", b"-1"]), 20, 10, 7),
         (command(&[b"KEYS", b"*"]), 20, 10, 7),
         (command(&push), 20, 10, 7),
-        // Others are measured together, up to 64 of them.
+        // Up to 64 cheap commands are measured together.
         (command(&[b"SET", b"k", b"v"]), 200, 1, 4),
         (command(&[b"SET", b"k", b"v"]), 29, 1, 1),
-        // Those on several elements are measured one by one, those on one element 16 at a time.
+        // Commands on several elements are measured one by one. Commands on one element are measured 16 at a time.
         (command(&[b"SADD", b"s", b"a", b"b"]), 20, 10, 7),
         (command(&[b"LPOP", b"l", b"50"]), 20, 10, 7),
         (command(&[b"SADD", b"s", b"a"]), 60, 2, 4),

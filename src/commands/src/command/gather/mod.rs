@@ -21,14 +21,14 @@ const WINDOW: usize = 1_024;
 
 /// One part of a command, to be run at the primary of its partition.
 #[derive(Debug)]
-pub struct Sub<'g> {
+pub struct PartRequest<'g> {
     /// The index of the part, to be passed to [`Gather::on_reply`] with the reply.
     pub index: u32,
     /// The command to run.
     pub spec: &'static CommandSpec,
     /// The partition at which the command runs.
     pub partition: PartitionId,
-    /// Name and arguments.
+    /// The command's name and arguments.
     pub args: SmallVec<[&'g [u8]; 8]>,
 }
 
@@ -68,25 +68,25 @@ pub struct Gather {
 #[derive(Debug)]
 enum Parts {
     /// A fixed number of independent parts.
-    Fixed { total: u32, per_key: bool, gathered: Gathered },
-    /// Partitions asked in waves until one replies with a value.
+    Fixed { total: u32, per_key: bool, aggregate: Aggregate },
+    /// The partitions are queried in waves until one replies with a value.
     FirstValue { wave: Wave, value: Option<Vec<u8>> },
-    /// Partitions asked in waves until enough entries have been visited.
+    /// The partitions are queried in waves until enough entries have been visited.
     Scan { wave: Wave, scan: Box<Scan> },
     /// Parts that copy the values of all keys to this node, where the command then runs.
     Copies(Box<Copies>),
 }
 
 #[derive(Debug)]
-enum Gathered {
+enum Aggregate {
     Sum(i64),
     AllOk,
-    /// Concatenated arrays. `entries` and `body` are the number and the encoding of the entries so far. `turn` is the
-    /// next part to append, and `early` holds replies that arrived out of order.
+    /// Concatenated arrays. `entries` and `body` are the number and the encoding of the entries so far. `next_part` is
+    /// the next part to append, and `early` holds replies that arrived out of order.
     Concat {
         entries: usize,
         body: Vec<u8>,
-        turn: u32,
+        next_part: u32,
         early: BTreeMap<u32, Vec<u8>>,
     },
 }
@@ -130,7 +130,7 @@ impl Gather {
         partition_count: u16,
     ) -> Gather {
         let total = spec.keys.of(args).count() as u32;
-        let parts = Parts::Fixed { total, per_key: true, gathered: Gathered::of(gathering) };
+        let parts = Parts::Fixed { total, per_key: true, aggregate: Aggregate::of(gathering) };
         Gather::new(spec, args, proto, partition_count, parts)
     }
 
@@ -144,25 +144,25 @@ impl Gather {
         Gather::new(spec, args, proto, partitions, Parts::Copies(Box::new(Copies::new(spec, args, map))))
     }
 
-    /// Takes over from `at_once` when a part doesn't reply immediately. That part counts as submitted, and all earlier
+    /// Takes over from `inline` when a part doesn't reply immediately. That part counts as submitted, and all earlier
     /// parts count as answered. `body` holds the entries that the earlier parts have appended to the reply.
     pub fn after(
-        at_once: AtOnce,
+        inline: InlineGather,
         spec: &'static CommandSpec,
         args: &[&[u8]],
         proto: Proto,
         partition_count: u16,
         body: &[u8],
     ) -> Gather {
-        let AtOnce { gathering, parts, sum, .. } = at_once;
+        let InlineGather { gathering, parts, sum, .. } = inline;
         let mut gather = Gather::per_key(spec, gathering, args, proto, partition_count);
         (gather.replied, gather.submitted) = (parts, parts + 1);
-        if let Parts::Fixed { gathered, .. } = &mut gather.parts {
-            match gathered {
-                Gathered::Sum(so_far) => *so_far = sum,
-                Gathered::AllOk => {}
-                Gathered::Concat { entries, body: so_far, turn, .. } => {
-                    (*entries, *turn) = (parts as usize, parts);
+        if let Parts::Fixed { aggregate, .. } = &mut gather.parts {
+            match aggregate {
+                Aggregate::Sum(so_far) => *so_far = sum,
+                Aggregate::AllOk => {}
+                Aggregate::Concat { entries, body: so_far, next_part, .. } => {
+                    (*entries, *next_part) = (parts as usize, parts);
                     so_far.extend_from_slice(body);
                 }
             }
@@ -211,7 +211,7 @@ impl Gather {
             _ => Parts::Fixed {
                 total: partitions.len() as u32,
                 per_key: false,
-                gathered: Gathered::of(gathering),
+                aggregate: Aggregate::of(gathering),
             },
         };
         let mut gather = Gather::new(spec, args, proto, spread.partitions, parts);
@@ -220,14 +220,14 @@ impl Gather {
     }
 
     /// The next part to run, if one can run now.
-    pub fn next_sub(&mut self) -> Option<Sub<'_>> {
+    pub fn next_sub(&mut self) -> Option<PartRequest<'_>> {
         let index = self.submitted;
-        let under_way = (self.submitted - self.replied) as usize;
+        let in_flight = (self.submitted - self.replied) as usize;
         let window = match &self.parts {
             Parts::Copies(copies) => copies.window(index),
             _ => WINDOW,
         };
-        if under_way >= window || self.error.is_some() || index >= self.submit_end() {
+        if in_flight >= window || self.error.is_some() || index >= self.submit_end() {
             return None;
         }
         self.submitted += 1;
@@ -269,7 +269,7 @@ impl Gather {
                 Slot::of(arg(key_at)).partition(self.partition_count)
             }
         };
-        Some(Sub { index, spec, partition, args })
+        Some(PartRequest { index, spec, partition, args })
     }
 
     /// The index after the last part that may be submitted now.
@@ -307,15 +307,15 @@ impl Gather {
         }
         if self.error.is_none() {
             let taken = match &mut self.parts {
-                Parts::Fixed { gathered, .. } => gathered.take(index, reply),
+                Parts::Fixed { aggregate, .. } => aggregate.take(index, reply),
                 Parts::FirstValue { wave, .. } | Parts::Scan { wave, .. } => {
-                    let place =
+                    let stored =
                         index.checked_sub(wave.first).and_then(|at| wave.replies.get_mut(at as usize));
-                    place.map(|place| *place = Some(reply.to_vec())).ok_or(CommandError::UnexpectedReply)
+                    stored.map(|stored| *stored = Some(reply.to_vec())).ok_or(CommandError::UnexpectedReply)
                 }
                 Parts::Copies(copies) => copies.take(index, reply),
             };
-            self.error = taken.err().map(|refusal| format!("-{refusal}\r\n").into_bytes());
+            self.error = taken.err().map(|error| format!("-{error}\r\n").into_bytes());
         }
         if self.replied < self.submitted {
             return Step::Wait;
@@ -326,7 +326,7 @@ impl Gather {
         if self.is_done() { Step::Done } else { Step::Submit }
     }
 
-    /// After all submitted parts have replied: evaluates a wave, and prepares the next one if needed.
+    /// Evaluates a wave once all of its parts have replied, and prepares the next wave if one is needed.
     fn end_wave(&mut self) {
         match &mut self.parts {
             Parts::Fixed { .. } | Parts::Copies(_) => {}
@@ -357,10 +357,10 @@ impl Gather {
         }
         let mut writer = ReplyWriter::new(out, self.proto);
         match &mut self.parts {
-            Parts::Fixed { gathered, .. } => match gathered {
-                Gathered::Sum(sum) => writer.integer(*sum),
-                Gathered::AllOk => writer.ok(),
-                Gathered::Concat { entries, body, .. } => {
+            Parts::Fixed { aggregate, .. } => match aggregate {
+                Aggregate::Sum(sum) => writer.integer(*sum),
+                Aggregate::AllOk => writer.ok(),
+                Aggregate::Concat { entries, body, .. } => {
                     writer.array(*entries);
                     writer.out.extend_from_slice(body);
                 }
@@ -384,7 +384,7 @@ impl Gather {
 /// The fast path for a multi-key command whose parts all reply immediately, which is the usual case. It combines the
 /// replies directly in the output buffer. [`Gather::after`] takes over if a part doesn't reply immediately.
 #[derive(Debug)]
-pub struct AtOnce {
+pub struct InlineGather {
     gathering: Gathering,
     /// The number of parts that have replied.
     parts: u32,
@@ -393,17 +393,17 @@ pub struct AtOnce {
     body_at: usize,
 }
 
-impl AtOnce {
+impl InlineGather {
     /// Begins the reply of `total` parts.
-    pub fn begin(gathering: Gathering, total: usize, proto: Proto, out: &mut Vec<u8>) -> AtOnce {
+    pub fn begin(gathering: Gathering, total: usize, proto: Proto, out: &mut Vec<u8>) -> InlineGather {
         if gathering == Gathering::Concat {
             ReplyWriter::new(out, proto).array(total);
         }
-        AtOnce { gathering, parts: 0, sum: 0, body_at: out.len() }
+        InlineGather { gathering, parts: 0, sum: 0, body_at: out.len() }
     }
 
     /// Combines the reply of the next part, which is in `out` from `at` on, with those before it. Returns false and
-    /// changes nothing if it is not an expected reply.
+    /// changes nothing if the reply has an unexpected form.
     #[inline]
     pub fn take(&mut self, at: usize, out: &mut Vec<u8>) -> bool {
         const ONE_ENTRY: &[u8] = b"*1\r\n";
@@ -448,34 +448,34 @@ impl AtOnce {
     }
 }
 
-impl Gathered {
-    fn of(gathering: Gathering) -> Gathered {
+impl Aggregate {
+    fn of(gathering: Gathering) -> Aggregate {
         match gathering {
-            Gathering::Sum => Gathered::Sum(0),
-            Gathering::AllOk => Gathered::AllOk,
-            _ => Gathered::Concat { entries: 0, body: Vec::new(), turn: 0, early: BTreeMap::new() },
+            Gathering::Sum => Aggregate::Sum(0),
+            Gathering::AllOk => Aggregate::AllOk,
+            _ => Aggregate::Concat { entries: 0, body: Vec::new(), next_part: 0, early: BTreeMap::new() },
         }
     }
 
     /// Takes a part's reply.
     fn take(&mut self, index: u32, reply: &[u8]) -> Result<(), CommandError> {
         match self {
-            Gathered::Sum(sum) => match number_of(reply, b':') {
+            Aggregate::Sum(sum) => match number_of(reply, b':') {
                 Some((number, b"")) => *sum = sum.saturating_add(number),
                 _ => return Err(CommandError::UnexpectedReply),
             },
-            Gathered::AllOk if reply == b"+OK\r\n" => {}
-            Gathered::AllOk => return Err(CommandError::UnexpectedReply),
-            Gathered::Concat { entries, body, turn, early } => {
-                if index != *turn {
+            Aggregate::AllOk if reply == b"+OK\r\n" => {}
+            Aggregate::AllOk => return Err(CommandError::UnexpectedReply),
+            Aggregate::Concat { entries, body, next_part, early } => {
+                if index != *next_part {
                     early.insert(index, reply.to_vec());
                     return Ok(());
                 }
                 append(entries, body, reply)?;
-                *turn += 1;
-                while let Some(reply) = early.remove(turn) {
+                *next_part += 1;
+                while let Some(reply) = early.remove(next_part) {
                     append(entries, body, &reply)?;
-                    *turn += 1;
+                    *next_part += 1;
                 }
             }
         }

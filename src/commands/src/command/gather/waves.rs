@@ -13,7 +13,7 @@ pub(super) const WAVE_MAX: usize = 64;
 pub(super) const CURSOR_BITS: u32 = 32;
 const _: () = assert!((PARTITION_COUNT_MAX as u64) << CURSOR_BITS <= 1 << 53);
 
-/// Consecutive partitions that are asked at the same time.
+/// Consecutive partitions that are queried at the same time.
 #[derive(Debug)]
 pub(super) struct Wave {
     /// The index of the first part of this wave.
@@ -50,7 +50,7 @@ impl Wave {
 pub(super) struct Scan {
     /// The cursor within the wave's first partition, as text. In the other partitions it is 0.
     pub inner: String,
-    /// The number of entries still to visit, also as text.
+    /// The number of entries still to visit. The next field holds the same number as text.
     pub wanted: usize,
     pub wanted_text: String,
     /// The cursor for the next SCAN; 0 at the end.

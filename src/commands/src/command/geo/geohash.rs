@@ -140,7 +140,7 @@ pub(super) enum Shape {
 }
 
 impl Shape {
-    /// The distance of a place from the center; `None` if the place is outside.
+    /// The distance of `point` from the center, or `None` if the point is outside the shape.
     pub fn distance_m(self, center: GeoPoint, point: GeoPoint) -> Option<f64> {
         let distance_m = || center.distance_m(point);
         match self {
@@ -252,7 +252,7 @@ mod tests {
 
         /// The test avoids the edges of the projection, where Redis's algorithm misses some locations.
         #[test]
-        fn what_is_inside_is_found(
+        fn points_inside_a_shape_are_found(
             center in point(),
             (north, east) in (-1.0f64..1.0, -1.0f64..1.0),
             width_m in 1.0f64..1_000_000.0,

@@ -17,8 +17,8 @@ use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use ringdove_store::value::sorted_set::Score;
 
-const READ: Flags = Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN);
-const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::SHOWS).and(Flags::UNFORESEEN);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
@@ -220,7 +220,7 @@ struct Hit<'a> {
     distance_m: f64,
 }
 
-/// The members in the area, in the order that is asked for.
+/// The members in the area, in the requested order.
 fn hits<'a>(set: &Collection<'a>, query: &Query<'_>) -> Vec<Hit<'a>> {
     let (Some(center), Some(shape)) = (query.center, query.shape) else { return Vec::new() };
     let count_max = if query.count == 0 { usize::MAX } else { query.count };
@@ -257,7 +257,7 @@ fn search(e: &mut Execution<'_, '_>, form: Form) -> Result<(), CommandError> {
         for hit in hits {
             let distance = Score::of(hit.distance_m / query.unit_m);
             let score = if query.stores_distance { distance } else { hit.score };
-            changes.put_known(Element::new(hit.name, score.as_bytes()));
+            changes.put_unchecked(Element::new(hit.name, score.as_bytes()));
         }
         let to = KeyRef::new(e.map, to);
         check_unguarded(e.keys, to)?;

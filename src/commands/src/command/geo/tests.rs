@@ -1,4 +1,4 @@
-//! Places in sorted sets, with the replies of Redis 7.
+//! Geospatial commands, with the replies of Redis 7.
 
 use crate::session::testing::script;
 

@@ -1,4 +1,4 @@
-//! Hashes.
+//! The commands that read and write the fields of hashes: HSET, HGET and their variants.
 
 use crate::command::collections::{
     Changes, check_reply_len, collection_at, contains, len, random_with_values, read, remove,
@@ -17,7 +17,7 @@ use ringdove_store::EntryKind::Hash;
 use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 
-const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 const READ_FAST: Flags = READ.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
 const H: Group = Group::HASH;
@@ -50,7 +50,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_size(integer)
         .with_events(Events::Changed("hincrby"))
         .with_elements(ElementBound::Named),
-    CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::SHOWS), hincrbyfloat, "2.6.0", "Increment the float value of a hash field by the given amount")
+    CommandSpec::key(H, "hincrbyfloat", 4, WRITE.and(Flags::RETURNS_VALUES), hincrbyfloat, "2.6.0", "Increment the float value of a hash field by the given amount")
         .with_size(float)
         .with_events(Events::Changed("hincrbyfloat"))
         .with_elements(ElementBound::Named),
@@ -84,11 +84,11 @@ fn set_fields(e: &mut Execution<'_, '_>) -> Result<usize, CommandError> {
     }
     let mut changes = Changes::default();
     let checked = pairs.try_for_each(|pair| changes.put(e, Element::new(pair[0], pair[1])));
-    match checked.and_then(|()| changes.make(e, key, Hash)) {
+    match checked.and_then(|()| changes.apply(e, key, Hash)) {
         Ok(changed) => Ok(changed.added),
         // WRONGTYPE takes precedence over other errors, and the lookup counts as an access to the key. Successful
         // writes don't need this extra lookup.
-        Err(refusal) => collection_at(e.keys, key, Hash).and(Err(refusal)),
+        Err(error) => collection_at(e.keys, key, Hash).and(Err(error)),
     }
 }
 
@@ -98,7 +98,7 @@ fn hsetnx(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if !exists {
         let mut changes = Changes::default();
         changes.put(e, Element::new(field, e.args[3]))?;
-        changes.make(e, key, Hash)?;
+        changes.apply(e, key, Hash)?;
     }
     e.reply.integer(i64::from(!exists));
     Ok(())
@@ -179,7 +179,7 @@ fn update(
     let expire_at_ms = field.map_or(0, |field| field.expire_at_ms);
     let mut changes = Changes::default();
     changes.put(e, Element { name, value: value.as_bytes(), expire_at_ms })?;
-    changes.make(e, key, Hash)?;
+    changes.apply(e, key, Hash)?;
     Ok(value)
 }
 

@@ -41,14 +41,14 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_size(stored_and_arguments)
         .with_events(Events::Changed("hpersist"))
         .with_elements(ElementBound::Named),
-    CommandSpec::key(H, "httl", -5, READ, |e| tell(e, |at_ms, now_ms| seconds(at_ms - now_ms)), "7.4.0", "Get the time to live of hash fields in seconds"),
-    CommandSpec::key(H, "hpttl", -5, READ, |e| tell(e, |at_ms, now_ms| at_ms - now_ms), "7.4.0", "Get the time to live of hash fields in milliseconds"),
-    CommandSpec::key(H, "hexpiretime", -5, READ, |e| tell(e, |at_ms, _| seconds(at_ms)), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp"),
-    CommandSpec::key(H, "hpexpiretime", -5, READ, |e| tell(e, |at_ms, _| at_ms), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp in milliseconds"),
-    CommandSpec::key(H, "hgetdel", -5, WRITE.and(Flags::SHOWS), hgetdel, "8.0.0", "Get the values of hash fields and delete them")
+    CommandSpec::key(H, "httl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| seconds(at_ms - now_ms)), "7.4.0", "Get the time to live of hash fields in seconds"),
+    CommandSpec::key(H, "hpttl", -5, READ, |e| reply_expiry(e, |at_ms, now_ms| at_ms - now_ms), "7.4.0", "Get the time to live of hash fields in milliseconds"),
+    CommandSpec::key(H, "hexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| seconds(at_ms)), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp"),
+    CommandSpec::key(H, "hpexpiretime", -5, READ, |e| reply_expiry(e, |at_ms, _| at_ms), "7.4.0", "Get the expiration of hash fields as a UNIX timestamp in milliseconds"),
+    CommandSpec::key(H, "hgetdel", -5, WRITE.and(Flags::RETURNS_VALUES), hgetdel, "8.0.0", "Get the values of hash fields and delete them")
         .with_events(Events::Changed("hdel"))
         .with_elements(ElementBound::Named),
-    CommandSpec::key(H, "hgetex", -5, WRITE.and(Flags::SHOWS), hgetex, "8.0.0", "Get the values of hash fields, and optionally set their expiration")
+    CommandSpec::key(H, "hgetex", -5, WRITE.and(Flags::RETURNS_VALUES), hgetex, "8.0.0", "Get the values of hash fields, and optionally set their expiration")
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::hgetex))
         .with_elements(ElementBound::Named),
@@ -95,7 +95,7 @@ impl<'k> Fields<'k> {
         let mut changes = Changes::default();
         for (name, field) in self.changed {
             match field {
-                Some(field) => changes.put_known(field),
+                Some(field) => changes.put_unchecked(field),
                 None => changes.remove(name),
             }
         }
@@ -201,7 +201,7 @@ fn expire(e: &mut Execution<'_, '_>, unit: ExpiryUnit) -> Result<(), CommandErro
         }
         e.reply.integer(if is_met { 1 + i64::from(at_ms <= now_ms) } else { 0 });
     }
-    fields.into_changes().make(e, key, Hash)?;
+    fields.into_changes().apply(e, key, Hash)?;
     Ok(())
 }
 
@@ -221,13 +221,13 @@ fn persist(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             }
         }
     }
-    fields.into_changes().make(e, key, Hash)?;
+    fields.into_changes().apply(e, key, Hash)?;
     Ok(())
 }
 
 /// Replies for each field: -2 if there is no such field, -1 if it has no expiry, and otherwise `describe(expire_at_ms,
 /// now_ms)`.
-fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), CommandError> {
+fn reply_expiry(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     let hash = collection_at(e.keys, key, Hash)?;
     let names = last_fields(&e.args[2..])?;
@@ -262,7 +262,7 @@ fn hgetdel(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         }
         check_reply_len(&mut e.reply, start)?;
     }
-    fields.into_changes().make(e, key, Hash)?;
+    fields.into_changes().apply(e, key, Hash)?;
     Ok(())
 }
 
@@ -340,7 +340,7 @@ fn hgetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             fields.expire(field, expire_at_ms, now_ms);
         }
     }
-    fields.into_changes().make(e, key, Hash)?;
+    fields.into_changes().apply(e, key, Hash)?;
     Ok(())
 }
 
@@ -369,7 +369,7 @@ fn hsetex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
             changes.put(e, Element { name: pair[0], value: pair[1], expire_at_ms })?;
         }
     }
-    changes.make(e, key, Hash)?;
+    changes.apply(e, key, Hash)?;
     e.reply.integer(1);
     Ok(())
 }

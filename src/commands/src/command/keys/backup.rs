@@ -1,7 +1,7 @@
 //! The commands that `ringdove backup` uses. RD.BACKUP reads the entries of all maps page by page, and RD.PIECE reads a
 //! large collection in pieces.
 
-use super::scan::{ScanArgs, reply_page, walk};
+use super::scan::{ScanArgs, per_partition, reply_page};
 use crate::command::error::{CommandError, REPLY_BYTES_MAX};
 use crate::command::execution::Execution;
 use crate::command::spec::{CommandSpec, Flags, Gathering, Group};
@@ -12,7 +12,7 @@ use ringdove_store::ScanLimit;
 use ringdove_store::rdb::file::{LARGE, NamedMap, push_entry, push_piece};
 use std::collections::BTreeMap;
 
-const FLAGS: Flags = Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN);
+const FLAGS: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
 /// A page ends after the entry that brings it to this many bytes.
 const PAGE_BYTES: usize = 1 << 20;
 /// Collections of more bytes than this are read in pieces, with RD.PIECE.
@@ -20,7 +20,7 @@ const LARGE_BYTES: usize = 256 << 10;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    walk(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does"),
+    per_partition(Group::RINGDOVE, "rd.backup", -2, FLAGS, backup, Gathering::Scan, "0.1.1", "Iterate over all keys of all databases with their values, as `ringdove backup` does"),
     CommandSpec::key(Group::RINGDOVE, "rd.piece", -4, FLAGS, piece, "0.1.1", "Get a part of a collection, as `ringdove backup` does"),
 ];
 

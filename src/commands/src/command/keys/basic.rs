@@ -21,7 +21,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 36;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::BRIEF), del, "1.0.0", "Delete a key")
+    CommandSpec::key(G, "del", -2, Flags::WRITE.and(Flags::CHEAP), del, "1.0.0", "Delete a key")
         .with_keys(KeySpec::ALL)
         .with_route(COUNTED)
         .with_events(Events::Deleted),

@@ -12,11 +12,11 @@ use ringdove_store::elements::Element;
 use ringdove_store::{EntryKind, Value, rdb};
 
 const G: Group = Group::GENERIC;
-const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::UNFORESEEN);
+const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::UNBOUNDED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::SHOWS).and(Flags::UNFORESEEN), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
+    CommandSpec::key(G, "dump", 2, Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED), dump, "2.6.0", "Return a serialized version of the value stored at the specified key."),
     CommandSpec::key(G, "restore", -4, WRITE, restore, "2.6.0", "Create a key using the provided serialized value, previously obtained using DUMP.")
         .with_events(Events::Custom(events::restore)),
 ];

@@ -1,4 +1,4 @@
-//! DUMP and RESTORE, with the replies of Redis 7. Their format is tested in `engine/rdb/`.
+//! DUMP and RESTORE, with the replies of Redis 7. Their format is tested in the `rdb` module of `ringdove-store`.
 
 use crate::session::testing::{TestNode, command, script, script_on};
 

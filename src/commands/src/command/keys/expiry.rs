@@ -139,7 +139,7 @@ fn persist(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 }
 
 /// Replies with -2 if the key doesn't exist, -1 if it has no expiry, and otherwise `describe(expire_at_ms, now_ms)`.
-fn tell(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), CommandError> {
+fn reply_expiry(e: &mut Execution<'_, '_>, describe: impl Fn(u64, u64) -> u64) -> Result<(), CommandError> {
     let (key, now_ms) = (e.key(1), e.keys.now_ms());
     match e.keys.peek(key).map(|view| view.expire_at_ms) {
         None => e.reply.integer(-2),
@@ -155,17 +155,17 @@ fn seconds(ms: u64) -> u64 {
 }
 
 fn ttl(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    tell(e, |at_ms, now_ms| seconds(at_ms.saturating_sub(now_ms)))
+    reply_expiry(e, |at_ms, now_ms| seconds(at_ms.saturating_sub(now_ms)))
 }
 
 fn pttl(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    tell(e, |at_ms, now_ms| at_ms.saturating_sub(now_ms))
+    reply_expiry(e, |at_ms, now_ms| at_ms.saturating_sub(now_ms))
 }
 
 fn expiretime(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    tell(e, |at_ms, _| seconds(at_ms))
+    reply_expiry(e, |at_ms, _| seconds(at_ms))
 }
 
 fn pexpiretime(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
-    tell(e, |at_ms, _| at_ms)
+    reply_expiry(e, |at_ms, _| at_ms)
 }

@@ -13,8 +13,8 @@ use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 
 const G: Group = Group::GENERIC;
-const LIST: Flags = Flags::READONLY.and(Flags::UNFORESEEN);
-const FLUSH: Flags = Flags::WRITE.and(Flags::UNFORESEEN);
+const LIST: Flags = Flags::READONLY.and(Flags::UNBOUNDED);
+const FLUSH: Flags = Flags::WRITE.and(Flags::UNBOUNDED);
 /// The number of entries that SCAN visits if COUNT is not given.
 const COUNT_DEFAULT: usize = 10;
 /// The number of entries that KEYS and similar commands visit in one step.
@@ -22,19 +22,19 @@ const STEP_ENTRIES: usize = 1_024;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    walk(G, "scan", -2, Flags::READONLY, scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space"),
-    walk(G, "keys", 2, LIST, keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
-    walk(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
-    walk(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
-    walk(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Remove all keys")
+    per_partition(G, "scan", -2, Flags::READONLY, scan, Gathering::Scan, "2.8.0", "Incrementally iterate the keys space"),
+    per_partition(G, "keys", 2, LIST, keys, Gathering::Concat, "1.0.0", "Find all keys matching the given pattern"),
+    per_partition(G, "randomkey", 1, LIST, randomkey, Gathering::FirstValue, "1.0.0", "Return a random key from the keyspace"),
+    per_partition(Group::SERVER, "dbsize", 1, Flags::READONLY.and(Flags::FAST), dbsize, Gathering::Sum, "1.0.0", "Return the number of keys"),
+    per_partition(Group::SERVER, "flushall", -1, FLUSH.and(Flags::ALL_DATABASES), flush_all, Gathering::AllOk, "1.0.0", "Remove all keys")
         .with_events(Events::Silent),
     CommandSpec::session(Group::SERVER, "swapdb", 3, Flags::WRITE.and(Flags::FAST), SessionOp::SwapDb, "4.0.0", "Swaps two Redis databases"),
-    walk(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys")
+    per_partition(Group::SERVER, "flushdb", -1, FLUSH, flush_database, Gathering::AllOk, "1.0.0", "Remove all keys")
         .with_events(Events::Silent),
 ];
 
 #[allow(clippy::too_many_arguments, reason = "a row of the table")]
-pub(super) const fn walk(
+pub(super) const fn per_partition(
     group: Group,
     name: &'static str,
     arity: i16,

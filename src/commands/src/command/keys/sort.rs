@@ -19,7 +19,7 @@ use ringdove_store::value::sorted_set::Score;
 use std::ops::Range;
 
 const G: Group = Group::GENERIC;
-const SORT: Flags = Flags::SHOWS.and(Flags::ANY_KEY).and(Flags::UNFORESEEN);
+const SORT: Flags = Flags::RETURNS_VALUES.and(Flags::ANY_KEY).and(Flags::UNBOUNDED);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[

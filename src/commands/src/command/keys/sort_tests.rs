@@ -37,7 +37,7 @@ fn elements_are_sorted() {
 }
 
 #[test]
-fn values_of_other_keys_are_sorted_by_and_replied() {
+fn by_and_get_read_other_keys() {
     script(
         "
         RPUSH {t}l 1 2 3 => :3
@@ -55,7 +55,7 @@ fn values_of_other_keys_are_sorted_by_and_replied() {
 }
 
 #[test]
-fn keys_that_may_be_elsewhere_are_refused() {
+fn patterns_that_may_cross_slots_are_refused() {
     let why = "denied when keys formed by the pattern may be in different slots: begin it with the {tag} of the key, or use a database from 1 to 15";
     let refused = ["w*", "*{t}", "{}{t}*", "{u}*", "{t*"].map(|pattern| {
         format!(

@@ -22,12 +22,12 @@ use ringdove_store::value::collection::Collection;
 use smallvec::SmallVec;
 use std::ops::Range;
 
-const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const PUSH: Flags = WRITE.and(Flags::FAST);
-const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS);
-const MOVE: Flags = WRITE.and(Flags::SHOWS);
-const MULTI_POP: Flags = Flags::WRITE.and(Flags::SHOWS);
+const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES);
+const MOVE: Flags = WRITE.and(Flags::RETURNS_VALUES);
+const MULTI_POP: Flags = Flags::WRITE.and(Flags::RETURNS_VALUES);
 const L: Group = Group::LIST;
 
 #[rustfmt::skip] // One row per line.
@@ -176,7 +176,7 @@ fn ordinal(item: &Element<'_>) -> u64 {
 pub(in crate::command) fn list_of<'v>(items: impl Iterator<Item = &'v [u8]>) -> Changes {
     let (mut changes, mut name) = (Changes::default(), MIDDLE);
     for item in items {
-        changes.put_known(Element::new(&name.to_be_bytes(), item));
+        changes.put_unchecked(Element::new(&name.to_be_bytes(), item));
         name = End::Right.after(name);
     }
     changes
@@ -217,7 +217,7 @@ fn add<'i>(
         changes.put(e, Element::new(&next.to_be_bytes(), item))?;
         next = end.after(next);
     }
-    Ok(changes.make(e, key, List)?.count)
+    Ok(changes.apply(e, key, List)?.count)
 }
 
 /// Pops items from one end and writes them to the reply. Returns false if the list doesn't exist. Without a `count`,
@@ -240,7 +240,7 @@ fn take(
         let mut changes = Changes::default();
         e.reply.bulk(item.value);
         changes.remove(item.name);
-        return changes.make(e, key, List).map(|_| true);
+        return changes.apply(e, key, List).map(|_| true);
     }
     let taken = end.write_items(&list, taken, &mut e.reply);
     check_reply_len(&mut e.reply, start)?;
@@ -402,7 +402,7 @@ fn lset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let name = item.ok_or_else(|| CommandError::err("index out of range"))?.name.to_vec();
     let mut changes = Changes::default();
     changes.put(e, Element::new(&name, e.args[3]))?;
-    changes.make(e, key, List)?;
+    changes.apply(e, key, List)?;
     e.reply.ok();
     Ok(())
 }
@@ -428,27 +428,27 @@ fn linsert(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let low = before.unwrap_or_else(|| list.at(at).map_or(MIDDLE, |first| End::Left.after(ordinal(&first))));
     // If there is no free ordinal before the next item, renumber following items until there are gaps between all of
     // them.
-    let (mut moved, mut room) = (Vec::new(), None);
+    let (mut moved, mut free_gap) = (Vec::new(), None);
     for item in list.iter_from(at) {
         let gap = ordinal(&item).wrapping_sub(low);
         // The more items are renumbered, the wider their gaps, so that further inserts here renumber few items.
         let step_min = if moved.is_empty() { 1 } else { (moved.len() as u64).clamp(STEP_MIN, GAP / 4) };
         if gap / (moved.len() as u64 + 2) >= step_min {
-            room = Some(gap);
+            free_gap = Some(gap);
             break;
         }
         moved.push(item);
     }
     let steps = moved.len() as u64 + 2;
-    let step = room.map_or(GAP, |room| room / steps);
+    let step = free_gap.map_or(GAP, |free_gap| free_gap / steps);
     let mut changes = Changes::default();
     moved.iter().for_each(|item| changes.remove(item.name));
     let mut name = low;
     for value in std::iter::once(item).chain(moved.iter().map(|item| item.value)) {
         name = name.wrapping_add(step);
-        changes.put_known(Element::new(&name.to_be_bytes(), value));
+        changes.put_unchecked(Element::new(&name.to_be_bytes(), value));
     }
-    let len = changes.make(e, key, List)?.count;
+    let len = changes.apply(e, key, List)?.count;
     e.reply.count(len as u64);
     Ok(())
 }
@@ -466,7 +466,7 @@ fn lrem(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         names.sort_unstable();
         names.into_iter().for_each(|name| changes.remove(name));
     }
-    let removed = changes.make(e, key, List)?.removed;
+    let removed = changes.apply(e, key, List)?.removed;
     e.reply.count(removed as u64);
     Ok(())
 }
@@ -481,7 +481,7 @@ fn ltrim(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// LMOVE and its relatives. With a `timeout` it waits for an item.
+/// Runs LMOVE or one of its variants. With a `timeout`, the command waits for an item.
 fn lmove(
     e: &mut Execution<'_, '_>,
     from: &[u8],
@@ -494,7 +494,7 @@ fn lmove(
     let list = if e.sources.has(&source) { collection_at(e.keys, source, List)? } else { None };
     let item = list.and_then(|list| list.at(from.position(&list)));
     let Some((name, value)) = item.map(|item| (item.name.to_vec(), item.value.to_vec())) else {
-        if timeout.is_some() && e.sources != Sources::AllAtOnce {
+        if timeout.is_some() && e.sources != Sources::NonBlocking {
             e.keys.wait(0);
             e.reply.null_array();
         } else {
@@ -507,14 +507,14 @@ fn lmove(
     changes.remove(&name);
     if source.key == target.key {
         let list = collection_at(e.keys, target, List)?;
-        changes.put_known(Element::new(&to.next(list.as_ref()).to_be_bytes(), &value));
-        changes.make(e, source, List)?;
+        changes.put_unchecked(Element::new(&to.next(list.as_ref()).to_be_bytes(), &value));
+        changes.apply(e, source, List)?;
     } else {
-        changes.make(e, source, List)?;
+        changes.apply(e, source, List)?;
         let list = collection_at(e.keys, target, List)?;
         let mut changes = Changes::default();
-        changes.put_known(Element::new(&to.next(list.as_ref()).to_be_bytes(), &value));
-        changes.make(e, target, List)?;
+        changes.put_unchecked(Element::new(&to.next(list.as_ref()).to_be_bytes(), &value));
+        changes.apply(e, target, List)?;
     }
     e.reply.bulk(&value);
     Ok(())
@@ -547,7 +547,7 @@ pub(in crate::command) fn pop_arguments<T>(
     Ok((key_count, word, count.unwrap_or(1)))
 }
 
-/// LMPOP, whose argument `at` is the number of keys. With a `timeout` it waits for an item.
+/// LMPOP, whose argument `at` is the number of keys. With a `timeout`, the command waits for an item.
 fn lmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result<(), CommandError> {
     timeout.map(timeout_ms).transpose()?;
     let (key_count, end, count) = pop_arguments(e.args, at, End::parse)?;

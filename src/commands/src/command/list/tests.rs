@@ -68,7 +68,7 @@ fn items_are_changed_in_the_middle() {
     );
 }
 
-/// Then it makes a new list.
+/// Covers trims that remove most of a list.
 #[test]
 fn a_trimmed_list_may_keep_few_items() {
     let items: Vec<String> = (0..1_000).map(|number| format!("i{number}")).collect();
@@ -93,7 +93,7 @@ fn a_trimmed_list_may_keep_few_items() {
 
 /// Halving the gap between two ordinals leaves room for 16 inserts. After that, other items must be renumbered.
 #[test]
-fn there_is_always_room_between_two_items() {
+fn an_item_can_always_be_inserted_between_two_others() {
     let mut text = "RPUSH l first pivot last => :3\n".to_owned();
     for count in 4..300 {
         text += &format!("LINSERT l BEFORE pivot {count} => :{count}\n");

@@ -11,10 +11,10 @@ use ringdove_core::resp::ReplyWriter;
 use ringdove_core::time::Now;
 
 const FAST: Flags = Flags::FAST;
-const OPEN: Flags = Flags::FAST.and(Flags::NO_AUTH).and(Flags::NOSCRIPT).and(Flags::STALE);
+const BEFORE_AUTH: Flags = Flags::FAST.and(Flags::NO_AUTH).and(Flags::NOSCRIPT).and(Flags::STALE);
 const ADMIN: Flags = Flags::ADMIN.and(Flags::NOSCRIPT).and(Flags::STALE);
 const STALE: Flags = Flags::STALE;
-const QUIET: Flags = Flags::NOSCRIPT.and(Flags::STALE);
+const NO_SCRIPT: Flags = Flags::NOSCRIPT.and(Flags::STALE);
 const C: Group = Group::CONNECTION;
 const S: Group = Group::SERVER;
 const K: Group = Group::CLUSTER;
@@ -23,32 +23,32 @@ const K: Group = Group::CLUSTER;
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(C, "ping", -1, FAST, Op::Ping, "1.0.0", "Ping the server"),
     CommandSpec::session(C, "echo", 2, FAST, Op::Echo, "1.0.0", "Echo the given string"),
-    CommandSpec::session(C, "quit", -1, OPEN, Op::Quit, "1.0.0", "Close the connection"),
-    CommandSpec::session(C, "reset", 1, OPEN, Op::Reset, "6.2.0", "Reset the connection"),
-    CommandSpec::session(C, "hello", -1, OPEN, Op::Hello, "6.0.0", "Handshake with Redis")
+    CommandSpec::session(C, "quit", -1, BEFORE_AUTH, Op::Quit, "1.0.0", "Close the connection"),
+    CommandSpec::session(C, "reset", 1, BEFORE_AUTH, Op::Reset, "6.2.0", "Reset the connection"),
+    CommandSpec::session(C, "hello", -1, BEFORE_AUTH, Op::Hello, "6.0.0", "Handshake with Redis")
         .with_secrets(secrets::hello),
-    CommandSpec::session(C, "auth", -2, OPEN, Op::Auth, "1.0.0", "Authenticate to the server")
+    CommandSpec::session(C, "auth", -2, BEFORE_AUTH, Op::Auth, "1.0.0", "Authenticate to the server")
         .with_secrets(secrets::auth),
     CommandSpec::session(C, "select", 2, STALE.and(FAST), Op::Select, "1.0.0", "Change the selected database for the current connection"),
-    CommandSpec::session(C, "multi", 1, QUIET.and(FAST), Op::Multi, "1.2.0", "Start a transaction: commands wait until EXEC"),
-    CommandSpec::session(C, "exec", 1, QUIET, Op::Exec, "1.2.0", "Execute all commands issued after MULTI, atomically if their keys are of one slot"),
-    CommandSpec::session(C, "discard", 1, QUIET.and(FAST), Op::Discard, "2.0.0", "Discard all commands issued after MULTI"),
-    CommandSpec::session(C, "watch", -2, QUIET.and(FAST), Op::Watch, "2.2.0", "Have the next transaction do nothing if one of the given keys, of one slot, changes before").with_keys(KeySpec::ALL),
-    CommandSpec::session(C, "unwatch", 1, QUIET.and(FAST), Op::Unwatch, "2.2.0", "Forget about all watched keys"),
+    CommandSpec::session(C, "multi", 1, NO_SCRIPT.and(FAST), Op::Multi, "1.2.0", "Start a transaction: commands wait until EXEC"),
+    CommandSpec::session(C, "exec", 1, NO_SCRIPT, Op::Exec, "1.2.0", "Execute all commands issued after MULTI, atomically if their keys are of one slot"),
+    CommandSpec::session(C, "discard", 1, NO_SCRIPT.and(FAST), Op::Discard, "2.0.0", "Discard all commands issued after MULTI"),
+    CommandSpec::session(C, "watch", -2, NO_SCRIPT.and(FAST), Op::Watch, "2.2.0", "Have the next transaction do nothing if one of the given keys, of one slot, changes before").with_keys(KeySpec::ALL),
+    CommandSpec::session(C, "unwatch", 1, NO_SCRIPT.and(FAST), Op::Unwatch, "2.2.0", "Forget about all watched keys"),
     CommandSpec::session(C, "client", -2, Flags::NONE, Op::Help, "2.4.0", "A container for client connection commands")
         .with_subcommands(CLIENT),
     CommandSpec::session(S, "command", -1, STALE, Op::Command, "2.8.13", "Get array of Redis command details").with_subcommands(COMMAND),
     CommandSpec::session(S, "config", -2, Flags::NONE, Op::Help, "2.0.0", "A container for server configuration commands")
         .with_subcommands(CONFIG),
     CommandSpec::session(S, "debug", -2, ADMIN, Op::Help, "1.0.0", "A container for debugging commands").with_subcommands(&[
-        CommandSpec::session(S, "debug|sleep", 3, ADMIN, Op::DebugSleep, "1.0.0", "Delay this connection for so many seconds"),
+        CommandSpec::session(S, "debug|sleep", 3, ADMIN, Op::DebugSleep, "1.0.0", "Delay this connection for the given number of seconds"),
         help("debug|help", "1.0.0"),
     ]),
-    CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Let partitions without a complete copy go on from the best former one, or empty; with MEMBERS, let those that are left go on without the majority"),
-    CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand this node's partitions over, and leave the cluster for good; returns how many are left"),
+    CommandSpec::session(S, "rd.acceptloss", -1, ADMIN, Op::AcceptLoss, "0.1.0", "Resume each partition that has no complete replica from its best eligible replica, or empty; with MEMBERS, let the remaining members continue without a quorum"),
+    CommandSpec::session(S, "rd.leave", 1, ADMIN, Op::Leave, "0.1.1", "Hand over this node's partitions and leave the cluster permanently; returns the number of partitions that the node still holds"),
     CommandSpec::session(S, "info", -1, STALE, Op::Info, "1.0.0", "Get information and statistics about the server"),
     CommandSpec::session(S, "time", 1, STALE.and(FAST), Op::Time, "2.6.0", "Return the current server time"),
-    CommandSpec::session(Group::GENERIC, "wait", 3, Flags::NOSCRIPT, Op::Wait, "3.0.0", "The copies beside the primary that hold every acknowledged write"),
+    CommandSpec::session(Group::GENERIC, "wait", 3, Flags::NOSCRIPT, Op::Wait, "3.0.0", "Return the number of replicas, excluding the primary, that hold every acknowledged write"),
     CommandSpec::session(K, "cluster", -2, Flags::NONE, Op::Help, "3.0.0", "A container for cluster commands").with_subcommands(CLUSTER),
     CommandSpec::session(K, "asking", 1, FAST, Op::Asking, "3.0.0", "Sent by cluster clients after an -ASK redirect"),
     CommandSpec::session(K, "readonly", 1, STALE.and(FAST), Op::ReadOnly, "3.0.0", "Enables read queries for a connection to a cluster replica node"),
@@ -57,18 +57,18 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 
 #[rustfmt::skip] // One row per line.
 const CLIENT: &[CommandSpec] = &[
-    CommandSpec::session(C, "client|getname", 2, QUIET, Op::ClientGetName, "2.6.9", "Get the current connection name"),
-    CommandSpec::session(C, "client|getredir", 2, QUIET, Op::ClientGetRedir, "6.0.0", "Get tracking notifications redirection client ID if any: there is none"),
+    CommandSpec::session(C, "client|getname", 2, NO_SCRIPT, Op::ClientGetName, "2.6.9", "Get the current connection name"),
+    CommandSpec::session(C, "client|getredir", 2, NO_SCRIPT, Op::ClientGetRedir, "6.0.0", "Get tracking notifications redirection client ID if any: there is none"),
     help("client|help", "5.0.0"),
-    CommandSpec::session(C, "client|id", 2, QUIET, Op::ClientId, "5.0.0", "Returns the client ID for the current connection"),
-    CommandSpec::session(C, "client|info", 2, QUIET, Op::ClientInfo, "6.2.0", "Returns information about the current client connection"),
+    CommandSpec::session(C, "client|id", 2, NO_SCRIPT, Op::ClientId, "5.0.0", "Returns the client ID for the current connection"),
+    CommandSpec::session(C, "client|info", 2, NO_SCRIPT, Op::ClientInfo, "6.2.0", "Returns information about the current client connection"),
     CommandSpec::session(C, "client|kill", -3, ADMIN, Op::ClientKill, "2.4.0", "Kill the connection of a client"),
     CommandSpec::session(C, "client|list", -2, ADMIN, Op::ClientList, "2.4.0", "Get the list of client connections"),
     CommandSpec::session(C, "client|no-evict", 3, ADMIN, Op::ClientNoEvict, "7.0.0", "Set client eviction mode for the current connection"),
-    CommandSpec::session(C, "client|reply", 3, QUIET, Op::ClientReply, "3.2.0", "Instruct the server whether to reply to commands"),
-    CommandSpec::session(C, "client|setinfo", 4, QUIET, Op::ClientSetInfo, "7.2.0", "Set client or connection specific info"),
-    CommandSpec::session(C, "client|setname", 3, QUIET, Op::ClientSetName, "2.6.9", "Set the current connection name"),
-    CommandSpec::session(C, "client|trackinginfo", 2, QUIET, Op::ClientTrackingInfo, "6.2.0", "Return information about server assisted client side caching for the current connection: it is off"),
+    CommandSpec::session(C, "client|reply", 3, NO_SCRIPT, Op::ClientReply, "3.2.0", "Instruct the server whether to reply to commands"),
+    CommandSpec::session(C, "client|setinfo", 4, NO_SCRIPT, Op::ClientSetInfo, "7.2.0", "Set client or connection specific info"),
+    CommandSpec::session(C, "client|setname", 3, NO_SCRIPT, Op::ClientSetName, "2.6.9", "Set the current connection name"),
+    CommandSpec::session(C, "client|trackinginfo", 2, NO_SCRIPT, Op::ClientTrackingInfo, "6.2.0", "Return information about server assisted client side caching for the current connection: it is off"),
 ];
 
 #[rustfmt::skip] // One row per line.
@@ -92,7 +92,7 @@ const CONFIG: &[CommandSpec] = &[
 
 #[rustfmt::skip] // One row per line.
 const CLUSTER: &[CommandSpec] = &[
-    CommandSpec::session(K, "cluster|count-failure-reports", 3, STALE, Op::ClusterFailureReports, "3.0.0", "Return the number of failure reports active for a given node: none, for a node is declared dead by all at once"),
+    CommandSpec::session(K, "cluster|count-failure-reports", 3, STALE, Op::ClusterFailureReports, "3.0.0", "Return the number of failure reports active for a given node: none, because a node is declared dead by all at once"),
     CommandSpec::key(K, "cluster|countkeysinslot", 3, Flags::READONLY, count_keys_in_slot, "3.0.0", "Return the number of keys in the specified hash slot")
         .with_keys(KeySpec::NONE)
         .with_route(Route::Slot),
@@ -105,7 +105,7 @@ const CLUSTER: &[CommandSpec] = &[
     CommandSpec::session(K, "cluster|links", 2, STALE, Op::ClusterLinks, "7.0.0", "Returns a list of all links to and from peer nodes in cluster"),
     CommandSpec::session(K, "cluster|myid", 2, STALE, Op::ClusterMyId, "3.0.0", "Return the node id"),
     CommandSpec::session(K, "cluster|nodes", 2, STALE, Op::ClusterNodes, "3.0.0", "Get Cluster config for the node"),
-    CommandSpec::session(K, "cluster|replicas", 3, STALE, Op::ClusterReplicas, "5.0.0", "List replica nodes of the specified master node: none, for every node is a master"),
+    CommandSpec::session(K, "cluster|replicas", 3, STALE, Op::ClusterReplicas, "5.0.0", "List replica nodes of the specified master node: none, because every node is a master"),
     CommandSpec::session(K, "cluster|shards", 2, STALE, Op::ClusterShards, "7.0.0", "Get array of cluster slots to node mappings"),
     CommandSpec::session(K, "cluster|slaves", 3, STALE, Op::ClusterReplicas, "3.0.0", "As CLUSTER REPLICAS"),
     CommandSpec::session(K, "cluster|slots", 2, STALE, Op::ClusterSlots, "3.0.0", "Get array of Cluster slot to node mappings"),
@@ -132,7 +132,7 @@ pub(crate) fn is_answered_anywhere(op: Op) -> bool {
 /// Answers a command for which [`is_answered_anywhere`] is true.
 ///
 /// # Errors
-/// If the arguments are invalid, or the command is not one of those.
+/// If the arguments are invalid, or `is_answered_anywhere` is false for the command.
 pub(crate) fn answer_anywhere(
     op: Op,
     args: &[&[u8]],

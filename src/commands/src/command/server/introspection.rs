@@ -67,7 +67,7 @@ pub fn write_list(reply: &mut ReplyWriter<'_>, filter: &[&[u8]]) -> Result<(), C
     Ok(())
 }
 
-/// The categories of Redis. Some of them have no command here.
+/// The ACL categories of Redis. Ringdove has no commands in some of them.
 const CATEGORIES: [&str; 21] = [
     "keyspace",
     "read",
@@ -181,14 +181,14 @@ fn write_row(reply: &mut ReplyWriter<'_>, spec: &CommandSpec) {
     spec.subcommands.iter().for_each(|sub| write_row(reply, sub));
 }
 
-fn is_of_transactions(spec: &CommandSpec) -> bool {
+fn is_transaction_command(spec: &CommandSpec) -> bool {
     use SessionOp::{Discard, Exec, Multi, Unwatch, Watch};
     matches!(spec.route, Route::Session(Discard | Exec | Multi | Unwatch | Watch))
 }
 
 fn categories(spec: &CommandSpec) -> impl Iterator<Item = &'static str> {
     let flags = spec.flags;
-    let by_group = if is_of_transactions(spec) { Some("@transaction") } else { spec.group.category };
+    let by_group = if is_transaction_command(spec) { Some("@transaction") } else { spec.group.category };
     [
         flags.has(Flags::WRITE).then_some("@write"),
         flags.has(Flags::READONLY).then_some("@read"),

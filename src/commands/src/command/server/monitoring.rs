@@ -7,8 +7,8 @@ use crate::command::spec::{CommandSpec, Flags, Group, SessionOp as Op};
 
 const STALE: Flags = Flags::STALE;
 const ADMIN: Flags = Flags::ADMIN.and(Flags::STALE);
-const QUIET: Flags = Flags::NOSCRIPT.and(Flags::STALE);
-const QUIET_ADMIN: Flags = ADMIN.and(Flags::NOSCRIPT);
+const NO_SCRIPT: Flags = Flags::NOSCRIPT.and(Flags::STALE);
+const NO_SCRIPT_ADMIN: Flags = ADMIN.and(Flags::NOSCRIPT);
 const S: Group = Group::SERVER;
 
 #[rustfmt::skip] // One row per line.
@@ -18,45 +18,45 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_secrets(secrets::acl),
     CommandSpec::session(S, "function", -2, Flags::NONE, Op::Help, "7.0.0", "A container for function commands").with_subcommands(&[
         help("function|help", "7.0.0"),
-        CommandSpec::session(S, "function|list", -2, QUIET, Op::FunctionList, "7.0.0", "List information about all the functions: there are none"),
-        CommandSpec::session(S, "function|stats", 2, QUIET, Op::FunctionStats, "7.0.0", "Return information about the function currently running: there is none"),
+        CommandSpec::session(S, "function|list", -2, NO_SCRIPT, Op::FunctionList, "7.0.0", "List information about all the functions: there are none"),
+        CommandSpec::session(S, "function|stats", 2, NO_SCRIPT, Op::FunctionStats, "7.0.0", "Return information about the function currently running: there is none"),
     ]),
-    CommandSpec::session(S, "lastsave", 1, STALE.and(Flags::FAST).and(Flags::ADMIN), Op::LastSave, "1.0.0", "The start of the node: nothing is saved to disk"),
+    CommandSpec::session(S, "lastsave", 1, STALE.and(Flags::FAST).and(Flags::ADMIN), Op::LastSave, "1.0.0", "Return the start time of the node, which takes no RDB snapshots"),
     CommandSpec::session(S, "latency", -2, Flags::NONE, Op::Help, "2.8.13", "A container for latency diagnostics commands").with_subcommands(LATENCY),
     CommandSpec::session(S, "module", -2, Flags::NONE, Op::Help, "4.0.0", "A container for module commands").with_subcommands(&[
         help("module|help", "5.0.0"),
-        CommandSpec::session(S, "module|list", 2, QUIET_ADMIN, Op::ModuleList, "4.0.0", "List all modules loaded by the server: there are none"),
+        CommandSpec::session(S, "module|list", 2, NO_SCRIPT_ADMIN, Op::ModuleList, "4.0.0", "List all modules loaded by the server: there are none"),
     ]),
-    CommandSpec::session(S, "role", 1, QUIET.and(Flags::FAST).and(Flags::ADMIN), Op::Role, "2.8.12", "Return the role of the instance in the context of replication"),
+    CommandSpec::session(S, "role", 1, NO_SCRIPT.and(Flags::FAST).and(Flags::ADMIN), Op::Role, "2.8.12", "Return the role of the instance in the context of replication"),
     CommandSpec::session(S, "slowlog", -2, Flags::NONE, Op::Help, "2.2.12", "A container for slow log commands").with_subcommands(SLOWLOG),
 ];
 
 #[rustfmt::skip] // One row per line.
 const ACL: &[CommandSpec] = &[
-    CommandSpec::session(S, "acl|cat", -2, QUIET, Op::AclCat, "6.0.0", "List the ACL categories or the commands inside a category"),
-    CommandSpec::session(S, "acl|dryrun", -4, QUIET_ADMIN, Op::AclDryRun, "7.0.0", "Returns whether the user can execute the given command without executing the command"),
-    CommandSpec::session(S, "acl|getuser", 3, QUIET_ADMIN, Op::AclGetUser, "6.0.0", "Get the rules for a specific ACL user"),
+    CommandSpec::session(S, "acl|cat", -2, NO_SCRIPT, Op::AclCat, "6.0.0", "List the ACL categories or the commands inside a category"),
+    CommandSpec::session(S, "acl|dryrun", -4, NO_SCRIPT_ADMIN, Op::AclDryRun, "7.0.0", "Returns whether the user can execute the given command without executing the command"),
+    CommandSpec::session(S, "acl|getuser", 3, NO_SCRIPT_ADMIN, Op::AclGetUser, "6.0.0", "Get the rules for a specific ACL user"),
     help("acl|help", "6.0.0"),
-    CommandSpec::session(S, "acl|list", 2, QUIET_ADMIN, Op::AclList, "6.0.0", "List the current ACL rules in ACL config file format"),
-    CommandSpec::session(S, "acl|log", -2, QUIET_ADMIN, Op::AclLog, "6.0.0", "List latest events denied because of ACLs in place: none are kept"),
-    CommandSpec::session(S, "acl|users", 2, QUIET_ADMIN, Op::AclUsers, "6.0.0", "List the username of all the configured ACL rules"),
-    CommandSpec::session(S, "acl|whoami", 2, QUIET, Op::AclWhoAmI, "6.0.0", "Return the name of the user associated to the current connection"),
+    CommandSpec::session(S, "acl|list", 2, NO_SCRIPT_ADMIN, Op::AclList, "6.0.0", "List the current ACL rules in ACL config file format"),
+    CommandSpec::session(S, "acl|log", -2, NO_SCRIPT_ADMIN, Op::AclLog, "6.0.0", "List latest events denied because of ACLs in place: none are kept"),
+    CommandSpec::session(S, "acl|users", 2, NO_SCRIPT_ADMIN, Op::AclUsers, "6.0.0", "List the username of all the configured ACL rules"),
+    CommandSpec::session(S, "acl|whoami", 2, NO_SCRIPT, Op::AclWhoAmI, "6.0.0", "Return the name of the user associated to the current connection"),
 ];
 
 #[rustfmt::skip] // One row per line.
 const LATENCY: &[CommandSpec] = &[
-    CommandSpec::session(S, "latency|doctor", 2, QUIET_ADMIN, Op::LatencyDoctor, "2.8.13", "Return a human readable latency analysis report"),
-    CommandSpec::session(S, "latency|graph", 3, QUIET_ADMIN, Op::LatencyGraph, "2.8.13", "Return a latency graph for the event: none are recorded"),
+    CommandSpec::session(S, "latency|doctor", 2, NO_SCRIPT_ADMIN, Op::LatencyDoctor, "2.8.13", "Return a human readable latency analysis report"),
+    CommandSpec::session(S, "latency|graph", 3, NO_SCRIPT_ADMIN, Op::LatencyGraph, "2.8.13", "Return a latency graph for the event: none are recorded"),
     help("latency|help", "2.8.13"),
-    CommandSpec::session(S, "latency|histogram", -2, QUIET_ADMIN, Op::LatencyHistogram, "7.0.0", "Return the cumulative distribution of latencies of a subset of commands or all"),
-    CommandSpec::session(S, "latency|history", 3, QUIET_ADMIN, Op::LatencyHistory, "2.8.13", "Return timestamp-latency samples for the event: none are recorded"),
-    CommandSpec::session(S, "latency|latest", 2, QUIET_ADMIN, Op::LatencyLatest, "2.8.13", "Return the latest latency samples for all events: none are recorded"),
-    CommandSpec::session(S, "latency|reset", -2, QUIET_ADMIN, Op::LatencyReset, "2.8.13", "Reset latency data for one or more events"),
+    CommandSpec::session(S, "latency|histogram", -2, NO_SCRIPT_ADMIN, Op::LatencyHistogram, "7.0.0", "Return the cumulative distribution of latencies of a subset of commands or all"),
+    CommandSpec::session(S, "latency|history", 3, NO_SCRIPT_ADMIN, Op::LatencyHistory, "2.8.13", "Return timestamp-latency samples for the event: none are recorded"),
+    CommandSpec::session(S, "latency|latest", 2, NO_SCRIPT_ADMIN, Op::LatencyLatest, "2.8.13", "Return the latest latency samples for all events: none are recorded"),
+    CommandSpec::session(S, "latency|reset", -2, NO_SCRIPT_ADMIN, Op::LatencyReset, "2.8.13", "Reset latency data for one or more events"),
 ];
 
 #[rustfmt::skip] // One row per line.
 const SLOWLOG: &[CommandSpec] = &[
-    CommandSpec::session(S, "slowlog|get", -2, ADMIN, Op::SlowlogGet, "2.2.12", "Get the slow log's entries: commands that took long until their replies were there"),
+    CommandSpec::session(S, "slowlog|get", -2, ADMIN, Op::SlowlogGet, "2.2.12", "Get the slow log's entries: commands that took a long time to reply"),
     help("slowlog|help", "6.2.0"),
     CommandSpec::session(S, "slowlog|len", 2, ADMIN, Op::SlowlogLen, "2.2.12", "Get the slow log's length"),
     CommandSpec::session(S, "slowlog|reset", 2, ADMIN, Op::SlowlogReset, "2.2.12", "Clear all entries from the slow log"),

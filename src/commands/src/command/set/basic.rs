@@ -1,4 +1,4 @@
-//! Sets.
+//! The commands that add, read, remove and combine the members of sets.
 
 use super::algebra::{Combination, Source};
 use super::events;
@@ -19,7 +19,7 @@ use ringdove_store::elements::Element;
 use ringdove_store::value::collection::Collection;
 use smallvec::SmallVec;
 
-const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const TAKE: Flags = Flags::WRITE.and(Flags::FAST);
@@ -36,7 +36,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "smismember", -3, READ_FAST, smismember, "6.2.0", "Returns the membership associated with the given elements for a set"),
     CommandSpec::key(S, "smembers", 2, READ, smembers, "1.0.0", "Get all the members in a set"),
     CommandSpec::key(S, "scard", 2, READ_FAST, |e| len(e, Set), "1.0.0", "Get the number of members in a set"),
-    CommandSpec::key(S, "spop", -2, TAKE.and(Flags::SHOWS), spop, "1.0.0", "Remove and return one or multiple random members from a set")
+    CommandSpec::key(S, "spop", -2, TAKE.and(Flags::RETURNS_VALUES), spop, "1.0.0", "Remove and return one or multiple random members from a set")
         .with_events(Events::Changed("spop"))
         .with_elements(ElementBound::Count),
     CommandSpec::key(S, "srandmember", -2, READ, srandmember, "1.0.0", "Get one or multiple random members from a set"),
@@ -86,7 +86,7 @@ fn sadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     for member in &new {
         changes.put(e, Element::new(member, b""))?;
     }
-    let added = changes.make(e, key, Set)?.added;
+    let added = changes.apply(e, key, Set)?.added;
     e.reply.count(added as u64);
     Ok(())
 }
@@ -138,7 +138,7 @@ fn spop(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     // Sort by position, so that adjacent members are removed together.
     members.sort_unstable();
     members.into_iter().for_each(|(_, name)| changes.remove(name));
-    changes.make(e, key, Set)?;
+    changes.apply(e, key, Set)?;
     Ok(())
 }
 
@@ -164,10 +164,10 @@ fn smove(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if is_member && from.key != to.key {
         let mut changes = Changes::default();
         changes.remove(member);
-        changes.make(e, from, Set)?;
+        changes.apply(e, from, Set)?;
         let mut changes = Changes::default();
         changes.put(e, Element::new(member, b""))?;
-        changes.make(e, to, Set)?;
+        changes.apply(e, to, Set)?;
     }
     e.reply.integer(i64::from(is_member));
     Ok(())
@@ -230,7 +230,7 @@ fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result
     }
     let mut changes = Changes::default();
     each_combined(e, &keys, combination, |member| {
-        changes.put_known(Element::new(member, b""));
+        changes.put_unchecked(Element::new(member, b""));
         true
     })?;
     store_changes(e, to, Set, changes)

@@ -1,4 +1,5 @@
-//! Sorted sets: adding, reading, removing. Ranges are in `ranges.rs`, combinations in `combinations.rs`.
+//! The commands that add, read and remove members of sorted sets. Ranges are in `ranges.rs`, combinations in
+//! `combinations.rs`.
 
 use super::events;
 use crate::command::blocking::{AwaitedKeys, Until, timeout_ms};
@@ -21,10 +22,10 @@ use ringdove_store::value::collection::Collection;
 use ringdove_store::value::sorted_set::Score;
 use std::collections::BTreeMap;
 
-pub(super) const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+pub(super) const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 const READ_FAST: Flags = Flags::READONLY.and(Flags::FAST);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM).and(Flags::FAST);
-const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS);
+const POP: Flags = Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES);
 pub(super) const Z: Group = Group::SORTED_SET;
 
 #[rustfmt::skip] // One row per line.
@@ -57,11 +58,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Changed("zpopmax"))
         .with_elements(ElementBound::Count)
         .blocking(Timeout::SecondsLast, AwaitedKeys::All, Until::Elements(SortedSet)),
-    CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::SHOWS), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
+    CommandSpec::key(Z, "zmpop", -4, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 1, None), "7.0.0", "Remove and return members with scores in a sorted set")
         .with_keys(KeySpec::NONE.and(Movable::Counted(1)))
         .with_events(Events::Custom(events::zmpop))
         .with_elements(ElementBound::Count),
-    CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::SHOWS), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
+    CommandSpec::key(Z, "bzmpop", -5, Flags::WRITE.and(Flags::RETURNS_VALUES), |e| zmpop(e, 2, Some(e.args[1])), "7.0.0", "Remove and return members with scores in a sorted set or block until one is available")
         .with_keys(KeySpec::NONE.and(Movable::Counted(2)))
         .with_events(Events::Custom(events::zmpop))
         .with_elements(ElementBound::Count)
@@ -200,7 +201,7 @@ pub(in crate::command) fn add_members(
     for (name, score) in written {
         changes.put(e, Element::new(name, Score::of(score).as_bytes()))?;
     }
-    changes.make(e, key, SortedSet)?;
+    changes.apply(e, key, SortedSet)?;
     match last {
         Some(score) if incr => e.reply.double(score),
         None if incr => e.reply.null(),
@@ -289,7 +290,7 @@ fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
         _ => return Err(CommandError::Syntax),
     };
     let key = e.key(1);
-    let is_there = take(e, key, from_end, count.unwrap_or(1), |reply, members| {
+    let exists = take(e, key, from_end, count.unwrap_or(1), |reply, members| {
         // RESP3 groups members and scores in pairs only if a count was given.
         let in_pairs = count.is_some() && reply.proto == Proto::Resp3;
         reply.array(if in_pairs { members.len() } else { members.len() * 2 });
@@ -301,7 +302,7 @@ fn pop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
             reply.double(Score::of_member(member).number());
         }
     })?;
-    if !is_there {
+    if !exists {
         e.reply.array(0);
     }
     Ok(())
@@ -312,7 +313,7 @@ fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
     timeout_ms(e.args[last])?;
     for index in 1..last {
         let key = e.key(index);
-        let is_there = take(e, key, from_end, 1, |reply, members| {
+        let exists = take(e, key, from_end, 1, |reply, members| {
             reply.array(3);
             reply.bulk(key.key);
             for member in members {
@@ -320,7 +321,7 @@ fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
                 reply.double(Score::of_member(member).number());
             }
         })?;
-        if is_there {
+        if exists {
             return Ok(());
         }
     }
@@ -329,7 +330,7 @@ fn bpop(e: &mut Execution<'_, '_>, from_end: bool) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// ZMPOP, whose argument `at` is the number of keys. With a `timeout` it waits for a member.
+/// ZMPOP, whose argument `at` is the number of keys. With a `timeout`, the command waits for a member.
 fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result<(), CommandError> {
     timeout.map(timeout_ms).transpose()?;
     let from_end = |word: &[u8]| match word {
@@ -340,7 +341,7 @@ fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result
     let (key_count, from_end, count) = pop_arguments(e.args, at, from_end)?;
     for index in at + 1..=at + key_count {
         let key = e.key(index);
-        let is_there = take(e, key, from_end, count, |reply, members| {
+        let exists = take(e, key, from_end, count, |reply, members| {
             reply.array(2);
             reply.bulk(key.key);
             reply.array(members.len());
@@ -350,7 +351,7 @@ fn zmpop(e: &mut Execution<'_, '_>, at: usize, timeout: Option<&[u8]>) -> Result
                 reply.double(Score::of_member(member).number());
             }
         })?;
-        if is_there {
+        if exists {
             return Ok(());
         }
     }

@@ -24,11 +24,11 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
     read("zinter", |e| reply(e, Combination::Inter), "6.2.0", "Intersect multiple sorted sets"),
     read("zdiff", |e| reply(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets"),
     read("zintercard", intercard, "7.0.0", "Intersect multiple sorted sets and return the cardinality of the result"),
-    write("zunionstore", |e| keep(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key")
+    write("zunionstore", |e| store_combined(e, Combination::Union), "2.0.0", "Add multiple sorted sets and store the resulting sorted set in a new key")
         .with_events(Events::Stored("zunionstore")),
-    write("zinterstore", |e| keep(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key")
+    write("zinterstore", |e| store_combined(e, Combination::Inter), "2.0.0", "Intersect multiple sorted sets and store the resulting sorted set in a new key")
         .with_events(Events::Stored("zinterstore")),
-    write("zdiffstore", |e| keep(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key")
+    write("zdiffstore", |e| store_combined(e, Combination::Diff), "6.2.0", "Subtract multiple sorted sets and store the resulting sorted set in a new key")
         .with_events(Events::Stored("zdiffstore")),
 ];
 
@@ -204,7 +204,7 @@ fn reply(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Comm
     Ok(())
 }
 
-fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
+fn store_combined(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), CommandError> {
     let to = e.key(1);
     let options = options(e, 2, combination)?;
     check_unguarded(e.keys, to)?;
@@ -215,7 +215,7 @@ fn keep(e: &mut Execution<'_, '_>, combination: Combination) -> Result<(), Comma
     }
     let mut changes = Changes::default();
     for (score, name) in combine(e.keys, &options, combination) {
-        changes.put_known(Element::new(name, score.as_bytes()));
+        changes.put_unchecked(Element::new(name, score.as_bytes()));
     }
     store(e, to, SortedSet, changes)
 }

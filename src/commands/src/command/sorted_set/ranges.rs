@@ -24,7 +24,7 @@ const COUNT: Flags = Flags::READONLY.and(Flags::FAST);
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(Z, "zrange", -4, READ, |e| zrange(e, Options::default(), true), "1.2.0", "Return a range of members in a sorted set")
-        .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| Wanted::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
+        .with_read(&CollectionRead { kind: SortedSet, reply: |set, args, reply| RangeQuery::parse(&args[2..], Options::default(), true)?.write(set, reply) }),
     CommandSpec::key(Z, "zrangestore", -5, Flags::WRITE.and(Flags::DENYOOM), zrangestore, "6.2.0", "Store a range of members from sorted set into another key")
         .with_keys(KeySpec::TWO)
         .with_changes(Changed::First)
@@ -197,27 +197,31 @@ fn selected(set: &Collection<'_>, options: &Options, min: Bound<'_>, max: Bound<
 #[inline(always)]
 fn bounds<'a>(args: &[&'a [u8]], options: &Options) -> Result<(Bound<'a>, Bound<'a>), CommandError> {
     let (first, second) = (Bound::parse(args[0], options.by)?, Bound::parse(args[1], options.by)?);
-    // By score and name, a reverse range begins with the maximum.
+    // In a reverse range by score or by name, the first argument is the maximum.
     let is_swapped = options.is_reverse && options.by != By::Rank;
     Ok(if is_swapped { (second, first) } else { (first, second) })
 }
 
 /// The members that a command asks for.
-struct Wanted<'a> {
+struct RangeQuery<'a> {
     options: Options,
     min: Bound<'a>,
     max: Bound<'a>,
 }
 
-impl<'a> Wanted<'a> {
+impl<'a> RangeQuery<'a> {
     /// Reads the arguments after the key.
     #[inline(always)]
-    fn parse(args: &[&'a [u8]], mut options: Options, is_general: bool) -> Result<Wanted<'a>, CommandError> {
+    fn parse(
+        args: &[&'a [u8]],
+        mut options: Options,
+        is_general: bool,
+    ) -> Result<RangeQuery<'a>, CommandError> {
         if args.len() > 2 {
             options = options.parse(&args[2..], is_general)?;
         }
         let (min, max) = bounds(args, &options)?;
-        Ok(Wanted { options, min, max })
+        Ok(RangeQuery { options, min, max })
     }
 
     #[inline(always)]
@@ -242,7 +246,7 @@ impl<'a> Wanted<'a> {
 }
 
 fn zrange(e: &mut Execution<'_, '_>, options: Options, is_general: bool) -> Result<(), CommandError> {
-    let (wanted, key) = (Wanted::parse(&e.args[2..], options, is_general)?, e.key(1));
+    let (wanted, key) = (RangeQuery::parse(&e.args[2..], options, is_general)?, e.key(1));
     wanted.write(&collection_at(e.keys, key, SortedSet)?.unwrap_or(Collection::EMPTY), &mut e.reply)
 }
 
@@ -261,7 +265,7 @@ fn zrangestore(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     let set = e.keys.look(from).and_then(|entry| entry.value.collection(SortedSet));
     let (set, mut changes) = (set.unwrap_or(Collection::EMPTY), Changes::default());
-    set.iter_from(range.start).take(range.len()).for_each(|member| changes.put_known(member));
+    set.iter_from(range.start).take(range.len()).for_each(|member| changes.put_unchecked(member));
     store(e, to, SortedSet, changes)
 }
 

@@ -131,7 +131,7 @@ fn resp3_has_doubles_and_pairs() {
     );
 }
 
-/// Then it makes a new set.
+/// Covers range deletes that remove most of a sorted set.
 #[test]
 fn a_removed_range_may_leave_few_members() {
     let members: Vec<String> = (0..1_000).map(|number| format!("{number} m{number}")).collect();

@@ -1,4 +1,4 @@
-//! Whole strings: SET, GET and their relatives.
+//! The commands that read or write whole strings: SET, GET and their variants.
 
 use super::events;
 use super::options::{ExpiryUnit, Grammar, SetOptions, positive_expiry};
@@ -10,7 +10,7 @@ use crate::command::spec::{CommandSpec, Flags, Gathering, Group, Route};
 use ringdove_core::key_spec::KeySpec;
 
 const READ: Flags = Flags::READONLY.and(Flags::FAST);
-const PLAIN_READ: Flags = READ.and(Flags::PLAIN_READ).and(Flags::SHOWS);
+const PLAIN_READ: Flags = READ.and(Flags::PLAIN_READ).and(Flags::RETURNS_VALUES);
 const WRITE: Flags = Flags::WRITE.and(Flags::DENYOOM);
 const WRITE_FAST: Flags = WRITE.and(Flags::FAST);
 const S: Group = Group::STRING;
@@ -18,22 +18,22 @@ const S: Group = Group::STRING;
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
     CommandSpec::key(S, "get", 2, PLAIN_READ, get, "1.0.0", "Get the value of a key"),
-    CommandSpec::key(S, "set", -3, WRITE.and(Flags::BRIEF).and(Flags::OPTION_RETURNS_VALUES), set, "1.0.0", "Set the string value of a key")
+    CommandSpec::key(S, "set", -3, WRITE.and(Flags::CHEAP).and(Flags::OPTION_RETURNS_VALUES), set, "1.0.0", "Set the string value of a key")
         .with_events(Events::Custom(events::set))
         .with_misses(Misses::If(events::has_get_option)),
     CommandSpec::key(S, "setnx", 3, WRITE_FAST, setnx, "1.0.0", "Set the value of a key, only if the key does not exist")
         .with_events(Events::Changed("set")),
-    CommandSpec::key(S, "setex", 4, WRITE.and(Flags::BRIEF), setex, "2.0.0", "Set the value and expiration of a key")
+    CommandSpec::key(S, "setex", 4, WRITE.and(Flags::CHEAP), setex, "2.0.0", "Set the value and expiration of a key")
         .with_events(Events::Custom(events::setex)),
-    CommandSpec::key(S, "psetex", 4, WRITE.and(Flags::BRIEF), psetex, "2.6.0", "Set the value and expiration in milliseconds of a key")
+    CommandSpec::key(S, "psetex", 4, WRITE.and(Flags::CHEAP), psetex, "2.6.0", "Set the value and expiration in milliseconds of a key")
         .with_events(Events::Custom(events::setex)),
-    CommandSpec::key(S, "getset", 3, WRITE_FAST.and(Flags::SHOWS), getset, "1.0.0", "Set the string value of a key and return its old value")
+    CommandSpec::key(S, "getset", 3, WRITE_FAST.and(Flags::RETURNS_VALUES), getset, "1.0.0", "Set the string value of a key and return its old value")
         .with_events(Events::Changed("set"))
         .with_misses(Misses::AllKeys),
-    CommandSpec::key(S, "getdel", 2, Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS), getdel, "6.2.0", "Get the value of a key and delete the key")
+    CommandSpec::key(S, "getdel", 2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getdel, "6.2.0", "Get the value of a key and delete the key")
         .with_events(Events::Deleted)
         .with_misses(Misses::AllKeys),
-    CommandSpec::key(S, "getex", -2, Flags::WRITE.and(Flags::FAST).and(Flags::SHOWS), getex, "6.2.0", "Get the value of a key and optionally set its expiration")
+    CommandSpec::key(S, "getex", -2, Flags::WRITE.and(Flags::FAST).and(Flags::RETURNS_VALUES), getex, "6.2.0", "Get the value of a key and optionally set its expiration")
         .with_events(Events::Custom(expiry_change))
         .with_misses(Misses::AllKeys),
     CommandSpec::key(S, "mget", -2, PLAIN_READ, mget, "1.0.0", "Get the values of all the given keys")
@@ -61,7 +61,7 @@ fn set(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     e.check_value_len(e.args[2].len())?;
     if e.args.len() == 3 {
-        // The case of nearly every SET: one lookup of the key is enough.
+        // Most SET commands have no options, and need only one lookup of the key.
         if !e.keys.put_unless_guarded(key, e.value(2), e.default_expiry()) {
             return Err(CommandError::WrongType);
         }
@@ -197,7 +197,7 @@ fn mget(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 
 fn mset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     if e.args.len() == 3 {
-        // One pair, such as a part of an MSET over several slots: one lookup of the key is enough.
+        // A single pair needs only one lookup of the key. Every part of an MSET over several slots is such a pair.
         return set(e);
     }
     check_pairs(e)?;

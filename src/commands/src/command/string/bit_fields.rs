@@ -44,7 +44,7 @@ enum Operation {
 
 impl Field {
     fn parse(kind: &[u8], at: &[u8], bytes_max: usize) -> Result<Field, CommandError> {
-        let refusal = || {
+        let error = || {
             CommandError::err(
                 "Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
             )
@@ -52,11 +52,10 @@ impl Field {
         let (is_signed, bits) = match kind {
             [b'i', bits @ ..] => (true, bits),
             [b'u', bits @ ..] => (false, bits),
-            _ => return Err(refusal()),
+            _ => return Err(error()),
         };
         let bits_max = if is_signed { 64 } else { 63 };
-        let bits =
-            parse_integer(bits).filter(|bits| (1..=bits_max).contains(bits)).ok_or_else(refusal)? as u32;
+        let bits = parse_integer(bits).filter(|bits| (1..=bits_max).contains(bits)).ok_or_else(error)? as u32;
         let first = match at {
             [b'#', index @ ..] => parse_integer(index).and_then(|index| index.checked_mul(i64::from(bits))),
             at => parse_integer(at),
@@ -64,7 +63,7 @@ impl Field {
         Ok(Field { is_signed, bits, offset: offset(first, bytes_max)? })
     }
 
-    /// The bytes that a string needs to hold the field.
+    /// The length that a string needs to hold the field.
     fn end(self) -> usize {
         (self.offset + self.bits as usize).div_ceil(8)
     }
@@ -79,9 +78,9 @@ impl Field {
     }
 
     fn write(self, bytes: &mut [u8], value: i128) {
-        for place in 0..self.bits as usize {
-            let at = self.offset + place;
-            let bit = (value >> (self.bits as usize - 1 - place) & 1) as u8;
+        for index in 0..self.bits as usize {
+            let at = self.offset + index;
+            let bit = (value >> (self.bits as usize - 1 - index) & 1) as u8;
             let byte = &mut bytes[at / 8];
             *byte = *byte & !(0x80 >> (at % 8)) | bit << (7 - at % 8);
         }
@@ -141,7 +140,7 @@ fn parse(args: &[&[u8]], bytes_max: usize, may_write: bool) -> Result<Vec<Operat
     Ok(operations)
 }
 
-/// The bytes that a string needs for all fields that are written.
+/// The length that a string needs for all fields that are written.
 fn needed(operations: &[Operation]) -> usize {
     let ends = operations.iter().map(|operation| match operation {
         Operation::Get(_) => 0,
@@ -235,7 +234,7 @@ mod tests {
             field.write(&mut bytes, fitted);
             prop_assert_eq!(field.read(&bytes), fitted);
             prop_assert_eq!((fitted - i128::from(value)).rem_euclid(1 << bits), 0);
-            // Its neighbours keep their bits.
+            // The bits around the field are unchanged.
             for at in (0..offset).chain(offset + bits as usize..bytes.len() * 8) {
                 prop_assert_eq!(bytes[at / 8] >> (7 - at % 8) & 1, around >> (7 - at % 8) & 1);
             }

@@ -21,16 +21,16 @@ const R: Group = Group::RINGDOVE;
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
-    CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::SHOWS), getv, "0.1.0", "Get the value of a key and its version"),
+    CommandSpec::key(R, "rd.getv", 2, READ.and(Flags::RETURNS_VALUES), getv, "0.1.0", "Get the value of a key and its version"),
     CommandSpec::key(R, "rd.version", -2, READ, version, "0.1.0", "Get the versions of keys of one slot, whatever they hold; 0 where there is none")
         .with_keys(KeySpec::ALL)
         .with_misses(Misses::Never),
-    CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Get the value of a key, trusting no clock: all copies confirm the primary first"),
+    CommandSpec::key(R, "rd.getfenced", 2, READ.and(Flags::FENCED), basic::get, "0.1.0", "Get the value of a key without relying on clocks: all replicas confirm the primary first"),
     CommandSpec::key(R, "rd.setv", -3, WRITE, setv, "0.1.0", "Set the value of a key and return its version; options as SET, without GET")
         .with_events(Events::Changed("set")),
     CommandSpec::key(R, "rd.cas", -4, WRITE, cas, "0.1.0", "Set the value of a key if its version is as expected (0: absent) and return the new version")
         .with_events(Events::Changed("set")),
-    CommandSpec::key(R, "rd.getsetnx", -3, WRITE.and(Flags::SHOWS), getsetnx, "0.1.0", "Get the value of a key, setting it first if it does not exist")
+    CommandSpec::key(R, "rd.getsetnx", -3, WRITE.and(Flags::RETURNS_VALUES), getsetnx, "0.1.0", "Get the value of a key, setting it first if it does not exist")
         .with_events(Events::Changed("set")),
 ];
 
@@ -47,7 +47,7 @@ fn getv(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     Ok(())
 }
 
-/// The command that WATCH sends.
+/// Runs RD.VERSION, which WATCH uses to read the versions of its keys.
 fn version(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     e.reply.array(e.args.len() - 1);
     for index in 1..e.args.len() {

@@ -22,7 +22,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_events(Events::Changed("incrby")),
     CommandSpec::key(S, "decrby", 3, WRITE, decrby, "1.0.0", "Decrement the integer value of a key by the given number")
         .with_events(Events::Changed("incrby")),
-    CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::SHOWS), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount")
+    CommandSpec::key(S, "incrbyfloat", 3, WRITE.and(Flags::RETURNS_VALUES), incrbyfloat, "2.6.0", "Increment the float value of a key by the given amount")
         .with_size(float)
         .with_events(Events::Changed("incrbyfloat")),
 ];

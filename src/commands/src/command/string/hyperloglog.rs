@@ -158,7 +158,7 @@ fn register_of(element: &[u8]) -> (usize, u8) {
 
 /// True if a stored sketch is dense and adding this element would not change it. This is a fast path, because most
 /// elements don't change a large sketch.
-fn has_densely(sketch: &[u8], element: &[u8]) -> bool {
+fn dense_contains(sketch: &[u8], element: &[u8]) -> bool {
     let (index, value) = register_of(element);
     sketch.starts_with(b"HYLL\0")
         && sketch.len() == HEADER + DENSE
@@ -227,7 +227,7 @@ fn pfadd(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let view = string_at(e.keys, key)?;
     let mut registers = match &view {
         Some(view)
-            if e.args.len() > 2 && e.args[2..].iter().all(|element| has_densely(view.value, element)) =>
+            if e.args.len() > 2 && e.args[2..].iter().all(|element| dense_contains(view.value, element)) =>
         {
             e.reply.integer(0);
             return Ok(());
@@ -291,7 +291,7 @@ mod tests {
             }
             let dense = registers.encode_densely();
             for element in (first.wrapping_sub(50)..first.saturating_add(50)).map(u32::to_le_bytes) {
-                prop_assert_eq!(has_densely(&dense, &element), !Registers(registers.0.clone()).add(&element));
+                prop_assert_eq!(dense_contains(&dense, &element), !Registers(registers.0.clone()).add(&element));
             }
             let error = (registers.count() as f64 - f64::from(elements)).abs() / f64::from(elements.max(100));
             prop_assert!(error < 0.05, "{} instead of {elements}", registers.count());

@@ -6,7 +6,7 @@ use crate::command::spec::{CommandSpec, Flags, Group, Route};
 use ringdove_core::key_spec::KeySpec;
 use ringdove_core::number::parse_integer;
 
-const READ: Flags = Flags::READONLY.and(Flags::SHOWS);
+const READ: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES);
 
 #[rustfmt::skip] // One row per line.
 pub(in crate::command) const SPECS: &[CommandSpec] = &[
@@ -23,9 +23,9 @@ struct Lengths<'a> {
 /// A part of the subsequence that is contiguous in both strings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Match {
-    /// Where it begins in the first string.
+    /// The offset of the match in the first string.
     a: usize,
-    /// Where it begins in the second string.
+    /// The offset of the match in the second string.
     b: usize,
     len: usize,
 }
@@ -49,7 +49,7 @@ impl<'a> Lengths<'a> {
         self.table[a * (self.b.len() + 1) + b]
     }
 
-    /// The matches, the last one first.
+    /// Returns the matches in reverse order.
     fn matches(&self) -> Vec<Match> {
         let (mut a, mut b, mut matches) = (self.a.len(), self.b.len(), Vec::<Match>::new());
         while a > 0 && b > 0 {

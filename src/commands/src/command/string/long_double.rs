@@ -216,15 +216,15 @@ impl Literal {
             }
         } else {
             // Room for 10^-exponent (3.33 bits per digit), and for the 64 bits of the result with guard bits.
-            let room = (exponent.unsigned_abs() * 333 / 100 + 70) as u32;
-            self.digits.shift_left(room);
-            binary_exponent = -i64::from(room);
+            let extra_bits = (exponent.unsigned_abs() * 333 / 100 + 70) as u32;
+            self.digits.shift_left(extra_bits);
+            binary_exponent = -i64::from(extra_bits);
             for _ in 0..exponent.unsigned_abs() {
                 inexact |= self.digits.divide(10) != 0;
             }
         }
-        let (value, cut, shift) = self.digits.leading_bits();
-        round(value, inexact || cut, binary_exponent + i64::from(shift))
+        let (value, is_truncated, shift) = self.digits.leading_bits();
+        round(value, inexact || is_truncated, binary_exponent + i64::from(shift))
     }
 }
 

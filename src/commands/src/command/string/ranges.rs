@@ -19,8 +19,8 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
         .with_size(stored_and_arguments)
         .with_events(Events::Custom(events::append)),
     CommandSpec::key(S, "strlen", 2, Flags::READONLY.and(Flags::FAST), strlen, "2.2.0", "Get the length of the value stored in a key"),
-    CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::SHOWS), getrange, "2.4.0", "Get a substring of the string stored at a key"),
-    CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::SHOWS), getrange, "1.0.0", "Get a substring of the string stored at a key"),
+    CommandSpec::key(S, "getrange", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "2.4.0", "Get a substring of the string stored at a key"),
+    CommandSpec::key(S, "substr", 4, Flags::READONLY.and(Flags::RETURNS_VALUES), getrange, "1.0.0", "Get a substring of the string stored at a key"),
     CommandSpec::key(S, "setrange", 4, WRITE, setrange, "2.2.0", "Overwrite part of a string at key starting at the specified offset")
         .with_size(patched)
         .with_events(Events::Changed("setrange")),

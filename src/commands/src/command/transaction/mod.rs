@@ -40,7 +40,7 @@ const WATCHED_AT: usize = 3;
 pub(super) const SPECS: &[CommandSpec] = &[
     CommandSpec::session(R, "rd.exec", -2, Flags::NONE, SessionOp::Help, "0.1.0", "A container for transactions in one command: what EXEC sends to the partition of their keys")
         .with_subcommands(&[
-            mode("rd.exec|read", Flags::READONLY, "Run commands that only read: slot, count of watched keys, each with its version, then each command behind the number of its arguments"),
+            mode("rd.exec|read", Flags::READONLY, "Run commands that only read: slot, count of watched keys, each with its version, then each command preceded by the number of its arguments"),
             mode("rd.exec|write", Flags::WRITE, "As READ, for commands that change keys and need no more memory"),
             mode("rd.exec|grow", Flags::WRITE.and(Flags::DENYOOM), "As READ, for any commands"),
             CommandSpec::session(R, "rd.exec|help", 2, Flags::NONE, SessionOp::Help, "0.1.0", "Show helpful text about the different subcommands"),
@@ -64,14 +64,14 @@ pub enum Locality {
     /// All of the command's keys are in this slot.
     Slot(Slot),
     /// The command may span several partitions.
-    Apart,
+    CrossSlot,
 }
 
 /// Where a command of a transaction runs.
 ///
 /// # Errors
 /// If the command is not allowed in a transaction, or if its keys must share a slot and don't.
-pub fn place_of(
+pub fn locality_of(
     spec: &CommandSpec,
     args: &[&[u8]],
     spread: Spread,
@@ -95,9 +95,9 @@ pub fn place_of(
             common_slot(spec, args, spread).map(Locality::Slot).ok_or(CommandError::CrossSlot)
         }
         Route::PerKey(_) | Route::Copies => {
-            Ok(common_slot(spec, args, spread).map_or(Locality::Apart, Locality::Slot))
+            Ok(common_slot(spec, args, spread).map_or(Locality::CrossSlot, Locality::Slot))
         }
-        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Locality::Apart, Locality::Slot)),
+        Route::PerPartition(_) => Ok(only_slot(spec, spread).map_or(Locality::CrossSlot, Locality::Slot)),
         Route::Session(_) | Route::Slot | Route::Key => {
             Err(CommandError::err("Command not allowed inside a transaction"))
         }
@@ -155,10 +155,10 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let mut parts = Vec::new();
     while let Some(args) = next_command(&mut rest)? {
         let spec = resolve(args)?;
-        match place_of(spec, args, spread, context.places)? {
+        match locality_of(spec, args, spread, context.places)? {
             Locality::Anywhere => {}
             Locality::Slot(other) if other == slot => {}
-            Locality::Slot(_) | Locality::Apart => return Err(CommandError::CrossSlot),
+            Locality::Slot(_) | Locality::CrossSlot => return Err(CommandError::CrossSlot),
         }
         let missing = [Flags::WRITE, Flags::DENYOOM].into_iter().any(|flag| {
             // The primary has only checked the preconditions for the flags of the transaction's mode.
@@ -166,7 +166,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         });
         if missing {
             return Err(CommandError::err(format_args!(
-                "'{}' does more than '{}' may",
+                "'{}' is not allowed in '{}'",
                 spec.name, e.spec.name
             )));
         }
@@ -187,7 +187,7 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     }
     e.keys.count_as(counted);
     e.reply.array(parts.len());
-    let (mut unforeseen, mut is_full) = (Size::default(), false);
+    let (mut unbounded, mut is_full) = (Size::default(), false);
     for part in parts {
         let before = (e.reply.out.len(), e.keys.logged_bytes());
         // Once a reply has been too long, skip the remaining measured reads, as their replies would probably be
@@ -198,20 +198,20 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         }
         if part.is_measured() {
             let replied = e.reply.out.len() - before.0;
-            if !is_skipped && size.replied + unforeseen.replied + replied <= OPERATION_BYTES_MAX {
-                unforeseen.replied += replied;
+            if !is_skipped && size.replied + unbounded.replied + replied <= OPERATION_BYTES_MAX {
+                unbounded.replied += replied;
             } else {
                 is_full = true;
                 e.reply.out.truncate(before.0);
                 e.reply.error("ERR the reply is too long for a transaction; send fewer commands at a time");
             }
         }
-        if part.writes_unforeseen() {
-            unforeseen.written += e.keys.logged_bytes() - before.1;
+        if part.has_unbounded_writes() {
+            unbounded.written += e.keys.logged_bytes() - before.1;
         }
     }
-    debug_assert!(e.reply.out.len() - start - unforeseen.replied <= size.replied, "{size:?}");
-    debug_assert!(e.keys.logged_bytes() - logged_bytes - unforeseen.written <= size.written, "{size:?}");
+    debug_assert!(e.reply.out.len() - start - unbounded.replied <= size.replied, "{size:?}");
+    debug_assert!(e.keys.logged_bytes() - logged_bytes - unbounded.written <= size.written, "{size:?}");
     Ok(())
 }
 
@@ -219,14 +219,14 @@ fn run_part(e: &mut Execution<'_, '_>, spec: &'static CommandSpec, args: &[&[u8]
     let proto = e.reply.proto;
     if let Route::Session(op) = spec.route {
         let mut reply = ReplyWriter::new(e.reply.out, proto);
-        if let Err(refusal) = answer_anywhere(op, args, e.keys.context().now, &mut reply) {
-            reply.error(&refusal.to_string());
+        if let Err(error) = answer_anywhere(op, args, e.keys.context().now, &mut reply) {
+            reply.error(&error.to_string());
         }
         return;
     }
     let (counted, logged) = (e.keys.lookups_and_hits(), e.keys.logged());
     let request =
-        Request { args, map: e.map, proto, key_hash: None, long: None, sources: Sources::AllAtOnce };
+        Request { args, map: e.map, proto, key_hash: None, long: None, sources: Sources::NonBlocking };
     execute(spec, request, e.keys, e.reply.out);
     if !spec.flags.has(Flags::READONLY) {
         e.keys.count_as(counted);

@@ -17,10 +17,10 @@ use ringdove_store::{Keyspace, ReplyLen};
 
 /// An upper bound on the overhead of a record, a lock or a reply, excluding keys and values. It also bounds the length
 /// of an error.
-const AROUND_BYTES: usize = 128;
+const OVERHEAD_BYTES: usize = 128;
 /// A command that stores a value may write its key twice: once to delete an expired entry, and once in the new entry.
-/// [`AROUND_BYTES`] already covers this many bytes of the second occurrence.
-const KEY_AROUND_BYTES: usize = 64;
+/// [`OVERHEAD_BYTES`] already covers this many bytes of the second occurrence.
+const KEY_OVERHEAD_BYTES: usize = 64;
 /// The maximum bytes of records that a transaction may write. It leaves room for the deduplication record of an
 /// exactly-once write.
 const WRITTEN_BYTES_MAX: usize = TOGETHER_BYTES_MAX - (128 << 10);
@@ -47,16 +47,16 @@ pub(super) fn check<'a>(
     keys: &Keyspace<'_>,
     map: MapId,
 ) -> Result<Size, CommandError> {
-    let of_watched = watched.map(|key| key.len() + AROUND_BYTES).sum();
-    let mut size = Size { written: of_watched, replied: AROUND_BYTES };
-    let needs_lengths = parts.iter().any(|part| part.shows_values() || part.spec.extends(part.args));
+    let of_watched = watched.map(|key| key.len() + OVERHEAD_BYTES).sum();
+    let mut size = Size { written: of_watched, replied: OVERHEAD_BYTES };
+    let needs_lengths = parts.iter().any(|part| part.returns_values() || part.spec.extends(part.args));
     // The maximum length that the value of each key may have at this point.
     let mut lengths = HashedMap::<ReplyLen>::default();
     for part in parts {
         let Part { spec, args } = part;
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
         let key_count = spec.keys.of(args).count();
-        size.replied += bytes + (1 + key_count) * AROUND_BYTES;
+        size.replied += bytes + (1 + key_count) * OVERHEAD_BYTES;
         if !needs_lengths {
             size.written += written(spec, args, 0);
             continue;
@@ -80,15 +80,15 @@ pub(super) fn check<'a>(
             longest_stored = longest_stored.max(length);
         }
         size.written += written(spec, args, longest_stored);
-        let longest = bytes.max((spec.size)(args, longest_stored)) + AROUND_BYTES;
-        if part.shows_values() {
+        let longest = bytes.max((spec.size)(args, longest_stored)) + OVERHEAD_BYTES;
+        if part.returns_values() {
             // INCRBYFLOAT replies with the value that it writes.
             size.replied += stored.max(longest);
         }
         if spec.is_write() {
             for (key, _) in spec.accesses(args).filter(|&(_, access)| access == Access::Write) {
                 let length = lengths.entry(KeyRef::new(map, key).hash).or_default();
-                let new = bytes.max((spec.size)(args, 0)) + AROUND_BYTES;
+                let new = bytes.max((spec.size)(args, 0)) + OVERHEAD_BYTES;
                 // A command on a bounded number of elements writes new elements, or moves one from another key.
                 let (element, added) = match elements_max {
                     usize::MAX => (longest, new),
@@ -102,7 +102,7 @@ pub(super) fn check<'a>(
     }
     if size.written > WRITTEN_BYTES_MAX || size.replied > OPERATION_BYTES_MAX {
         return Err(CommandError::err(
-            "the transaction is too large: what it writes, and its reply, may have 64 MiB each; send fewer commands at a time",
+            "the transaction is too large: its writes and its reply are limited to 64 MiB each; send fewer commands at a time",
         ));
     }
     Ok(size)
@@ -122,7 +122,7 @@ fn note_stored<'k>(
         // Count other keys twice, because their members may gain scores in the destination.
         let (source, times) = (length_of(&key), if key.key == to.key { 1 } else { 2 });
         new.whole = (new.whole + times * source.whole).min(LEN_MAX);
-        new.element = new.element.max(source.element + AROUND_BYTES).min(LEN_MAX);
+        new.element = new.element.max(source.element + OVERHEAD_BYTES).min(LEN_MAX);
     }
     // The destination keeps its old value if the command fails.
     let combined = ReplyLen { whole: new.whole.max(old.whole), element: new.element.max(old.element) };
@@ -134,36 +134,36 @@ pub(in crate::command) fn written(spec: &CommandSpec, args: &[&[u8]], stored: us
     let bytes: usize = args.iter().map(|arg| arg.len()).sum();
     let puts = (spec.size)(args, 1) > 0;
     let around =
-        |key: &[u8]| AROUND_BYTES + if puts { key.len().saturating_sub(KEY_AROUND_BYTES) } else { 0 };
+        |key: &[u8]| OVERHEAD_BYTES + if puts { key.len().saturating_sub(KEY_OVERHEAD_BYTES) } else { 0 };
     bytes.max((spec.size)(args, stored)) + spec.keys.of(args).map(around).sum::<usize>()
 }
 
 impl Part<'_> {
     /// True if the reply may contain stored values whose size must be estimated in advance.
-    fn shows_values(&self) -> bool {
-        let is_left_out = self.is_measured() && !self.spec.is_write();
+    fn returns_values(&self) -> bool {
+        let is_excluded = self.is_measured() && !self.spec.is_write();
         let Part { spec, args } = self;
         let has_options = args.len() > spec.args_min();
-        let returns_values =
-            spec.flags.has(Flags::SHOWS) || (has_options && spec.flags.has(Flags::OPTION_RETURNS_VALUES));
-        returns_values && !is_left_out
+        let returns_values = spec.flags.has(Flags::RETURNS_VALUES)
+            || (has_options && spec.flags.has(Flags::OPTION_RETURNS_VALUES));
+        returns_values && !is_excluded
     }
 
     /// Whether the reply is measured when the command has run, and replaced by an error if it is too long.
     pub(super) fn is_measured(&self) -> bool {
         let flags = self.spec.flags;
         let reads_elements =
-            self.spec.group.element.is_some() && flags.has(Flags::SHOWS) && !self.spec.is_write();
-        flags.has(Flags::UNFORESEEN) || reads_elements
+            self.spec.group.element.is_some() && flags.has(Flags::RETURNS_VALUES) && !self.spec.is_write();
+        flags.has(Flags::UNBOUNDED) || reads_elements
     }
 
     /// True if the command's records may exceed the estimate. A command that removes, moves or combines elements names
     /// each of them in its records, but usually affects far fewer elements than it could. Exceeding the estimate is
     /// safe, because nodes that support collections accept records of any length.
-    pub(super) fn writes_unforeseen(&self) -> bool {
+    pub(super) fn has_unbounded_writes(&self) -> bool {
         let flags = self.spec.flags;
         let removes = self.spec.group.element.is_some() && !flags.has(Flags::DENYOOM);
-        flags.has_any(Flags::UNFORESEEN | Flags::UNBOUNDED_WRITES) || removes || self.stores_sets()
+        flags.has_any(Flags::UNBOUNDED | Flags::UNBOUNDED_WRITES) || removes || self.stores_sets()
     }
 
     /// True for SUNIONSTORE, ZRANGESTORE and similar commands.

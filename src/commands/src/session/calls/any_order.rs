@@ -1,6 +1,6 @@
 //! Calls that are answered in the order of completion: those of QUIC clients and embedding programs.
 
-use super::{Begun, Command, FanOut};
+use super::{Command, Dispatch, FanOut};
 use crate::command::{CommandError, SessionOp, resolve};
 use crate::op::{Op, ReplyBytes, Submitted};
 use crate::session::backend::Backend;
@@ -12,9 +12,11 @@ use ringdove_core::resp::{Proto, ReplyWriter};
 
 /// How replies are encoded.
 const PROTO: Proto = Proto::Resp3;
-/// Set in the tickets of parts. The ticket of a call with a single operation is the number of the call.
+/// This bit is set in the operation IDs of parts. The operation ID of a call with a single operation is the number of
+/// the call.
 const PART: u64 = 1 << 63;
-/// The number of low bits in a part's ticket that hold the index of the part. The bits above them identify the call.
+/// The number of low bits in a part's operation ID that hold the index of the part. The bits above them identify the
+/// call.
 const INDEX_BITS: u32 = 32;
 
 /// A command of a client.
@@ -22,7 +24,7 @@ const INDEX_BITS: u32 = 32;
 pub struct Call<'a> {
     /// Identifies the call. It must be below 2⁶³ and must not be reused.
     pub number: u64,
-    /// The map of its keys.
+    /// The map that contains the command's keys.
     pub map: MapId,
     /// The tag of an exactly-once write. It is ignored if the command is split into parts.
     pub exactly_once: Option<RequestTag>,
@@ -35,8 +37,8 @@ pub struct Call<'a> {
 pub struct Calls {
     /// The number of calls that have been split into parts so far.
     fanned_out: u64,
-    /// The split calls that are in progress, with their call numbers. The key is a part's ticket without the index
-    /// bits.
+    /// The split calls that are in progress, with their call numbers. The key is a part's operation ID without the
+    /// index bits.
     fan_outs: HashedMap<(u64, FanOut)>,
 }
 
@@ -44,8 +46,8 @@ impl Calls {
     /// Runs a command. Unless it is pending, its RESP3 reply has been appended to `out`. The reply of a pending
     /// command comes from [`Calls::reply`].
     pub fn submit(&mut self, call: &Call<'_>, backend: &mut impl Backend, out: &mut Vec<u8>) -> Submitted {
-        self.try_submit(call, backend, out).unwrap_or_else(|refusal| {
-            ReplyWriter::new(out, PROTO).error(&refusal.to_string());
+        self.try_submit(call, backend, out).unwrap_or_else(|error| {
+            ReplyWriter::new(out, PROTO).error(&error.to_string());
             Submitted::Done
         })
     }
@@ -61,23 +63,23 @@ impl Calls {
         let command = Command { spec, map, proto: PROTO, long: None, args };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let outcome = match super::begin(&command, first, backend, out)? {
-            Begun::One { partition, .. } => {
+            Dispatch::One { partition, .. } => {
                 let exactly_once = exactly_once.filter(|_| spec.is_write());
                 let op = Op { exactly_once, ..Op::new(spec, partition, map, PROTO, args) };
                 return Ok(backend.submit(op_id, op, out));
             }
-            Begun::Session(SessionOp::Publish(kind)) => {
+            Dispatch::Session(SessionOp::Publish(kind)) => {
                 return Ok(backend.publish(op_id, &super::publication(kind, args), out));
             }
-            Begun::Session(SessionOp::AcceptLoss) => {
+            Dispatch::Session(SessionOp::AcceptLoss) => {
                 super::accept_loss(args, backend, &mut ReplyWriter::new(out, PROTO))?
             }
-            Begun::Session(SessionOp::Leave) => super::leave(backend, &mut ReplyWriter::new(out, PROTO))?,
-            Begun::Session(_) => {
+            Dispatch::Session(SessionOp::Leave) => super::leave(backend, &mut ReplyWriter::new(out, PROTO))?,
+            Dispatch::Session(_) => {
                 return Err(CommandError::err(format_args!("'{}' is for RESP connections only", spec.name)));
             }
-            Begun::Answered(outcome) => outcome,
-            Begun::FanOut(fan_out) => {
+            Dispatch::Answered(outcome) => outcome,
+            Dispatch::FanOut(fan_out) => {
                 self.fan_outs.insert(first.0 >> INDEX_BITS, (number, fan_out));
                 // This counter wraps around after 2³¹ calls. By then, no part of the first call can still be in
                 // progress.

@@ -1,8 +1,8 @@
 //! Runs commands that are split into parts, such as an MGET of keys in several slots. It submits the parts to their
 //! partitions and combines the replies.
 
-use super::{Begun, Command};
-use crate::command::{AtOnce, Flags, Gather, Gathering, Step};
+use super::{Command, Dispatch};
+use crate::command::{Flags, Gather, Gathering, InlineGather, Step};
 use crate::op::{Op, Submitted};
 use crate::session::backend::Backend;
 use crate::session::batch::{Key, locate};
@@ -15,16 +15,16 @@ use ringdove_core::resp::Proto;
 use smallvec::SmallVec;
 
 /// Number of keys that are prefetched together, so that their cache misses overlap.
-const TOUCHED: usize = 64;
+const PREFETCH_KEYS: usize = 64;
 
 /// Replaces the `-` before the error of a part if other parts succeeded, or may have run.
-const IN_PART: &[u8] = b"-INDOUBT Not done for all keys: ";
+const PARTIAL_WRITE_PREFIX: &[u8] = b"-INDOUBT Not done for all keys: ";
 
 /// A command that is split into parts, some of which have not replied yet.
 #[derive(Debug)]
 pub(in crate::session) struct FanOut {
     gather: Box<Gather>,
-    /// The ticket of its first part. Those of the other parts follow.
+    /// The operation ID of the first part. The other parts have consecutive IDs.
     first: OpId,
     map: MapId,
     proto: Proto,
@@ -36,11 +36,11 @@ pub(in crate::session) struct FanOut {
 }
 
 impl FanOut {
-    /// A command of which no part has run yet.
+    /// Creates the state of a command before any of its parts has run.
     pub(super) fn new(gather: Box<Gather>, command: &Command<'_>, first: OpId) -> FanOut {
         let &Command { spec, map, proto, .. } = command;
-        let is_about_all = spec.flags.has(Flags::ALL_DATABASES) && map.database().is_some();
-        let map = if is_about_all { MapId(0) } else { map };
+        let is_for_all_databases = spec.flags.has(Flags::ALL_DATABASES) && map.database().is_some();
+        let map = if is_for_all_databases { MapId(0) } else { map };
         FanOut {
             gather,
             first,
@@ -60,47 +60,47 @@ impl FanOut {
         first: OpId,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
-    ) -> Begun {
+    ) -> Dispatch {
         let &Command { spec, map, proto, long, args, .. } = command;
         let (start, partition_count) = (out.len(), backend.partition_count());
         let parts = args[usize::from(spec.keys.first)..].chunks_exact(usize::from(spec.keys.step));
-        let mut at_once = AtOnce::begin(gathering, parts.len(), proto, out);
-        let mut keys: SmallVec<[Key; TOUCHED]> = SmallVec::new();
+        let mut inline = InlineGather::begin(gathering, parts.len(), proto, out);
+        let mut keys: SmallVec<[Key; PREFETCH_KEYS]> = SmallVec::new();
         for (index, part) in parts.clone().enumerate() {
-            if index % TOUCHED == 0 {
-                let next = parts.clone().skip(index).take(TOUCHED);
+            if index % PREFETCH_KEYS == 0 {
+                let next = parts.clone().skip(index).take(PREFETCH_KEYS);
                 keys.clear();
                 keys.extend(next.map(|part| locate(Spread { map, partitions: partition_count }, part[0])));
                 backend.prefetch(&keys, spec.is_write());
             }
-            let (partition, hash) = keys[index % TOUCHED];
+            let (partition, hash) = keys[index % PREFETCH_KEYS];
             let mut words = SmallVec::<[&[u8]; 3]>::from_slice(&args[..1]);
             words.extend_from_slice(part);
             let op = Op { key_hash: Some(hash), long, ..Op::new(spec, partition, map, proto, &words) };
             let at = out.len();
             let submitted = backend.submit(OpId(first.0 + index as u64), op, out);
-            if submitted == Submitted::Done && at_once.take(at, out) {
+            if submitted == Submitted::Done && inline.take(at, out) {
                 continue;
             }
-            let body = &out[at_once.body_at()..at];
-            let gather = Gather::after(at_once, spec, args, proto, partition_count, body);
+            let body = &out[inline.body_at()..at];
+            let gather = Gather::after(inline, spec, args, proto, partition_count, body);
             let mut fan_out = FanOut::new(Box::new(gather), command, first);
             fan_out.may_have_run = index > 0;
             if let Some(outcome) = submitted.outcome() {
                 fan_out.note(index as u32, outcome, &out[at..], backend);
             }
             out.truncate(start);
-            return fan_out.go_on(backend, out);
+            return fan_out.resume(backend, out);
         }
-        at_once.end(proto, out);
-        Begun::Answered(OpOutcome::Answered)
+        inline.end(proto, out);
+        Dispatch::Answered(OpOutcome::Answered)
     }
 
     /// Submits the parts that can be submitted now.
-    pub(super) fn go_on(mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Begun {
+    pub(super) fn resume(mut self, backend: &mut impl Backend, out: &mut Vec<u8>) -> Dispatch {
         match self.advance(backend, out) {
-            Some(outcome) => Begun::Answered(outcome),
-            None => Begun::FanOut(self),
+            Some(outcome) => Dispatch::Answered(outcome),
+            None => Dispatch::FanOut(self),
         }
     }
 
@@ -110,7 +110,7 @@ impl FanOut {
     }
 
     /// Takes the reply of a part, and submits the parts that can be submitted now. When all have replied, appends the
-    /// whole reply to `out` and returns its fate.
+    /// whole reply to `out` and returns its outcome.
     pub(in crate::session) fn take(
         &mut self,
         part: OpId,
@@ -169,7 +169,7 @@ impl FanOut {
             return Some(self.outcome);
         }
         if !out[start..].starts_with(b"-INDOUBT") {
-            out.splice(start..=start, IN_PART.iter().copied());
+            out.splice(start..=start, PARTIAL_WRITE_PREFIX.iter().copied());
         }
         Some(OpOutcome::InDoubt)
     }

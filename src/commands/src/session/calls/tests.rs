@@ -23,7 +23,7 @@ impl Client {
         Client { node: TestNode::new(16), calls: Calls::default(), next: 0 }
     }
 
-    /// Begins a command. Returns its reply and fate if it replied at once.
+    /// Begins a command. Returns its reply and outcome if it replied at once.
     fn begin(&mut self, command: &[&str]) -> Option<(OpOutcome, String)> {
         self.next += 1;
         let args: Vec<&[u8]> = command.iter().map(|arg| arg.as_bytes()).collect();
@@ -59,7 +59,7 @@ fn answered(reply: &str) -> Option<(OpOutcome, String)> {
 }
 
 #[test]
-fn commands_in_one_piece_and_in_parts() {
+fn single_partition_and_split_commands() {
     let mut client = Client::new();
     for (command, reply) in [
         (&["MSET", "a", "1", "b", "2", "c", "3"][..], "+OK"),
@@ -112,7 +112,7 @@ fn a_scan_goes_from_partition_to_partition() {
 
 /// Regression: a write was reported as not done although a part of it was done.
 #[test]
-fn a_write_in_parts_was_not_done_only_if_none_was() {
+fn a_split_write_counts_as_not_run_only_if_no_part_ran() {
     let write = ["MSET", "a", "1", "b", "2"];
     let full = Failure { outcome: OpOutcome::Answered, error: "OOM command not allowed" };
     for (failures, outcome, code) in [
@@ -131,7 +131,7 @@ fn a_write_in_parts_was_not_done_only_if_none_was() {
         assert_eq!((done, found), (call, outcome), "{failures:?}");
         assert_eq!(reply.split(' ').next(), Some(code), "{failures:?}");
     }
-    // A read keeps the fate of the part that was not run: repeating a read is harmless.
+    // A read keeps the outcome of the part that was not run: repeating a read is harmless.
     let mut client = Client::new();
     client.defer(&["MGET", "a", "b"]);
     client.release(0, None);
@@ -140,7 +140,7 @@ fn a_write_in_parts_was_not_done_only_if_none_was() {
 
 /// Stored values may look like errors, and received names may contain line breaks.
 #[test]
-fn values_and_names_are_no_errors() {
+fn values_and_names_are_not_mistaken_for_errors() {
     let mut client = Client::new();
     let value = "-INDOUBT The retried request is no longer remembered";
     client.begin(&["SET", "k", value]);
@@ -151,7 +151,7 @@ fn values_and_names_are_no_errors() {
 }
 
 #[test]
-fn a_submission_has_the_fate_of_its_reply() {
+fn a_submission_has_the_outcome_of_its_reply() {
     for outcome in [OpOutcome::Answered, OpOutcome::InDoubt, OpOutcome::Forgotten, REFUSED.outcome] {
         assert_eq!(Submitted::of(outcome).outcome(), Some(outcome));
     }

@@ -29,14 +29,14 @@ impl Pipeline {
             State::Waiting(bytes) => {
                 self.pending_bytes -= bytes;
                 match outcome == OpOutcome::InDoubt && self.pending[at].waits_for_key() {
-                    true => self.hang_up(at),
-                    false => self.settle(at, reply, now),
+                    true => self.close_without_reply(at),
+                    false => self.store_reply(at, reply, now),
                 }
             }
             State::Gathering(mut fan_out) => {
                 let mut whole = Vec::new();
                 match fan_out.take(op_id, outcome, reply, host.backend(), &mut whole) {
-                    Some(_) => self.settle(at, &whole, now),
+                    Some(_) => self.store_reply(at, &whole, now),
                     None => {
                         if !fan_out.has_more() && at + 1 == self.pending.len() {
                             self.barrier = false;
@@ -48,17 +48,17 @@ impl Pipeline {
             State::Publishing(bytes, commands) => {
                 self.pending_bytes -= bytes;
                 let reply = self.publish_all(&commands, reply, host);
-                self.settle(at, &reply, now);
+                self.store_reply(at, &reply, now);
             }
             State::Watching(count) => {
                 let reply = self.session.take_versions(count, reply);
-                self.settle(at, &reply, now);
+                self.store_reply(at, &reply, now);
             }
             State::Translating(bytes, mut translated) => {
                 self.pending_bytes -= bytes;
                 let mut whole = Vec::new();
                 match translated.take((op_id, outcome, reply), host, &mut whole) {
-                    Progress::Done => self.settle(at, &whole, now),
+                    Progress::Done => self.store_reply(at, &whole, now),
                     Progress::Waiting(bytes) => {
                         self.pending_bytes += bytes;
                         self.pending[at].state = State::Translating(bytes, translated);
@@ -75,26 +75,26 @@ impl Pipeline {
 
     /// Closes the connection without a reply to `pending[at]`, the last command.
     #[cold]
-    fn hang_up(&mut self, at: usize) {
+    fn close_without_reply(&mut self, at: usize) {
         self.next -= (self.pending.len() - at) as u64;
         self.pending.truncate(at);
         self.closing = true;
     }
 
     /// Stores the reply of `pending[at]`, and moves all replies that are next in order to the output.
-    pub(super) fn settle(&mut self, at: usize, reply: &[u8], now: Now) {
+    pub(super) fn store_reply(&mut self, at: usize, reply: &[u8], now: Now) {
         self.end_wait(at, reply, now);
         if at + 1 == self.pending.len() {
             self.barrier = false;
         }
         if at > 0 {
             let pending = &mut self.pending[at];
-            let kept = if pending.heard { reply } else { b"" };
+            let kept = if pending.wants_reply { reply } else { b"" };
             self.pending_bytes += kept.len();
             pending.state = State::Ready(SmallVec::from_slice(kept));
             return;
         }
-        if self.pending[0].heard {
+        if self.pending[0].wants_reply {
             self.reply_of(self.pending[0].read);
             self.output.extend_from_slice(reply);
         }
@@ -106,6 +106,6 @@ impl Pipeline {
                 self.pending_bytes -= reply.len();
             }
         }
-        self.forget_kept();
+        self.trim_prefixes();
     }
 }

@@ -52,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn pieces_from_every_place() {
+    fn output_can_be_read_from_every_offset() {
         let mut long = LargeOutput::default();
         for (at, bytes) in [(0, "AB"), (2, "CDE"), (2, "F"), (4, "G")] {
             long.push(Splice { at, bytes: bytes.into() });

@@ -50,13 +50,13 @@ impl Connection {
 
 impl Pipeline {
     /// Begins PUBLISH or SPUBLISH.
-    pub(super) fn publish(&mut self, kind: Kind, args: &[&[u8]], heard: bool, host: &mut impl Host) {
+    pub(super) fn publish(&mut self, kind: Kind, args: &[&[u8]], wants_reply: bool, host: &mut impl Host) {
         let publication = calls::publication(kind, args);
         match host.backend().publish(op_id(self.next, 0), &publication, &mut self.scratch) {
-            Submitted::Done | Submitted::Failed(_) => self.push_scratch(heard),
+            Submitted::Done | Submitted::Failed(_) => self.push_scratch(wants_reply),
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
-                self.push(State::Waiting(bytes), heard);
+                self.push(State::Waiting(bytes), wants_reply);
             }
         }
     }

@@ -17,18 +17,18 @@ pub(super) struct Translated {
     translation: Translation,
     /// `None` until the map exists. Until then, nothing has been sent to a partition.
     map: Option<MapId>,
-    /// Its name and arguments, as far as they are still needed.
+    /// The command's name and arguments, as far as they are still needed.
     args: Vec<Vec<u8>>,
 }
 
-/// The ticket of operations for a client that has disconnected.
-const NOBODY: OpId = OpId(u64::MAX);
+/// The operation ID of operations for a client that has disconnected.
+const DISCARDED: OpId = OpId(u64::MAX);
 /// The number of arguments that are needed to interpret a reply: the name, the map and the key.
 const ARGS_TO_ANSWER: usize = 3;
 
 /// Whether a partly received command is one of Olric's commands on maps.
-pub(super) fn is_of_olric(command: &[u8]) -> bool {
-    // The first three lines: the number of arguments, the length of the first, and the first.
+pub(super) fn is_olric_command(command: &[u8]) -> bool {
+    // The name is on the third line, after the number of arguments and the length of the name.
     let name = command.split(|&byte| byte == b'\n').nth(2);
     name.is_some_and(has_dmap_prefix)
 }
@@ -40,7 +40,7 @@ impl Pipeline {
         &mut self,
         op: DMapOp,
         args: &[&[u8]],
-        heard: bool,
+        wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         let name = map_name(op, args, host.table())?;
@@ -61,20 +61,23 @@ impl Pipeline {
                 0
             }
             Progress::Done => {
-                self.push_scratch(heard);
+                self.push_scratch(wants_reply);
                 return Ok(());
             }
         };
-        let (may_go_on, holds_back) = match map {
-            Some(_) => (translation.may_go_on(), translation.holds_back()),
+        let (has_more_steps, is_barrier) = match map {
+            Some(_) => (translation.has_more_steps(), translation.is_barrier()),
             None => (true, true),
         };
-        let needed = if may_go_on { args } else { &args[..args.len().min(ARGS_TO_ANSWER)] };
+        let needed = if has_more_steps { args } else { &args[..args.len().min(ARGS_TO_ANSWER)] };
         let args = needed.iter().map(|arg| arg.to_vec()).collect();
         self.pending_bytes += bytes;
-        self.push(State::Translating(bytes, Box::new(Translated { op, translation, map, args })), heard);
+        self.push(
+            State::Translating(bytes, Box::new(Translated { op, translation, map, args })),
+            wants_reply,
+        );
         // Later commands must not run before the remaining steps of this one.
-        self.barrier = holds_back;
+        self.barrier = is_barrier;
         Ok(())
     }
 }
@@ -102,7 +105,7 @@ impl Connection {
         for pending in &mut self.pipeline.pending {
             if let State::Translating(_, translated) = &mut pending.state {
                 let args: Vec<&[u8]> = translated.args.iter().map(Vec::as_slice).collect();
-                translated.translation.give_up(translated.map, &args, NOBODY, host.backend());
+                translated.translation.give_up(translated.map, &args, DISCARDED, host.backend());
             }
         }
     }
@@ -132,7 +135,8 @@ impl Translated {
                 self.translation.begin(map, &args, None, host.backend(), out)
             }
             _ => {
-                let error = "CLUSTERQUORUM this node has turned to another cluster; nothing was done";
+                let error =
+                    "CLUSTERQUORUM this node has switched to another cluster; the command was not run";
                 ReplyWriter::new(out, Proto::default()).error(error);
                 Progress::Done
             }

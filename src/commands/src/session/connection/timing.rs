@@ -4,18 +4,18 @@ use super::Pipeline;
 use crate::command::{CommandError, CommandSpec, Flags};
 use crate::session::Host;
 use crate::session::batch::Batch;
-use crate::session::telemetry::{SlowCommand, shown, shown_of_resp};
+use crate::session::telemetry::{SlowCommand, logged_args, logged_args_of_resp};
 use ringdove_core::time::Now;
 
 /// The maximum number of bytes of a pending command that are kept for the slow log.
-const KEPT_BYTES_MAX: usize = 256;
-/// The buffer for those bytes is freed if it is larger than this once no command is pending.
+const PREFIX_BYTES_MAX: usize = 256;
+/// The buffer of command prefixes is freed if it is larger than this once no command is pending.
 const RETAINED_BYTES_MAX: usize = 4 << 10;
 
 /// Consecutive commands of a batch that are timed together, with one reading of the clock.
 #[derive(Default)]
 pub(super) struct Lap {
-    /// The index of the first one in the batch.
+    /// The index of the lap's first command in the batch.
     from: usize,
     /// One bit per command that has replied, by its index in the batch.
     replied: u64,
@@ -32,42 +32,42 @@ impl Lap {
 /// The first bytes of each pending command, concatenated. They are shown in the slow log if the command turns out to be
 /// slow.
 #[derive(Debug, Default)]
-pub(super) struct Kept {
+pub(super) struct CommandPrefixes {
     text: Vec<u8>,
     /// The number of bytes that have been removed before `text`.
     dropped: u64,
 }
 
-/// The position of a command's bytes in [`Kept`].
+/// The position of a command's bytes in [`CommandPrefixes`].
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct KeptAt {
+pub(super) struct PrefixRange {
     start: u64,
     len: usize,
 }
 
-impl Kept {
+impl CommandPrefixes {
     #[inline]
-    fn keep(&mut self, command: &[u8]) -> KeptAt {
+    fn save_prefix(&mut self, command: &[u8]) -> PrefixRange {
         let start = self.dropped + self.text.len() as u64;
-        let command = &command[..command.len().min(KEPT_BYTES_MAX)];
+        let command = &command[..command.len().min(PREFIX_BYTES_MAX)];
         self.text.extend_from_slice(command);
-        KeptAt { start, len: command.len() }
+        PrefixRange { start, len: command.len() }
     }
 
-    fn get(&self, at: KeptAt) -> &[u8] {
+    fn get(&self, at: PrefixRange) -> &[u8] {
         let start = at.start.checked_sub(self.dropped).map_or(usize::MAX, |start| start as usize);
         self.text.get(start..start.saturating_add(at.len)).unwrap_or_default()
     }
 
     /// Allows the bytes before `first` to be removed, or removes all bytes if `first` is `None`.
     #[inline]
-    fn forget(&mut self, first: Option<KeptAt>) {
+    fn forget(&mut self, first: Option<PrefixRange>) {
         match first {
-            None if self.text.capacity() > RETAINED_BYTES_MAX => *self = Kept::default(),
+            None if self.text.capacity() > RETAINED_BYTES_MAX => *self = CommandPrefixes::default(),
             None => self.text.clear(),
             Some(first) => {
                 let over = first.start.saturating_sub(self.dropped) as usize;
-                if over > KEPT_BYTES_MAX * 64 && over <= self.text.len() {
+                if over > PREFIX_BYTES_MAX * 64 && over <= self.text.len() {
                     self.text.drain(..over);
                     self.dropped = first.start;
                 }
@@ -83,11 +83,11 @@ pub(super) fn is_measured_alone(spec: Option<&'static CommandSpec>, args: &[&[u8
     /// How many small commands on collections fit into one turn.
     const ELEMENTS_PER_LAP: usize = 16;
     spec.is_some_and(|spec| {
-        let is_brief = spec.flags.has_any(Flags::FAST.and(Flags::BRIEF));
+        let is_cheap = spec.flags.has_any(Flags::FAST.and(Flags::CHEAP));
         if spec.group.element.is_none() {
-            return !is_brief;
+            return !is_cheap;
         }
-        let has_few = if is_brief { args.len() <= spec.args_min() } else { spec.is_short_range(args) };
+        let has_few = if is_cheap { args.len() <= spec.args_min() } else { spec.is_short_range(args) };
         !has_few || (at > 0 && at.is_multiple_of(ELEMENTS_PER_LAP))
     })
 }
@@ -125,7 +125,7 @@ impl Pipeline {
                 }
             }
             if is_slow {
-                self.note_slow(shown(batch.args_of(command)), us, host.now().wall_ms);
+                self.note_slow(logged_args(batch.args_of(command)), us, host.now().wall_ms);
             }
         }
         if let Some((name, count)) = run {
@@ -148,30 +148,30 @@ impl Pipeline {
         }
         self.telemetry.note_calls(self.session.info.command, 1, us);
         if self.telemetry.is_slow(us) {
-            self.note_slow(shown(args), us, host.now().wall_ms);
+            self.note_slow(logged_args(args), us, host.now().wall_ms);
         }
     }
 
     /// Keeps the first bytes of the last command, which waits for its reply.
     #[inline]
-    pub(super) fn keep(&mut self, command: &[u8]) {
+    pub(super) fn save_prefix(&mut self, command: &[u8]) {
         if let Some(pending) = self.pending.back_mut() {
-            pending.kept = self.kept.keep(command);
+            pending.prefix = self.prefixes.save_prefix(command);
         }
     }
 
-    /// Like [`keep`](Pipeline::keep), for a command that is not contiguous in memory.
-    pub(super) fn keep_args(&mut self, args: &[&[u8]]) {
+    /// Like [`save_prefix`](Pipeline::save_prefix), for a command that is not contiguous in memory.
+    pub(super) fn save_prefix_of_args(&mut self, args: &[&[u8]]) {
         let mut text = format!("*{}\r\n", args.len()).into_bytes();
         for arg in args {
-            if text.len() >= KEPT_BYTES_MAX {
+            if text.len() >= PREFIX_BYTES_MAX {
                 break;
             }
             text.extend_from_slice(format!("${}\r\n", arg.len()).as_bytes());
-            text.extend_from_slice(&arg[..arg.len().min(KEPT_BYTES_MAX)]);
+            text.extend_from_slice(&arg[..arg.len().min(PREFIX_BYTES_MAX)]);
             text.extend_from_slice(b"\r\n");
         }
-        self.keep(&text);
+        self.save_prefix(&text);
     }
 
     /// Counts the command `pending[at]`, whose reply has come.
@@ -185,7 +185,7 @@ impl Pipeline {
             self.telemetry.note_error(Some(name), true, reply);
         }
         if self.telemetry.is_slow(us) {
-            let mut words = shown_of_resp(self.kept.get(pending.kept));
+            let mut words = logged_args_of_resp(self.prefixes.get(pending.prefix));
             if words.is_empty() {
                 words.push(name.as_bytes().to_vec());
             }
@@ -195,19 +195,19 @@ impl Pipeline {
 
     /// Removes the bytes of commands that no longer wait.
     #[inline]
-    pub(super) fn forget_kept(&mut self) {
-        self.kept.forget(self.pending.front().map(|pending| pending.kept));
+    pub(super) fn trim_prefixes(&mut self) {
+        self.prefixes.forget(self.pending.front().map(|pending| pending.prefix));
     }
 
     /// Counts a command that was refused.
     #[cold]
-    pub(super) fn note_refusal(&self, refusal: &CommandError, has_run: bool) {
-        let name = match refusal {
+    pub(super) fn note_command_error(&self, error: &CommandError, has_run: bool) {
+        let name = match error {
             CommandError::UnknownCommand { .. } | CommandError::UnknownSubcommand { .. } => None,
             CommandError::Arity(name) => Some(*name),
             _ => Some(self.session.info.command),
         };
-        self.telemetry.note_error(name, has_run, refusal.to_string().as_bytes());
+        self.telemetry.note_error(name, has_run, error.to_string().as_bytes());
     }
 
     #[cold]
@@ -229,18 +229,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_kept_is_bounded() {
-        let mut kept = Kept::default();
-        let mut first = kept.keep(b"first");
+    fn saved_prefixes_use_bounded_memory() {
+        let mut prefixes = CommandPrefixes::default();
+        let mut first = prefixes.save_prefix(b"first");
         for number in 0..10_000u32 {
-            let next = kept.keep(&number.to_le_bytes().repeat(100));
-            assert_eq!(kept.get(next), &number.to_le_bytes().repeat(100)[..KEPT_BYTES_MAX]);
-            kept.forget(Some(first));
+            let next = prefixes.save_prefix(&number.to_le_bytes().repeat(100));
+            assert_eq!(prefixes.get(next), &number.to_le_bytes().repeat(100)[..PREFIX_BYTES_MAX]);
+            prefixes.forget(Some(first));
             first = next;
-            assert!(kept.text.len() < KEPT_BYTES_MAX * 70);
+            assert!(prefixes.text.len() < PREFIX_BYTES_MAX * 70);
         }
-        assert!(kept.get(KeptAt::default()).is_empty());
-        kept.forget(None);
-        assert_eq!(kept.text.capacity(), 0);
+        assert!(prefixes.get(PrefixRange::default()).is_empty());
+        prefixes.forget(None);
+        assert_eq!(prefixes.text.capacity(), 0);
     }
 }

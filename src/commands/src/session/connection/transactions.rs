@@ -2,7 +2,7 @@
 
 use super::{Pipeline, State, op_id};
 use crate::command::{
-    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, place_of, resolve,
+    CommandError, CommandList, CommandSpec, Flags, Locality, Route, SessionOp, locality_of, resolve,
 };
 use crate::op::{Op, Submitted};
 use crate::session::state::Session;
@@ -16,7 +16,7 @@ use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 const SEVERAL_SLOTS: &str = "CROSSSLOT Keys in transaction don't hash to the same slot: tag those that change together, \
                              like {user1}, use a database from 1 to 15, or let transactions run one command after \
                              the other, not atomically, with CONFIG SET split-transactions yes";
-const WATCHED_SLOT: &str = "CROSSSLOT Keys in transaction don't hash to the slot of those that are watched";
+const WATCHED_SLOT: &str = "CROSSSLOT Keys in transaction don't hash to the slot of the watched keys";
 
 /// The error if a command of the transaction works on the whole cluster, where hash tags don't help.
 fn all_slots(name: &str, may_split: bool) -> CommandError {
@@ -38,7 +38,7 @@ pub(super) struct Split {
     commands: CommandList,
     /// The index of the word at which the next command begins.
     at: usize,
-    heard: bool,
+    wants_reply: bool,
 }
 
 fn is_publication(spec: &CommandSpec) -> bool {
@@ -62,11 +62,11 @@ impl Pipeline {
     /// Checks a command of a client that is unauthenticated, in a transaction or a RESP2 subscriber. Returns whether
     /// the command was queued until EXEC.
     #[cold]
-    pub(super) fn hold(
+    pub(super) fn check_or_queue(
         &mut self,
         spec: &CommandSpec,
         args: &[&[u8]],
-        heard: bool,
+        wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<bool, CommandError> {
         self.session.check_access(spec)?;
@@ -74,22 +74,22 @@ impl Pipeline {
             return Ok(false);
         }
         let spread = self.spread(host);
-        let place = if is_publication(spec) {
+        let locality = if is_publication(spec) {
             Locality::Anywhere
         } else if matches!(spec.route, Route::PerPartition(_)) && host.table().level < Level::DATABASES {
-            // A primary of the first release would refuse it, even with a single partition.
-            Locality::Apart
+            // A primary of the first release would refuse this command in a transaction, even with a single partition.
+            Locality::CrossSlot
         } else {
-            place_of(spec, args, spread, &host.table().places)?
+            locality_of(spec, args, spread, &host.table().places)?
         };
-        if let Locality::Slot(slot) = place
+        if let Locality::Slot(slot) = locality
             && let Some(address) = self.redirect(slot.partition(spread.partitions), host)
         {
             return Err(cluster::moved(slot, address));
         }
-        self.session.queue(spec, place, args)?;
+        self.session.queue(spec, locality, args)?;
         ReplyWriter::new(&mut self.scratch, self.session.proto()).simple("QUEUED");
-        self.push_scratch(heard);
+        self.push_scratch(wants_reply);
         Ok(true)
     }
 
@@ -98,28 +98,28 @@ impl Pipeline {
     }
 
     /// EXEC: runs all commands as one operation if their keys are in one slot.
-    pub(super) fn exec(&mut self, heard: bool, host: &mut impl Host) -> Result<(), CommandError> {
-        let Transaction { watched, commands, whereabouts, whole_cluster, flags, .. } =
+    pub(super) fn exec(&mut self, wants_reply: bool, host: &mut impl Host) -> Result<(), CommandError> {
+        let Transaction { watched, commands, route, whole_cluster, flags, .. } =
             transaction::exec(&mut self.session)?;
         let spread = self.spread(host);
         let watched_slot = watched.first().map(|watched| spread.slot(&watched.key));
-        let slot = match (whereabouts, watched_slot) {
+        let slot = match (route, watched_slot) {
             (TransactionRoute::Slot(slot), None) => slot,
             (TransactionRoute::Slot(slot), Some(watched)) if slot == watched => slot,
             (TransactionRoute::Anywhere, Some(watched)) => watched,
             (_, Some(_)) => {
-                let apart = || CommandError::Text(WATCHED_SLOT.to_owned());
-                return Err(whole_cluster.map_or_else(apart, |name| all_slots(name, false)));
+                let cross_slot = || CommandError::Text(WATCHED_SLOT.to_owned());
+                return Err(whole_cluster.map_or_else(cross_slot, |name| all_slots(name, false)));
             }
-            (TransactionRoute::Apart, None) if !host.splits_transactions() => {
-                let apart = || CommandError::Text(SEVERAL_SLOTS.to_owned());
-                return Err(whole_cluster.map_or_else(apart, |name| all_slots(name, true)));
+            (TransactionRoute::CrossSlot, None) if !host.splits_transactions() => {
+                let cross_slot = || CommandError::Text(SEVERAL_SLOTS.to_owned());
+                return Err(whole_cluster.map_or_else(cross_slot, |name| all_slots(name, true)));
             }
-            (TransactionRoute::Apart | TransactionRoute::Anywhere, None) => {
+            (TransactionRoute::CrossSlot | TransactionRoute::Anywhere, None) => {
                 ReplyWriter::new(&mut self.scratch, self.session.proto()).array(commands.len());
-                self.push_scratch(heard);
-                self.split = Some(Box::new(Split { commands, at: 0, heard }));
-                self.go_on(host);
+                self.push_scratch(wants_reply);
+                self.split = Some(Box::new(Split { commands, at: 0, wants_reply }));
+                self.resume_split(host);
                 return Ok(());
             }
         };
@@ -137,18 +137,18 @@ impl Pipeline {
         args.extend(without.as_ref().unwrap_or(&commands).words());
         let spec = resolve(&args)?;
         if without.is_none() {
-            return self.begin_other(spec, &args, heard, host);
+            return self.begin_other(spec, &args, wants_reply, host);
         }
         let partition = slot.partition(host.table().settings.partitions);
         let op = Op::new(spec, partition, spread.map, self.session.proto(), &args);
         match host.backend().submit(op_id(self.next, 0), op, &mut self.scratch) {
             Submitted::Done | Submitted::Failed(_) => {
                 self.scratch = self.publish_all(&commands, &self.scratch, host);
-                self.push_scratch(heard);
+                self.push_scratch(wants_reply);
             }
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;
-                self.push(State::Publishing(bytes, Box::new(commands)), heard);
+                self.push(State::Publishing(bytes, Box::new(commands)), wants_reply);
                 // Later messages must be published after those of this transaction.
                 self.barrier = true;
             }
@@ -189,21 +189,21 @@ impl Pipeline {
     }
 
     /// Begins commands of a split transaction, as far as the limits allow. Returns whether none is left.
-    pub(super) fn go_on(&mut self, host: &mut impl Host) -> bool {
+    pub(super) fn resume_split(&mut self, host: &mut impl Host) -> bool {
         let Some(mut split) = self.split.take() else { return true };
         while self.may_begin() {
-            let Split { commands, at, heard } = &mut *split;
+            let Split { commands, at, wants_reply } = &mut *split;
             let Some(args) = commands.next(at) else { return true };
             let awaited = self.awaited;
             let begun = resolve(&args).and_then(|spec| {
                 self.session.info.command = spec.name;
-                self.begin_other(spec, &args, *heard, host)
+                self.begin_other(spec, &args, *wants_reply, host)
             });
             match begun {
                 Ok(()) => self.end_call(&args, self.awaited == awaited, host),
-                Err(refusal) => {
-                    self.note_refusal(&refusal, false);
-                    self.refuse(&refusal, *heard);
+                Err(error) => {
+                    self.note_command_error(&error, false);
+                    self.refuse(&error, *wants_reply);
                 }
             }
             // No pub/sub message may be sent between the elements of the reply to EXEC.
@@ -213,11 +213,11 @@ impl Pipeline {
         false
     }
 
-    /// WATCH: requests the versions of the keys. Nothing else begins before they are known.
+    /// WATCH: requests the versions of the keys. No later command begins until the versions have arrived.
     pub(super) fn watch(
         &mut self,
         args: &[&[u8]],
-        heard: bool,
+        wants_reply: bool,
         host: &mut impl Host,
     ) -> Result<(), CommandError> {
         transaction::check_watched(args.len() - 1)?;
@@ -225,7 +225,7 @@ impl Pipeline {
         let keys: Vec<&[u8]> = args[1..].iter().filter(|key| !self.session.watches(key)).copied().collect();
         let Some(first) = keys.first() else {
             ReplyWriter::new(&mut self.scratch, self.session.proto()).ok();
-            self.push_scratch(heard);
+            self.push_scratch(wants_reply);
             return Ok(());
         };
         let spread = self.spread(host);
@@ -241,10 +241,10 @@ impl Pipeline {
         match host.backend().submit(op_id(self.next, 0), op, &mut self.scratch) {
             Submitted::Done | Submitted::Failed(_) => {
                 self.scratch = self.session.take_versions(keys.len(), &self.scratch);
-                self.push_scratch(heard);
+                self.push_scratch(wants_reply);
             }
             Submitted::Pending(_) => {
-                self.push(State::Watching(keys.len()), heard);
+                self.push(State::Watching(keys.len()), wants_reply);
                 self.barrier = true;
             }
         }

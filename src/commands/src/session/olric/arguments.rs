@@ -3,7 +3,7 @@
 
 use crate::command::CommandError;
 
-/// The longest key, in bytes: its length is one byte of the binary entry.
+/// The maximum length of a key. Olric's binary entry format stores the length in one byte.
 pub(super) const KEY_BYTES_MAX: usize = 255;
 /// More seconds than this are refused. A Go program can't send more, as its durations end at 292 years.
 const SECONDS_MAX: f64 = 9.2e9;
@@ -68,18 +68,18 @@ impl PutOptions {
     pub fn parse(mut rest: &[&[u8]]) -> Result<PutOptions, CommandError> {
         const EXPIRIES: [&str; 4] = ["EX", "PX", "EXAT", "PXAT"];
         let (mut options, mut times) = (PutOptions::default(), [0; 4]);
-        while let Some((option, behind)) = rest.split_first() {
+        while let Some((option, tail)) = rest.split_first() {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-            rest = behind;
+            rest = tail;
             if is("NX") {
                 options.nx = true;
             } else if is("XX") {
                 options.xx = true;
             } else {
                 let kind = EXPIRIES.iter().position(|name| is(name)).ok_or(CommandError::Syntax)?;
-                let (time, behind) = rest.split_first().ok_or(CommandError::Syntax)?;
+                let (time, tail) = rest.split_first().ok_or(CommandError::Syntax)?;
                 times[kind] = if kind % 2 == 0 { seconds(time)? } else { integer(time)? };
-                rest = behind;
+                rest = tail;
             }
         }
         // Zero means none. If several are given, the first in this order applies.

@@ -45,7 +45,7 @@ pub(super) fn coordinator(node_info: &impl NodeInfo) -> Option<NodeId> {
     leader.or_else(|| by_birth(node_info).first().map(|(member, _)| member.node))
 }
 
-/// CLUSTER.MEMBERS.
+/// Writes the reply to CLUSTER.MEMBERS.
 pub(in crate::session) fn members(node_info: &impl NodeInfo, reply: &mut ReplyWriter<'_>) {
     let (members, coordinator) = (by_birth(node_info), coordinator(node_info));
     reply.array(members.len());
@@ -64,15 +64,15 @@ fn answers(node_info: &impl NodeInfo, node: NodeId) -> bool {
 
 /// The owner to list for a partition: its primary, or another member if the primary doesn't answer these clients.
 fn owner<'f>(node_info: &'f impl NodeInfo, assignment: &Assignment) -> Option<&'f Member> {
-    let copies = [assignment.primary].into_iter().chain(assignment.isr.iter().copied());
-    let mut candidates = copies.chain([node_info.me()]);
+    let replicas = [assignment.primary].into_iter().chain(assignment.isr.iter().copied());
+    let mut candidates = replicas.chain([node_info.me()]);
     let owner = candidates.find(|&node| answers(node_info, node));
     owner
         .and_then(|node| node_info.table().members.get(&node))
         .or_else(|| by_birth(node_info).first().map(|first| first.0))
 }
 
-/// CLUSTER.ROUTINGTABLE.
+/// Writes the reply to CLUSTER.ROUTINGTABLE.
 ///
 /// # Errors
 /// If the node is in no cluster yet: the number of partitions is not known then, and clients ask for it only once.

@@ -10,14 +10,14 @@ use super::work::FOREVER_MS;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Entry {
     pub value: Vec<u8>,
-    /// Its version, a reading of the partition's clock.
+    /// The version of the value, which is a reading of the partition's clock.
     pub version: i64,
-    /// When it expires, in Unix milliseconds; negative for never.
+    /// When the key expires, in Unix milliseconds; negative for never.
     pub expire_at_ms: i64,
 }
 
 impl Entry {
-    /// Encodes it, all numbers big-endian. The last access is always 0.
+    /// Encodes the entry with big-endian numbers. The last access is always 0.
     ///
     /// `key` has at most 255 bytes, and the value fewer than 4 GiB.
     pub fn encode(&self, key: &[u8]) -> Vec<u8> {

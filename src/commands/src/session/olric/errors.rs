@@ -9,7 +9,7 @@ pub(super) const NO_SUCH_LOCK: &str = "NOSUCHLOCK no such lock";
 pub(super) const LOCK_NOT_ACQUIRED: &str = "LOCKNOTACQUIRED lock not acquired";
 /// The error for a read-modify-write command that keeps failing because other clients change the key.
 pub(super) const CONTENDED: &str =
-    "OPERATIONTIMEOUT operation timeout: others change the key all the time; nothing was written";
+    "OPERATIONTIMEOUT operation timeout: other clients keep changing the key; nothing was written";
 
 /// The beginning of a partition's error for a value above the maximum length.
 const VALUE_TOO_LONG: &str = "ERR string exceeds maximum allowed size";

@@ -29,7 +29,7 @@ pub(super) struct Scan {
     expression: Option<Regex>,
     /// Whether the client asks for a replica's keys (`RC`). The reply is then empty, because a replica has the same
     /// keys as the primary.
-    of_backup: bool,
+    is_for_replica: bool,
 }
 
 impl Scan {
@@ -40,17 +40,17 @@ impl Scan {
         let partition = u16::try_from(partition).map_err(|_| invalid(args[1]))?;
         let cursor = number(args[3]).ok_or(CommandError::Cursor)?;
         let (partition, count) = (PartitionId(partition), COUNT_DEFAULT);
-        let mut scan = Scan { partition, cursor, count, expression: None, of_backup: false };
+        let mut scan = Scan { partition, cursor, count, expression: None, is_for_replica: false };
         let mut rest = &args[4..];
-        while let Some((option, behind)) = rest.split_first() {
+        while let Some((option, tail)) = rest.split_first() {
             let is = |name: &str| option.eq_ignore_ascii_case(name.as_bytes());
-            rest = behind;
+            rest = tail;
             if is("RC") {
-                scan.of_backup = true;
+                scan.is_for_replica = true;
                 continue;
             }
-            let (value, behind) = rest.split_first().ok_or(CommandError::Syntax)?;
-            rest = behind;
+            let (value, tail) = rest.split_first().ok_or(CommandError::Syntax)?;
+            rest = tail;
             if is("MATCH") {
                 scan.expression = Some(compile(value)?);
             } else if is("COUNT") {
@@ -78,11 +78,11 @@ impl Scan {
 
     /// The first request to the partition. Replies at once if there can be no keys.
     pub fn begin<'a>(&self, reply: &mut ReplyWriter<'_>) -> Next<'a> {
-        if self.of_backup || self.cursor >> CURSOR_BITS != 0 {
+        if self.is_for_replica || self.cursor >> CURSOR_BITS != 0 {
             write(0, &[], reply);
             return Next::Done;
         }
-        Next::Ask(Words::of("SCAN").number(self.cursor).and(b"COUNT").number(self.count))
+        Next::Send(Words::of("SCAN").number(self.cursor).and(b"COUNT").number(self.count))
     }
 
     /// Takes the partition's reply, `[next cursor, entries visited, keys]`. If the page has no matching keys and the
@@ -128,29 +128,29 @@ fn compile(expression: &[u8]) -> Result<Regex, CommandError> {
         return Err(refuse(&format!("it has more than {EXPRESSION_BYTES_MAX} bytes")));
     }
     let text = std::str::from_utf8(expression).map_err(|_| refuse("invalid UTF-8"))?;
-    let mut builder = RegexBuilder::new(&in_rust(text));
+    let mut builder = RegexBuilder::new(&to_rust_syntax(text));
     builder.size_limit(PROGRAM_BYTES_MAX).dfa_size_limit(PROGRAM_BYTES_MAX);
-    // The last line says what is wrong; those before show where.
+    // Only the last line of the error describes the problem. The earlier lines show its position.
     builder.build().map_err(|error| refuse(error.to_string().lines().last().unwrap_or_default()))
 }
 
-/// Translates an expression from Go's syntax to that of Rust's library, where they differ. In Go's, classes such as
-/// `\w` are ASCII only, `\Q` begins a literal text, and a brace that begins no repetition is literal, as are `[`,
-/// `&&`, `~~` and `--` in brackets.
-fn in_rust(expression: &str) -> String {
+/// Translates an expression from Go's syntax to that of Rust's library, where they differ. In Go, classes such as `\w`
+/// are ASCII only, `\Q` begins a literal text, and a brace that begins no repetition is literal, as are `[`, `&&`, `~~`
+/// and `--` in brackets.
+fn to_rust_syntax(expression: &str) -> String {
     let mut out = String::with_capacity(expression.len());
     let mut rest = expression;
     let mut in_brackets = false;
     while let Some(next) = rest.chars().next() {
-        let behind = &rest[next.len_utf8()..];
+        let tail = &rest[next.len_utf8()..];
         if let Some(quoted) = rest.strip_prefix("\\Q") {
-            let (text, behind) = quoted.split_once("\\E").unwrap_or((quoted, ""));
+            let (text, tail) = quoted.split_once("\\E").unwrap_or((quoted, ""));
             out.push_str(&regex::escape(text));
-            rest = behind;
+            rest = tail;
             continue;
         }
-        if let ('\\', Some(escaped)) = (next, behind.chars().next()) {
-            rest = &behind[escaped.len_utf8()..];
+        if let ('\\', Some(escaped)) = (next, tail.chars().next()) {
+            rest = &tail[escaped.len_utf8()..];
             let class = match escaped.to_ascii_lowercase() {
                 'w' => "word",
                 'd' => "digit",
@@ -166,31 +166,31 @@ fn in_rust(expression: &str) -> String {
                 _ => out.extend(['\\', escaped]),
             }
             // In `\p{Greek}` and `\x{3b1}`, the braces belong to the escape.
-            if let ('p' | 'P' | 'x', Some((name, behind))) = (escaped, rest.split_once('}'))
+            if let ('p' | 'P' | 'x', Some((name, tail))) = (escaped, rest.split_once('}'))
                 && name.starts_with('{')
             {
                 out.push_str(name);
                 out.push('}');
-                rest = behind;
+                rest = tail;
             }
             continue;
         }
-        rest = behind;
+        rest = tail;
         match next {
             '[' if !in_brackets => {
                 in_brackets = true;
                 out.push('[');
                 for first in ['^', ']'] {
-                    if let Some(behind) = rest.strip_prefix(first) {
+                    if let Some(tail) = rest.strip_prefix(first) {
                         out.push_str(if first == ']' { "\\]" } else { "^" });
-                        rest = behind;
+                        rest = tail;
                     }
                 }
             }
             '[' => match rest.strip_prefix(':').and_then(|class| class.split_once(":]")) {
-                Some((class, behind)) => {
+                Some((class, tail)) => {
                     out.push_str(&format!("[:{class}:]"));
-                    rest = behind;
+                    rest = tail;
                 }
                 None => out.push_str("\\["),
             },

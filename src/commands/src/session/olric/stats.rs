@@ -1,7 +1,7 @@
-//! `STATS [CR]`: figures of this node as JSON, under the names that Olric gives them.
+//! `STATS [CR]`: statistics of this node as JSON, under the names that Olric gives them.
 //!
-//! All of Olric's names are there, for programs that look for them. Values without a counterpart here are 0, or null
-//! or empty where that is allowed.
+//! The reply contains every field that Olric reports, because programs may rely on them. Values without a counterpart
+//! here are 0, or null or empty where that is allowed.
 
 use super::arguments::invalid;
 use super::cluster::{birth_ns, by_birth, coordinator, name};
@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 /// take megabytes.
 const MAPS_SHOWN_MAX: usize = 4_096;
 
-/// STATS.
+/// Writes the reply to STATS.
 ///
 /// # Errors
 /// If an argument is unknown.
@@ -37,27 +37,27 @@ pub(in crate::session) fn stats(
     };
     let (mut partitions, mut backups, mut entries) = (Map::new(), Map::new(), 0);
     let mut maps_shown = 0;
-    node_info.holdings(&mut |holding: &LocalReplica<'_>| {
-        let assignment = table.assignment(holding.partition);
-        let copies = assignment.map(|assignment| &assignment.isr[..]).unwrap_or_default();
-        let others = copies.iter().filter(|&&node| node != node_info.me());
-        maps_shown += holding.maps.len();
-        let maps = if maps_shown <= MAPS_SHOWN_MAX { holding.maps } else { &[] };
+    node_info.holdings(&mut |replica: &LocalReplica<'_>| {
+        let assignment = table.assignment(replica.partition);
+        let replicas = assignment.map(|assignment| &assignment.isr[..]).unwrap_or_default();
+        let others = replicas.iter().filter(|&&node| node != node_info.me());
+        maps_shown += replica.maps.len();
+        let maps = if maps_shown <= MAPS_SHOWN_MAX { replica.maps } else { &[] };
         let maps = maps.iter().filter_map(|&(map, length)| {
             let definition = table.maps.get(usize::from(map.0).checked_sub(1)?)?;
             let size = json!({ "allocated": 0, "inuse": 0, "garbage": 0 });
             let map = json!({ "length": length, "slab_info": size, "num_tables": 1 });
             Some((definition.name.clone(), map))
         });
-        entries += holding.keys;
+        entries += replica.keys;
         let shown = json!({
             "previous_owners": null,
-            "backups": if holding.is_primary { others.map(|&node| shown(node)).collect() } else { Value::Null },
-            "length": holding.keys,
+            "backups": if replica.is_primary { others.map(|&node| shown(node)).collect() } else { Value::Null },
+            "length": replica.keys,
             "dmaps": maps.collect::<Map<_, _>>(),
         });
-        let side = if holding.is_primary { &mut partitions } else { &mut backups };
-        side.insert(holding.partition.0.to_string(), shown);
+        let side = if replica.is_primary { &mut partitions } else { &mut backups };
+        side.insert(replica.partition.0.to_string(), shown);
     });
     let members =
         by_birth(node_info).into_iter().map(|(member, _)| (member.node.0.to_string(), shown(member.node)));

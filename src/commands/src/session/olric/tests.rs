@@ -21,7 +21,7 @@ fn script(text: &str) {
     script_on(&mut node, &mut connection, text);
 }
 
-fn ask(node: &mut TestNode, connection: &mut Connection, words: &[&[u8]]) -> Reply {
+fn send(node: &mut TestNode, connection: &mut Connection, words: &[&[u8]]) -> Reply {
     connection.receive(&command(words), node);
     let output = std::mem::take(connection.output());
     let (reply, taken) = Reply::parse(&output, &ReplyLimits::default()).unwrap().expect("a whole reply");
@@ -139,7 +139,7 @@ fn numbers() {
 #[test]
 fn locks() {
     let (mut node, mut connection) = node();
-    let Reply::Simple(token) = ask(&mut node, &mut connection, &[b"DM.LOCK", b"m", b"l", b"0"]) else {
+    let Reply::Simple(token) = send(&mut node, &mut connection, &[b"DM.LOCK", b"m", b"l", b"0"]) else {
         panic!("the lock is free")
     };
     assert!(token.len() == 32 && token.bytes().all(|digit| digit.is_ascii_hexdigit()), "{token}");
@@ -169,16 +169,16 @@ fn locks() {
         ),
     );
     let Reply::Simple(token) =
-        ask(&mut node, &mut connection, &[b"DM.LOCK", b"m", b"l", b"0", b"EX", b"0.2"])
+        send(&mut node, &mut connection, &[b"DM.LOCK", b"m", b"l", b"0", b"EX", b"0.2"])
     else {
         panic!("the lock is free")
     };
     // Its token can be read like a value.
-    let Reply::Bulk(kept) = ask(&mut node, &mut connection, &[b"DM.GET", b"m", b"l"]) else {
+    let Reply::Bulk(kept) = send(&mut node, &mut connection, &[b"DM.GET", b"m", b"l"]) else {
         panic!("a token")
     };
     assert_eq!(kept.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), token);
-    let Reply::Bulk(entry) = ask(&mut node, &mut connection, &[b"DM.GET", b"m", b"l", b"RW"]) else {
+    let Reply::Bulk(entry) = send(&mut node, &mut connection, &[b"DM.GET", b"m", b"l", b"RW"]) else {
         panic!("an entry")
     };
     assert!(entry.starts_with(b"\x01l") && entry.ends_with(&kept));
@@ -201,14 +201,14 @@ fn entries() {
         Reply::Bulk(entry)
     };
     let first = expected(b"v", START_MS + 1_500, 0);
-    assert_eq!(ask(&mut node, &mut connection, &[b"dm.get", b"m", b"k", b"RW"]), first);
-    assert_eq!(ask(&mut node, &mut connection, &[b"dm.getput", b"m", b"k", b"w", b"RW"]), first);
-    assert_eq!(ask(&mut node, &mut connection, &[b"dm.get", b"m", b"k", b"RW"]), expected(b"w", 0, 1));
-    assert_eq!(ask(&mut node, &mut connection, &[b"dm.getput", b"m", b"none", b"w", b"RW"]), Reply::Null);
+    assert_eq!(send(&mut node, &mut connection, &[b"dm.get", b"m", b"k", b"RW"]), first);
+    assert_eq!(send(&mut node, &mut connection, &[b"dm.getput", b"m", b"k", b"w", b"RW"]), first);
+    assert_eq!(send(&mut node, &mut connection, &[b"dm.get", b"m", b"k", b"RW"]), expected(b"w", 0, 1));
+    assert_eq!(send(&mut node, &mut connection, &[b"dm.getput", b"m", b"none", b"w", b"RW"]), Reply::Null);
     // If the value is not the expected one, DM.CAS returns the present entry.
     let swap = |node: &mut TestNode, connection: &mut Connection, words: &[&[u8]]| {
         let words: Vec<&[u8]> = [&b"DM.CAS"[..], b"m", b"k"].iter().chain(words).copied().collect();
-        ask(node, connection, &words)
+        send(node, connection, &words)
     };
     let done = Reply::Array(vec![Reply::Integer(1), Reply::Null]);
     let not_done = |present| Reply::Array(vec![Reply::Integer(0), present]);
@@ -226,13 +226,13 @@ fn long_keys_are_refused_and_long_values_kept() {
     let (mut node, mut connection) = node();
     let (longest, too_long, value) = (vec![b'k'; 255], vec![b'k'; 256], vec![b'v'; 600_000]);
     let ok = Reply::Simple("OK".to_owned());
-    assert_eq!(ask(&mut node, &mut connection, &[b"DM.PUT", b"m", &longest, &value]), ok);
-    assert_eq!(ask(&mut node, &mut connection, &[b"DM.GET", b"m", &longest]), Reply::Bulk(value.clone()));
-    let Reply::Bulk(entry) = ask(&mut node, &mut connection, &[b"DM.GET", b"m", &longest, b"RW"]) else {
+    assert_eq!(send(&mut node, &mut connection, &[b"DM.PUT", b"m", &longest, &value]), ok);
+    assert_eq!(send(&mut node, &mut connection, &[b"DM.GET", b"m", &longest]), Reply::Bulk(value.clone()));
+    let Reply::Bulk(entry) = send(&mut node, &mut connection, &[b"DM.GET", b"m", &longest, b"RW"]) else {
         panic!("an entry")
     };
     assert_eq!((entry[0], &entry[entry.len() - value.len()..]), (255, &value[..]));
-    let refused = ask(&mut node, &mut connection, &[b"DM.PUT", b"m", &too_long, b"v"]);
+    let refused = send(&mut node, &mut connection, &[b"DM.PUT", b"m", &too_long, b"v"]);
     assert_eq!(refused, Reply::Error("KEYTOOLARGE key too large".to_owned()));
     // A value above the connection's limit is skipped before the command is parsed.
     let limits = ConnectionLimits {
@@ -241,7 +241,7 @@ fn long_keys_are_refused_and_long_values_kept() {
     };
     let mut connection = node.connect_with(limits);
     for (name, word) in [("dm.put", "ENTRYTOOLARGE"), ("mset", "ERR")] {
-        let Reply::Error(error) = ask(&mut node, &mut connection, &[name.as_bytes(), b"m", b"k", &value])
+        let Reply::Error(error) = send(&mut node, &mut connection, &[name.as_bytes(), b"m", b"k", &value])
         else {
             panic!("too long")
         };
@@ -331,9 +331,9 @@ fn steps_of_one_command_are_not_overtaken() {
     script_on(&mut node, &mut connection, "DM.PUT m k abc => +OK");
     node.deferring = true;
     connection.receive(b"DM.INCR m k 5\r\n", &mut node);
-    // The partition refuses a value that is not a number, and it is read.
+    // The partition refuses a value that is not a number, so the connection reads the value.
     node.release(0, &mut connection);
-    node.at_once = 1;
+    node.inline = 1;
     other.receive(b"DM.PUT m k 70\r\n", &mut node);
     assert_eq!(sent(&mut other), "+OK");
     // The new value is not overwritten: it is read again, then the sum is written.
@@ -366,7 +366,7 @@ fn commands_of_several_steps_dont_run_in_transactions() {
 #[test]
 fn the_cluster_as_clients_see_it() {
     let (mut node, mut connection) = node();
-    let Reply::Array(members) = ask(&mut node, &mut connection, &[b"cluster.members"]) else {
+    let Reply::Array(members) = send(&mut node, &mut connection, &[b"cluster.members"]) else {
         panic!("members")
     };
     let names: Vec<_> = members
@@ -385,7 +385,7 @@ fn the_cluster_as_clients_see_it() {
         .collect();
     assert_eq!(names.len(), 2);
     assert_eq!(names.iter().filter(|(_, coordinates)| *coordinates == b"true").count(), 1);
-    let Reply::Array(table) = ask(&mut node, &mut connection, &[b"cluster.routingtable"]) else {
+    let Reply::Array(table) = send(&mut node, &mut connection, &[b"cluster.routingtable"]) else {
         panic!("a table")
     };
     let bulk = |text: &str| Reply::Bulk(text.into());
@@ -394,7 +394,7 @@ fn the_cluster_as_clients_see_it() {
         Reply::Array(vec![Reply::Integer(number), Reply::Array(vec![owner]), Reply::Array(vec![backup])])
     };
     assert_eq!(table, (0..16).map(row).collect::<Vec<_>>());
-    let Reply::Bulk(stats) = ask(&mut node, &mut connection, &[b"stats", b"CR"]) else { panic!("a text") };
+    let Reply::Bulk(stats) = send(&mut node, &mut connection, &[b"stats", b"CR"]) else { panic!("a text") };
     let stats: serde_json::Value = serde_json::from_slice(&stats).expect("JSON");
     assert_eq!(stats["member"]["name"], "127.0.0.1:6379");
     assert_eq!(stats["runtime"]["mem_stats"]["Alloc"], 1_536);
@@ -407,13 +407,13 @@ fn the_cluster_as_clients_see_it() {
     );
 }
 
-/// The partition waits for the lock (see `sim::blocking_tests`), while the connection only waits for the partition's
+/// The partition waits for the lock (the simulator tests that), while the connection only waits for the partition's
 /// reply.
 #[test]
 fn nothing_overtakes_a_command_that_waits_for_a_lock() {
     let (mut node, mut holder) = node();
     let mut waiter = node.connect();
-    ask(&mut node, &mut holder, &[b"DM.LOCK", b"m", b"l", b"0", b"PX", b"500"]);
+    send(&mut node, &mut holder, &[b"DM.LOCK", b"m", b"l", b"0", b"PX", b"500"]);
     node.deferring = true;
     waiter.receive(&command(&[b"DM.LOCK", b"m", b"l", b"1"]), &mut node);
     waiter.receive(b"PING\r\n", &mut node);
@@ -424,10 +424,10 @@ fn nothing_overtakes_a_command_that_waits_for_a_lock() {
 
 /// Regression: a lock was never released if its client had disconnected before it was taken.
 #[test]
-fn who_has_gone_gets_no_lock() {
+fn a_disconnected_client_gets_no_lock() {
     let (mut node, mut holder) = node();
     let mut waiter = node.connect();
-    ask(&mut node, &mut holder, &[b"DM.PUT", b"m", b"k", b"v"]);
+    send(&mut node, &mut holder, &[b"DM.PUT", b"m", b"k", b"v"]);
     // The lock is free: it is taken, and the reply is on its way when the client disconnects.
     node.deferring = true;
     waiter.receive(&command(&[b"DM.LOCK", b"m", b"l", b"1"]), &mut node);
@@ -437,16 +437,16 @@ fn who_has_gone_gets_no_lock() {
     assert_eq!(sent(&mut waiter), "-LOCKNOTACQUIRED lock not acquired");
     node.release(0, &mut waiter);
     node.deferring = false;
-    let next = ask(&mut node, &mut holder, &[b"DM.LOCK", b"m", b"l", b"0"]);
+    let next = send(&mut node, &mut holder, &[b"DM.LOCK", b"m", b"l", b"0"]);
     assert!(matches!(next, Reply::Simple(_)), "{next:?}");
 }
 
 #[test]
-fn a_map_is_emptied_no_further_for_who_has_gone() {
+fn destroy_stops_when_its_client_disconnects() {
     let (mut node, mut connection) = node();
     let keys: Vec<String> = (0..100).map(|number| format!("k{number}")).collect();
     for key in &keys {
-        ask(&mut node, &mut connection, &[b"DM.PUT", b"m", key.as_bytes(), b"v"]);
+        send(&mut node, &mut connection, &[b"DM.PUT", b"m", key.as_bytes(), b"v"]);
     }
     connection.receive(b"DM.DESTROY m\r\n", &mut node);
     assert!(connection.runs_long());
@@ -454,7 +454,7 @@ fn a_map_is_emptied_no_further_for_who_has_gone() {
     node.take_turns(&mut connection);
     connection.output().clear();
     let left = keys.iter().filter(|key| {
-        let found = ask(&mut node, &mut connection, &[b"DM.GET", b"m", key.as_bytes()]);
+        let found = send(&mut node, &mut connection, &[b"DM.GET", b"m", key.as_bytes()]);
         matches!(found, Reply::Bulk(_))
     });
     assert!((50..100).contains(&left.count()));

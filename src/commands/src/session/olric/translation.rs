@@ -6,7 +6,7 @@ use super::work::{Next, Work};
 use crate::command::{CommandError, DMapOp, resolve};
 use crate::op::{LargeArgs, Op, Submitted};
 use crate::session::backend::Backend;
-use crate::session::calls::{self, Begun, Command, FanOut};
+use crate::session::calls::{self, Command, Dispatch, FanOut};
 use crate::session::host::OpId;
 use ringdove_core::ids::MapId;
 use ringdove_core::outcome::OpOutcome;
@@ -17,7 +17,7 @@ use ringdove_core::table::{NAME_BYTES_MAX, Table};
 /// changed the key, so each retry means that some other command has succeeded.
 const ROUNDS_MAX: u32 = 2_000;
 /// The encoding of partitions' replies.
-const ASKED: Proto = Proto::Resp2;
+const REQUEST_PROTO: Proto = Proto::Resp2;
 
 /// A command in progress.
 #[derive(Debug)]
@@ -25,9 +25,9 @@ pub(in crate::session) struct Translation {
     work: Work,
     /// How to encode the reply.
     proto: Proto,
-    /// The tickets of its requests follow this one.
+    /// The command's requests get consecutive operation IDs after this ID.
     first: OpId,
-    asked: u32,
+    request_count: u32,
     parts: Option<FanOut>,
 }
 
@@ -64,7 +64,7 @@ pub(in crate::session) fn map_name<'a>(
 }
 
 impl Translation {
-    /// Parses a command. The tickets of its requests follow `first`.
+    /// Parses a command. The operation IDs of its requests follow `first`.
     ///
     /// # Errors
     /// If the arguments are invalid.
@@ -84,17 +84,17 @@ impl Translation {
                 partition.0
             )));
         }
-        Ok(Translation { work, proto, first, asked: 0, parts: None })
+        Ok(Translation { work, proto, first, request_count: 0, parts: None })
     }
 
     /// Whether more requests may follow the first reply.
-    pub fn may_go_on(&self) -> bool {
-        self.work.may_go_on() || self.parts.as_ref().is_some_and(FanOut::has_more)
+    pub fn has_more_steps(&self) -> bool {
+        self.work.has_more_steps() || self.parts.as_ref().is_some_and(FanOut::has_more)
     }
 
     /// Whether later commands must wait until this one is complete.
-    pub fn holds_back(&self) -> bool {
-        self.work.holds_back() || self.parts.as_ref().is_some_and(FanOut::has_more)
+    pub fn is_barrier(&self) -> bool {
+        self.work.is_barrier() || self.parts.as_ref().is_some_and(FanOut::has_more)
     }
 
     /// Whether the command may take long, because it waits for a lock that another client holds or empties a map.
@@ -104,13 +104,19 @@ impl Translation {
 
     /// Cancels the command of a client that has disconnected. `DM.DESTROY` empties no further partitions. `DM.LOCK`
     /// releases the lock if it was already taken, because no client would receive the token.
-    pub fn give_up(&mut self, map: Option<MapId>, args: &[&[u8]], nobody: OpId, backend: &mut impl Backend) {
+    pub fn give_up(
+        &mut self,
+        map: Option<MapId>,
+        args: &[&[u8]],
+        discarded: OpId,
+        backend: &mut impl Backend,
+    ) {
         let (Some(words), Some(map)) = (self.work.give_up(args), map) else { return };
         let (args, mut reply) = (words.args(), Vec::new());
         let Ok(spec) = resolve(&args) else { return };
-        let command = Command { spec, map, proto: ASKED, long: None, args: &args };
-        if let Ok(Begun::One { partition, .. }) = calls::begin(&command, nobody, backend, &mut reply) {
-            backend.submit(nobody, Op::new(spec, partition, map, ASKED, &args), &mut reply);
+        let command = Command { spec, map, proto: REQUEST_PROTO, long: None, args: &args };
+        if let Ok(Dispatch::One { partition, .. }) = calls::begin(&command, discarded, backend, &mut reply) {
+            backend.submit(discarded, Op::new(spec, partition, map, REQUEST_PROTO, &args), &mut reply);
         }
     }
 
@@ -124,7 +130,7 @@ impl Translation {
         out: &mut Vec<u8>,
     ) -> Progress {
         let next = self.work.begin(args, &mut ReplyWriter::new(out, self.proto));
-        self.go_on(next, map, args, long, backend, out)
+        self.resume(next, map, args, long, backend, out)
     }
 
     /// Takes a reply, and sends the next request if there is one.
@@ -148,7 +154,7 @@ impl Translation {
                 self.answered(args, &whole, out)
             }
         };
-        self.go_on(next, map, args, None, backend, out)
+        self.resume(next, map, args, None, backend, out)
     }
 
     fn answered<'a>(&mut self, args: &[&'a [u8]], reply: &[u8], out: &mut Vec<u8>) -> Next<'a> {
@@ -163,7 +169,7 @@ impl Translation {
     }
 
     /// Sends requests as long as there are more and the replies come at once.
-    fn go_on<'a>(
+    fn resume<'a>(
         &mut self,
         mut next: Next<'a>,
         map: MapId,
@@ -175,32 +181,32 @@ impl Translation {
         let mut reply = Vec::new();
         loop {
             let words = match next {
-                Next::Ask(words) => words,
+                Next::Send(words) => words,
                 Next::Sleep(us) => {
                     // Reset the count, because requests after a pause are not a sign of contention on the key.
-                    self.asked = 0;
+                    self.request_count = 0;
                     return Progress::Sleeping(us);
                 }
                 Next::Done => return Progress::Done,
             };
-            if self.asked >= ROUNDS_MAX {
+            if self.request_count >= ROUNDS_MAX {
                 ReplyWriter::new(out, self.proto).error(CONTENDED);
                 return Progress::Done;
             }
-            self.asked += 1;
+            self.request_count += 1;
             reply.clear();
-            match self.ask(&words, map, long, backend, &mut reply) {
+            match self.send(&words, map, long, backend, &mut reply) {
                 Ok(Progress::Done) => next = self.answered(args, &reply, out),
                 Ok(waiting) => return waiting,
-                Err(refusal) => {
-                    errors::write(&refusal.to_string(), &mut ReplyWriter::new(out, self.proto));
+                Err(error) => {
+                    errors::write(&error.to_string(), &mut ReplyWriter::new(out, self.proto));
                     return Progress::Done;
                 }
             }
         }
     }
 
-    fn ask(
+    fn send(
         &mut self,
         words: &Words<'_>,
         map: MapId,
@@ -210,23 +216,23 @@ impl Translation {
     ) -> Result<Progress, CommandError> {
         let args = words.args();
         let spec = resolve(&args)?;
-        let op_id = OpId(self.first.0 + u64::from(self.asked));
+        let op_id = OpId(self.first.0 + u64::from(self.request_count));
         let partition = match self.work.partition() {
             Some(partition) => partition,
             None => {
-                let command = Command { spec, map, proto: ASKED, long, args: &args };
+                let command = Command { spec, map, proto: REQUEST_PROTO, long, args: &args };
                 match calls::begin(&command, op_id, backend, reply)? {
-                    Begun::One { partition, .. } => partition,
-                    Begun::Answered(_) => return Ok(Progress::Done),
-                    Begun::FanOut(parts) => {
+                    Dispatch::One { partition, .. } => partition,
+                    Dispatch::Answered(_) => return Ok(Progress::Done),
+                    Dispatch::FanOut(parts) => {
                         self.parts = Some(parts);
                         return Ok(Progress::Waiting(0));
                     }
-                    Begun::Session(_) => return Err(CommandError::NotForPartitions(spec.name)),
+                    Dispatch::Session(_) => return Err(CommandError::NotForPartitions(spec.name)),
                 }
             }
         };
-        let op = Op { long, ..Op::new(spec, partition, map, ASKED, &args) };
+        let op = Op { long, ..Op::new(spec, partition, map, REQUEST_PROTO, &args) };
         Ok(match backend.submit(op_id, op, reply) {
             Submitted::Done | Submitted::Failed(_) => Progress::Done,
             Submitted::Pending(bytes) => Progress::Waiting(bytes),

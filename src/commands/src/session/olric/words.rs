@@ -17,12 +17,12 @@ impl<'a> Words<'a> {
     }
 
     /// A transaction of the commands that are [added](Words::command). `mode` is that of `RD.EXEC`.
-    pub fn together(mode: &'static str, key: &[u8]) -> Words<'a> {
+    pub fn transaction(mode: &'static str, key: &[u8]) -> Words<'a> {
         Words::of("RD.EXEC").and(mode.as_bytes()).number(Slot::of(key).0).and(b"0")
     }
 
-    /// As [`Words::together`], but none of the commands runs unless the key still has this version.
-    pub fn together_if(mode: &'static str, key: &'a [u8], version: i64) -> Words<'a> {
+    /// As [`Words::transaction`], but none of the commands runs unless the key still has this version.
+    pub fn transaction_if(mode: &'static str, key: &'a [u8], version: i64) -> Words<'a> {
         let words = Words::of("RD.EXEC").and(mode.as_bytes()).number(Slot::of(key).0).and(b"1");
         words.and(key).number(version)
     }

@@ -22,7 +22,7 @@ pub(super) enum Work {
     Put(PutOptions),
     Get {
         raw: bool,
-        of_lock: bool,
+        reads_lock: bool,
     },
     GetPut {
         raw: bool,
@@ -32,7 +32,7 @@ pub(super) enum Work {
     Destroy {
         partition: u16,
         partition_count: u16,
-        is_asked: bool,
+        is_flushing: bool,
     },
     Expire {
         ms: i64,
@@ -40,7 +40,7 @@ pub(super) enum Work {
     Add {
         amount: i64,
         subtracts: bool,
-        step: Adding,
+        step: AddStep,
     },
     AddFloat {
         amount: f64,
@@ -56,7 +56,7 @@ pub(super) enum Work {
         /// How long the partition waits while another client holds the lock.
         wait_ms: i64,
         /// Whether the client has disconnected.
-        is_given_up: bool,
+        is_cancelled: bool,
     },
     Unlock {
         token: Vec<u8>,
@@ -68,11 +68,11 @@ pub(super) enum Work {
     Scan(Box<Scan>),
 }
 
-/// The state of an addition.
+/// The current step of DM.INCR or DM.DECR.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Adding {
+pub(super) enum AddStep {
     /// The partition adds the amount with INCRBY or DECRBY. This is nearly always the only step.
-    There,
+    AtPartition,
     /// The value is not a number, or the sum overflows 64 bits, so this node is reading the value to compute the sum
     /// itself.
     Reading,
@@ -82,8 +82,8 @@ pub(super) enum Adding {
 
 /// The next step after a reply.
 pub(super) enum Next<'a> {
-    /// Send this request, too.
-    Ask(Words<'a>),
+    /// Send this request to the partition.
+    Send(Words<'a>),
     /// Continue after this many microseconds.
     Sleep(u64),
     /// The whole reply is written.
@@ -104,19 +104,19 @@ impl Work {
         }
         Ok(match op {
             DMapOp::Put => Work::Put(PutOptions::parse(&args[4..])?),
-            DMapOp::Get => Work::Get { raw: flag(&args[3..], b"RW")?, of_lock: false },
+            DMapOp::Get => Work::Get { raw: flag(&args[3..], b"RW")?, reads_lock: false },
             DMapOp::GetPut => Work::GetPut { raw: flag(&args[4..], b"RW")? },
             DMapOp::Del => Work::Del,
             // Olric's members use this argument to tell each other to empty their own partitions. Clients have no use
             // for it.
             DMapOp::Destroy if args.len() > 2 => return Err(invalid(args[2])),
-            DMapOp::Destroy => Work::Destroy { partition: 0, partition_count, is_asked: true },
+            DMapOp::Destroy => Work::Destroy { partition: 0, partition_count, is_flushing: true },
             DMapOp::Expire => Work::Expire { ms: arguments::seconds(args[3])? },
             DMapOp::PExpire => Work::Expire { ms: arguments::integer(args[3])? },
             DMapOp::Incr | DMapOp::Decr => Work::Add {
                 amount: arguments::integer(args[3])?,
                 subtracts: op == DMapOp::Decr,
-                step: Adding::There,
+                step: AddStep::AtPartition,
             },
             DMapOp::IncrByFloat => Work::AddFloat { amount: arguments::float(args[3])?, sum: None },
             DMapOp::Cas => {
@@ -152,7 +152,7 @@ impl Work {
         let mut token = [0; 16];
         token[..8].copy_from_slice(&entropy().to_be_bytes());
         token[8..].copy_from_slice(&entropy().to_be_bytes());
-        Ok(Work::Lock { lease_ms: lease(ms), token, wait_ms: wait_ms.max(0), is_given_up: false })
+        Ok(Work::Lock { lease_ms: lease(ms), token, wait_ms: wait_ms.max(0), is_cancelled: false })
     }
 
     /// The partition to send requests to, if the command selects one itself instead of by its key.
@@ -165,13 +165,13 @@ impl Work {
     }
 
     /// Whether more requests may follow the first reply.
-    pub fn may_go_on(&self) -> bool {
-        self.holds_back() || matches!(self, Work::Add { .. } | Work::Lock { .. })
+    pub fn has_more_steps(&self) -> bool {
+        self.is_barrier() || matches!(self, Work::Add { .. } | Work::Lock { .. })
     }
 
     /// Whether later commands of the connection must wait until this command is complete. This is false for `DM.INCR`
     /// and `DM.DECR`, which need several steps so rarely that it is not worth making all of them wait for each other.
-    pub fn holds_back(&self) -> bool {
+    pub fn is_barrier(&self) -> bool {
         let takes_steps =
             matches!(self, Work::AddFloat { .. } | Work::Cas { .. } | Work::Scan(_) | Work::Destroy { .. });
         takes_steps || self.waits_for_lock()
@@ -179,7 +179,7 @@ impl Work {
 
     /// Whether the command may wait for a lock that another client holds.
     fn waits_for_lock(&self) -> bool {
-        matches!(self, Work::Lock { wait_ms: 1.., is_given_up: false, .. })
+        matches!(self, Work::Lock { wait_ms: 1.., is_cancelled: false, .. })
     }
 
     /// Whether the command may take long.
@@ -193,34 +193,34 @@ impl Work {
         if let Work::Destroy { partition, partition_count, .. } = self {
             *partition = *partition_count;
         }
-        let Work::Lock { token, is_given_up, .. } = self else { return None };
-        *is_given_up = true;
+        let Work::Lock { token, is_cancelled, .. } = self else { return None };
+        *is_cancelled = true;
         Some(Words::of("RD.UNLOCK").and(args[KEY]).bytes(token))
     }
 
     /// The first request, if there is one.
     pub fn begin<'a>(&self, args: &[&'a [u8]], reply: &mut ReplyWriter<'_>) -> Next<'a> {
         let key = args.get(KEY).copied().unwrap_or_default();
-        Next::Ask(match self {
+        Next::Send(match self {
             Work::Put(options) => put(key, args[VALUE], options),
             Work::Get { raw: false, .. } => Words::of("GET").and(key),
-            Work::Get { raw: true, .. } => read_entry(Words::together("READ", key), key),
+            Work::Get { raw: true, .. } => read_entry(Words::transaction("READ", key), key),
             Work::GetPut { raw: false } => Words::of("SET").and(key).and(args[VALUE]).and(b"GET"),
             Work::GetPut { raw: true } => {
-                read_entry(Words::together("GROW", key), key).command([b"SET", key, args[VALUE]])
+                read_entry(Words::transaction("GROW", key), key).command([b"SET", key, args[VALUE]])
             }
             Work::Del => args[KEY..].iter().copied().fold(Words::of("DEL"), Words::and),
             Work::Destroy { .. } => Words::of("FLUSHDB"),
             Work::Expire { ms: 0 } => {
-                Words::together("WRITE", key).command([b"PERSIST", key]).command([b"EXISTS", key])
+                Words::transaction("WRITE", key).command([b"PERSIST", key]).command([b"EXISTS", key])
             }
             Work::Expire { ms } => Words::of("PEXPIRE").and(key).number(ms),
             Work::Add { amount, subtracts, .. } => {
                 Words::of(if *subtracts { "DECRBY" } else { "INCRBY" }).and(key).number(amount)
             }
             Work::AddFloat { .. } => Words::of("RD.GETV").and(key),
-            Work::Cas { .. } => read_entry(Words::together("READ", key), key),
-            Work::Lock { is_given_up: true, .. } => {
+            Work::Cas { .. } => read_entry(Words::transaction("READ", key), key),
+            Work::Lock { is_cancelled: true, .. } => {
                 reply.error(LOCK_NOT_ACQUIRED);
                 return Next::Done;
             }
@@ -247,12 +247,12 @@ impl Work {
                 reply.error(if options.nx { KEY_FOUND } else { KEY_NOT_FOUND });
             }
 
-            (Work::Get { of_lock, .. }, answer) if !*of_lock && is_of_lock(&answer) => {
-                *of_lock = true;
-                let words = Words::together("READ", key).command([b"RD.LOCKINFO", key]);
-                return Next::Ask(words.command([b"PEXPIRETIME", key]).command([b"RD.VERSION", key]));
+            (Work::Get { reads_lock, .. }, answer) if !*reads_lock && indicates_lock(&answer) => {
+                *reads_lock = true;
+                let words = Words::transaction("READ", key).command([b"RD.LOCKINFO", key]);
+                return Next::Send(words.command([b"PEXPIRETIME", key]).command([b"RD.VERSION", key]));
             }
-            (Work::Get { raw, of_lock: true }, Reply::Array(parts)) => match lock_of(parts) {
+            (Work::Get { raw, reads_lock: true }, Reply::Array(parts)) => match lock_of(parts) {
                 Ok(Some(entry)) if *raw => reply.bulk(&entry.encode(key)),
                 Ok(Some(entry)) => reply.bulk(&entry.value),
                 Ok(None) => reply.error(KEY_NOT_FOUND),
@@ -275,11 +275,11 @@ impl Work {
             },
 
             (Work::Del, Reply::Integer(count)) => reply.integer(count),
-            (Work::Destroy { partition, partition_count, is_asked }, Reply::Simple(_)) => {
-                *is_asked = !*is_asked;
-                *partition += u16::from(!*is_asked);
+            (Work::Destroy { partition, partition_count, is_flushing }, Reply::Simple(_)) => {
+                *is_flushing = !*is_flushing;
+                *partition += u16::from(!*is_flushing);
                 match *partition < *partition_count {
-                    true if *is_asked => return Next::Ask(Words::of("FLUSHDB")),
+                    true if *is_flushing => return Next::Send(Words::of("FLUSHDB")),
                     true => return Next::Sleep(0),
                     false => reply.ok(),
                 }
@@ -300,7 +300,7 @@ impl Work {
                 return compare_and_swap(args, *expiry, writes, answer, reply);
             }
 
-            (Work::Lock { is_given_up: true, .. }, _) => reply.error(LOCK_NOT_ACQUIRED),
+            (Work::Lock { is_cancelled: true, .. }, _) => reply.error(LOCK_NOT_ACQUIRED),
             (Work::Lock { token, .. }, Reply::Array(_)) => {
                 reply.simple(&token.iter().map(|byte| format!("{byte:02x}")).collect::<String>());
             }
@@ -309,7 +309,7 @@ impl Work {
             (Work::Lock { lease_ms, token, wait_ms, .. }, Reply::Error(error))
                 if error.starts_with("INDOUBT") =>
             {
-                return Next::Ask(lock(key, token, *lease_ms, *wait_ms));
+                return Next::Send(lock(key, token, *lease_ms, *wait_ms));
             }
             (Work::Lock { .. }, answer) if is_held(&answer) => reply.error(LOCK_NOT_ACQUIRED),
 
@@ -402,7 +402,7 @@ fn entry_of(parts: Vec<Reply>) -> Result<Option<Entry>, String> {
 }
 
 /// Whether the reply to a read means that the key holds a lock. Olric's locks are values, which its clients may read.
-fn is_of_lock(answer: &Reply) -> bool {
+fn indicates_lock(answer: &Reply) -> bool {
     let error = match answer {
         Reply::Array(parts) => parts.first(),
         other => Some(other),
@@ -443,36 +443,37 @@ fn add<'a>(
     key: &'a [u8],
     amount: i64,
     subtracts: bool,
-    step: &mut Adding,
+    step: &mut AddStep,
     answer: Reply,
     reply: &mut ReplyWriter<'_>,
 ) -> Next<'a> {
-    let refuses = |error: &str| {
-        let refusals = [CommandError::NotInteger, CommandError::Overflow, CommandError::DecrementOverflow];
-        refusals.iter().any(|refusal| refusal.to_string() == error)
+    let is_number_error = |error: &str| {
+        let number_errors =
+            [CommandError::NotInteger, CommandError::Overflow, CommandError::DecrementOverflow];
+        number_errors.iter().any(|known| known.to_string() == error)
     };
     match (*step, answer) {
-        (Adding::There, Reply::Integer(sum)) => reply.integer(sum),
-        (Adding::There, Reply::Error(error)) if refuses(&error) => {
-            *step = Adding::Reading;
-            return Next::Ask(Words::of("RD.GETV").and(key));
+        (AddStep::AtPartition, Reply::Integer(sum)) => reply.integer(sum),
+        (AddStep::AtPartition, Reply::Error(error)) if is_number_error(&error) => {
+            *step = AddStep::Reading;
+            return Next::Send(Words::of("RD.GETV").and(key));
         }
-        (Adding::Reading, answer @ (Reply::Array(_) | Reply::Null)) => {
+        (AddStep::Reading, answer @ (Reply::Array(_) | Reply::Null)) => {
             let (value, version) = versioned(answer);
             let old = value.map_or(0, |value| arguments::integer(&value).unwrap_or(0));
             let sum = if subtracts { old.wrapping_sub(amount) } else { old.wrapping_add(amount) };
-            *step = Adding::Writing(sum);
-            let words = Words::together_if("GROW", key, version).number(4).and(b"SET").and(key);
-            return Next::Ask(words.number(sum).and(b"KEEPTTL"));
+            *step = AddStep::Writing(sum);
+            let words = Words::transaction_if("GROW", key, version).number(4).and(b"SET").and(key);
+            return Next::Send(words.number(sum).and(b"KEEPTTL"));
         }
-        (Adding::Writing(sum), Reply::Array(parts)) => match parts.first() {
+        (AddStep::Writing(sum), Reply::Array(parts)) => match parts.first() {
             Some(Reply::Error(error)) => errors::write(error, reply),
             _ => reply.integer(sum),
         },
         // Another client has changed the value.
-        (Adding::Writing(_), Reply::Null) => {
-            *step = Adding::Reading;
-            return Next::Ask(Words::of("RD.GETV").and(key));
+        (AddStep::Writing(_), Reply::Null) => {
+            *step = AddStep::Reading;
+            return Next::Send(Words::of("RD.GETV").and(key));
         }
         (_, Reply::Error(error)) => errors::write(&error, reply),
         _ => write_unexpected(reply),
@@ -505,20 +506,20 @@ fn add_float<'a>(
             let old = match value.map(|value| arguments::float(&value)) {
                 None => 0.0,
                 Some(Ok(old)) => old,
-                Some(Err(refusal)) => {
-                    reply.error(&refusal.to_string());
+                Some(Err(known)) => {
+                    reply.error(&known.to_string());
                     return Next::Done;
                 }
             };
             *written = Some(old + amount);
             let words = Words::of("RD.CAS").and(key).number(version);
-            return Next::Ask(words.number(decimal(old + amount)));
+            return Next::Send(words.number(decimal(old + amount)));
         }
         (Some(sum), Reply::Integer(_)) => reply.bulk(decimal(sum).as_bytes()),
         // Another client has changed the value.
         (Some(_), Reply::Null) => {
             *written = None;
-            return Next::Ask(Words::of("RD.GETV").and(key));
+            return Next::Send(Words::of("RD.GETV").and(key));
         }
         (_, Reply::Error(error)) => errors::write(&error, reply),
         _ => write_unexpected(reply),
@@ -559,7 +560,7 @@ fn compare_and_swap<'a>(
             // Another client has changed the value.
             Reply::Null => {
                 *writes = false;
-                return Next::Ask(read_entry(Words::together("READ", key), key));
+                return Next::Send(read_entry(Words::transaction("READ", key), key));
             }
             Reply::Error(error) => errors::write(&error, reply),
             _ => write_unexpected(reply),
@@ -591,7 +592,7 @@ fn compare_and_swap<'a>(
         *writes = true;
         let version = present.map_or(0, |entry| entry.version);
         let set = expiring(Words::of("SET").and(key).and(value), expiry);
-        return Next::Ask(Words::together_if("GROW", key, version).append(set));
+        return Next::Send(Words::transaction_if("GROW", key, version).append(set));
     }
     reply.array(2);
     reply.integer(0);

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 /// Maximum number of different error codes that are counted, so that made-up codes can't fill the memory.
 const ERROR_CODES_MAX: usize = 128;
 
-/// Figures about the calls of one command.
+/// Statistics about the calls of one command.
 #[derive(Clone, Debug, Default)]
-pub struct CommandFigures {
+pub struct CommandStats {
     /// The time from each call to its reply.
     pub durations: Histogram,
     /// The sum of these durations, in microseconds.
@@ -19,32 +19,32 @@ pub struct CommandFigures {
     pub failed: u64,
 }
 
-/// Figures by command.
+/// Statistics by command.
 ///
 /// Commands are looked up by the address of their name, which takes only a few instructions. If the same name exists at
 /// two addresses, it has two entries, which [`Commands::by_name`] adds up.
 #[derive(Debug, Default)]
 pub struct Commands {
     /// A hash table with open addressing. It is empty until the first call.
-    places: Vec<Option<(&'static str, Box<CommandFigures>)>>,
+    buckets: Vec<Option<(&'static str, Box<CommandStats>)>>,
     errors: BTreeMap<Box<str>, u64>,
 }
 
 impl Commands {
     /// The size of the hash table: a power of two, well above the number of commands.
-    const PLACES: usize = 1_024;
+    const BUCKETS: usize = 1_024;
 
-    /// The figures of a command of the command table.
-    pub fn of(&mut self, name: &'static str) -> &mut CommandFigures {
-        if self.places.is_empty() {
-            self.places.resize_with(Commands::PLACES, || None);
+    /// The statistics of a command of the command table.
+    pub fn of(&mut self, name: &'static str) -> &mut CommandStats {
+        if self.buckets.is_empty() {
+            self.buckets.resize_with(Commands::BUCKETS, || None);
         }
         let hash = (name.as_ptr().addr() as u32).wrapping_mul(0x9E37_79B9);
-        let mut at = (hash >> 16) as usize % Commands::PLACES;
-        while self.places[at].as_ref().is_some_and(|(other, _)| !std::ptr::eq(*other, name)) {
-            at = (at + 1) % Commands::PLACES;
+        let mut at = (hash >> 16) as usize % Commands::BUCKETS;
+        while self.buckets[at].as_ref().is_some_and(|(other, _)| !std::ptr::eq(*other, name)) {
+            at = (at + 1) % Commands::BUCKETS;
         }
-        &mut self.places[at].get_or_insert_with(|| (name, Box::default())).1
+        &mut self.buckets[at].get_or_insert_with(|| (name, Box::default())).1
     }
 
     /// Counts an error reply by its code, the first word.
@@ -60,10 +60,10 @@ impl Commands {
     }
 
     /// Commands that were called or refused, by name.
-    pub fn by_name(&self) -> BTreeMap<&'static str, CommandFigures> {
-        let mut found = BTreeMap::<_, CommandFigures>::new();
-        for (name, figures) in self.places.iter().flatten() {
-            found.entry(*name).or_default().add(figures);
+    pub fn by_name(&self) -> BTreeMap<&'static str, CommandStats> {
+        let mut found = BTreeMap::<_, CommandStats>::new();
+        for (name, stats) in self.buckets.iter().flatten() {
+            found.entry(*name).or_default().add(stats);
         }
         found
     }
@@ -74,8 +74,8 @@ impl Commands {
     }
 }
 
-impl CommandFigures {
-    fn add(&mut self, other: &CommandFigures) {
+impl CommandStats {
+    fn add(&mut self, other: &CommandStats) {
         self.durations.merge(&other.durations);
         self.us += other.us;
         self.rejected += other.rejected;

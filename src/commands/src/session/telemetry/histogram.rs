@@ -3,7 +3,7 @@
 /// The base-2 logarithm of the number of buckets per doubling.
 const STEP_BITS: u32 = 3;
 const STEPS: usize = 1 << STEP_BITS;
-/// Longer durations count as this one, in microseconds: 71 minutes.
+/// Durations are capped at this many microseconds, which is about 71 minutes.
 const US_MAX: u64 = u32::MAX as u64;
 const BUCKETS: usize = (32 - STEP_BITS as usize + 1) * STEPS;
 
@@ -55,12 +55,12 @@ impl Histogram {
         self.total
     }
 
-    /// Whether there is none.
+    /// Whether the histogram is empty.
     pub fn is_empty(&self) -> bool {
         self.total == 0
     }
 
-    /// The duration that `percent` percent of them don't exceed; 0 if there are none.
+    /// The duration that `percent` percent of the recorded durations don't exceed; 0 if the histogram is empty.
     pub fn percentile(&self, percent: f64) -> u64 {
         let wanted = (self.total as f64 * percent / 100.0).ceil().max(1.0) as u64;
         let mut seen = 0;

@@ -9,21 +9,21 @@ mod histogram;
 mod rate;
 mod slow_log;
 
-pub use commands::{CommandFigures, Commands};
+pub use commands::{CommandStats, Commands};
 pub use histogram::Histogram;
 use rate::Rate;
 pub use slow_log::{SlowCommand, SlowLog};
-pub(super) use slow_log::{shown, shown_of_resp};
+pub(super) use slow_log::{logged_args, logged_args_of_resp};
 
 use ringdove_core::time::Now;
 use std::cell::{Cell, Ref, RefCell};
 
-/// Figures about the commands of a node's Redis clients.
+/// Statistics about the commands of a node's Redis clients.
 #[derive(Debug)]
 pub struct Telemetry {
     commands: RefCell<Commands>,
     slow: RefCell<SlowLog>,
-    /// Minimum duration of commands in the slow log, in microseconds. If it is negative, none is logged.
+    /// Minimum duration of commands in the slow log, in microseconds. A negative value disables the slow log.
     slower_than_us: Cell<i64>,
     slow_len_max: Cell<usize>,
     /// When the clock was last read for a measurement.
@@ -33,7 +33,7 @@ pub struct Telemetry {
 }
 
 impl Default for Telemetry {
-    /// The limits of Redis: 10 ms and 128 entries.
+    /// Uses Redis's defaults for the slow log: a threshold of 10 ms, and 128 entries.
     fn default() -> Telemetry {
         Telemetry {
             commands: RefCell::default(),
@@ -62,9 +62,9 @@ impl Telemetry {
     #[inline]
     pub fn note_calls(&self, name: &'static str, count: u64, us: u64) {
         let mut commands = self.commands.borrow_mut();
-        let figures = commands.of(name);
-        figures.durations.add(us, count);
-        figures.us += us * count;
+        let stats = commands.of(name);
+        stats.durations.add(us, count);
+        stats.us += us * count;
         self.rate.borrow_mut().add(self.measured_at_us.get(), count);
     }
 
@@ -74,8 +74,8 @@ impl Telemetry {
         let mut commands = self.commands.borrow_mut();
         commands.note_error(text.strip_prefix(b"-").unwrap_or(text));
         if let Some(name) = name {
-            let figures = commands.of(name);
-            *if has_run { &mut figures.failed } else { &mut figures.rejected } += 1;
+            let stats = commands.of(name);
+            *if has_run { &mut stats.failed } else { &mut stats.rejected } += 1;
         }
     }
 
@@ -108,7 +108,7 @@ impl Telemetry {
         self.rate.borrow().per_s(now_us)
     }
 
-    /// Figures by command, and errors.
+    /// Statistics by command, and errors.
     pub fn commands(&self) -> Ref<'_, Commands> {
         self.commands.borrow()
     }
@@ -123,12 +123,12 @@ impl Telemetry {
         self.slow.borrow_mut().shorten(0);
     }
 
-    /// Sets figures and errors to zero; the slow log stays.
+    /// Resets the command statistics and the error counts. The slow log is not cleared.
     pub fn reset(&self) {
         *self.commands.borrow_mut() = Commands::default();
     }
 
-    /// The minimum duration of commands in the slow log, in microseconds. If it is negative, none is logged.
+    /// The minimum duration of commands in the slow log, in microseconds. A negative value disables the slow log.
     pub fn slower_than_us(&self) -> i64 {
         self.slower_than_us.get()
     }

@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_is_recent_counts() {
+    fn only_recent_events_count() {
         let mut rate = Rate::default();
         let begins_us = 1_000_000_000;
         for tick in 0..5_000 {

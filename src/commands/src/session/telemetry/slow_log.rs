@@ -14,11 +14,11 @@ const ARG_BYTES_MAX: usize = 128;
 pub struct SlowCommand {
     /// The entry's sequence number, counted from the start of the node.
     pub id: u64,
-    /// When it began, in seconds since 1970.
+    /// When the command began, in seconds since 1970.
     pub began_s: u64,
-    /// The time until its reply, in microseconds.
+    /// The time until the command's reply, in microseconds.
     pub us: u64,
-    /// Its name and arguments, shortened.
+    /// The command's name and arguments, shortened.
     pub args: Vec<Vec<u8>>,
     /// The client's address.
     pub client: SocketAddr,
@@ -57,12 +57,12 @@ impl SlowLog {
 }
 
 /// A command's name and arguments for the slow log: shortened, and without passwords.
-pub fn shown(args: &[&[u8]]) -> Vec<Vec<u8>> {
-    let is_cut = args.len() > ARGS_MAX;
-    let shown = if is_cut { ARGS_MAX - 1 } else { args.len() };
-    let mut words: Vec<Vec<u8>> = (0..shown).map(|at| word_of(args, at, args[at].len())).collect();
-    if is_cut {
-        words.push(format!("... ({} more arguments)", args.len() - shown).into_bytes());
+pub fn logged_args(args: &[&[u8]]) -> Vec<Vec<u8>> {
+    let is_truncated = args.len() > ARGS_MAX;
+    let shown_count = if is_truncated { ARGS_MAX - 1 } else { args.len() };
+    let mut words: Vec<Vec<u8>> = (0..shown_count).map(|at| word_of(args, at, args[at].len())).collect();
+    if is_truncated {
+        words.push(format!("... ({} more arguments)", args.len() - shown_count).into_bytes());
     }
     words
 }
@@ -73,19 +73,19 @@ fn word_of(args: &[&[u8]], at: usize, len: usize) -> Vec<u8> {
         return b"(redacted)".to_vec();
     }
     let arg = args[at];
-    let mut shown = arg[..arg.len().min(ARG_BYTES_MAX)].to_vec();
-    if len > shown.len() {
-        shown.extend_from_slice(format!("... ({} more bytes)", len - shown.len()).as_bytes());
+    let mut word = arg[..arg.len().min(ARG_BYTES_MAX)].to_vec();
+    if len > word.len() {
+        word.extend_from_slice(format!("... ({} more bytes)", len - word.len()).as_bytes());
     }
-    shown
+    word
 }
 
-/// Like [`shown`], for a command of which only the first RESP bytes were kept.
-pub fn shown_of_resp(text: &[u8]) -> Vec<Vec<u8>> {
+/// Like [`logged_args`], for a command of which only the first RESP bytes were kept.
+pub fn logged_args_of_resp(text: &[u8]) -> Vec<Vec<u8>> {
     let (mut rest, mut args, mut words) = (text, Vec::new(), Vec::new());
     let Some(count) = take_number(&mut rest, b'*') else { return words };
-    let shown = if count > ARGS_MAX { ARGS_MAX - 1 } else { count };
-    while words.len() < shown
+    let shown_count = if count > ARGS_MAX { ARGS_MAX - 1 } else { count };
+    while words.len() < shown_count
         && let Some(len) = take_number(&mut rest, b'$')
     {
         args.push(&rest[..len.min(rest.len())]);
@@ -116,12 +116,12 @@ mod tests {
             args.iter().map(|arg| format!("${}\r\n{}\r\n", arg.len(), arg.escape_ascii())).collect();
         let text =
             |words: Vec<Vec<u8>>| words.into_iter().map(|word| String::from_utf8(word).unwrap()).collect();
-        let shown: Vec<String> = text(shown(&args));
+        let logged: Vec<String> = text(logged_args(&args));
         assert_eq!(
-            shown,
-            text(shown_of_resp(format!("*{}\r\n{resp}", args.len()).as_bytes())) as Vec<String>
+            logged,
+            text(logged_args_of_resp(format!("*{}\r\n{resp}", args.len()).as_bytes())) as Vec<String>
         );
-        shown
+        logged
     }
 
     #[test]
@@ -133,10 +133,10 @@ mod tests {
         assert_eq!((many.len(), &*many[31]), (32, "... (9 more arguments)"));
         assert_eq!(words(&["x"; 32].join(" ")).len(), 32);
         assert_eq!(
-            shown_of_resp(b"*3\r\n$3\r\nSET\r\n$9\r\nabc"),
+            logged_args_of_resp(b"*3\r\n$3\r\nSET\r\n$9\r\nabc"),
             [&b"SET"[..], b"abc... (6 more bytes)", b"... (1 more arguments)"]
         );
-        assert!(shown_of_resp(b"PING\r\n").is_empty());
+        assert!(logged_args_of_resp(b"PING\r\n").is_empty());
     }
 
     #[test]
@@ -151,9 +151,9 @@ mod tests {
             "CONFIG SET tls-key-file-pass hush",
             "ACL SETUSER a on >hush",
         ] {
-            let shown = words(command);
-            assert!(!shown.iter().any(|word| word.contains("hush")), "{command}: {shown:?}");
-            assert_eq!(shown.len(), command.split(' ').count());
+            let logged = words(command);
+            assert!(!logged.iter().any(|word| word.contains("hush")), "{command}: {logged:?}");
+            assert_eq!(logged.len(), command.split(' ').count());
         }
         assert_eq!(words("CONFIG SET maxmemory 7"), ["CONFIG", "SET", "maxmemory", "7"]);
         assert_eq!(words("HELLO 3 SETNAME me"), ["HELLO", "3", "SETNAME", "me"]);
