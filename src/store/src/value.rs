@@ -10,8 +10,6 @@ pub mod collection;
 pub mod hash;
 pub mod list;
 pub mod lock;
-#[cfg(feature = "testing")]
-pub mod sample;
 pub mod set;
 pub mod sorted_set;
 pub mod string;
@@ -85,9 +83,6 @@ kinds! {
     List = 4 in list,
     /// A sorted set: members with scores.
     SortedSet = 5 in sorted_set,
-    #[cfg(feature = "testing")]
-    /// Only in tests: a kind that no command knows.
-    Sample = 7 in sample,
 }
 
 impl EntryKind {
