@@ -195,7 +195,7 @@ fn operate(arguments: &Arguments) -> ExitCode {
 fn build() -> bool {
     let Some(cargo) = std::env::var_os("CARGO") else { return true };
     let mut command = Command::new(cargo);
-    command.args(["build", "--quiet", "--bin", "ringdove"]);
+    command.args(["build", "--quiet", "--features", "chaos", "--bin", "ringdove"]);
     if !cfg!(debug_assertions) {
         command.arg("--release");
     }

@@ -11,18 +11,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 /// Shorter than mimalloc's own delay, so that the background thread does the work before any other thread would.
 const RETURN_PERIOD: Duration = Duration::from_millis(600);
 
-#[allow(unsafe_code, reason = "the crate `mimalloc` links this function, but has no wrapper for it")]
-// SAFETY: The declaration matches `mimalloc.h`. Any thread may call the function at any time, and it touches no memory
-// that is in use.
-unsafe extern "C" {
-    safe fn mi_collect(force: bool);
-}
-
 /// Returns all free memory to the system.
 fn return_free_memory() {
-    // `mi_collect` does nothing on a thread that has never allocated.
+    // `collect` does nothing on a thread that has never allocated.
     drop(std::hint::black_box(Box::new(0u8)));
-    mi_collect(true);
+    mimalloc::collect(true);
 }
 
 /// Starts the background thread. If it cannot be started, mimalloc returns memory by itself.

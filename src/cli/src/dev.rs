@@ -25,7 +25,6 @@ pub struct DevArgs {
 }
 
 pub fn run(args: DevArgs) -> Outcome {
-    crate::allocator::start_returning_memory();
     console::with_queued_output(|| block_on(cluster(args)))
 }
 

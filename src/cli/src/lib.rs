@@ -2,12 +2,9 @@
 //!
 //! Start with [`run`], which parses the arguments and calls a subcommand. `node` runs a node, and `client` connects the
 //! subcommands that talk to a running cluster.
-//!
-//! This crate sets the global allocator, so only the `ringdove` program may link it.
-#![deny(unsafe_code)]
+#![forbid(unsafe_code)]
 
 mod accept_loss;
-mod allocator;
 mod backup;
 mod bench;
 mod certs;
@@ -94,8 +91,14 @@ impl fmt::Display for Failure {
 type Outcome = Result<ExitCode, Failure>;
 
 /// Parses the command line and runs it.
-pub fn run() -> ExitCode {
-    let outcome = match Cli::try_parse().unwrap_or_else(|refusal| usage::refuse(refusal)).command {
+///
+/// `before_serving` is called first if the subcommand runs nodes. The program uses it to set up its allocator.
+pub fn run(before_serving: fn()) -> ExitCode {
+    let command = Cli::try_parse().unwrap_or_else(|error| usage::refuse(error)).command;
+    if matches!(command, None | Some(Command::Node(_) | Command::Dev(_))) {
+        before_serving();
+    }
+    let outcome = match command {
         None => node::run(node::NodeArgs::default()),
         Some(Command::Node(args)) => node::run(*args),
         Some(Command::Dev(args)) => dev::run(args),

@@ -58,7 +58,6 @@ Examples:
       join the cluster of 10.0.0.1 from another machine, as a cache of 4 GiB";
 
 pub fn run(args: NodeArgs) -> Outcome {
-    crate::allocator::start_returning_memory();
     console::with_queued_output(|| start(args))
 }
 
