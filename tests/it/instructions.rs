@@ -18,8 +18,8 @@ const TOLERANCE: f64 = 0.10;
 /// The environment variable with the name of the [`workload`] to run.
 const WORKLOAD: &str = "RINGDOVE_WORKLOAD";
 
-/// Instructions per command in the profile of tests, in batches of 64: from the bytes of a read to those
-/// of the reply; and from a frame of records to the frame of their ack.
+/// Instructions per command in the test profile, in batches of 64. A command is counted from its request bytes to its
+/// reply bytes. "apply" is counted at a replica, from a frame of records to the frame that acknowledges them.
 const NOTED: [(&str, f64); 4] =
     [("GET", 2_569.0), ("SET", 3_817.0), ("replicated SET", 6_880.0), ("apply", 3_820.0)];
 

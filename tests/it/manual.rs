@@ -13,7 +13,7 @@ use std::process::Command;
 
 /// Programs in the commands that `manual/programs.sh` stands in for.
 const PROGRAMS: [&str; 6] = ["ringdove", "redis-cli", "curl", "cargo", "docker", "kubectl"];
-/// Set this to write the table of settings anew.
+/// If this environment variable is set, the test regenerates the table of settings.
 const RECORD: &str = "RINGDOVE_RECORD";
 
 fn root() -> &'static Path {
@@ -24,8 +24,8 @@ fn read(page: &Path) -> String {
     fs::read_to_string(page).unwrap_or_else(|error| panic!("{}: {error}", page.display()))
 }
 
-/// All pages for readers.
-fn pages() -> Vec<PathBuf> {
+/// The paths of all pages of the manual.
+pub fn pages() -> Vec<PathBuf> {
     let directories =
         ["", "docs", "certs", "examples/deploy", ".fuzz"].map(|directory| root().join(directory));
     let files = directories.iter().flat_map(|directory| fs::read_dir(directory).expect("a directory"));
@@ -41,7 +41,7 @@ fn blocks(text: &str) -> Vec<&str> {
     text.split("\n```").skip(1).step_by(2).filter_map(|block| block.strip_prefix("sh\n")).collect()
 }
 
-/// A command as a test runs it: what it prints has to be what stands behind it in quotes.
+/// If a command ends with a comment in quotes, adds a check that the command prints that text.
 fn checked(line: &str) -> String {
     let expected =
         line.rsplit_once("# \"").and_then(|(command, rest)| Some((command, rest.strip_suffix('"')?)));
@@ -56,8 +56,8 @@ fn checked(line: &str) -> String {
     }
 }
 
-/// Runs all commands of a page in one shell, in a network of its own. `cluster`: on three nodes, as the README starts
-/// them; else the nodes of a block end with it.
+/// Runs all commands of a page in one shell, in its own network namespace. If `cluster` is true, the commands run against
+/// the three nodes that the README starts. Otherwise, the nodes that a block starts are killed after that block.
 fn run(page: &str, cluster: bool) {
     let text = read(&root().join(page));
     let blocks = blocks(&text);
@@ -73,7 +73,7 @@ fn run(page: &str, cluster: bool) {
         script += "\n";
     }
     for block in blocks {
-        // What CI does is no part of what CI does.
+        // This test runs in CI, so it must not start CI again.
         for line in block.lines().filter(|line| !line.contains(".ci/run")) {
             script += &checked(line);
             script += "\n";
@@ -228,7 +228,7 @@ fn settings_are_listed() {
 
 #[test]
 fn messages_are_listed() {
-    let source = read(&root().join("src/engine/message.rs"));
+    let source = read(&root().join("src/engine/src/message.rs"));
     let (_, body) = source.split_once("pub enum Message<'a> {").expect("the messages");
     let (body, _) = body.split_once("\n}").expect("their end");
     let variants = body.lines().filter_map(|line| line.strip_prefix("    "));

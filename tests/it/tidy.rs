@@ -66,12 +66,12 @@ fn read(file: &Path) -> String {
     fs::read_to_string(root().join(file)).expect("a text")
 }
 
-/// A line's code: without its comment. A `//` within a string cuts too much, which harms nothing here.
+/// Removes the comment from a line. A `//` inside a string also counts as a comment, which is harmless for these tests.
 fn code(line: &str) -> &str {
     line.split("//").next().unwrap_or_default()
 }
 
-/// The impure words of a text, with their lines.
+/// The words from `IMPURE` that appear in `text`, each with its line number.
 fn impurities(text: &str) -> Vec<(usize, &'static str)> {
     let mut found = Vec::new();
     for (number, line) in text.lines().enumerate() {
@@ -92,12 +92,12 @@ fn impurities(text: &str) -> Vec<(usize, &'static str)> {
 #[test]
 fn the_engine_is_pure() {
     let mut found = Vec::new();
-    for file in rust_files("src/engine") {
+    for file in ["src/core", "src/store", "src/commands", "src/engine"].into_iter().flat_map(rust_files) {
         found.extend(
             impurities(&read(&file)).iter().map(|(line, word)| format!("{}:{line}: {word}", file.display())),
         );
     }
-    assert!(found.is_empty(), "time, entropy and I/O are the drivers':\n{}", found.join("\n"));
+    assert!(found.is_empty(), "only the drivers may use clocks, entropy and I/O:\n{}", found.join("\n"));
 }
 
 #[test]
@@ -108,17 +108,44 @@ fn impurities_are_found() {
     assert_eq!(impurities("/// A tokio task drives it.\nlet instant_ms = 3; InstantMs::new()"), []);
 }
 
+/// Each crate, with the crates that it may depend on. ARCHITECTURE.md shows the same layers.
+const LAYERS: [(&str, &[&str]); 8] = [
+    ("core", &[]),
+    ("store", &["core"]),
+    ("commands", &["core", "store"]),
+    ("engine", &["core", "store", "commands"]),
+    ("sim", &["core", "store", "commands", "engine"]),
+    ("client", &["core"]),
+    ("server", &["core", "store", "commands", "engine", "client"]),
+    ("cli", &["core", "store", "commands", "engine", "client", "server"]),
+];
+
 #[test]
-fn drivers_and_the_simulator_do_not_know_each_other() {
-    for (directory, other) in
-        [("src/drivers", "sim::"), ("src/sim", "drivers::"), ("src/engine", "drivers::")]
-    {
-        for file in rust_files(directory) {
-            let text = read(&file);
-            let line = text.lines().position(|line| code(line).contains(&format!("crate::{other}")));
-            assert_eq!(line, None, "{} uses {other}", file.display());
+fn crates_depend_only_on_lower_layers() {
+    for (layer, allowed) in LAYERS {
+        let manifest: toml::Table = read(Path::new(&format!("src/{layer}/Cargo.toml"))).parse().unwrap();
+        let names = manifest["dependencies"].as_table().unwrap().keys();
+        for used in names.filter_map(|name| name.strip_prefix("ringdove-")) {
+            assert!(allowed.contains(&used), "{layer} depends on {used}");
         }
     }
+}
+
+#[test]
+fn source_files_that_are_cited_exist() {
+    let sources: Vec<PathBuf> =
+        ["src", "tests", "benches", "examples", ".fuzz"].into_iter().flat_map(rust_files).collect();
+    let mut missing = Vec::new();
+    for file in sources.iter().chain(&crate::manual::pages()) {
+        let text = read(file);
+        let is_path = |word: &&str| word.ends_with(".rs") && !word.contains(char::is_whitespace);
+        for cited in text.split('`').filter(is_path) {
+            if !sources.iter().any(|source| source.ends_with(cited)) {
+                missing.push(format!("{}: {cited}", file.display()));
+            }
+        }
+    }
+    assert!(missing.is_empty(), "{missing:#?}");
 }
 
 #[test]

@@ -65,7 +65,8 @@ cargo)
   for kind in test bench example; do
     for target in $(sed -n "s/.*--$kind \([a-z_]*\).*/\1/p" <<<"$*"); do
       folder=$([ "$kind" = bench ] && echo benches || echo "${kind}s")
-      [ -e "$PROJECT/$folder/$target.rs" ] || [ -e "$PROJECT/$folder/$target/main.rs" ] || fail "there is no $kind $target"
+      [ -e "$PROJECT/$folder/$target.rs" ] || [ -e "$PROJECT/$folder/$target/main.rs" ] ||
+        [ -e "$PROJECT/src/sim/$folder/$target/main.rs" ] || fail "there is no $kind $target"
     done
   done
   if [ "$*" = run ] || [ "$*" = 'run --release' ]; then
