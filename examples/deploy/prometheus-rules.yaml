@@ -16,7 +16,7 @@ groups:
         for: 15s
         labels: { severity: page }
         annotations:
-          summary: "{{ $value }} partitions have lost all complete copies; their keys can't be read or written"
+          summary: "{{ $value }} partitions have lost all complete replicas; their keys can't be read or written"
           action: Restart the nodes that held them, at the same addresses. If they are gone for good, see `ringdove accept-loss --help`.
       - alert: RingdoveNoMajority
         expr: ringdove_has_majority == 0
@@ -48,13 +48,13 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $value }} members are down"
-          action: Restart them, or start others in their place. Their partitions have new copies unless an alert says otherwise.
+          action: Restart them, or start others in their place. Their partitions have new replicas unless an alert says otherwise.
       - alert: RingdoveCopiesMissing
         expr: max(ringdove_under_replicated_partitions) > 0
         for: 15m
         labels: { severity: ticket }
         annotations:
-          summary: "{{ $value }} partitions have had too few copies for 15 minutes"
+          summary: "{{ $value }} partitions have had too few replicas for 15 minutes"
           action: There may be too few nodes, or too little memory on them.
       - alert: RingdoveMemoryFull
         expr: ringdove_memory_bytes / (ringdove_memory_writable_bytes > 0) > 0.85
@@ -62,13 +62,13 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: "{{ $labels.instance }} has filled {{ $value | humanizePercentage }} of the memory for new writes"
-          action: Add nodes, or raise --max-memory, a part of which is kept for the copies of a lost node. With `allkeys-lru` a full cache is as it should be.
+          action: Add nodes, or raise --max-memory, a part of which is kept for the replicas of a lost node. With `allkeys-lru` a full cache is as it should be.
       - alert: RingdoveDataFolderFaulty
         expr: ringdove_journal_faulty > 0
         labels: { severity: page }
         annotations:
           summary: The data directory of {{ $labels.instance }} is full or deleted, or can't be written
-          action: "`ringdove status` says which. Free room on its disk, or check the disk and start the node again."
+          action: "`ringdove status` says which. Free space on its disk, or check the disk and start the node again."
       - alert: RingdoveDiskFillsUp
         expr: >-
           ringdove_disk_free_bytes / ringdove_disk_bytes < 0.1
@@ -77,7 +77,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The disk with the data directory of {{ $labels.instance }} is almost full, or will be within 6 hours
-          action: Free some room, or give the node a larger disk. When it is full, writes that need room are refused.
+          action: Free some space, or give the node a larger disk. When it is full, writes that need space are refused.
       - alert: RingdoveDiskSlow
         expr: ringdove_journal_unsynced_seconds > 2 unless on (instance) ringdove_journal_info{sync="no"}
         for: 1m
@@ -99,7 +99,7 @@ groups:
         labels: { severity: ticket }
         annotations:
           summary: The journal of {{ $labels.instance }} has {{ $value | humanize1024 }}B, more than three times its live data
-          action: "`ringdove status` says whether compaction is under way. It needs room on the disk, and a disk that keeps up with the writes."
+          action: "`ringdove status` says whether compaction is under way. It needs space on the disk, and a disk that keeps up with the writes."
       - alert: RingdoveCertificateExpires
         expr: ringdove_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: ticket }
