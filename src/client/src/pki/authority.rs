@@ -131,7 +131,7 @@ fn subject_key_id(certificate: &[u8]) -> Option<&[u8]> {
     let (&[outer, 0x04, inner], rest) = certificate[at + EXTENSION.len()..].split_first_chunk::<3>()? else {
         return None;
     };
-    (outer == inner + 2 && inner < 0x7e).then_some(rest)?.get(..usize::from(inner))
+    (inner < 0x7e && outer == inner + 2).then_some(rest)?.get(..usize::from(inner))
 }
 
 fn authority_params() -> CertificateParams {
@@ -155,6 +155,11 @@ fn backdated(now: SystemTime) -> SystemTime {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_key_id_with_an_impossible_length_is_ignored() {
+        assert_eq!(subject_key_id(&[0x06, 0x03, 0x55, 0x1d, 0x0e, 0x04, 0x01, 0x04, 0xff]), None);
+    }
 
     #[test]
     fn one_seed_is_one_authority() {
