@@ -39,23 +39,23 @@ pub struct Traits {
 
 /// Defines the kinds: for each, its number in entries and records, and the file with its `TRAITS`.
 macro_rules! kinds {
-    ($($(#[cfg($when:meta)])? #[doc = $doc:literal] $name:ident = $number:literal in $file:ident,)*) => {
+    ($(#[doc = $doc:literal] $name:ident = $number:literal in $file:ident,)*) => {
         /// The kind of a value.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[repr(u8)]
         pub enum EntryKind {
-            $($(#[cfg($when)])? #[doc = $doc] $name = $number,)*
+            $(#[doc = $doc] $name = $number,)*
         }
 
         impl EntryKind {
             /// All kinds.
-            pub(crate) const ALL: &[EntryKind] = &[$($(#[cfg($when)])? EntryKind::$name,)*];
+            pub(crate) const ALL: &[EntryKind] = &[$(EntryKind::$name,)*];
 
             /// The kind with this number; `None` if there is none.
             #[inline]
             pub fn from_u8(number: u8) -> Option<EntryKind> {
                 match number {
-                    $($(#[cfg($when)])? $number => Some(EntryKind::$name),)*
+                    $($number => Some(EntryKind::$name),)*
                     _ => None,
                 }
             }
@@ -63,7 +63,7 @@ macro_rules! kinds {
             #[inline]
             fn traits(self) -> &'static Traits {
                 match self {
-                    $($(#[cfg($when)])? EntryKind::$name => &$file::TRAITS,)*
+                    $(EntryKind::$name => &$file::TRAITS,)*
                 }
             }
         }
