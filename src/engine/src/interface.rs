@@ -3,6 +3,10 @@
 //! The engine passes each input to the [`Node`] or to the [lane](crate::lane) that holds the affected partition, and
 //! carries values between the node and the lanes. Most of its methods are in `interface/`, with one topic per file.
 //!
+//! Work that involves both the node and the lanes keeps its state in the engine's other parts: `TableInstaller`,
+//! `TickSchedule`, `JournalState`, `PendingSeals`, `Outages` and `Databases`. Each part has private fields, and
+//! receives the lanes or the node's state as arguments.
+//!
 //! Drivers and the simulator call it in this order: any number of inputs ([`Engine::frame`], [`Engine::submit`], …),
 //! then [`Engine::flush`], then [`Engine::poll`] until it returns `None`. They must call [`Engine::tick`] no later than
 //! [`Engine::next_wake_us`]. The `now` of an input must be read *after* that input was received, because the lease
@@ -14,6 +18,8 @@ mod databases;
 mod discarded_data;
 mod follow_up;
 mod frames;
+mod installer;
+mod journal_state;
 mod messages;
 mod persistence;
 mod prefetch;
@@ -21,19 +27,21 @@ mod queries;
 mod requests;
 mod restart;
 mod routing;
+mod schedule;
 mod seals;
 mod tables;
 mod timers;
 
 use crate::config::EngineConfig;
-use crate::journal::{Compaction, Position, Replay};
 use crate::lane::{Lane, LaneState, Lanes, Parked};
 use crate::membership::{GossipId, MembershipConfig};
-use crate::node::Node;
+use crate::node::{Databases, Node, Outages, send_build};
 use crate::partition::Partition;
 use crate::partition::primary::{Executed, ReplyTo};
 use bytes::Bytes;
 pub use discarded_data::DiscardedData;
+use installer::TableInstaller;
+use journal_state::JournalState;
 pub use restart::Arrival;
 use ringdove_commands::op::{Op, OwnedOp, ReplyBytes, Submitted};
 use ringdove_core::frame::Class;
@@ -43,9 +51,10 @@ use ringdove_core::pubsub::Delivery;
 use ringdove_core::quorum::Leadership;
 use ringdove_core::table::{Member, Table, TableEntry};
 use ringdove_core::time::Now;
+use schedule::TickSchedule;
+use seals::PendingSeals;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use tables::Installation;
 
 /// An action for the driver.
 #[derive(Debug)]
@@ -90,35 +99,28 @@ pub enum Output {
 
 /// The engine of one node.
 pub struct Engine {
+    /// Everything that concerns the whole process, such as links and membership.
     node: Node,
+    /// The partitions and their data.
     lanes: Lanes,
-    /// A partition table that not all lanes have yet.
-    installing: Option<Installation>,
-    tick_us: u64,
-    last_slow_us: u64,
-    /// The state replayed from the journal. It exists from the start of the replay until its replicas have been moved
-    /// into the partitions.
-    replay: Option<Box<Replay>>,
-    compaction: Compaction,
-    /// Describes data that this node has discarded, until the driver fetches it in order to set the journal aside.
-    discarded_data: Option<DiscardedData>,
-    /// Replicas that were received from other nodes and written to the journal, but are not synced yet. Each item has
-    /// the journal position before the last write, the partition, and the snapshot attempt that built the replica.
-    written: Vec<(Position, PartitionId, u64)>,
-    /// The offset of the cluster's time from the machine's wall clock, as last written to the journal.
-    journaled_ahead_ms: i64,
-    /// True if the last check found no work due before the next slow tick.
-    at_rest: bool,
+    /// The partition table that some lanes don't have yet.
+    installer: TableInstaller,
+    /// When the next tick is due.
+    schedule: TickSchedule,
+    /// The replay and the compaction of the journal.
+    journal_state: JournalState,
+    /// The seals that wait for a lease to expire.
+    seals: PendingSeals,
+    /// The partitions that this node cannot serve, and for how long.
+    outages: Outages,
+    /// The sizes of the databases that this node is the primary of.
+    databases: Databases,
     /// A reusable buffer for the replies of forwarded and parked operations.
     scratch: Vec<u8>,
 }
 
 const CANNOT_WAIT: &str =
     "ERR No command can wait for a key until all nodes of the cluster run ringdove 0.1.1 or later";
-const TICK_US: u64 = 20_000;
-const SLOW_TICK_US: u64 = 100_000;
-/// Time between two ticks of a node that is alone and idle.
-const REST_TICK_US: u64 = 250_000;
 
 impl Engine {
     /// A node that knows no other node. `member` is its own description; `entropy` determines its random choices.
@@ -126,15 +128,12 @@ impl Engine {
         Engine {
             lanes: Lanes::new(member.node, config, entropy),
             node: Node::new(member, config, membership, entropy),
-            installing: None,
-            tick_us: 0,
-            last_slow_us: 0,
-            replay: None,
-            compaction: Compaction::default(),
-            discarded_data: None,
-            written: Vec::new(),
-            journaled_ahead_ms: 0,
-            at_rest: false,
+            installer: TableInstaller::default(),
+            schedule: TickSchedule::default(),
+            journal_state: JournalState::default(),
+            seals: PendingSeals::default(),
+            outages: Outages::default(),
+            databases: Databases::default(),
             scratch: Vec::new(),
         }
     }
@@ -144,15 +143,15 @@ impl Engine {
     /// Updates the lanes' view of the node (`NodeView`) and of its peers, if either has changed.
     #[inline(always)]
     fn inform(&mut self) {
-        if self.node.has_news || self.node.peers.has_news() {
+        if self.node.view.is_changed() || self.node.peers.has_news() {
             self.inform_now();
         }
     }
 
     #[inline(never)]
     fn inform_now(&mut self) {
-        let Node { view, peers, has_news, .. } = &mut self.node;
-        if std::mem::take(has_news) {
+        let Node { view, peers, .. } = &mut self.node;
+        if view.take_changed() {
             self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.learn(view));
         }
         let (news, leader, epochs_version) = (peers.take_news(), peers.leader, peers.epochs_version());
@@ -172,11 +171,17 @@ impl Engine {
         Some((partition, lane))
     }
 
-    /// Returns all lanes, after updating their facts and their time.
-    fn lanes(&mut self) -> &mut Lanes {
+    /// Updates the view and the time of all lanes.
+    #[inline]
+    fn update_lanes(&mut self) {
         self.inform();
         let now = self.node.view.now;
         self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.now = now);
+    }
+
+    /// Returns all lanes, after updating their view and their time.
+    fn lanes(&mut self) -> &mut Lanes {
+        self.update_lanes();
         &mut self.lanes
     }
 
@@ -204,23 +209,23 @@ impl Engine {
 
     /// The link to a peer came up.
     pub fn link_up(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         // Any output that is still queued in the lanes was meant for the previous link.
         self.collect_all();
         let node = &mut self.node;
         if node.peers.get(peer).is_some() {
-            node.may_have_missed();
+            node.pubsub.notify_possible_gap(&mut node.queues);
         }
         // The peer is alive, even if another process was found at its address: two nodes may report the same address.
-        node.replaced.remove(&peer);
+        node.addresses.clear_replaced(peer);
         node.peers.link_up(peer, now.mono_us);
         node.peers.met(peer, quic);
-        node.announce(peer);
-        node.tell_build(peer);
-        node.ask_time(peer);
+        node.directories.announce(&mut node.peers, peer);
+        send_build(&node.view, &mut node.peers, peer);
+        node.clock.request_time(&node.view, &mut node.peers, peer);
         node.controller.link(now, peer, true);
-        if node.settled_incarnation().0 == 0 || incarnation > node.view.table.incarnation {
-            node.pull_table(peer);
+        if node.joining.settled_incarnation(&node.view).0 == 0 || incarnation > node.view.table.incarnation {
+            node.queues.pull_table(peer);
         }
         node.membership.link_live(peer, now.mono_us);
         if !node.membership.is_alive(peer) {
@@ -229,15 +234,14 @@ impl Engine {
         for lane in self.lanes().lanes_mut() {
             lane.each(|partition, state| partition.relinked(state, peer));
         }
-        self.node.last_join_us = 0;
-        let parked = self.node.router.parked_partitions();
-        self.node.runnable.extend(parked);
+        self.node.joining.request_soon();
+        self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
         self.settle();
     }
 
     /// The link to a peer was lost.
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         self.collect_all();
         self.node.link_down(now, peer);
         for lane in self.lanes().lanes_mut() {
@@ -246,13 +250,13 @@ impl Engine {
         self.node.router.drop_held(peer);
         self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Node(node, _) if node == peer));
         self.node.unanswered(peer);
-        self.node.tick_publications();
+        self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
         self.settle();
     }
 
     /// A gossip datagram.
     pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         self.node.peers.heard(from, now.mono_us);
         self.node.membership.datagram(now, from, bytes);
         self.node.drain_membership();
@@ -261,7 +265,7 @@ impl Engine {
 
     /// The Raft log applied an entry, or started from a partition table.
     pub fn table_committed(&mut self, now: Now, table: Arc<Table>) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         self.finish_installing();
         if !self.node.takes_committed(&table) {
             return;
@@ -270,7 +274,9 @@ impl Engine {
         let incarnation = table.incarnation;
         self.install(table.clone());
         // A leader that enters an incarnation has just started its controller with this table.
-        if self.node.leading && [before.incarnation, self.node.view.table.incarnation] == [incarnation; 2] {
+        if self.node.voting.is_leader()
+            && [before.incarnation, self.node.view.table.incarnation] == [incarnation; 2]
+        {
             // This must happen before the controller's next decision, even if some lanes don't have the table yet.
             self.node.drop_outdated_joins(before.level, table.level);
             self.node.controller.table_applied(now, table.clone());
@@ -281,7 +287,7 @@ impl Engine {
 
     /// The Raft leader and the voters, as this node's Raft instance reports them.
     pub fn leadership(&mut self, now: Now, leadership: Leadership) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         // A new leader must start from the latest table, which it will not receive again.
         self.finish_installing();
         self.node.leadership(now, leadership);
@@ -295,7 +301,7 @@ impl Engine {
     /// later as [`Output::Complete`].
     #[inline(always)]
     pub fn submit(&mut self, now: Now, request_id: RequestId, op: &Op<'_>, out: &mut Vec<u8>) -> Submitted {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         let mut deadline_us = self.node.view.next_deadline_us();
         let wait_us = op.wait_us();
         if wait_us > 0 {
@@ -343,7 +349,7 @@ impl Engine {
     /// Cancels the blocked operations (such as `BLPOP`) of the connection `sink`, whose client is gone. This includes
     /// operations that were forwarded to other nodes.
     pub fn stop_waiting(&mut self, now: Now, sink: u64) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Local(request_id) if request_id.sink == sink));
         self.settle();
     }
@@ -358,18 +364,16 @@ impl Engine {
 
     /// The time at which [`Engine::tick`] must be called next, at the latest.
     pub fn next_wake_us(&self) -> u64 {
-        self.tick_us + if self.at_rest { REST_TICK_US } else { TICK_US }
+        self.schedule.next_wake_us()
     }
 
     /// Runs the timers that are due.
     pub fn tick(&mut self, now: Now) {
-        self.node.view.now = now;
-        self.tick_us = now.mono_us;
-        // A change of the Raft leader alone does not set `has_news`, so each tick sets it to update the lanes.
-        self.node.has_news = true;
-        if self.node.started_us == 0 {
-            self.node.started_us = now.mono_us;
-        }
+        self.node.view.set_now(now);
+        let is_slow = self.schedule.begin_tick(now);
+        // A change of the Raft leader alone does not mark the view as changed, so each tick updates the lanes.
+        self.node.view.mark_changed();
+        self.node.process.record_tick(now);
         self.node.membership.tick(now);
         self.node.drain_membership();
         self.node.peers.expire_batches(now.mono_us);
@@ -378,15 +382,14 @@ impl Engine {
         self.journal_notes();
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick());
         self.node.tick_parked();
-        self.node.tick_publications();
-        if self.node.leading {
+        self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
+        if self.node.voting.is_leader() {
             if self.node.controller.awaits_answers() {
                 self.node.ask_who_answers(now);
             }
             self.node.controller.tick(now);
         }
-        if now.mono_us >= self.last_slow_us + SLOW_TICK_US {
-            self.last_slow_us = now.mono_us;
+        if is_slow {
             self.tick_slow(now);
         }
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick_expiry());
@@ -409,7 +412,7 @@ impl Engine {
     /// because a single input can open the window for hundreds of chunks, and client requests would have to wait for
     /// all of them.
     pub fn send_chunk(&mut self, now: Now) -> bool {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         let was_due = self.has_chunk_due(now) && self.lanes().lanes_mut().iter_mut().any(Lane::send_chunk);
         if was_due {
             self.settle();
@@ -424,7 +427,7 @@ impl Engine {
 
     /// Replicates the executed writes and assembles the frames that may be sent.
     pub fn flush(&mut self, now: Now) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.flush());
         self.settle();
         if self.node.view.config.keeps_journal {
@@ -440,7 +443,7 @@ impl Engine {
         if let Some((request_id, reply)) = replies.find_map(|replies| replies.pop_front()) {
             return Some(Output::Complete(request_id, reply));
         }
-        self.node.poll()
+        self.node.queues.poll(&mut self.node.peers)
     }
 }
 

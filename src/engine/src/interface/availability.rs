@@ -15,14 +15,14 @@ impl Engine {
         let looked_at: Vec<PartitionId> = match node.reaches_all() {
             // If all members are reachable, a partition can only be unavailable if it has parked operations or was
             // unavailable before.
-            true => node.outages.partitions().chain(node.router.parked_partitions()).collect(),
+            true => self.outages.partitions().chain(node.router.parked_partitions()).collect(),
             false => node.view.table.partition_ids().collect(),
         };
-        // This call updates the lanes' facts, on which `obstacle` depends.
-        self.lanes();
+        // `obstacle` depends on the lanes' view of the node.
+        self.update_lanes();
         let unserved = looked_at.iter().filter_map(|&id| Some((id, self.obstacle(id)?)));
         let unserved: Vec<(PartitionId, Unavailable)> = unserved.collect();
-        self.node.outages.look(self.node.view.now.mono_us, unserved);
+        self.outages.look(self.node.view.now.mono_us, unserved);
         for id in looked_at {
             let gives_up = self.given_up(id) == Some(Unavailable::NoPrimary);
             if let Some((partition, _)) = self.enter(id) {
@@ -35,15 +35,15 @@ impl Engine {
     /// outages are forgotten, and their operations are parked again instead of being refused.
     pub(super) fn expect_service(&mut self) {
         let node = &mut self.node;
-        node.live_members_changed();
+        node.view.live_members_changed(&node.peers);
         let table = &node.view.table;
-        node.outages.retain(|id| table.assignment(id).is_some_and(|held| !table.is_live(held.primary)));
+        self.outages.retain(|id| table.assignment(id).is_some_and(|held| !table.is_live(held.primary)));
         self.look_for_outages();
     }
 
     /// The reason why operations on a partition can't be served, as far as this node can tell.
     fn obstacle(&self, id: PartitionId) -> Option<Unavailable> {
-        let NodeView { me, ref table, .. } = self.node.view;
+        let NodeView { me, ref table, .. } = *self.node.view;
         let assignment = table.assignment(id)?;
         let primary = assignment.primary;
         if assignment.epoch > Epoch(0) && primary == me {
@@ -58,8 +58,8 @@ impl Engine {
     /// for at least the operation timeout.
     pub(super) fn given_up(&self, id: PartitionId) -> Option<Unavailable> {
         let reason = self.obstacle(id)?;
-        let NodeView { config, .. } = &self.node.view;
-        let is_long = self.node.outages.lasted_us(id, reason) >= self.node.view.present_timeout_us();
+        let NodeView { config, .. } = &*self.node.view;
+        let is_long = self.outages.lasted_us(id, reason) >= self.node.view.present_timeout_us();
         (is_long && !config.mutation.is(Mutant::WaitForEachRequest)).then_some(reason)
     }
 }

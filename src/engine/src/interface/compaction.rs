@@ -3,7 +3,6 @@
 
 use super::Engine;
 use crate::journal::compaction::Turn;
-use crate::journal::{Compaction, Position};
 use crate::message::Message;
 use ringdove_core::ids::NodeId;
 
@@ -16,7 +15,7 @@ const FULL_FOR_US: u64 = 2_000_000;
 impl Engine {
     /// The partitions, in the order in which compaction rewrites them if the driver calls [`Engine::turn_to_oldest`].
     pub fn compaction_turns(&self) -> Vec<Turn> {
-        self.compaction.turns(self.lanes.iter().map(|partition| match &partition.replica {
+        self.journal_state.compaction().turns(self.lanes.iter().map(|partition| match &partition.replica {
             Some(replica) => (replica.shard.bytes() + PARTITION_BYTES, replica.is_saved),
             None => (0, true),
         }))
@@ -25,29 +24,20 @@ impl Engine {
     /// Makes [`Engine::rewrite`] continue with the partition that needs the oldest segments, unless it is in the middle of
     /// another one. Returns false if there are no partitions.
     pub fn turn_to_oldest(&mut self) -> bool {
-        if self.lanes.is_empty() {
-            return false;
-        }
-        if self.compaction.partitions() != self.lanes.len() {
-            // The node has joined its first cluster, or one with another number of partitions.
-            self.compaction = Compaction::new(vec![Position::default(); self.lanes.len()]);
-        }
-        self.compaction.turn_to_oldest();
-        true
+        self.journal_state.turn_to_oldest(&self.lanes)
     }
 
     /// The number of bytes that compaction has written for its current partition. They would be written again after a
     /// restart.
     pub fn compacted_of_partition(&self) -> u64 {
-        self.compaction.done_bytes()
+        self.journal_state.compaction().done_bytes()
     }
 
     /// Sets whether the disk is full. While it is full, only commands that need no space are executed, both by this
     /// node and by the primaries of this node's replicas.
     pub fn set_disk_full(&mut self, is_full: bool) {
         if self.node.view.is_disk_full != is_full {
-            self.node.view.is_disk_full = is_full;
-            self.node.has_news = true;
+            self.node.view.edit().is_disk_full = is_full;
             self.tell_disk_full();
         }
     }
@@ -61,12 +51,11 @@ impl Engine {
 
     /// Handles another node's report on whether its disk is full.
     pub(super) fn told_disk_full(&mut self, from: NodeId, is_full: bool) {
-        let view = &mut self.node.view;
+        let view = self.node.view.edit();
         view.full_disks.retain(|(node, _)| *node != from);
         if is_full {
             view.full_disks.push((from, view.now.mono_us + FULL_FOR_US));
         }
-        self.node.has_news = true;
     }
 
     /// Repeats the report that this node's disk is full, and expires the reports that other nodes have not repeated.
@@ -74,17 +63,13 @@ impl Engine {
         if self.node.view.is_disk_full {
             self.tell_disk_full();
         }
-        let view = &mut self.node.view;
-        let (before, now_us) = (view.full_disks.len(), view.now.mono_us);
-        view.full_disks.retain(|(_, until_us)| *until_us > now_us);
-        self.node.has_news |= view.full_disks.len() != before;
+        self.node.view.expire_full_disks();
     }
 
     /// Sets the length of the longest write for which the disk has room; `None` if it has room for any.
     pub fn set_disk_room(&mut self, bytes: Option<u64>) {
         if self.node.view.disk_room_bytes != bytes {
-            self.node.view.disk_room_bytes = bytes;
-            self.node.has_news = true;
+            self.node.view.edit().disk_room_bytes = bytes;
         }
     }
 }

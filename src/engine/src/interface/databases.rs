@@ -43,9 +43,9 @@ fn expiring_in(shard: &Shard, arena: &Arena, map: MapId) -> u64 {
 impl Engine {
     /// Measures the databases in the partitions that this node is the primary of, if a measurement is due.
     pub(super) fn look_at_databases(&mut self) {
-        if self.node.measures_databases() {
+        if self.databases.take_measurement_due(&self.node.view) {
             let led = self.led_databases();
-            self.node.update_databases(led);
+            self.databases.update(&mut self.node.view, &mut self.node.peers, led);
         }
     }
 
@@ -118,7 +118,7 @@ impl Engine {
 
     /// The sizes of the databases that this node is the primary of. For database 0, only this node's share is counted.
     pub fn own_databases(&self) -> &[DatabaseLoad] {
-        self.node.databases()
+        self.databases.reported()
     }
 
     /// The sizes of all databases that have keys, as last reported by their primaries. A database that is stored in a

@@ -22,7 +22,7 @@ impl Engine {
     /// it writes the [unwritten](Engine::unwritten) items, because those items delete the data from the journal.
     #[inline]
     pub fn take_discarded_data(&mut self) -> Option<DiscardedData> {
-        self.discarded_data.take()
+        self.journal_state.take_discarded_data()
     }
 
     /// Notes that the replicas on this node are about to be dropped for those of the incarnation `next`.
@@ -30,7 +30,7 @@ impl Engine {
         let replicas = self.lanes.iter().filter_map(|partition| partition.replica.as_ref());
         let keys: u64 = replicas.map(|replica| replica.shard.len() as u64).sum();
         if keys > 0 {
-            self.discarded_data = Some(DiscardedData { former, next, keys, reason });
+            self.journal_state.record_discarded(DiscardedData { former, next, keys, reason });
         }
     }
 }

@@ -17,9 +17,8 @@ impl Engine {
             self.node.send_reports();
             self.drain_controller();
             self.collect();
-            let runnable = std::mem::take(&mut self.node.runnable);
-            let to_retry = std::mem::take(&mut self.node.to_retry);
-            if runnable.is_empty() && to_retry.is_empty() && self.node.reports.is_empty() {
+            let (runnable, to_retry) = self.node.queues.take_operations();
+            if runnable.is_empty() && to_retry.is_empty() && !self.node.queues.has_reports() {
                 break;
             }
             for parked in to_retry {
@@ -49,9 +48,7 @@ impl Engine {
     fn drain_controller(&mut self) {
         while let Some(output) = self.node.controller.poll() {
             match output {
-                ControllerOutput::Propose(entry) => {
-                    self.node.outputs.push_back(super::Output::Propose(entry))
-                }
+                ControllerOutput::Propose(entry) => self.node.queues.emit(super::Output::Propose(entry)),
                 ControllerOutput::Send { to, order } if to == self.node.view.me => self.order(to, order),
                 ControllerOutput::Send { to, order } => {
                     let term = self.node.peers.term;

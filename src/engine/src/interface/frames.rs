@@ -15,7 +15,7 @@ impl Engine {
     /// Handles a frame from a peer. Malformed frames, and most messages from another incarnation, are counted and
     /// dropped.
     pub fn frame(&mut self, now: Now, from: NodeId, frame: &Bytes) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         let Some((incarnation, mut rest)) = message::open(frame) else {
             self.node.stats.frames_broken += 1;
             return;
@@ -88,8 +88,10 @@ impl Engine {
                 self.node.peers.runs_for(from, self.node.view.now.mono_us, load.uptime_s);
             }
             self.node.stats.refused.incarnation += 1;
-            if incarnation > self.node.view.table.incarnation || self.node.is_provisional() {
-                self.node.pull_table(from);
+            if incarnation > self.node.view.table.incarnation
+                || self.node.joining.is_provisional(&self.node.view)
+            {
+                self.node.queues.pull_table(from);
             }
             return;
         }
@@ -103,7 +105,7 @@ impl Engine {
                     return;
                 }
                 if head.table_version > self.node.view.table.version {
-                    self.node.pull_table(from);
+                    self.node.queues.pull_table(from);
                 }
                 if let Some(load) = &head.load
                     && self.node.peers.get(from).is_some_and(|peer| peer.load.bytes != load.bytes)

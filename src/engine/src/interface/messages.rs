@@ -63,13 +63,24 @@ impl Engine {
             }
             Message::ForwardReply { id, outcome, reply } => self.node.forward_reply(from, id, outcome, reply),
             Message::Publish { number, sharded, channel, payload } => {
-                self.node.published(from, number, &Publication { sharded, channel, payload });
+                self.node.pubsub.handle_publish(
+                    &mut self.node.peers,
+                    &mut self.node.queues,
+                    &mut self.node.stats,
+                    from,
+                    number,
+                    &Publication { sharded, channel, payload },
+                );
             }
             Message::Events { number, missed, events } => self.node.notified(from, number, missed, events),
             Message::Databases(databases) => self.node.peers.told_databases(from, databases),
-            Message::Published { number, receivers } => {
-                self.node.publication_answered(from, number, receivers)
-            }
+            Message::Published { number, receivers } => self.node.pubsub.handle_answer(
+                &mut self.node.queues,
+                &mut self.node.stats,
+                from,
+                number,
+                receivers,
+            ),
             Message::Table(table) => self.table_received(from, *table),
             Message::TableStep(step) => self.table_step(from, step),
             Message::TablePull { incarnation, version }
@@ -78,9 +89,11 @@ impl Engine {
             {
                 self.node.peers.send_control(from, &Message::Table(Box::new((*table).clone())));
             }
-            Message::TimePull { asked_us } => self.node.tell_time(from, asked_us),
+            Message::TimePull { asked_us } => {
+                self.node.clock.send_time(&self.node.view, &mut self.node.peers, from, asked_us)
+            }
             Message::Time { asked_us, incarnation, wall_ms } => {
-                let asked = self.node.time.told(now.mono_us, from, asked_us, incarnation, wall_ms);
+                let asked = self.node.clock.handle_answer(now.mono_us, from, asked_us, incarnation, wall_ms);
                 self.node.stats.refused.unasked += u64::from(!asked);
             }
             // A node speaks only for itself, but members may relay.
@@ -90,25 +103,32 @@ impl Engine {
             Message::Report { from: reporter, relayed, .. } if !self.node.speaks(from, reporter, relayed) => {
                 self.node.stats.refused.sender += 1;
             }
-            Message::Returned(returned) => self.node.told_processes(from, *returned),
+            Message::Returned(returned) => self.node.directories.handle_returned(
+                &self.node.view,
+                &mut self.node.peers,
+                &mut self.node.controller,
+                &mut self.node.queues,
+                from,
+                *returned,
+            ),
             Message::ProposeIncarnation { asked_us, incarnation, agreed: false } => {
                 if self.node.incarnation_proposed(from, asked_us, incarnation) {
                     self.journal_promise();
                 }
             }
             Message::ProposeIncarnation { asked_us, incarnation, agreed: true } => {
-                self.node.accepted_incarnation(from, asked_us, incarnation);
+                self.node.recovery.record_consent(&self.node.view, from, asked_us, incarnation);
             }
             Message::Store(news) => self.store_news(from, news),
             Message::DiskFull(is_full) => self.told_disk_full(from, is_full),
-            Message::DiskLate(is_late) => self.node.told_disk_late(from, is_late),
+            Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
                 self.node.peers.builds.told(from, version, holds_level);
             }
             // The joining node's build is too old for this cluster, and its link is about to be closed.
             Message::Join { ref member, .. } if self.node.is_outdated(member.node) => {}
             Message::Join { member, relayed } => {
-                if self.node.leading {
+                if self.node.voting.is_leader() {
                     self.node.controller.join(now, *member);
                 } else if !relayed && let Some(leader) = self.node.peers.leader {
                     self.node.peers.send_control(leader, &Message::Join { member, relayed: true });
@@ -122,7 +142,7 @@ impl Engine {
                 }
             }
             Message::Report { from: reporter, report, relayed } => {
-                if self.node.leading {
+                if self.node.voting.is_leader() {
                     self.node.count_report(reporter, &report);
                     self.node.controller.report(now, reporter, *report);
                 } else if !relayed && let Some(leader) = self.node.peers.leader {
@@ -130,7 +150,7 @@ impl Engine {
                     self.node.peers.send_control(leader, &report);
                 }
             }
-            Message::Sealed(sealed) if self.node.leading => {
+            Message::Sealed(sealed) if self.node.voting.is_leader() => {
                 self.node.controller.sealed(now, from, sealed);
             }
             // Ignore `Sealed` if this node is no longer the leader, and `TablePull` if there is no newer table to send

@@ -26,7 +26,7 @@ impl Engine {
     }
     /// This node's description of itself.
     pub fn member(&self) -> &Member {
-        &self.node.member
+        self.node.process.member()
     }
     /// The current partition table of this node. Its incarnation is 0 until the node is part of a cluster.
     pub fn table(&self) -> &Arc<Table> {
@@ -34,7 +34,7 @@ impl Engine {
     }
     /// The incarnation that is announced to other nodes: 0 while this node would abandon its cluster for theirs.
     pub fn settled_incarnation(&self) -> Incarnation {
-        self.node.settled_incarnation()
+        self.node.joining.settled_incarnation(&self.node.view)
     }
     /// The other nodes.
     pub fn peers(&self) -> &Peers {
@@ -59,19 +59,19 @@ impl Engine {
     }
     /// Whether this node is the Raft leader.
     pub fn is_leading(&self) -> bool {
-        self.node.leading
+        self.node.voting.is_leader()
     }
     /// The id under which this node takes part in Raft.
     pub fn voter(&self) -> VoterId {
-        self.node.voter()
+        self.node.voting.voter()
     }
     /// The Raft voters, identified by the members that hold their voter ids.
     pub fn voters(&self) -> Voters {
-        self.node.voters()
+        self.node.voting.voters(&self.node.view)
     }
     /// The process that receives the Raft messages for `voter`. Only this process may send messages as that voter.
     pub fn process_of(&self, voter: VoterId) -> NodeId {
-        self.node.process_of(voter)
+        self.node.voting.process_of(&self.node.view, &self.node.peers, &self.node.directories, voter)
     }
     /// The lanes, which hold this node's partitions.
     pub fn partitions(&self) -> &Lanes {
@@ -141,11 +141,11 @@ impl Engine {
     /// Whether a Raft leader can commit entries. This stays true for a short time without a leader, to allow for an
     /// election.
     pub fn can_decide(&self) -> bool {
-        self.node.can_decide()
+        self.node.quorum.can_decide(&self.node.view)
     }
     /// Whether a link to this peer is to be kept.
     pub fn maintains(&self, peer: NodeId) -> bool {
-        self.node.maintained.contains_key(&peer)
+        self.node.addresses.maintains(peer)
     }
     /// Whether to accept a link with a node of this incarnation. Nodes of two established clusters don't link with each
     /// other. The exception is a member that was away when an operator accepted its loss.
@@ -154,23 +154,23 @@ impl Engine {
     }
     /// The subscriptions at this node.
     pub fn registry(&self) -> &Registry {
-        self.node.registry()
+        self.node.pubsub.registry()
     }
     /// Number of publications that other nodes have not answered yet.
     pub fn publications(&self) -> usize {
-        self.node.publications()
+        self.node.pubsub.publications()
     }
     /// The cluster's settings, with the replica counts that were last requested through this node.
     pub fn settings(&self) -> ClusterSettings {
-        self.node.settings()
+        self.node.requests.settings(&self.node.view)
     }
     /// Returns `reading` with the wall clock replaced by the cluster's time. Unlike `clocks`, this changes no state.
     pub fn cluster_now(&self, reading: Now) -> Now {
-        self.node.cluster_now(reading)
+        self.node.clock.cluster_now(reading)
     }
     /// True if this node uses a cluster's time instead of the machine's wall clock.
     pub fn has_cluster_time(&self) -> bool {
-        self.node.has_cluster_time()
+        self.node.clock.has_cluster_time()
     }
     /// The reason why a node whose build supports levels up to `level_max` cannot be in this cluster, if there is one.
     /// `incarnation` is that node's incarnation. Returns `None` if this node would still abandon its own cluster for
@@ -189,7 +189,7 @@ impl Engine {
     }
     /// The reason why this node is in no cluster yet, or in one that doesn't serve yet.
     pub fn waits_for(&self) -> Option<Reason> {
-        self.node.waits_for()
+        self.node.joining.waits_for(&self.node.view, &self.node.peers, self.node.voting.is_leader())
     }
     /// Human-readable names of the members that this node waits for after a restart with its data directory.
     pub fn missing_members(&self) -> Vec<String> {
@@ -197,7 +197,7 @@ impl Engine {
     }
     /// Whether this node was asked to leave and has not left yet.
     pub fn is_leaving(&self) -> bool {
-        self.node.is_leaving()
+        self.node.departure.is_leaving()
     }
     /// The number of partitions that are still assigned to this node. It shows the progress of leaving.
     pub fn held(&self) -> usize {
@@ -206,14 +206,15 @@ impl Engine {
     /// The data that would be lost with this node, because no other member that is up and not leaving has a complete
     /// replica.
     pub fn unreplicated(&self) -> UnreplicatedData {
-        unreplicated(&self.node, &self.lanes)
+        unreplicated(&self.node.view, &self.node.peers, &self.node.membership, &self.lanes)
     }
 
     /// Whether every replica that this node should hold is in sync. Just after a cluster has restarted, this is also
     /// false while any partition is offline, because that partition may still be waiting for its replicas.
     pub fn is_ready(&self) -> bool {
         let (me, table) = (self.me(), self.table());
-        let may_wait = self.node.has_just_entered() && table.partition_ids().any(|id| table.is_dead(id));
+        let may_wait = self.node.joining.has_just_entered(&self.node.view)
+            && table.partition_ids().any(|id| table.is_dead(id));
         table.incarnation.0 != 0
             && !may_wait
             && table.is_live(me)
@@ -232,12 +233,19 @@ impl Engine {
     }
 
     fn awaits_member(&self, held: &Assignment) -> bool {
-        held.eligible.iter().any(|former| self.node.is_away(former.node))
+        held.eligible.iter().any(|former| {
+            self.node.directories.is_away(
+                &self.node.view,
+                &self.node.peers,
+                &self.node.controller,
+                former.node,
+            )
+        })
     }
 
     /// Whether some lanes don't have the newest table yet.
     pub fn is_installing(&self) -> bool {
-        self.installing.is_some()
+        self.installer.table().is_some()
     }
 
     /// Whether this node's table is at least this version, for tests and pages.

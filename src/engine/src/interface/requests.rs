@@ -19,8 +19,7 @@ use ringdove_core::time::Now;
 impl Engine {
     /// Changes limits and timeouts at run time.
     pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
-        change(&mut self.node.view.config);
-        self.node.has_news = true;
+        change(&mut self.node.view.edit().config);
         // Update the lanes now, because the very next write must be checked against the new memory limit.
         self.inform();
     }
@@ -32,7 +31,7 @@ impl Engine {
 
     /// A pseudo-random number from the engine's own sequence.
     pub fn random(&mut self) -> u64 {
-        self.node.random()
+        self.node.process.random()
     }
 
     /// Converts a reading of the machine's clocks into the `now` of an input, by replacing the wall clock with the
@@ -42,13 +41,13 @@ impl Engine {
     /// read leases that have expired everywhere else. The freeze only becomes visible as a step of the wall clock, when
     /// that clock is corrected.
     pub fn clocks(&mut self, reading: Now) -> Now {
-        self.node.clocks(reading)
+        self.node.clock.observe(&mut self.node.view, &mut self.node.peers, reading)
     }
 
     /// Records the contents of `peer`'s hello: the newest level that it supports, and its cluster's time (0 if it has
     /// none). Call this before [`Engine::link_up`]. Otherwise the peer is only sent messages of the first level.
     pub fn greeted(&mut self, now: Now, peer: NodeId, level: Level, incarnation: Incarnation, wall_ms: u64) {
-        self.node.greeted(now, peer, level, incarnation, wall_ms);
+        self.node.clock.handle_hello(&mut self.node.peers, now, peer, level, incarnation, wall_ms);
     }
 
     /// Ends the lease from `peer`, which has reported that it no longer knows the link. Either the peer was restarted,
@@ -59,8 +58,14 @@ impl Engine {
 
     /// Another process was found at the address of a peer.
     pub fn replaced(&mut self, now: Now, peer: NodeId) {
-        self.node.view.now = now;
-        if self.node.is_replaced(now, peer) {
+        self.node.view.set_now(now);
+        if self.node.addresses.mark_replaced(
+            &self.node.view,
+            &self.node.peers,
+            &mut self.node.controller,
+            now,
+            peer,
+        ) {
             self.settle();
         }
     }
@@ -73,15 +78,17 @@ impl Engine {
     /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::takes_map)
     /// it. The map appears in the table once it is defined.
     pub fn define_map(&mut self, now: Now, definition: MapDefinition) {
-        self.node.view.now = now;
-        self.node.define_map(definition);
+        self.node.view.set_now(now);
+        self.node.requests.define_map(&self.node.view, &mut self.node.queues, definition);
         self.settle();
     }
 
     /// Requests new replica counts, which appear in the partition table once they are committed. Returns false if some
     /// member doesn't support this yet, or if there is currently no Raft leader.
     pub fn set_replicas(&mut self, replicas: CopyCounts) -> bool {
-        let can = self.node.set_replicas(replicas);
+        let can_commit = self.node.can_commit();
+        let can =
+            self.node.requests.set_replicas(&self.node.view, &mut self.node.queues, replicas, can_commit);
         self.settle();
         can
     }
@@ -89,13 +96,15 @@ impl Engine {
     /// The classes of keyspace notifications that are published, including a change that was requested through this
     /// node and is still pending.
     pub fn notifications(&self) -> Classes {
-        self.node.notifications()
+        self.node.requests.notifications(&self.node.view)
     }
 
     /// Requests a change to the classes of keyspace notifications. Returns false if some member doesn't support this
     /// yet, or if there is currently no Raft leader.
     pub fn set_notifications(&mut self, classes: Classes) -> bool {
-        let can = self.node.set_notifications(classes);
+        let can_commit = self.node.can_commit();
+        let can =
+            self.node.requests.set_notifications(&self.node.view, &mut self.node.queues, classes, can_commit);
         self.settle();
         can
     }
@@ -103,7 +112,7 @@ impl Engine {
     /// Whether the changes that this node has requested are in the partition tables of all linked members. Sends a
     /// heartbeat to each member that is not known to have the current table, to learn its version.
     pub fn is_agreed_everywhere(&mut self) -> bool {
-        self.node.is_agreed_everywhere()
+        self.node.requests.is_agreed_everywhere(&self.node.view, &mut self.node.peers)
     }
 
     /// Requests a swap of two databases, and returns the number of the request. The swap is complete when the partition
@@ -112,19 +121,20 @@ impl Engine {
     /// # Errors
     /// See [`SwapError`].
     pub fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapError> {
-        let number = self.node.swap(databases);
+        let can_commit = self.node.can_commit();
+        let number = self.node.requests.swap(&mut self.node.queues, databases, can_commit);
         self.settle();
         number
     }
 
     /// Withdraws the swap request with this number.
     pub fn drop_swap(&mut self, number: u64) {
-        self.node.drop_swap(number);
+        self.node.requests.drop_swap(number);
     }
 
     /// Records that this node was given seeds. Call this before the first seed has answered.
     pub fn has_seeds(&mut self) {
-        self.node.has_seeds();
+        self.node.joining.expect_seeds();
     }
 
     /// Handles the result of dialling the seeds, while the node has no cluster yet. Forms a cluster if that is due, and
@@ -145,8 +155,9 @@ impl Engine {
     /// Starts to leave the cluster. The node hands over its partitions, and then emits
     /// [`Output::Left`](super::Output::Left).
     pub fn leave(&mut self, now: Now) {
-        self.node.view.now = now;
-        self.node.begin_leaving();
+        self.node.view.set_now(now);
+        self.node.departure.begin(now);
+        self.node.requests.repeat_soon();
         self.tick_membership(now);
     }
 
@@ -154,8 +165,13 @@ impl Engine {
     /// partitions. Returns the number of handovers and answers that are outstanding. Call this every few milliseconds.
     /// Once it returns 0, the node can stop without affecting the clients of other nodes.
     pub fn prepare_stop(&mut self, now: Now) -> usize {
-        self.node.view.now = now;
-        let left = self.node.prepare_stop();
+        self.node.view.set_now(now);
+        let left = self.node.shutdown.advance(
+            &self.node.view,
+            &mut self.node.peers,
+            &mut self.node.queues,
+            self.node.voting.is_leader(),
+        );
         self.node.tick_voters(now);
         self.settle();
         left
@@ -163,7 +179,7 @@ impl Engine {
 
     /// Announces through gossip that this node is stopping, so that the other nodes need not wait for a timeout.
     pub fn says_goodbye(&mut self, now: Now) {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         self.node.membership.leave(now);
         self.node.drain_membership();
         self.settle();
@@ -173,7 +189,7 @@ impl Engine {
     /// assigned to this node, or `None` if the node cannot leave.
     pub fn leave_for_good(&mut self, now: Now) -> Option<usize> {
         let me = self.me();
-        if !self.node.is_leaving() {
+        if !self.node.departure.is_leaving() {
             let is_other = |member: &Member| member.node != me && self.node.peers.linked(member.node);
             if !self.table().owners().any(is_other) {
                 return None;
@@ -194,7 +210,7 @@ impl Engine {
     /// # Errors
     /// [`AcceptLossError`]: nothing has changed.
     pub fn accept_loss(&mut self, now: Now, loss: Loss) -> Result<usize, AcceptLossError> {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         if self.is_reading() {
             return Err(AcceptLossError::TooEarly);
         }
@@ -207,7 +223,7 @@ impl Engine {
 
     /// Mutable access to the subscriptions at this node.
     pub fn registry_mut(&mut self) -> &mut Registry {
-        self.node.registry_mut()
+        self.node.pubsub.registry_mut()
     }
 
     /// Publishes a message to all subscribers in the cluster. The reply is the number of subscribers on reachable

@@ -2,8 +2,9 @@
 //! node's directory and those of its peers, by which a stale directory is recognized.
 
 use super::Engine;
+use super::persistence::node_journal;
 use crate::journal::marks::{Mark, OwnNote, Standing};
-use crate::journal::{Buffer, Compaction, Condition, Item, Position, Replay};
+use crate::journal::{Buffer, Condition, Item, Position, Replay};
 use crate::node::directories::StoreNews;
 use crate::node::recovery::{Home, StoredLog};
 use crate::node::{DiscardedData, Marks};
@@ -44,9 +45,9 @@ impl Engine {
     /// Finishes the replay of the journal. If the journal records a cluster that this node belongs to, the node
     /// continues or rejoins that cluster, and the result is true. Otherwise the node looks for a cluster as usual.
     pub fn resume(&mut self, now: Now, arrival: Arrival) -> bool {
-        self.node.view.now = now;
+        self.node.view.set_now(now);
         let Arrival { condition, end, log, is_moved } = arrival;
-        let Some(replay) = self.replay.as_deref_mut() else { return false };
+        let Some(replay) = self.journal_state.replay_mut() else { return false };
         replay.is_read = true;
         let node = self.node.view.me;
         let originals = replay.originals.clone();
@@ -70,11 +71,16 @@ impl Engine {
             waits_with: Some(standing),
             is_stale,
         };
-        self.node.marks.resume(own, std::mem::take(&mut replay.peers), is_moved, replay.own.is_some());
+        self.node.directories.marks_mut().resume(
+            own,
+            std::mem::take(&mut replay.peers),
+            is_moved,
+            replay.own.is_some(),
+        );
         // A node that has left its cluster looks for a new one.
         let lists_own = |table: &Table| processes.iter().any(|node| table.members.contains_key(node));
         let Some(mut table) = replay.table.take().filter(lists_own) else {
-            self.replay = None;
+            self.journal_state.discard_replay();
             // Keep the ids of earlier processes, because a cluster may have admitted one of them without that process
             // learning of it.
             self.journal_processes([node]);
@@ -107,7 +113,7 @@ impl Engine {
         // joined the original after it was copied. The copy therefore continues as a separate cluster, so that those
         // nodes don't mistake it for a later incarnation of their own.
         let is_alone = !is_stale
-            && !self.node.is_given_seeds()
+            && !self.node.joining.has_seeds()
             && table.members.keys().all(|member| processes.contains(member));
         if condition == Condition::Copied && is_alone {
             table.incarnation = table.incarnation.offshoot(node);
@@ -140,12 +146,16 @@ impl Engine {
             return;
         }
         let loss = self.node.has_entered(table);
-        let Some(replay) = self.replay.take() else { return };
-        self.compaction = Compaction::new(replay.needed_from());
+        let Some(replay) = self.journal_state.finish_replay() else { return };
         if let Some((former, reason)) = loss.filter(|_| replay.keys() > 0) {
             let keys = replay.keys() as u64;
             tracing::warn!(%former, now = %table.incarnation, keys, "this node gives way, and its own writes may be lost: {reason}");
-            self.discarded_data = Some(DiscardedData { former, next: table.incarnation, keys, reason });
+            self.journal_state.record_discarded(DiscardedData {
+                former,
+                next: table.incarnation,
+                keys,
+                reason,
+            });
         }
         let now = self.node.view.now;
         for (id, mut replica, is_whole, learner_state) in replay.into_replicas() {
@@ -178,17 +188,19 @@ impl Engine {
                         incarnation,
                         "the data directory had been set back to an older state",
                     );
-                    self.node.marks.found_stale();
+                    self.node.directories.marks_mut().found_stale();
                     self.with_marks(|marks, journal| marks.write_own(journal));
                 }
                 self.journal_entry();
                 self.node.tick_recovery(self.node.view.now);
             }
-            StoreNews::IsSeed => self.node.is_seed_of(from),
+            StoreNews::IsSeed => {
+                self.node.joining.add_reverse_seed(&self.node.view, &self.node.directories, from)
+            }
             StoreNews::Reached(progress) => {
                 // Write the note now only if other items are waiting to be written. Otherwise it waits for the next
                 // tick, because a separate write would delay replies.
-                if self.node.told_progress(from, progress) && self.unwritten_bytes() > 0 {
+                if self.node.directories.record_progress(from, progress) && self.unwritten_bytes() > 0 {
                     self.journal_notes();
                 }
             }
@@ -197,7 +209,7 @@ impl Engine {
 
     /// Records that the Raft log of `voter` has synced this many changes.
     pub fn log_written(&mut self, voter: VoterId, writes: u64) {
-        if self.node.marks.log_written(voter, writes) {
+        if self.node.directories.marks_mut().log_written(voter, writes) {
             self.with_marks(|marks, journal| marks.write_own(journal));
         }
     }
@@ -205,7 +217,10 @@ impl Engine {
     /// Journals that this process has entered a cluster of level 4 or later. Does nothing until that is the case.
     pub(super) fn journal_entry(&mut self) {
         let (table, voter) = (self.table(), self.voter());
-        if table.incarnation.0 != 0 && table.level >= Level::DURABLE && self.node.marks.enter(voter) {
+        if table.incarnation.0 != 0
+            && table.level >= Level::DURABLE
+            && self.node.directories.marks_mut().enter(voter)
+        {
             self.with_marks(Marks::write_all);
         }
     }
@@ -216,10 +231,8 @@ impl Engine {
     }
 
     pub(super) fn with_marks(&mut self, write: impl FnOnce(&mut Marks, &mut Buffer)) {
-        if let Some(journal) =
-            self.lanes.lanes_mut().first_mut().and_then(|lane| lane.state.journal.as_deref_mut())
-        {
-            write(&mut self.node.marks, journal);
+        if let Some(journal) = node_journal(&mut self.lanes) {
+            write(self.node.directories.marks_mut(), journal);
         }
     }
 
@@ -231,6 +244,12 @@ impl Engine {
             is_written &= buffer.is_empty();
         }
         let node = &mut self.node;
-        node.marks.report(&mut node.peers, node.view.now.mono_us, written, synced, is_written);
+        node.directories.marks_mut().report(
+            &mut node.peers,
+            node.view.now.mono_us,
+            written,
+            synced,
+            is_written,
+        );
     }
 }

@@ -145,7 +145,7 @@ impl Engine {
         let attempt = self.attempt(&opened.as_op(), reply_to, deadline_us, &mut out);
         match (&attempt, reply_to) {
             (&Executed::Failed(outcome), ReplyTo::Local(request_id)) => {
-                self.node.complete(request_id, ReplyBytes::of(outcome, out.clone()));
+                self.node.queues.complete(request_id, ReplyBytes::of(outcome, out.clone()));
             }
             (Executed::Done | Executed::Failed(_), _) => {
                 self.node.answer(reply_to, ForwardOutcome::Done, &out);

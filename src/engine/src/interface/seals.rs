@@ -6,9 +6,43 @@ use super::Engine;
 use crate::controller::{Order, Report, Sealed, SealedPartition};
 use crate::lane::NodeView;
 use crate::message::Message;
-use crate::node::PendingSeal;
 use ringdove_core::ids::{Epoch, NodeId, PartitionId};
 use ringdove_core::mutants::Mutant;
+
+/// A seal that is reported to the controller once a lease has run out.
+struct PendingSeal {
+    controller: NodeId,
+    deposed: NodeId,
+    /// Whether the controller wants reports about eligible replicas.
+    recovery: bool,
+    partitions: Vec<(PartitionId, Epoch)>,
+    ready_us: u64,
+}
+
+/// The seals that are not reported yet, because the old primary may still hold a lease from this node.
+#[derive(Default)]
+pub(super) struct PendingSeals {
+    pending: Vec<PendingSeal>,
+}
+
+impl PendingSeals {
+    /// Adds a seal. It replaces an earlier seal of the same kind, from the same controller, for the same old primary.
+    fn insert(&mut self, seal: PendingSeal) {
+        let key = |seal: &PendingSeal| (seal.deposed, seal.controller, seal.recovery);
+        self.pending.retain(|pending| key(pending) != key(&seal));
+        self.pending.push(seal);
+    }
+
+    /// Takes the seals whose wait has ended, in the order in which they were added.
+    fn take_ready(&mut self, now_us: u64) -> Vec<PendingSeal> {
+        self.pending.extract_if(.., |pending| pending.ready_us <= now_us).collect()
+    }
+
+    /// Drops all seals, because their incarnation has ended.
+    pub(super) fn clear(&mut self) {
+        self.pending.clear();
+    }
+}
 
 impl Engine {
     pub(super) fn order(&mut self, from: NodeId, order: Order) {
@@ -24,7 +58,9 @@ impl Engine {
                 Some((partition, lane)) => partition.pass_delta(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,
             },
-            Order::Stop(version) => self.node.stop_confirmed(from, version),
+            Order::Stop(version) => {
+                self.node.shutdown.confirm(&self.node.view, &self.node.peers, from, version)
+            }
             Order::Handover { partition, epoch, to } => match self.enter(partition) {
                 Some((partition, lane)) => partition.begin_handover(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,
@@ -48,7 +84,7 @@ impl Engine {
         });
         if partitions.len() < before {
             node.stats.refused.epoch += (before - partitions.len()) as u64;
-            node.pull_table(controller);
+            node.queues.pull_table(controller);
         }
         for &(id, epoch) in &partitions {
             let Some((partition, lane)) = self.enter(id) else { continue };
@@ -56,28 +92,25 @@ impl Engine {
                 continue;
             }
             partition.seal(lane, epoch);
-            let NodeView { me, config, .. } = &self.node.view;
+            let NodeView { me, config, .. } = &*self.node.view;
             if deposed != *me && !config.mutation.is(Mutant::LeaseDespiteSeal) {
                 self.node.peers.seal(deposed, id, epoch);
             }
         }
         // The promise is reported once the lease that was granted to the old primary has run out.
-        let node = &mut self.node;
+        let node = &self.node;
         let ready_us = node.peers.granted_until_us(deposed).max(node.view.now.mono_us);
         let ready_us = ready_us.max(node.earlier_leases_end_us());
-        node.pending_seals.retain(|pending| {
-            (pending.deposed, pending.controller, pending.recovery) != (deposed, controller, recovery)
-        });
-        node.pending_seals.push(PendingSeal { controller, deposed, recovery, partitions, ready_us });
+        self.seals.insert(PendingSeal { controller, deposed, recovery, partitions, ready_us });
         self.tick_seals();
     }
 
     /// Reports to the controller each seal whose wait for the old primary's lease has ended.
     pub(super) fn tick_seals(&mut self) {
         let (me, now) = (self.node.view.me, self.node.view.now);
-        let ready: Vec<PendingSeal> =
-            self.node.pending_seals.extract_if(.., |pending| pending.ready_us <= now.mono_us).collect();
-        for PendingSeal { controller, deposed, recovery, partitions, .. } in ready {
+        for PendingSeal { controller, deposed, recovery, partitions, .. } in
+            self.seals.take_ready(now.mono_us)
+        {
             if recovery {
                 let mut held = Vec::new();
                 for (id, epoch) in partitions {
@@ -147,12 +180,12 @@ mod tests {
             engine.order(me, Order::Seal { deposed: NodeId(2), partitions: Vec::new() });
             engine
         };
-        assert!(sealed(Vec::new()).node.pending_seals.is_empty(), "the first process reports at once");
+        assert!(sealed(Vec::new()).seals.pending.is_empty(), "the first process reports at once");
         let mut engine = sealed(vec![NodeId(3)]);
         for (after_us, pending) in [(config.peers.lease_us - 1, 1), (config.peers.lease_us, 0)] {
-            engine.node.view.now = start.plus_us(after_us);
+            engine.node.view.set_now(start.plus_us(after_us));
             engine.tick_seals();
-            assert_eq!(engine.node.pending_seals.len(), pending, "after {after_us} µs");
+            assert_eq!(engine.seals.pending.len(), pending, "after {after_us} µs");
         }
     }
 }

@@ -7,16 +7,6 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::table::Table;
 use std::sync::Arc;
 
-/// A partition table that some lanes don't have yet. Until all lanes have it, the node uses and announces the previous
-/// table. Once a deposed primary announces the new table, other nodes assume that none of its lanes still serves reads
-/// of the old epoch.
-pub(super) struct Installation {
-    before: Arc<Table>,
-    table: Arc<Table>,
-    /// For each lane, the time at which it receives the table; `None` if it already has the table.
-    due_us: Vec<Option<u64>>,
-}
-
 impl Engine {
     /// Handles a complete partition table from another node.
     pub(super) fn table_received(&mut self, from: NodeId, table: Table) {
@@ -54,7 +44,8 @@ impl Engine {
 
     /// Installs a table if it supersedes the current one.
     pub(super) fn install(&mut self, table: Arc<Table>) {
-        let is_next = table.supersedes(&self.node.view.table) && !self.node.is_too_late(&table);
+        let is_next = table.supersedes(&self.node.view.table)
+            && !self.node.takeover.blocks_table(&self.node.view, &table);
         if self.node.is_foreign(table.incarnation) || is_next {
             self.install_other(table);
         }
@@ -90,16 +81,16 @@ impl Engine {
         };
         let mut due_us = |_| match lag_us {
             0 => Some(now_us),
-            _ => Some(now_us + self.node.random() % lag_us),
+            _ => Some(now_us + self.node.process.random() % lag_us),
         };
         let due_us = (0..self.lanes.lanes().len()).map(&mut due_us).collect();
-        self.installing = Some(Installation { before, table, due_us });
+        self.installer.begin(before, table, due_us);
         self.tick_installing();
     }
 
     /// The latest table that any lane uses.
     pub fn latest_table(&self) -> &Arc<Table> {
-        self.installing.as_ref().map_or(self.table(), |installing| &installing.table)
+        self.installer.table().unwrap_or(self.table())
     }
 
     /// Installs the table in the lanes that are due; the node uses it once all of them have it.
@@ -114,21 +105,15 @@ impl Engine {
     }
 
     fn install_until(&mut self, until_us: u64) {
-        let Some(mut installing) = self.installing.take() else { return };
-        let Installation { before, table, due_us } = &mut installing;
-        for (lane, due_us) in self.lanes().lanes_mut().iter_mut().zip(due_us.iter_mut()) {
-            if due_us.take_if(|due_us| *due_us <= until_us).is_some() {
-                lane.install(before, table);
-            }
-        }
-        if due_us.iter().any(Option::is_some) {
-            self.installing = Some(installing);
+        if !self.is_installing() {
             return;
         }
-        if self.node.goes_by(before, table.clone()) {
+        self.update_lanes();
+        let Some((before, table)) = self.installer.advance(&mut self.lanes, until_us) else { return };
+        if self.node.goes_by(&before, table.clone()) {
             self.expect_service();
         }
-        self.node.tell_changes(before, table);
+        self.node.tell_changes(&before, &table);
         self.journal_entry();
     }
 
@@ -177,6 +162,7 @@ impl Engine {
         }
         // Messages of the previous incarnation are dropped with the links' queues.
         self.collect_all();
+        self.seals.clear();
         self.node.enter_incarnation(table, keeps_replicas);
         if self.lanes.len() != table.partitions.len() {
             self.lanes.replace_partitions(table.settings.partitions);
@@ -189,7 +175,8 @@ impl Engine {
 
     /// Abandons the current cluster. The node then looks for a cluster as it does at startup.
     pub(super) fn forget_cluster(&mut self, reason: &str) {
-        let nothing = self.node.forgets_cluster(reason);
+        let nothing = self.node.joining.abandon_cluster(&self.node.view, reason);
+        self.node.clock.leave_cluster();
         self.install_other(Arc::new(nothing));
         self.lanes.replace_partitions(0);
     }

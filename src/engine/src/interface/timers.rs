@@ -3,7 +3,7 @@
 use super::Engine;
 use crate::lane::Survey;
 use crate::message::Load;
-use crate::node::unreplicated;
+use crate::node::Output;
 use crate::partition::Partition;
 use ringdove_core::ids::NodeId;
 use ringdove_core::time::Now;
@@ -12,15 +12,22 @@ use ringdove_store::Eviction;
 impl Engine {
     pub(super) fn tick_slow(&mut self, now: Now) {
         let node = &mut self.node;
-        node.look_for_majority();
-        node.tell_of_majority();
+        node.view.update_majority(&node.peers);
+        node.quorum.log_majority_change(&node.view, &node.peers);
         node.tick_deciding(now);
         node.tick_recovery(now);
         node.tick_joining(now);
-        if let Some(reason) = node.tick_provisional(now) {
+        if let Some(reason) = node.joining.tick_provisional(
+            &node.view,
+            &node.peers,
+            &mut node.controller,
+            &mut node.queues,
+            node.voting.is_leader(),
+            now,
+        ) {
             self.forget_cluster(reason);
         }
-        if self.node.leading {
+        if self.node.voting.is_leader() {
             self.node.tell_of_strays(now);
         }
         self.look_at_partitions();
@@ -30,11 +37,11 @@ impl Engine {
         self.share_room(self.node.view.me, bytes, bytes_max);
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick_digests());
         self.node.tick_forwarded(now);
-        let parked = self.node.router.parked_partitions();
-        self.node.runnable.extend(parked);
-        self.node.tick_time();
+        self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
+        let is_provisional = self.node.joining.is_provisional(&self.node.view);
+        self.node.clock.tick(&mut self.node.view, &mut self.node.peers, is_provisional);
         self.tick_membership(now);
-        if self.installing.is_none() {
+        if !self.is_installing() {
             // A new incarnation starts from the node's current table, so no lane may have a later one.
             if !self.node.tick_takeover(now) && !self.node.tick_reunion(now) {
                 self.node.tick_survival(now);
@@ -47,7 +54,12 @@ impl Engine {
         }
         let table = self.node.view.table.clone();
         self.node.peers.retain(now.mono_us, |node| table.members.contains_key(&node));
-        self.node.tick_directories(now);
+        self.node.directories.tick(
+            &self.node.view,
+            &mut self.node.peers,
+            now,
+            self.node.recovery.is_returning(),
+        );
     }
 
     /// Repeats this node's requests (to join, to leave, to report and to change voters) until the partition table shows
@@ -55,7 +67,17 @@ impl Engine {
     pub(super) fn tick_membership(&mut self, now: Now) {
         let Engine { node, lanes, .. } = self;
         node.tick_wishes(now);
-        node.tick_leaving(now, |node| unreplicated(node, lanes));
+        node.departure.track_successors(
+            &node.view,
+            &node.peers,
+            &mut node.controller,
+            node.voting.is_leader(),
+            now,
+        );
+        if node.departure.try_finish(&node.view, &node.peers, &node.membership, &node.controller, lanes, now)
+        {
+            node.queues.emit(Output::Left);
+        }
         node.tick_voters(now);
     }
 
@@ -74,7 +96,7 @@ impl Engine {
             all.wants_tick |= wants_tick || !lane.is_at_rest();
         }
         debug_assert!(held >= used);
-        self.at_rest = !all.wants_tick && self.node.is_alone_and_idle();
+        self.schedule.set_idle(!all.wants_tick && self.node.is_alone_and_idle());
         let stats = self.stats();
         self.node.update_load(&all, used, &stats);
     }
@@ -89,7 +111,7 @@ impl Engine {
     pub(super) fn share_room(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
         let me = self.node.view.me;
         if node == me {
-            self.node.look_for_full();
+            self.node.view.update_full_peers(&self.node.peers);
             self.tick_full_disks();
         }
         let goal = self.node.view.bytes_writable(bytes_max) - bytes_max / 32;

@@ -1,8 +1,13 @@
 //! Availability: which members answer this node.
 
 use super::Node;
+use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::MemberStatus;
+
+pub(super) fn linked_peers(peers: &Peers) -> Vec<NodeId> {
+    peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect()
+}
 
 impl Node {
     /// Whether every member is up and answers.

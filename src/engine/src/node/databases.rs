@@ -4,8 +4,10 @@
 //! Such a database must fit on each node that has a replica, and on a spare node that would take over if one of them is
 //! lost.
 
-use super::Node;
+use super::view::SharedView;
+use crate::lane::NodeView;
 use crate::message::{DatabaseLoad, Load, Message};
+use crate::peers::Peers;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_store::Eviction;
 use smallvec::SmallVec;
@@ -20,7 +22,7 @@ pub(crate) struct Led {
 
 /// The databases that this node leads.
 #[derive(Debug, Default)]
-pub(super) struct Databases {
+pub(crate) struct Databases {
     /// The sizes last reported to the other nodes.
     told: Vec<DatabaseLoad>,
     /// The databases for which a size warning has been logged.
@@ -29,80 +31,53 @@ pub(super) struct Databases {
     due_us: u64,
 }
 
-impl Node {
+impl Databases {
     /// Whether the databases are to be measured now.
-    pub(crate) fn measures_databases(&mut self) -> bool {
+    pub(crate) fn take_measurement_due(&mut self, view: &NodeView) -> bool {
         const EVERY_US: u64 = 1_000_000;
-        let now_us = self.view.now.mono_us;
-        let is_due = now_us >= self.databases.due_us;
+        let now_us = view.now.mono_us;
+        let is_due = now_us >= self.due_us;
         if is_due {
-            self.databases.due_us = now_us + EVERY_US;
+            self.due_us = now_us + EVERY_US;
         }
         is_due
     }
 
     /// Records the sizes of the databases that this node leads, and reports them to its peers. Writes are refused for a
     /// database that no spare node has room for.
-    pub(crate) fn update_databases(&mut self, mut led: Vec<Led>) {
+    pub(crate) fn update(&mut self, view: &mut SharedView, peers: &mut Peers, mut led: Vec<Led>) {
         let mut outgrown = SmallVec::new();
         for Led { map, load, together } in &mut led {
             let Some((partition, bytes)) = *together else { continue };
-            let (here, elsewhere) = self.room_of(partition, bytes);
+            let (here, elsewhere) = size_limits(view, peers, partition, bytes);
             load.room = here.into_iter().chain(elsewhere).min();
             if elsewhere.is_some_and(|room| bytes > room) {
                 outgrown.push(*map);
             }
-            self.warn_of(*map, load);
+            self.warn_if_nearly_full(*map, load);
         }
-        self.databases.warned.retain(|map| led.iter().any(|led| led.map == *map));
-        if outgrown != self.view.outgrown {
-            self.view.outgrown = outgrown;
-            self.has_news = true;
+        self.warned.retain(|map| led.iter().any(|led| led.map == *map));
+        if outgrown != view.outgrown {
+            view.edit().outgrown = outgrown;
         }
         let loads: Vec<DatabaseLoad> = led.into_iter().map(|led| led.load).collect();
-        if !loads.is_empty() || !self.databases.told.is_empty() {
-            let linked = self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
+        if !loads.is_empty() || !self.told.is_empty() {
+            let linked = peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
             for node in linked.collect::<SmallVec<[NodeId; 16]>>() {
-                self.peers.send_control(node, &Message::Databases(loads.clone()));
+                peers.send_control(node, &Message::Databases(loads.clone()));
             }
         }
-        self.databases.told = loads;
+        self.told = loads;
     }
 
     /// The sizes of the databases that this node leads, as last reported to its peers.
-    pub(crate) fn databases(&self) -> &[DatabaseLoad] {
-        &self.databases.told
-    }
-
-    /// Returns two limits for a partition that now has `bytes` bytes: the size that it can reach on its current
-    /// replicas, and the free memory of the spare node with the most room. `None` means unlimited.
-    fn room_of(&self, partition: PartitionId, bytes: u64) -> (Option<u64>, Option<u64>) {
-        let table = &self.view.table;
-        let Some(assignment) = table.assignment(partition) else { return (None, None) };
-        if self.view.config.eviction == Eviction::AllKeysLru {
-            return (None, None);
-        }
-        let load_of = |node: NodeId| match self.peers.get(node) {
-            _ if node == self.view.me => self.peers.load,
-            peer => peer.map_or(Load::default(), |peer| peer.load),
-        };
-        let bounded = assignment.ack_set().map(load_of).filter(|load| load.bytes_max > 0);
-        let here = bounded.map(|load| {
-            let others = load.bytes.saturating_sub(bytes);
-            self.view.bytes_writable(load.bytes_max).saturating_sub(others)
-        });
-        let is_replaced = table.owners().count() > usize::from(table.settings.replicas);
-        let others = table.owners().filter(|member| is_replaced && !assignment.holds(member.node));
-        let spare = others.map(|member| match load_of(member.node) {
-            Load { bytes_max: 0, .. } => u64::MAX,
-            load => load.bytes_max.saturating_sub(load.bytes),
-        });
-        (here.min(), spare.max().filter(|&spare| spare < u64::MAX))
+    pub(crate) fn reported(&self) -> &[DatabaseLoad] {
+        &self.told
     }
 
     /// Warns an operator once before a database outgrows its node.
-    fn warn_of(&mut self, map: MapId, load: &DatabaseLoad) {
-        let warned = &mut self.databases.warned;
+    fn warn_if_nearly_full(&mut self, map: MapId, load: &DatabaseLoad) {
+        let warned = &mut self.warned;
         if !load.is_tight() {
             // Only warn again after the database has shrunk to half of its limit, so that the warning doesn't flap.
             if load.room.is_none_or(|room| load.bytes < room / 2) {
@@ -119,4 +94,35 @@ impl Node {
             );
         }
     }
+}
+
+/// Returns two limits for a partition that now has `bytes` bytes: the size that it can reach on its current
+/// replicas, and the free memory of the spare node with the most room. `None` means unlimited.
+fn size_limits(
+    view: &NodeView,
+    peers: &Peers,
+    partition: PartitionId,
+    bytes: u64,
+) -> (Option<u64>, Option<u64>) {
+    let table = &view.table;
+    let Some(assignment) = table.assignment(partition) else { return (None, None) };
+    if view.config.eviction == Eviction::AllKeysLru {
+        return (None, None);
+    }
+    let load_of = |node: NodeId| match peers.get(node) {
+        _ if node == view.me => peers.load,
+        peer => peer.map_or(Load::default(), |peer| peer.load),
+    };
+    let bounded = assignment.ack_set().map(load_of).filter(|load| load.bytes_max > 0);
+    let here = bounded.map(|load| {
+        let others = load.bytes.saturating_sub(bytes);
+        view.bytes_writable(load.bytes_max).saturating_sub(others)
+    });
+    let is_replaced = table.owners().count() > usize::from(table.settings.replicas);
+    let others = table.owners().filter(|member| is_replaced && !assignment.holds(member.node));
+    let spare = others.map(|member| match load_of(member.node) {
+        Load { bytes_max: 0, .. } => u64::MAX,
+        load => load.bytes_max.saturating_sub(load.bytes),
+    });
+    (here.min(), spare.max().filter(|&spare| spare < u64::MAX))
 }

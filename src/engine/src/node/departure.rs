@@ -1,11 +1,14 @@
 //! Removes this node from its cluster gracefully. If the node holds the only replica of some keys, it first waits for
 //! another node to take them over, provided that one can be expected.
 
-use super::{Node, Output};
+use super::Node;
+use crate::controller::Controller;
 use crate::lane::{Lanes, NodeView};
+use crate::membership::Membership;
+use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::MemberStatus;
+use ringdove_core::table::{MemberStatus, Table};
 use ringdove_core::time::Now;
 use std::collections::BTreeSet;
 
@@ -33,9 +36,19 @@ const ANNOUNCE_US: u64 = 3_000_000;
 /// long that the cluster has keys.
 const KEYS_SAID_US: u64 = 1_000_000;
 
-/// State of a node that leaves.
+/// How far a node has come in leaving its cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Stage {
+    #[default]
+    Staying,
+    Leaving,
+    Left,
+}
+
+/// Decides when a node that was asked to leave its cluster may exit.
 #[derive(Debug, Default)]
 pub(crate) struct Departure {
+    stage: Stage,
     /// When this node was asked to leave.
     began_us: u64,
     /// The members that were leaving at the same time. They never return, even if the table lists them as down later.
@@ -50,102 +63,145 @@ pub(crate) struct Departure {
     hope_until_us: Option<u64>,
 }
 
-impl Node {
-    /// Whether this node was asked to leave and has not left yet.
-    pub fn is_leaving(&self) -> bool {
-        self.leaving && !self.left
-    }
-
-    /// The number of partitions that still have a replica on this node. Shows the progress of leaving.
-    pub fn held(&self) -> usize {
-        self.view.table.partitions.iter().filter(|assignment| assignment.holds(self.view.me)).count()
-    }
-
-    /// Leaves once everything is handed over, or there is no other node to wait for.
-    pub(crate) fn tick_leaving(&mut self, now: Now, unreplicated: impl FnOnce(&Node) -> UnreplicatedData) {
-        let (me, table) = (self.view.me, self.view.table.clone());
-        if table.members.len() > 1 {
-            self.departure.accompanied_us = Some(now.mono_us);
+impl Departure {
+    /// Starts to leave. Does nothing if this node was asked to leave before.
+    pub(crate) fn begin(&mut self, now: Now) {
+        if self.stage == Stage::Staying {
+            self.stage = Stage::Leaving;
+            self.began_us = now.mono_us;
         }
-        if self.leading {
+    }
+
+    /// Whether this node was asked to leave. This stays true after the node has left.
+    pub(crate) fn is_requested(&self) -> bool {
+        self.stage != Stage::Staying
+    }
+
+    /// Completes the departure if the change from `before` to `table` removes this node. Returns true if the node has
+    /// left in this call.
+    pub(crate) fn finish_if_removed(&mut self, me: NodeId, before: &Table, table: &Table) -> bool {
+        let is_done =
+            self.is_leaving() && before.members.contains_key(&me) && !table.members.contains_key(&me);
+        if is_done {
+            self.stage = Stage::Left;
+        }
+        is_done
+    }
+
+    /// Whether this node was asked to leave and has not left yet.
+    pub(crate) fn is_leaving(&self) -> bool {
+        self.stage == Stage::Leaving
+    }
+
+    /// Records whether the cluster has other members. On the Raft leader, also tells the controller whether to expect a
+    /// node that can take over the data of leaving members.
+    pub(crate) fn track_successors(
+        &mut self,
+        view: &NodeView,
+        peers: &Peers,
+        controller: &mut Controller,
+        is_leader: bool,
+        now: Now,
+    ) {
+        let table = &view.table;
+        if table.members.len() > 1 {
+            self.accompanied_us = Some(now.mono_us);
+        }
+        if is_leader {
             let hopes = match table.successors().next() {
                 // Set this before the last possible successor is marked as leaving, because one entry may mark all of
                 // them.
                 Some(_) => {
-                    self.departure.deserted_us = None;
+                    self.deserted_us = None;
                     table.members.len() > 1
                 }
                 None => {
-                    let since_us = *self.departure.deserted_us.get_or_insert(now.mono_us);
-                    let may_have_keys = now.mono_us < since_us + KEYS_SAID_US || self.cluster_has_keys();
-                    self.hopes_for_successors(now, may_have_keys)
+                    let since_us = *self.deserted_us.get_or_insert(now.mono_us);
+                    let may_have_keys =
+                        now.mono_us < since_us + KEYS_SAID_US || cluster_has_keys(view, peers);
+                    self.expects_successors(view, peers, now, may_have_keys)
                 }
             };
-            self.controller.expect_successors(hopes);
+            controller.expect_successors(hopes);
         }
-        if !self.leaving || self.left {
-            return;
+    }
+
+    /// Completes the departure if there is no other node to wait for. Returns true if the node has left in this call.
+    pub(crate) fn try_finish(
+        &mut self,
+        view: &NodeView,
+        peers: &Peers,
+        membership: &Membership,
+        controller: &Controller,
+        lanes: &Lanes,
+        now: Now,
+    ) -> bool {
+        if !self.is_leaving() {
+            return false;
         }
+        let (me, table) = (view.me, &view.table);
         let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
-        self.departure.fellows.extend(leavers.map(|member| member.node));
+        self.fellows.extend(leavers.map(|member| member.node));
         let reached = || {
-            let is_reached = |node: NodeId| self.membership.is_alive(node) || self.peers.linked(node);
+            let is_reached = |node: NodeId| membership.is_alive(node) || peers.linked(node);
             table.members.values().filter(move |member| member.node != me && is_reached(member.node))
         };
         // If this node ended before the table records that it leaves, the other members would wait for its return.
         let is_expected = table.members.get(&me).is_some_and(|member| member.status == MemberStatus::Up);
-        let has_time = now.mono_us < self.departure.began_us + ANNOUNCE_US;
+        let has_time = now.mono_us < self.began_us + ANNOUNCE_US;
         if is_expected && has_time && reached().next().is_some() {
-            return;
+            return false;
         }
         // Only reachable members can take partitions over. An unreachable member may have ended before it could report
         // that it was leaving too.
         let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
         let stranger = !table.members.contains_key(&me);
-        if (stranger || alone) && !self.waits_for_successors(now, unreplicated(self)) {
-            self.left = true;
-            self.outputs.push_back(Output::Left);
+        if !stranger && !alone {
+            return false;
         }
-    }
-
-    /// Whether any member is known to hold keys.
-    fn cluster_has_keys(&self) -> bool {
-        let others = self.view.table.members.keys().filter_map(|&node| self.peers.get(node));
-        self.load().keys > 0 || others.into_iter().any(|peer| peer.linked && peer.load.keys > 0)
+        let data = unreplicated(view, peers, membership, lanes);
+        let is_done = !self.waits_for_successors(view, peers, controller, now, data);
+        if is_done {
+            self.stage = Stage::Left;
+        }
+        is_done
     }
 
     /// Whether to keep waiting for a new node that could take over the data of the last members. Replacements often
     /// start a moment later.
-    fn hopes_for_successors(&mut self, now: Now, has_keys: bool) -> bool {
-        let table = &self.view.table;
-        let newcomer = self.peers.iter().any(|(node, peer)| {
+    fn expects_successors(&mut self, view: &NodeView, peers: &Peers, now: Now, has_keys: bool) -> bool {
+        let table = &view.table;
+        let newcomer = peers.iter().any(|(node, peer)| {
             let fits =
                 peer.stated.is_some_and(|stated| stated.0 == 0 || stated.same_lineage(table.incarnation));
             peer.linked && fits && !table.members.contains_key(&node) && !table.is_retired(node)
         });
-        let accompanied =
-            self.departure.accompanied_us.is_some_and(|since_us| now.mono_us < since_us + LONE_US);
+        let accompanied = self.accompanied_us.is_some_and(|since_us| now.mono_us < since_us + LONE_US);
         let hopes = has_keys && (newcomer || accompanied);
-        hopes && now.mono_us < *self.departure.hope_until_us.get_or_insert(now.mono_us + HOPE_US)
+        hopes && now.mono_us < *self.hope_until_us.get_or_insert(now.mono_us + HOPE_US)
     }
 
     /// Whether a leaving node that reaches no successor keeps waiting to hand over its data. An absent member may
     /// return or be replaced. `--drain-timeout` limits the wait.
-    fn waits_for_successors(&mut self, now: Now, only: UnreplicatedData) -> bool {
-        let me = self.view.me;
-        let successors = self
-            .view
-            .table
-            .successors()
-            .any(|member| member.node != me && !self.departure.fellows.contains(&member.node));
-        let successors = successors || self.hopes_for_successors(now, only.keys > 0);
+    fn waits_for_successors(
+        &mut self,
+        view: &NodeView,
+        peers: &Peers,
+        controller: &Controller,
+        now: Now,
+        only: UnreplicatedData,
+    ) -> bool {
+        let me = view.me;
+        let successors =
+            view.table.successors().any(|member| member.node != me && !self.fellows.contains(&member.node));
+        let successors = successors || self.expects_successors(view, peers, now, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
         // all the data without knowing that yet.
-        let decides = self.controller.voters() == [me];
+        let decides = controller.voters() == [me];
         let waits = successors && (only.keys > 0 || decides);
-        if only.keys > 0 && (!waits || now.mono_us >= self.departure.warned_us + WARN_REPEAT_US) {
-            self.departure.warned_us = now.mono_us;
+        if only.keys > 0 && (!waits || now.mono_us >= self.warned_us + WARN_REPEAT_US) {
+            self.warned_us = now.mono_us;
             let UnreplicatedData { partitions, keys } = only;
             match waits {
                 true => tracing::warn!(
@@ -162,19 +218,29 @@ impl Node {
         }
         waits
     }
+}
 
-    /// Begins to leave.
-    pub(crate) fn begin_leaving(&mut self) {
-        if !std::mem::replace(&mut self.leaving, true) {
-            self.departure.began_us = self.view.now.mono_us;
-        }
-        self.last_report_us = 0;
+/// Whether any member is known to hold keys.
+fn cluster_has_keys(view: &NodeView, peers: &Peers) -> bool {
+    let others = view.table.members.keys().filter_map(|&node| peers.get(node));
+    peers.load.keys > 0 || others.into_iter().any(|peer| peer.linked && peer.load.keys > 0)
+}
+
+impl Node {
+    /// The number of partitions that still have a replica on this node. Shows the progress of leaving.
+    pub fn held(&self) -> usize {
+        self.view.table.partitions.iter().filter(|assignment| assignment.holds(self.view.me)).count()
     }
 }
 
 /// The data that would be lost with this node, because no other reachable, `Up` member has an in-sync replica.
-pub(crate) fn unreplicated(node: &Node, lanes: &Lanes) -> UnreplicatedData {
-    let NodeView { me, ref table, ref config, .. } = node.view;
+pub(crate) fn unreplicated(
+    view: &NodeView,
+    peers: &Peers,
+    membership: &Membership,
+    lanes: &Lanes,
+) -> UnreplicatedData {
+    let NodeView { me, ref table, ref config, .. } = *view;
     let relies = config.mutation.is(Mutant::RelyOnLeavers);
     let stays = |member: NodeId| match table.members.get(&member).map(|member| member.status) {
         Some(MemberStatus::Up) => true,
@@ -182,7 +248,7 @@ pub(crate) fn unreplicated(node: &Node, lanes: &Lanes) -> UnreplicatedData {
         Some(MemberStatus::Down) | None => false,
     };
     let is_reached = |member: NodeId| {
-        member != me && stays(member) && (node.membership.is_alive(member) || node.peers.linked(member))
+        member != me && stays(member) && (membership.is_alive(member) || peers.linked(member))
     };
     let mut only = UnreplicatedData::default();
     for (assignment, partition) in table.partitions.iter().zip(lanes.iter()) {

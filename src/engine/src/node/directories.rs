@@ -5,11 +5,16 @@
 //! that with the progress that it has recorded for the directory, and answers whether the directory is stale (see
 //! [`marks`](crate::journal::marks)).
 
-use super::{Node, Output};
+use super::addresses::Addresses;
+use super::availability::linked_peers;
+use super::queues::WorkQueues;
+use super::view::SharedView;
+use super::{Marks, Node, Output, send_build};
+use crate::controller::Controller;
 use crate::journal::marks::{Progress, Standing};
-use crate::lane::Returns;
+use crate::lane::{NodeView, Returns};
 use crate::message::Message;
-use crate::peers::Peer;
+use crate::peers::{Peer, Peers};
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Member, Table};
@@ -100,10 +105,12 @@ pub enum StoreNews {
 
 /// The data directories of this node and of its peers.
 #[derive(Debug, Default)]
-pub struct Directories {
+pub(crate) struct Directories {
+    /// The journal progress of the directories, by which stale ones are detected.
+    marks: Marks,
     own: Option<(Returned, Store)>,
     /// The earlier processes of this node's directory, after it has turned out to be stale.
-    pub(super) disowned: Vec<NodeId>,
+    disowned: Vec<NodeId>,
     others: BTreeMap<NodeId, Other>,
     /// When this node last told all peers about its directory.
     told_us: u64,
@@ -178,259 +185,344 @@ impl Directories {
         }
         is_later
     }
-}
 
-impl Node {
+    /// The journal progress of this node and its peers.
+    pub(crate) fn marks(&self) -> &Marks {
+        &self.marks
+    }
+
+    pub(crate) fn marks_mut(&mut self) -> &mut Marks {
+        &mut self.marks
+    }
+
+    /// Remembers the earlier processes of this node's stale directory, before they are removed from its announcement.
+    pub(crate) fn disown_processes(&mut self) {
+        self.disowned = self.processes().to_vec();
+    }
+
     /// Sets the announcement of this node's directory, and sends it to all linked peers.
-    pub(super) fn uses_directory(&mut self, returned: Returned, store: Store) {
-        let (now, me) = (self.view.now, self.view.me);
-        self.view.processes = returned.processes.as_slice().into();
-        self.has_news = true;
-        self.controller.keeps_data(me);
-        self.controller.keeps_store(now, me, store.voter);
-        self.controller.returned(now, me, &returned.processes, returned.is_whole);
-        self.directories.own = Some((returned, store));
-        self.linked().into_iter().for_each(|node| self.announce(node));
+    pub(super) fn set_own(
+        &mut self,
+        view: &mut SharedView,
+        peers: &mut Peers,
+        controller: &mut Controller,
+        returned: Returned,
+        store: Store,
+    ) {
+        let (now, me) = (view.now, view.me);
+        view.edit().processes = returned.processes.as_slice().into();
+
+        controller.keeps_data(me);
+        controller.keeps_store(now, me, store.voter);
+        controller.returned(now, me, &returned.processes, returned.is_whole);
+        self.own = Some((returned, store));
+        linked_peers(peers).into_iter().for_each(|node| self.announce(peers, node));
     }
 
     /// Applies `change` to the announcement of this node's directory, and sends the announcement again if the change
     /// had an effect. Does nothing on a node without a directory.
-    pub(super) fn change_directory(&mut self, change: impl FnOnce(&mut Returned, &mut Store)) {
-        let Some((mut returned, mut store)) = self.directories.own.clone() else { return };
+    pub(super) fn update_own(
+        &mut self,
+        view: &mut SharedView,
+        peers: &mut Peers,
+        controller: &mut Controller,
+        change: impl FnOnce(&mut Returned, &mut Store),
+    ) {
+        let Some((mut returned, mut store)) = self.own.clone() else { return };
         change(&mut returned, &mut store);
-        if self.directories.own.as_ref().is_some_and(|own| (&own.0, &own.1) != (&returned, &store)) {
-            self.uses_directory(returned, store);
-        }
-    }
-
-    /// The earlier processes that have used this node's data directory.
-    pub(crate) fn processes(&self) -> &[NodeId] {
-        self.directories.processes()
-    }
-
-    /// Until when other nodes may read on leases from an earlier process of this node.
-    pub(crate) fn earlier_leases_end_us(&self) -> u64 {
-        match self.processes() {
-            [] => 0,
-            _ if self.view.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
-            _ => self.started_us + self.view.config.peers.lease_us,
+        if self.own.as_ref().is_some_and(|own| (&own.0, &own.1) != (&returned, &store)) {
+            self.set_own(view, peers, controller, returned, store);
         }
     }
 
     /// Announces this node's directory to a peer, and records that the peer's answer is outstanding.
-    pub(crate) fn announce(&mut self, node: NodeId) {
+    pub(crate) fn announce(&mut self, peers: &mut Peers, node: NodeId) {
         self.marks.awaits_answer(node);
-        self.tell_directory(node);
+        self.send_announcement(peers, node);
     }
 
-    pub(super) fn tell_directory(&mut self, node: NodeId) {
-        let Some((returned, store)) = &self.directories.own else { return };
-        self.peers.send_control(node, &Message::Returned(Box::new(returned.clone())));
-        self.peers.send_control(node, &Message::Store(StoreNews::Opened(Box::new(*store))));
-        if self.directories.is_late {
-            self.peers.send_control(node, &Message::DiskLate(true));
+    pub(super) fn send_announcement(&mut self, peers: &mut Peers, node: NodeId) {
+        let Some((returned, store)) = &self.own else { return };
+        peers.send_control(node, &Message::Returned(Box::new(returned.clone())));
+        peers.send_control(node, &Message::Store(StoreNews::Opened(Box::new(*store))));
+        if self.is_late {
+            peers.send_control(node, &Message::DiskLate(true));
         }
     }
 
     /// Whether a linked node has checked this node's directory, or runs a build that doesn't check.
-    pub(super) fn has_checked(&self, node: NodeId) -> bool {
-        self.peers.linked(node)
-            && self.peers.builds.has_told(node)
-            && (self.marks.has_answered(node) || self.peers.level(node) < Level::DURABLE)
+    pub(super) fn is_checked_by(&self, peers: &Peers, node: NodeId) -> bool {
+        peers.linked(node)
+            && peers.builds.has_told(node)
+            && (self.marks.has_answered(node) || peers.level(node) < Level::DURABLE)
     }
 
     /// Repeats the announcement where it may have been lost, and forgets the directories of nodes that are gone.
-    pub(crate) fn tick_directories(&mut self, now: Now) {
-        let peers = &self.peers;
-        self.directories.others.retain(|&node, _| peers.get(node).is_some());
+    pub(crate) fn tick(&mut self, view: &NodeView, peers: &mut Peers, now: Now, is_returning: bool) {
+        self.others.retain(|&node, _| peers.get(node).is_some());
         self.marks.retain_peers(|node| peers.linked(node));
-        if self.directories.own.is_none() || now.mono_us < self.directories.asked_us + ASK_AGAIN_US {
+        if self.own.is_none() || now.mono_us < self.asked_us + ASK_AGAIN_US {
             return;
         }
-        self.directories.asked_us = now.mono_us;
-        let table = &self.view.table;
-        let is_needed = now.mono_us >= self.directories.told_us + TELL_AGAIN_US
-            && (self.is_returning() || table.partition_ids().any(|id| table.is_dead(id)));
+        self.asked_us = now.mono_us;
+        let table = &view.table;
+        let is_needed = now.mono_us >= self.told_us + TELL_AGAIN_US
+            && (is_returning || table.partition_ids().any(|id| table.is_dead(id)));
         if is_needed {
-            self.directories.told_us = now.mono_us;
+            self.told_us = now.mono_us;
         }
-        for node in self.linked() {
-            if is_needed || (self.peers.level(node) >= Level::DURABLE && !self.has_checked(node)) {
-                self.tell_directory(node);
-                self.tell_build(node);
+        for node in linked_peers(peers) {
+            if is_needed || (peers.level(node) >= Level::DURABLE && !self.is_checked_by(peers, node)) {
+                self.send_announcement(peers, node);
+                send_build(view, peers, node);
             }
         }
     }
 
     /// Handles a peer's list of the earlier processes that have used its directory.
-    pub(crate) fn told_processes(&mut self, from: NodeId, returned: Returned) {
-        let now = self.view.now;
+    pub(crate) fn handle_returned(
+        &mut self,
+        view: &NodeView,
+        peers: &mut Peers,
+        controller: &mut Controller,
+        queues: &mut WorkQueues,
+        from: NodeId,
+        returned: Returned,
+    ) {
+        let now = view.now;
         tracing::debug!(%from, ?returned, "a node has a data directory");
-        let other = self.directories.others.entry(from).or_default();
+        let other = self.others.entry(from).or_default();
         let before = std::mem::replace(&mut other.returned, returned.clone());
         other.is_late = false;
         for withdrawn in before.processes.into_iter().filter(|node| !returned.processes.contains(node)) {
-            self.peers.returns(withdrawn, Returns::Never);
+            peers.returns(withdrawn, Returns::Never);
         }
         let returns = Returns::As { node: from, at_us: now.mono_us };
-        returned.processes.iter().for_each(|&ended| self.peers.returns(ended, returns));
-        self.peers.returns(from, Returns::Perhaps);
-        self.judge_address(from, &returned);
-        self.controller.keeps_data(from);
-        self.controller.returned(now, from, &returned.processes, returned.is_whole);
-        if self.is_twin(from, &returned) {
-            self.outputs.push_back(Output::Twin(from));
+        returned.processes.iter().for_each(|&ended| peers.returns(ended, returns));
+        peers.returns(from, Returns::Perhaps);
+        handle_address_reuse(view, peers, controller, from, &returned);
+        controller.keeps_data(from);
+        controller.returned(now, from, &returned.processes, returned.is_whole);
+        if self.is_clone_of(view, peers, from, &returned) {
+            queues.emit(Output::Twin(from));
         }
     }
 
-    /// Checks the directory that a peer announces against the progress recorded for it, and answers whether it is
-    /// stale.
-    pub(crate) fn check_store(&mut self, from: NodeId, store: Store) {
-        let Some(other) = self.directories.others.get_mut(&from) else { return };
+    /// Records the directory that `from` announces, and returns whether that directory is stale. Returns `None` if the
+    /// peer's list of earlier processes has not arrived yet.
+    fn record_store(&mut self, view: &NodeView, peers: &Peers, from: NodeId, store: Store) -> Option<bool> {
+        let other = self.others.get_mut(&from)?;
         let was_stale = other.is_stale;
         other.store = Some(store);
-        other.is_stale = !self.view.config.mutation.is(Mutant::TrustReplicas)
+        other.is_stale = !view.config.mutation.is(Mutant::TrustReplicas)
             && self.marks.finds_stale(from, &other.returned.processes, &store);
         let is_stale = other.is_stale;
         if is_stale && !was_stale {
-            let address = self.peers.get(from).and_then(|peer| peer.quic).map(|quic| quic.to_string());
+            let address = peers.get(from).and_then(|peer| peer.quic).map(|quic| quic.to_string());
             tracing::warn!(
                 node = %from, address,
                 "the data directory of another node lacks writes that it had reported: it was set back to an older state"
             );
         }
-        self.controller.keeps_store(self.view.now, from, store.voter);
-        // Raft may have named the leader before this node knew which process has that voter id.
-        if self.voting.told.leader == Some(store.voter) {
-            self.follow_leader(self.view.now);
-        }
-        // A node that is about to take over must not let its peer resume the old incarnation.
-        if self.view.now.mono_us >= self.begins_until_us {
-            self.peers.send_control(from, &Message::Store(StoreNews::Checked { is_stale }));
-        }
+        Some(is_stale)
     }
 
     /// Records the journal progress that a peer reports. Returns whether there is a new note to write to the journal.
-    pub(crate) fn told_progress(&mut self, from: NodeId, progress: Progress) -> bool {
-        let other = self.directories.of(from).filter(|other| !other.is_refused());
+    pub(crate) fn record_progress(&mut self, from: NodeId, progress: Progress) -> bool {
+        let other = self.of(from).filter(|other| !other.is_refused());
         let Some(store) = other.and_then(|other| other.store) else { return false };
         self.marks.note(from, store.voter, progress);
         true
     }
 
     /// Tells the others whether this node's disk falls behind.
-    pub(crate) fn set_disk_late(&mut self, is_late: bool) {
-        if std::mem::replace(&mut self.directories.is_late, is_late) != is_late {
-            for node in self.linked() {
-                self.peers.send_control(node, &Message::DiskLate(is_late));
+    pub(crate) fn set_disk_late(&mut self, peers: &mut Peers, is_late: bool) {
+        if std::mem::replace(&mut self.is_late, is_late) != is_late {
+            for node in linked_peers(peers) {
+                peers.send_control(node, &Message::DiskLate(is_late));
             }
         }
     }
 
     /// Records whether a peer's disk falls behind with its journal.
-    pub(crate) fn told_disk_late(&mut self, from: NodeId, is_late: bool) {
-        if let Some(other) = self.directories.others.get_mut(&from) {
+    pub(crate) fn record_disk_late(&mut self, from: NodeId, is_late: bool) {
+        if let Some(other) = self.others.get_mut(&from) {
             other.is_late = is_late;
         }
     }
 
     /// Whether every partition for which this node is in sync has another in-sync replica that is linked and whose disk
     /// keeps up. Each write then soon reaches another node's disk.
-    pub(crate) fn others_keep_up(&self) -> bool {
-        let me = self.view.me;
-        let keeps_up = |&node: &NodeId| {
-            self.peers.linked(node) && self.directories.of(node).is_some_and(|other| !other.is_late)
-        };
-        let mut own = self.view.table.partitions.iter().filter(|held| held.isr.contains(&me));
+    pub(crate) fn others_keep_up(&self, view: &NodeView, peers: &Peers) -> bool {
+        let me = view.me;
+        let keeps_up =
+            |&node: &NodeId| peers.linked(node) && self.of(node).is_some_and(|other| !other.is_late);
+        let mut own = view.table.partitions.iter().filter(|held| held.isr.contains(&me));
         own.all(|held| held.isr.iter().any(keeps_up))
     }
 
-    pub(super) fn linked(&self) -> Vec<NodeId> {
-        self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect()
-    }
-
     /// The directories of the linked nodes.
-    pub(super) fn linked_directories(&self) -> impl Iterator<Item = (NodeId, &Other)> + Clone {
-        let others = self.directories.others.iter().map(|(&node, other)| (node, other));
-        others.filter(|&(node, _)| self.peers.linked(node))
+    pub(super) fn linked(&self, peers: &Peers) -> impl Iterator<Item = (NodeId, &Other)> + Clone {
+        let others = self.others.iter().map(|(&node, other)| (node, other));
+        others.filter(|&(node, _)| peers.linked(node))
     }
 
-    /// Decides what became of the directories of nodes that previously had the address of `from`, whose announcement is
-    /// `own`. They count as lost, unless `from` has moved there from another address.
-    fn judge_address(&mut self, from: NodeId, own: &Returned) {
-        let Some(quic) = self.peers.get(from).and_then(|peer| peer.quic) else { return };
-        if own.had_other_address {
-            // Exclude `from` too, because it repeats its announcement after it has become a member.
-            let processes = [&own.processes[..], &[from]].concat();
-            return self.displace(quic, &processes, &self.view.table.clone());
-        }
-        let was_there = |&(node, peer): &(NodeId, &Peer)| {
-            node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
+    /// The linked nodes that are in a cluster, each with its incarnation.
+    pub(crate) fn linked_members(&self, peers: &Peers) -> impl Iterator<Item = (NodeId, Incarnation)> {
+        let linked = peers.iter().filter(|&(node, peer)| peer.linked && !self.refuses(node));
+        linked.filter_map(|(node, peer)| Some((node, peer.stated.filter(|stated| stated.0 != 0)?)))
+    }
+
+    /// The linked nodes that are in the cluster of this lineage.
+    pub(super) fn linked_in(&self, peers: &Peers, incarnation: Incarnation) -> Vec<NodeId> {
+        let is_in = |(node, stated): (NodeId, Incarnation)| stated.same_lineage(incarnation).then_some(node);
+        self.linked_members(peers).filter_map(is_in).collect()
+    }
+
+    /// The linked nodes that are in no cluster yet, and have returned with a member's directory that is neither a copy
+    /// nor stale.
+    pub(super) fn returned_peers(&self, peers: &Peers) -> impl Iterator<Item = (NodeId, &Returned)> {
+        let is_out = |node| peers.get(node).is_some_and(|peer| peer.stated == Some(Incarnation(0)));
+        let others = self.linked(peers).filter(move |&(node, other)| is_out(node) && !other.is_refused());
+        others
+            .map(|(node, other)| (node, &other.returned))
+            .filter(|(_, it)| it.incarnation.0 != 0 && !it.is_void())
+    }
+
+    /// Whether the cluster's voters keep their Raft logs across restarts: this directory or that of a peer has seen level 4.
+    pub(super) fn is_durable(&self, view: &NodeView, peers: &Peers, table: &Table) -> bool {
+        let mutation = view.config.mutation;
+        let has_seen = |&(node, other): &(NodeId, &Other)| {
+            let stated = peers.get(node).and_then(|peer| peer.stated).filter(|stated| stated.0 != 0);
+            stated.unwrap_or(other.returned.incarnation) == table.incarnation
+                && other.store.is_some_and(|store| store.level >= Level::DURABLE)
         };
-        let lost = self.peers.iter().filter(was_there).map(|(node, _)| node);
-        for node in lost.collect::<Vec<_>>() {
-            self.peers.returns(node, Returns::Never);
-        }
-    }
-
-    /// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
-    /// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
-    pub(super) fn displace(&mut self, quic: SocketAddr, own: &[NodeId], table: &Table) {
-        let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
-        for member in table.members.values().filter(was_there) {
-            self.controller.displaced(self.view.now, member.node);
-        }
+        !mutation.is(Mutant::ContinueWithoutOne)
+            && !mutation.is(Mutant::CountAddresses)
+            && (table.level >= Level::DURABLE || self.linked(peers).any(|other| has_seen(&other)))
     }
 
     /// Whether this node must exit because it uses a clone of the data directory of `other`.
-    fn is_twin(&self, other: NodeId, returned: &Returned) -> bool {
-        let Some((own, _)) = &self.directories.own else { return false };
-        let is_member =
-            self.peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
+    fn is_clone_of(&self, view: &NodeView, peers: &Peers, other: NodeId, returned: &Returned) -> bool {
+        let Some((own, _)) = &self.own else { return false };
+        let is_member = peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
         let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
         // If both nodes have restarted from the same directory, the one that is in the cluster stays. If that doesn't
         // decide it, the one with the original directory stays.
-        let both_returned = is_same && !returned.processes.contains(&self.view.me);
-        let comes_second = (own.was_moved, self.view.me) > (returned.was_moved, other);
-        let is_out = self.view.table.incarnation.0 == 0;
+        let both_returned = is_same && !returned.processes.contains(&view.me);
+        let comes_second = (own.was_moved, view.me) > (returned.was_moved, other);
+        let is_out = view.table.incarnation.0 == 0;
         own.processes.contains(&other)
-            || (is_out && self.directories.disowned.contains(&other))
+            || (is_out && self.disowned.contains(&other))
             || (both_returned && if is_member == is_out { is_out } else { comes_second })
     }
 
     /// Whether a member has a data directory with which it may return, or has already returned.
-    pub(crate) fn may_return(&self, node: NodeId) -> bool {
+    pub(crate) fn may_return(&self, peers: &Peers, node: NodeId) -> bool {
         // A directory may name a process that this node has never met.
-        self.peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
+        peers.get(node).is_some_and(|peer| peer.returns != Returns::Never)
             || self.processes().contains(&node)
-            || self.directories.others.values().any(|other| other.returned.processes.contains(&node))
+            || self.others.values().any(|other| other.returned.processes.contains(&node))
     }
 
     /// The linked node that now uses the data directory of `process`, which has ended.
-    pub(super) fn holder_of(&self, process: NodeId) -> Option<(NodeId, &Other)> {
+    pub(super) fn holder_of(&self, peers: &Peers, process: NodeId) -> Option<(NodeId, &Other)> {
         let holds = |other: &Other| !other.is_refused() && other.returned.processes.contains(&process);
-        let holders = self.linked_directories().filter(|(_, other)| holds(other));
+        let holders = self.linked(peers).filter(|(_, other)| holds(other));
         // Prefer the newest link, because a link outlives its process for a while.
-        holders.max_by_key(|&(node, _)| self.peers.get(node).map(|peer| peer.linked_us))
+        holders.max_by_key(|&(node, _)| peers.get(node).map(|peer| peer.linked_us))
     }
 
     /// Whether a member's process is known to have ended.
-    pub(crate) fn has_ended(&self, node: NodeId) -> bool {
-        self.replaced.contains(&node) || self.holder_of(node).is_some()
+    pub(crate) fn has_ended(&self, peers: &Peers, addresses: &Addresses, node: NodeId) -> bool {
+        addresses.is_replaced(node) || self.holder_of(peers, node).is_some()
     }
 
     /// Whether a member is down, and is expected back with its data directory.
-    pub(crate) fn is_away(&self, node: NodeId) -> bool {
-        let table = &self.view.table;
+    pub(crate) fn is_away(
+        &self,
+        view: &NodeView,
+        peers: &Peers,
+        controller: &Controller,
+        node: NodeId,
+    ) -> bool {
+        let table = &view.table;
         !table.is_live(node)
-            && (table.has_store(node) || self.may_return(node))
+            && (table.has_store(node) || self.may_return(peers, node))
             && !self.processes().contains(&node)
-            && self.holder_of(node).is_none()
-            && !self.controller.is_lost(self.view.now, node)
+            && self.holder_of(peers, node).is_none()
+            && !controller.is_lost(view.now, node)
     }
 
     /// Whether `node` has announced a directory that held a cluster's data when its process started.
-    pub(crate) fn has_home(&self, node: NodeId) -> bool {
-        self.directories.of(node).is_some_and(|other| other.returned.incarnation.0 != 0)
+    pub(crate) fn has_cluster_data(&self, node: NodeId) -> bool {
+        self.of(node).is_some_and(|other| other.returned.incarnation.0 != 0)
+    }
+}
+
+/// Decides what became of the directories of nodes that previously had the address of `from`, whose announcement is
+/// `own`. They count as lost, unless `from` has moved there from another address.
+fn handle_address_reuse(
+    view: &NodeView,
+    peers: &mut Peers,
+    controller: &mut Controller,
+    from: NodeId,
+    own: &Returned,
+) {
+    let Some(quic) = peers.get(from).and_then(|peer| peer.quic) else { return };
+    if own.had_other_address {
+        // Exclude `from` too, because it repeats its announcement after it has become a member.
+        let processes = [&own.processes[..], &[from]].concat();
+        return displace(view, controller, quic, &processes, &view.table.clone());
+    }
+    let was_there = |&(node, peer): &(NodeId, &Peer)| {
+        node != from && peer.quic == Some(quic) && peer.returns == Returns::Perhaps
+    };
+    let lost = peers.iter().filter(was_there).map(|(node, _)| node);
+    for node in lost.collect::<Vec<_>>() {
+        peers.returns(node, Returns::Never);
+    }
+}
+
+/// Tells the controller that the members which had the address `quic` were displaced by a node that moved there.
+/// Their directories may return at another address. `own` lists the moved node's processes, which are skipped.
+pub(super) fn displace(
+    view: &NodeView,
+    controller: &mut Controller,
+    quic: SocketAddr,
+    own: &[NodeId],
+    table: &Table,
+) {
+    let was_there = |member: &&Member| member.quic == quic && !own.contains(&member.node);
+    for member in table.members.values().filter(was_there) {
+        controller.displaced(view.now, member.node);
+    }
+}
+
+impl Node {
+    /// Until when other nodes may read on leases from an earlier process of this node.
+    pub(crate) fn earlier_leases_end_us(&self) -> u64 {
+        match self.directories.processes() {
+            [] => 0,
+            _ if self.view.config.mutation.is(Mutant::ForgetEarlierLeases) => 0,
+            _ => self.process.started_us() + self.view.config.peers.lease_us,
+        }
+    }
+
+    /// Checks the directory that a peer announces against the progress recorded for it, and answers whether it is
+    /// stale.
+    pub(crate) fn check_store(&mut self, from: NodeId, store: Store) {
+        let Some(is_stale) = self.directories.record_store(&self.view, &self.peers, from, store) else {
+            return;
+        };
+        self.controller.keeps_store(self.view.now, from, store.voter);
+        // Raft may have named the leader before this node knew which process has that voter id.
+        if self.voting.reported().leader == Some(store.voter) {
+            self.follow_leader(self.view.now);
+        }
+        // A node that is about to take over must not let its peer resume the old incarnation.
+        if !self.takeover.is_starting(self.view.now) {
+            self.peers.send_control(from, &Message::Store(StoreNews::Checked { is_stale }));
+        }
     }
 }

@@ -15,7 +15,7 @@ impl Node {
     /// Publishes the changes of this table, unless this node has only just entered the cluster.
     pub(crate) fn tell_changes(&mut self, before: &Table, table: &Table) {
         // Pattern subscribers don't receive these events, because they expect only messages from applications.
-        let listeners = self.registry().listeners(Kind::Channel, CHANNEL);
+        let listeners = self.pubsub.registry().listeners(Kind::Channel, CHANNEL);
         if listeners == 0 || before.incarnation != table.incarnation {
             return;
         }
@@ -23,7 +23,7 @@ impl Node {
         for event in changes(before, table, self.view.me) {
             let payload = format!("{{\"timestamp\":{timestamp_ns},{event}}}");
             let event = Publication { sharded: false, channel: CHANNEL, payload: payload.as_bytes() };
-            self.deliver_to(&event, |delivery| delivery.kind == Kind::Channel);
+            self.pubsub.deliver_to(&mut self.queues, &event, |delivery| delivery.kind == Kind::Channel);
         }
     }
 }

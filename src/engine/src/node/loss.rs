@@ -1,12 +1,11 @@
 //! Implements `accept-loss`, with which an operator gives up offline partitions or a lost majority of the members, so
 //! that the rest of the cluster can continue.
 
-use super::{Node, Output};
+use super::Node;
 use crate::controller::Report;
 use crate::peers::Peer;
 use ringdove_core::ids::NodeId;
 use ringdove_core::loss::{AcceptLossError, Loss};
-use ringdove_core::table::Table;
 
 /// The members of a cluster that has lost its quorum, by whether they answer.
 pub(crate) struct Remaining {
@@ -24,7 +23,7 @@ impl Node {
         self.ask_a_member()?;
         let table = &self.view.table;
         if !self.is_led() || !self.view.sees_majority() {
-            return Err(if self.can_decide() {
+            return Err(if self.quorum.can_decide(&self.view) {
                 AcceptLossError::TooEarly
             } else {
                 AcceptLossError::NoMajority
@@ -32,13 +31,13 @@ impl Node {
         }
         // Nodes that have returned with their data directories are about to join, and may bring the data back.
         let is_returning = |(node, peer): (NodeId, &Peer)| {
-            peer.linked && self.has_home(node) && !table.members.contains_key(&node)
+            peer.linked && self.directories.has_cluster_data(node) && !table.members.contains_key(&node)
         };
         if self.peers.iter().any(is_returning) {
             return Err(AcceptLossError::TooEarly);
         }
         let dead = table.partition_ids().filter(|&id| table.is_dead(id)).count();
-        self.report(Report::AcceptLoss);
+        self.queues.report(Report::AcceptLoss);
         Ok(dead)
     }
 
@@ -47,10 +46,11 @@ impl Node {
         if self.view.table.members.contains_key(&self.view.me) {
             return Ok(());
         }
-        if self.is_returning() {
+        if self.recovery.is_returning() {
             return Err(AcceptLossError::TooEarly);
         }
-        let member = self.linked_members().find_map(|(node, _)| self.peers.get(node)?.quic);
+        let member =
+            self.directories.linked_members(&self.peers).find_map(|(node, _)| self.peers.get(node)?.quic);
         Err(member.map_or(AcceptLossError::NoMember, |quic| AcceptLossError::Another { resp: None, quic }))
     }
 
@@ -59,8 +59,8 @@ impl Node {
             return outcome;
         }
         self.ask_a_member()?;
-        self.look_for_majority();
-        if !self.view.in_minority() && self.can_decide() {
+        self.view.update_majority(&self.peers);
+        if !self.view.in_minority() && self.quorum.can_decide(&self.view) {
             return Err(if self.is_led() { AcceptLossError::Majority } else { AcceptLossError::TooEarly });
         }
         let lost = self.carry_on()?;
@@ -78,7 +78,9 @@ impl Node {
     pub(crate) fn carry_on(&mut self) -> Result<usize, AcceptLossError> {
         let Remaining { there, gone } = self.remaining()?;
         // A member that gossip still considers alive would rejoin at once.
-        if gone.iter().any(|&node| self.membership.is_alive(node) && !self.has_ended(node)) {
+        if gone.iter().any(|&node| {
+            self.membership.is_alive(node) && !self.directories.has_ended(&self.peers, &self.addresses, node)
+        }) {
             return Err(AcceptLossError::TooEarly);
         }
         let (me, table) = (self.view.me, self.view.table.clone());
@@ -87,7 +89,11 @@ impl Node {
             %incarnation, survivors = there.len(), gone = gone.len(),
             "continuing as a new incarnation of the cluster, without the members that are gone"
         );
-        self.begin_incarnation(table.survived_by(incarnation, me, |node| there.contains(&node)));
+        self.takeover.begin_incarnation(
+            &self.view,
+            &mut self.queues,
+            table.survived_by(incarnation, me, |node| there.contains(&node)),
+        );
         Ok(gone.len())
     }
 
@@ -101,7 +107,7 @@ impl Node {
         let now_us = self.view.now.mono_us;
         // Go by recent answers, because the link to a dead node stays up for a while.
         let answers = |node| self.answers(node);
-        if self.voting.voters.have_majority(answers) {
+        if self.voting.raft_voters().have_majority(answers) {
             // The voters that answer elect a leader.
             return Err(AcceptLossError::TooEarly);
         }
@@ -120,19 +126,6 @@ impl Node {
             return Err(AcceptLossError::TooEarly);
         }
         Ok(Remaining { there, gone })
-    }
-
-    /// Starts a new incarnation with `table`, which is derived from the current table.
-    pub(crate) fn begin_incarnation(&mut self, table: Table) {
-        /// Longer than forming takes. If it fails, the node follows its cluster again.
-        const FORMED_WITHIN_US: u64 = 2_000_000;
-        self.begins_until_us = self.view.now.mono_us + FORMED_WITHIN_US;
-        self.outputs.push_back(Output::Form(Box::new(table)));
-    }
-
-    /// Whether `table` must be ignored because this node is starting a new incarnation from its current table.
-    pub(crate) fn is_too_late(&self, table: &Table) -> bool {
-        self.view.now.mono_us < self.begins_until_us && table.incarnation == self.view.table.incarnation
     }
 
     /// An operator accepts a loss; see [`Engine::accept_loss`](crate::node::Engine::accept_loss).

@@ -3,8 +3,7 @@
 use super::Node;
 use crate::peers::Arrival;
 use ringdove_core::ids::NodeId;
-use ringdove_core::notifications::{Classes, Event, Told};
-use ringdove_core::pubsub::{NAME_BYTES_MAX, Publication};
+use ringdove_core::notifications::{Event, Told};
 
 /// A message is sent once it holds this many bytes of events.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
@@ -18,7 +17,7 @@ impl Node {
         let mut encoded = Vec::new();
         for (left, event) in (0..events.len()).rev().zip(events) {
             let Some(told) = event.told(table.notifications, &table.places) else { continue };
-            self.publish_event(&told);
+            self.pubsub.publish_event(&mut self.queues, &mut self.stats, &told);
             if others.is_empty() {
                 continue;
             }
@@ -38,35 +37,13 @@ impl Node {
             return;
         }
         if missed {
-            self.may_have_missed();
+            self.pubsub.notify_possible_gap(&mut self.queues);
         }
         while !events.is_empty() {
             match Told::decode(&mut events) {
-                Some(told) => self.publish_event(&told),
+                Some(told) => self.pubsub.publish_event(&mut self.queues, &mut self.stats, &told),
                 None => return self.stats.refused.malformed += 1,
             }
-        }
-    }
-
-    /// Publishes an event to the subscribers here.
-    fn publish_event(&mut self, told: &Told<'_>) {
-        if self.registry.is_empty() {
-            return;
-        }
-        let &Told { classes, database, name, key } = told;
-        let channel = |kind: &str, of: &[u8]| [format!("__{kind}@{database}__:").as_bytes(), of].concat();
-        let mut publish = |channel: &[u8], payload: &[u8]| {
-            // Skip longer channel names, because matching patterns against them is slow.
-            if channel.len() <= NAME_BYTES_MAX {
-                let publication = Publication { sharded: false, channel, payload };
-                self.stats.delivered += self.deliver_to(&publication, |_| true);
-            }
-        };
-        if classes.has(Classes::KEYSPACE) {
-            publish(&channel("keyspace", key), name);
-        }
-        if classes.has(Classes::KEYEVENT) {
-            publish(&channel("keyevent", name), key);
         }
     }
 }

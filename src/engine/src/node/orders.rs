@@ -10,8 +10,8 @@ const RELAYS_MAX: usize = 3;
 impl Node {
     pub(crate) fn send_reports(&mut self) {
         let me = self.view.me;
-        for report in std::mem::take(&mut self.reports) {
-            if self.leading {
+        for report in self.queues.take_reports() {
+            if self.voting.is_leader() {
                 self.controller.report(self.view.now, me, report);
                 continue;
             }
@@ -37,7 +37,7 @@ impl Node {
     pub(crate) fn relays_among(&mut self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         for chosen in 0..nodes.len().min(RELAYS_MAX) {
             let rest = nodes.len() - chosen;
-            nodes.swap(chosen, chosen + self.random() as usize % rest);
+            nodes.swap(chosen, chosen + self.process.random() as usize % rest);
         }
         nodes.truncate(RELAYS_MAX);
         nodes

@@ -2,14 +2,80 @@
 //! because only a few members are voters.
 
 use super::Node;
+use crate::lane::NodeView;
+use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::mutants::Mutant;
+use ringdove_core::table::MemberStatus;
 use ringdove_core::time::Now;
 
 /// How long the cluster may be without a leader before `can_decide` returns false. Longer than two elections take.
 const UNDECIDED_US: u64 = 5_000_000;
 
+/// The results of the periodic checks for a working Raft leader and for a majority of the members.
+#[derive(Default)]
+pub(crate) struct Quorum {
+    /// Since when there has been no Raft leader that can commit entries.
+    undecided_us: Option<u64>,
+    /// Whether most members answered at the last check; `None` while this node is not a member.
+    has_majority: Option<bool>,
+}
+
+impl Quorum {
+    /// Records whether there is a working Raft leader now.
+    fn record_leader(&mut self, now: Now, has_leader: bool) {
+        self.undecided_us = (!has_leader).then(|| self.undecided_us.unwrap_or(now.mono_us));
+    }
+
+    /// Gives a new incarnation the full time to elect its leader.
+    pub(crate) fn reset(&mut self) {
+        self.undecided_us = None;
+    }
+
+    /// Whether a Raft leader can commit entries, or could within the last `UNDECIDED_US`, which allows for an election.
+    pub(crate) fn can_decide(&self, view: &NodeView) -> bool {
+        if view.config.mutation.is(Mutant::CountMembersForVoters) {
+            return view.sees_majority();
+        }
+        self.undecided_us.is_none_or(|since_us| view.now.mono_us < since_us + UNDECIDED_US)
+    }
+
+    /// Logs when this node loses the majority that it needs, and when it has one again.
+    pub(crate) fn log_majority_change(&mut self, view: &NodeView, peers: &Peers) {
+        if !view.table.members.contains_key(&view.me) {
+            self.has_majority = None;
+        } else if self.has_majority != Some(true) && view.sees_majority() {
+            if self.has_majority.replace(true).is_some() {
+                tracing::info!("a majority of the members answers again; reads and writes are served");
+            }
+        } else if self.has_majority == Some(true) && view.in_minority() {
+            let since_us = view.now.mono_us.saturating_sub(view.config.peers.lease_us);
+            let members = view.table.members.values().filter(|member| member.status != MemberStatus::Down);
+            // A member that has just joined has had no time to answer.
+            let is_silent = |node| (1..since_us).contains(&peers.answered_us(node));
+            let silent = members
+                .filter(|member| member.node != view.me && is_silent(member.node))
+                .map(|member| member.name.as_str());
+            let silent: Vec<&str> = silent.collect();
+            if silent.is_empty() {
+                return;
+            }
+            self.has_majority = Some(false);
+            tracing::error!(
+                silent = silent.join(", "),
+                "most members don't answer: reads and writes are refused until they do. If they are gone for good, see \
+                 `ringdove accept-loss --help`"
+            );
+        }
+    }
+}
+
 impl Node {
+    /// Whether a request can be committed now: there is a working Raft leader, and a majority of the members answers.
+    pub(crate) fn can_commit(&self) -> bool {
+        self.is_led() && self.view.sees_majority()
+    }
+
     /// Whether `node` has answered within the time of a lease.
     pub(crate) fn answers(&self, node: NodeId) -> bool {
         let (peers, lease_us) = (&self.peers, self.view.config.peers.lease_us);
@@ -20,12 +86,12 @@ impl Node {
 
     /// Whether there is a reachable Raft leader that is in contact with a quorum.
     pub(crate) fn is_led(&self) -> bool {
-        match self.leading {
+        match self.voting.is_leader() {
             true => self.peers.is_quorate,
             false => self.peers.leader.is_some_and(|leader| match self.peers.linked(leader) {
                 true => self.answers(leader) && self.peers.get(leader).is_some_and(|peer| peer.leads),
                 // Perhaps only this node's link to the leader is down, so ask gossip whether the leader is alive.
-                false => self.membership.is_alive(leader) && !self.replaced.contains(&leader),
+                false => self.membership.is_alive(leader) && !self.addresses.is_replaced(leader),
             }),
         }
     }
@@ -33,18 +99,7 @@ impl Node {
     /// Checks whether there is a Raft leader that can commit entries.
     pub(crate) fn tick_deciding(&mut self, now: Now) {
         self.peers.is_quorate =
-            !self.leading || self.voting.voters.have_majority(|voter| self.answers(voter));
-        self.undecided_us = match self.is_led() {
-            true => None,
-            false => Some(self.undecided_us.unwrap_or(now.mono_us)),
-        };
-    }
-
-    /// Whether a Raft leader can commit entries, or could within the last `UNDECIDED_US`, which allows for an election.
-    pub fn can_decide(&self) -> bool {
-        if self.view.config.mutation.is(Mutant::CountMembersForVoters) {
-            return self.view.sees_majority();
-        }
-        self.undecided_us.is_none_or(|since_us| self.view.now.mono_us < since_us + UNDECIDED_US)
+            !self.voting.is_leader() || self.voting.raft_voters().have_majority(|voter| self.answers(voter));
+        self.quorum.record_leader(now, self.is_led());
     }
 }

@@ -25,17 +25,21 @@ mod reunion;
 mod roll_call;
 mod startup;
 
-pub(super) use reunion::Reunion;
-pub use startup::{Home, StoredLog};
-
+use super::availability::linked_peers;
 use super::bootstrap::Reason;
-use super::directories::Entry;
+use super::directories::{Directories, Entry};
+use super::join::Joining;
+use super::process::Process;
+use super::voter::Voting;
 use super::{Node, Output};
+use crate::lane::NodeView;
+use crate::peers::Peers;
+use reunion::Reunion;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
-use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use roll_call::RollCall;
+pub use startup::{Home, StoredLog};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -52,7 +56,7 @@ const PATIENCE_US: u64 = 7_000_000;
 
 /// The state of a node that has started with a data directory and is not in its cluster yet.
 #[derive(Debug)]
-pub struct Recovery {
+struct Restart {
     home: Home,
     phase: Phase,
     /// The newest partition table that this node has, for the addresses of the members.
@@ -76,101 +80,268 @@ enum Phase {
     Founding { until_us: u64 },
 }
 
-impl Recovery {
-    /// Whether the node may ask a cluster to admit it.
-    pub(super) fn may_join(&self) -> bool {
-        self.phase != Phase::Checking
-    }
-
-    /// Whether the node has proposed the entry that admits it.
-    pub(super) fn is_entering(&self) -> bool {
-        matches!(self.phase, Phase::Entering { .. })
-    }
-
-    /// Whether the node may enter its cluster with this table. A process that has voted under the directory's voter id keeps
-    /// that id, which a table below level 4 can't record.
-    pub(super) fn accepts(&self, table: &Table) -> bool {
-        let has_voted = matches!(self.phase, Phase::Voting | Phase::Entering { .. });
-        !has_voted || table.level >= Level::DURABLE || table.incarnation != self.home.table.incarnation
-    }
-
-    /// Notes whether all addresses of the seeds have answered.
-    pub(super) fn seeds_answered(&mut self, have_all: bool) {
-        self.have_seeds_answered = have_all;
-    }
-
-    /// Updates `latest` with a table that the Raft log has applied.
-    pub(super) fn applied(&mut self, table: &Arc<Table>) {
-        if table.incarnation == self.latest.incarnation && table.version > self.latest.version {
-            self.latest = table.clone();
-        }
-    }
-
+impl Restart {
+    /// Whether this node has waited for its cluster for at least `us` microseconds.
     fn has_lasted(&self, now: Now, us: u64) -> bool {
         now.mono_us >= self.since_us + us
     }
+
+    /// Whether the peers have had their chance to find this directory stale, or in use by another process.
+    fn is_checked(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
+        let has_moved = cx.directories.own().is_some_and(|(own, _)| own.had_other_address);
+        let have_answered = linked_peers(cx.peers)
+            .into_iter()
+            .all(|node| cx.directories.is_checked_by(cx.peers, node))
+            && (roll.missing.is_empty() || (self.is_cluster_running(cx) && self.has_lasted(now, OTHERS_US)));
+        (have_answered && (!has_moved || self.has_lasted(now, TWIN_US))) || self.has_lasted(now, ASKING_US)
+    }
+
+    /// Whether the directory's Raft log may take part in its incarnation again.
+    fn may_resume_log(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
+        let home = &self.home;
+        let may_lead_alone = || roll.missing.is_empty() && self.has_asked_all(cx, now, roll);
+        home.log.is_some()
+            && cx.directories.is_durable(cx.view, cx.peers, &home.table)
+            && !self.has_found_later(cx)
+            && (!home.is_sole_voter() || may_lead_alone())
+    }
+
+    /// Whether the seeds, and the members that the table lists as down, have had time to report that they continued
+    /// without this node.
+    fn has_asked_all(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
+        let knows_seeds = roll.present > 0 || !cx.joining.has_seeds() || self.have_seeds_answered;
+        (roll.unheard == 0 && knows_seeds) || self.has_lasted(now, ASKING_US)
+    }
+
+    fn is_elected(&self, cx: Context<'_>) -> bool {
+        let told = cx.voting.reported();
+        told.leader == Some(cx.voting.voter()) && told.incarnation == self.home.table.incarnation
+    }
+
+    /// Whether a linked node is in the incarnation of the directory, or in a later one.
+    fn is_cluster_running(&self, cx: Context<'_>) -> bool {
+        cx.directories.linked_members(cx.peers).any(|(_, stated)| self.home.is_in(stated))
+    }
+
+    /// Whether a linked node is in a later incarnation than the directory, or has returned with a directory of one.
+    fn has_found_later(&self, cx: Context<'_>) -> bool {
+        let running = cx.directories.linked_members(cx.peers).map(|(_, stated)| stated);
+        let returned = cx.directories.returned_peers(cx.peers).map(|(_, returned)| returned.incarnation);
+        running.chain(returned).any(|other| self.home.compare(other) == Some(Ordering::Greater))
+    }
+
+    fn reason_to_wait(&self, cx: Context<'_>, roll: &RollCall) -> Reason {
+        let is_foreign = |(_, stated): (NodeId, Incarnation)| self.home.compare(stated).is_none();
+        let missing = roll.absent().count();
+        let has_leader = self.phase == Phase::Voting && cx.voting.reported().leader.is_some();
+        match self.phase {
+            _ if self.is_cluster_running(cx) => Reason::Admission,
+            Phase::Checking => Reason::Silence,
+            Phase::Entering { .. } | Phase::Founding { .. } => Reason::Election,
+            _ if cx.directories.linked_members(cx.peers).any(is_foreign) => Reason::OtherCluster,
+            _ if has_leader && self.has_voters(cx) => Reason::Election,
+            _ if missing > 0 || self.home.is_copy => Reason::Members { missing, is_copy: self.home.is_copy },
+            _ => self.first_in_order(cx).map_or(Reason::Election, Reason::Turn),
+        }
+    }
+
+    /// Whether this node and its linked peers form a quorum. The voters are taken from the Raft log or, failing that,
+    /// from the partition table.
+    fn has_voters(&self, cx: Context<'_>) -> bool {
+        let is_there = |voter| {
+            voter == cx.voting.voter()
+                || cx.peers.linked(cx.voting.process_of(cx.view, cx.peers, cx.directories, voter))
+        };
+        let noted = &self.latest.stores.voters;
+        match cx.voting.reported().voters.all().is_empty() {
+            true => noted.iter().filter(|&&voter| is_there(voter)).count() * 2 > noted.len(),
+            false => cx.voting.reported().voters.have_majority(is_there),
+        }
+    }
 }
 
-impl Node {
+/// The other parts of the node that the decisions of recovery depend on.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    view: &'a NodeView,
+    process: &'a Process,
+    peers: &'a Peers,
+    directories: &'a Directories,
+    voting: &'a Voting,
+    joining: &'a Joining,
+}
+
+/// This node's part in continuing a cluster after restarts.
+#[derive(Debug, Default)]
+pub(crate) struct Recovery {
+    /// `Some` from a start with a data directory until the node has rejoined that directory's cluster.
+    restart: Option<Restart>,
+    /// The consents to a new incarnation. A member that kept running collects them too.
+    reunion: Reunion,
+}
+
+impl Recovery {
+    /// Starts recovery from the contents of a data directory.
+    fn begin(&mut self, now: Now, home: Home) {
+        let table = home.table.clone();
+        self.restart = Some(Restart {
+            phase: if home.is_copy { Phase::Waiting } else { Phase::Checking },
+            home,
+            latest: table,
+            since_us: now.mono_us,
+            looked_us: now.mono_us,
+            have_seeds_answered: false,
+            is_alone: false,
+        });
+    }
+
+    /// Ends recovery, and returns its last state if this node was returning.
+    fn finish(&mut self) -> Option<Restart> {
+        std::mem::take(self).restart
+    }
+
+    fn set_phase(&mut self, phase: Phase) {
+        if let Some(restart) = &mut self.restart {
+            restart.phase = phase;
+        }
+    }
+
+    /// Records whether this node was elected although no other member has checked its directory.
+    fn set_elected_alone(&mut self, is_alone: bool) {
+        if let Some(restart) = &mut self.restart {
+            restart.is_alone = is_alone;
+        }
+    }
+
+    /// Stops using the Raft log of a stale directory. Returns true if the node may already have resumed that log.
+    fn discard_log(&mut self) -> bool {
+        let Some(restart) = &mut self.restart else { return false };
+        (restart.home.is_copy, restart.home.log) = (true, None);
+        // Don't end the `Checking` phase early: the directory may also be a clone of one that is in use.
+        if restart.phase == Phase::Checking {
+            return false;
+        }
+        restart.phase = Phase::Waiting;
+        true
+    }
+
+    /// Whether the node may ask a cluster to admit it.
+    pub(crate) fn may_join(&self) -> bool {
+        self.restart.as_ref().is_none_or(|restart| restart.phase != Phase::Checking)
+    }
+
+    /// Whether the node has proposed the entry that admits it.
+    pub(crate) fn is_entering(&self) -> bool {
+        matches!(self.restart, Some(Restart { phase: Phase::Entering { .. }, .. }))
+    }
+
+    /// Whether the node may enter its cluster with this table. A process that has voted under the directory's voter id
+    /// keeps that id, which a table below level 4 can't record.
+    pub(crate) fn accepts(&self, table: &Table) -> bool {
+        let Some(restart) = &self.restart else { return true };
+        let has_voted = matches!(restart.phase, Phase::Voting | Phase::Entering { .. });
+        !has_voted || table.level >= Level::DURABLE || table.incarnation != restart.home.table.incarnation
+    }
+
+    /// Records whether all addresses of the seeds have answered.
+    pub(crate) fn seeds_answered(&mut self, have_all: bool) {
+        if let Some(restart) = &mut self.restart {
+            restart.have_seeds_answered = have_all;
+        }
+    }
+
+    /// Records a partition table that the Raft log has applied, if it is the newest of the directory's incarnation.
+    pub(crate) fn applied(&mut self, table: &Arc<Table>) {
+        if let Some(Restart { latest, .. }) = &mut self.restart
+            && table.incarnation == latest.incarnation
+            && table.version > latest.version
+        {
+            *latest = table.clone();
+        }
+    }
+
     /// Whether this node has a cluster to return to, and is not in it yet.
-    pub fn is_returning(&self) -> bool {
-        self.recovery.is_some()
+    pub(crate) fn is_returning(&self) -> bool {
+        self.restart.is_some()
     }
 
     /// Whether this node may enter `incarnation`. A returning node may only enter the cluster of its data directory;
     /// other nodes may enter any.
     pub(crate) fn may_return_to(&self, incarnation: Incarnation) -> bool {
-        self.recovery.as_ref().is_none_or(|recovery| recovery.home.compare(incarnation).is_some())
+        self.restart.as_ref().is_none_or(|restart| restart.home.compare(incarnation).is_some())
     }
 
     /// The current incarnation or, while this node is returning, the one in its directory.
-    pub(crate) fn former_incarnation(&self) -> Incarnation {
-        self.recovery.as_ref().map_or(&self.view.table, |recovery| &recovery.home.table).incarnation
+    pub(crate) fn former_incarnation(&self, view: &NodeView) -> Incarnation {
+        self.restart.as_ref().map_or(&view.table, |restart| &restart.home.table).incarnation
+    }
+
+    /// Records the linked processes, and restarts the wait if this process was paused. Returns the newest partition table
+    /// that this node has, or `None` if the node is not returning.
+    fn observe(&mut self, peers: &Peers, directories: &Directories, now: Now) -> Option<Arc<Table>> {
+        let restart = self.restart.as_mut()?;
+        if std::mem::replace(&mut restart.looked_us, now.mono_us) + PAUSE_US < now.mono_us {
+            restart.since_us = now.mono_us;
+        }
+        for (node, _) in peers.iter().filter(|(_, peer)| peer.linked) {
+            let earlier = directories.of(node).into_iter().flat_map(|other| &other.returned.processes);
+            restart.home.met.extend(earlier.chain([&node]));
+        }
+        Some(restart.latest.clone())
+    }
+}
+
+impl Node {
+    fn recovery_context(&self) -> Context<'_> {
+        let Node { view, process, peers, directories, voting, joining, .. } = self;
+        Context { view, process, peers, directories, voting, joining }
     }
 
     /// Takes the next step, if the node is not in its cluster yet.
     pub(crate) fn tick_recovery(&mut self, now: Now) {
-        let Some(recovery) = self.recovery.as_mut().filter(|_| !self.leaving) else { return };
-        if std::mem::replace(&mut recovery.looked_us, now.mono_us) + PAUSE_US < now.mono_us {
-            recovery.since_us = now.mono_us;
+        if self.departure.is_requested() {
+            return;
         }
-        for (node, _) in self.peers.iter().filter(|(_, peer)| peer.linked) {
-            let earlier = self.directories.of(node).into_iter().flat_map(|other| &other.returned.processes);
-            recovery.home.met.extend(earlier.chain([&node]));
-        }
-        let latest = recovery.latest.clone();
+        let Some(latest) = self.recovery.observe(&self.peers, &self.directories, now) else { return };
         for &Member { node, quic, .. } in latest.members.values() {
             // Dial this directory's earlier processes too: if one answers, this directory is a clone.
-            if quic != self.member.quic {
-                self.maintain(node, quic);
+            if quic != self.process.member().quic {
+                self.addresses.maintain(&self.view, &mut self.queues, node, quic);
             }
         }
         // Each step may enable the next.
         while let Some(phase) = self.next_phase(now) {
-            self.recovery.iter_mut().for_each(|recovery| recovery.phase = phase);
+            self.recovery.set_phase(phase);
         }
-        if let Some(recovery) = &self.recovery {
-            let reason = self.reason_to_wait(recovery, &self.roll_call(now, recovery));
+        if let Some(restart) = &self.recovery.restart {
+            let cx = self.recovery_context();
+            let reason = restart.reason_to_wait(cx, &restart.roll_call(cx, now));
             self.joining.wait_for(reason);
         }
     }
 
     /// Does what the present phase allows, and returns the next phase if this one is over.
     fn next_phase(&mut self, now: Now) -> Option<Phase> {
-        let recovery = self.recovery.as_ref()?;
-        let roll = self.roll_call(now, recovery);
-        let is_elected = self.is_elected(recovery) && !self.has_found_later(recovery);
-        match recovery.phase {
-            Phase::Checking => self.is_checked(now, recovery, &roll).then_some(Phase::Waiting),
-            Phase::Waiting if self.may_resume_log(now, recovery, &roll) => {
-                tracing::info!(voter = %self.voter(), "resuming the Raft log of the data directory");
-                self.join_log(recovery.home.table.incarnation, Level::DURABLE);
+        let restart = self.recovery.restart.as_ref()?;
+        let cx = self.recovery_context();
+        let roll = restart.roll_call(cx, now);
+        let is_elected = restart.is_elected(cx) && !restart.has_found_later(cx);
+        match restart.phase {
+            Phase::Checking => restart.is_checked(cx, now, &roll).then_some(Phase::Waiting),
+            Phase::Waiting if restart.may_resume_log(cx, now, &roll) => {
+                tracing::info!(voter = %self.voting.voter(), "resuming the Raft log of the data directory");
+                self.join_log(restart.home.table.incarnation, Level::DURABLE);
                 // Announce level 4, which makes a leader that is still at level 3 raise the level.
-                self.change_directory(|_, store| store.level = store.level.max(Level::DURABLE));
+                self.directories.update_own(
+                    &mut self.view,
+                    &mut self.peers,
+                    &mut self.controller,
+                    |_, store| store.level = store.level.max(Level::DURABLE),
+                );
                 Some(Phase::Voting)
             }
             Phase::Voting
-                if is_elected && (roll.missing.is_empty() || recovery.has_lasted(now, ASKING_US)) =>
+                if is_elected && (roll.missing.is_empty() || restart.has_lasted(now, ASKING_US)) =>
             {
                 self.enter_as_leader(now, &roll)
             }
@@ -180,95 +351,10 @@ impl Node {
         }
     }
 
-    /// Whether the peers have had their chance to find this directory stale, or in use by another process.
-    fn is_checked(&self, now: Now, recovery: &Recovery, roll: &RollCall) -> bool {
-        let has_moved = self.directories.own().is_some_and(|(own, _)| own.had_other_address);
-        let have_answered = self.linked().into_iter().all(|node| self.has_checked(node))
-            && (roll.missing.is_empty()
-                || (self.is_cluster_running(recovery) && recovery.has_lasted(now, OTHERS_US)));
-        (have_answered && (!has_moved || recovery.has_lasted(now, TWIN_US)))
-            || recovery.has_lasted(now, ASKING_US)
-    }
-
-    /// Whether the cluster's voters keep their Raft logs across restarts: this directory or that of a peer has seen level 4.
-    pub(super) fn is_durable(&self, table: &Table) -> bool {
-        let mutation = self.view.config.mutation;
-        let has_seen = |&(node, other): &(NodeId, &super::directories::Other)| {
-            let stated = self.peers.get(node).and_then(|peer| peer.stated).filter(|stated| stated.0 != 0);
-            stated.unwrap_or(other.returned.incarnation) == table.incarnation
-                && other.store.is_some_and(|store| store.level >= Level::DURABLE)
-        };
-        !mutation.is(Mutant::ContinueWithoutOne)
-            && !mutation.is(Mutant::CountAddresses)
-            && (table.level >= Level::DURABLE || self.linked_directories().any(|other| has_seen(&other)))
-    }
-
-    /// Whether the directory's Raft log may take part in its incarnation again.
-    fn may_resume_log(&self, now: Now, recovery: &Recovery, roll: &RollCall) -> bool {
-        let home = &recovery.home;
-        let may_lead_alone = || roll.missing.is_empty() && self.has_asked_all(now, recovery, roll);
-        home.log.is_some()
-            && self.is_durable(&home.table)
-            && !self.has_found_later(recovery)
-            && (!home.is_sole_voter() || may_lead_alone())
-    }
-
-    /// Whether the seeds, and the members that the table lists as down, have had time to report that they continued
-    /// without this node.
-    fn has_asked_all(&self, now: Now, recovery: &Recovery, roll: &RollCall) -> bool {
-        let knows_seeds = roll.present > 0 || !self.is_given_seeds() || recovery.have_seeds_answered;
-        (roll.unheard == 0 && knows_seeds) || recovery.has_lasted(now, ASKING_US)
-    }
-
-    fn is_elected(&self, recovery: &Recovery) -> bool {
-        let told = &self.voting.told;
-        told.leader == Some(self.voter()) && told.incarnation == recovery.home.table.incarnation
-    }
-
-    /// Whether a linked node is in the incarnation of the directory, or in a later one.
-    fn is_cluster_running(&self, recovery: &Recovery) -> bool {
-        self.linked_members().any(|(_, stated)| recovery.home.is_in(stated))
-    }
-
-    /// Whether a linked node is in a later incarnation than the directory, or has returned with a directory of one.
-    fn has_found_later(&self, recovery: &Recovery) -> bool {
-        let running = self.linked_members().map(|(_, stated)| stated);
-        let returned = self.other_returned().map(|(_, returned)| returned.incarnation);
-        running.chain(returned).any(|other| recovery.home.compare(other) == Some(Ordering::Greater))
-    }
-
-    fn reason_to_wait(&self, recovery: &Recovery, roll: &RollCall) -> Reason {
-        let is_foreign = |(_, stated): (NodeId, Incarnation)| recovery.home.compare(stated).is_none();
-        let missing = roll.absent().count();
-        let has_leader = recovery.phase == Phase::Voting && self.voting.told.leader.is_some();
-        match recovery.phase {
-            _ if self.is_cluster_running(recovery) => Reason::Admission,
-            Phase::Checking => Reason::Silence,
-            Phase::Entering { .. } | Phase::Founding { .. } => Reason::Election,
-            _ if self.linked_members().any(is_foreign) => Reason::OtherCluster,
-            _ if has_leader && self.has_voters(recovery) => Reason::Election,
-            _ if missing > 0 || recovery.home.is_copy => {
-                Reason::Members { missing, is_copy: recovery.home.is_copy }
-            }
-            _ => self.first_in_order(recovery).map_or(Reason::Election, Reason::Turn),
-        }
-    }
-
-    /// Whether this node and its linked peers form a quorum. The voters are taken from the Raft log or, failing that,
-    /// from the partition table.
-    fn has_voters(&self, recovery: &Recovery) -> bool {
-        let is_there = |voter| voter == self.voter() || self.peers.linked(self.process_of(voter));
-        let noted = &recovery.latest.stores.voters;
-        match self.voting.told.voters.all().is_empty() {
-            true => noted.iter().filter(|&&voter| is_there(voter)).count() * 2 > noted.len(),
-            false => self.voting.told.voters.have_majority(is_there),
-        }
-    }
-
     /// A peer has checked this node's directory. Returns whether the directory has just turned out to be stale, which the
     /// journal has to record.
     pub(crate) fn was_checked(&mut self, by: NodeId, is_stale: bool) -> bool {
-        self.marks.answered(by);
+        self.directories.marks_mut().answered(by);
         let Some((own, store)) = self.directories.own().filter(|_| is_stale) else { return false };
         let by = self.peers.get(by).and_then(|peer| peer.quic).map(|quic| quic.to_string());
         match store.entry {
@@ -283,10 +369,13 @@ impl Node {
                 true
             }
             Entry::Alone => {
-                self.outputs.push_back(Output::Stale);
-                self.change_directory(|own, store| {
-                    (own.processes, store.entry) = (Vec::new(), Entry::Waiting)
-                });
+                self.queues.emit(Output::Stale);
+                self.directories.update_own(
+                    &mut self.view,
+                    &mut self.peers,
+                    &mut self.controller,
+                    |own, store| (own.processes, store.entry) = (Vec::new(), Entry::Waiting),
+                );
                 true
             }
             // This node is already part of the cluster, so the peer sets its own data aside.
@@ -296,45 +385,41 @@ impl Node {
 
     /// Gives up the voter id and the earlier processes of a stale directory, so that the node joins as a new member.
     fn give_up_identity(&mut self) {
-        let (former, voter) = (self.voter(), self.view.me.as_voter());
-        self.voting.me = voter;
-        self.directories.disowned = self.processes().to_vec();
-        self.change_directory(|own, store| {
+        let (former, voter) = (self.voting.voter(), self.view.me.as_voter());
+        self.voting.set_voter(voter);
+        self.directories.disown_processes();
+        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |own, store| {
             own.processes.clear();
             (store.voter, store.former, store.is_sole_voter) = (voter, store.former.or(Some(former)), false);
         });
-        let Some(recovery) = &mut self.recovery else { return };
-        (recovery.home.is_copy, recovery.home.log) = (true, None);
-        // Don't cut the `Checking` phase short: the directory may also be a clone of one that is in use.
-        if recovery.phase != Phase::Checking {
-            recovery.phase = Phase::Waiting;
+        if self.recovery.discard_log() {
             self.join_log(Incarnation(0), Level::DURABLE);
         }
     }
 
-    /// Whether this node entered the current incarnation within the last 15 s.
-    pub(crate) fn has_just_entered(&self) -> bool {
-        const MOMENT_US: u64 = 15_000_000;
-        self.view.now.mono_us < self.entered_us + MOMENT_US
-    }
-
     /// Whether this node waits for members of its cluster that may never return.
     pub(crate) fn waits_for_members(&self) -> bool {
-        self.recovery.as_ref().is_some_and(|recovery| recovery.has_lasted(self.view.now, PATIENCE_US))
-            && matches!(self.waits_for(), Some(Reason::Members { .. }))
+        self.recovery.restart.as_ref().is_some_and(|restart| restart.has_lasted(self.view.now, PATIENCE_US))
+            && matches!(
+                self.joining.waits_for(&self.view, &self.peers, self.voting.is_leader()),
+                Some(Reason::Members { .. })
+            )
     }
 
     /// The members that may have later data and have not returned, for humans.
     pub fn missing_members(&self) -> Vec<String> {
-        let Some(recovery) = &self.recovery else { return Vec::new() };
-        let roll = self.roll_call(self.view.now, recovery);
-        let absent = roll.absent().filter_map(|node| recovery.latest.members.get(&node));
+        let Some(restart) = &self.recovery.restart else { return Vec::new() };
+        let roll = restart.roll_call(self.recovery_context(), self.view.now);
+        let absent = roll.absent().filter_map(|node| restart.latest.members.get(&node));
         absent.map(|member| format!("{} ({})", member.name, member.quic)).collect()
     }
 
     /// How far the cluster's time is ahead of the machine's wall clock, in milliseconds. While the node is returning,
     /// this is the value stored in its directory.
     pub(crate) fn time_ahead_ms(&self, now: Now) -> i64 {
-        self.recovery.as_ref().map_or_else(|| self.time.ahead_ms(now), |recovery| recovery.home.ahead_ms)
+        self.recovery
+            .restart
+            .as_ref()
+            .map_or_else(|| self.clock.time().ahead_ms(now), |restart| restart.home.ahead_ms)
     }
 }

@@ -155,7 +155,7 @@ impl Node {
 
     pub(crate) fn answer(&mut self, reply_to: ReplyTo, outcome: ForwardOutcome, reply: &[u8]) {
         match reply_to {
-            ReplyTo::Local(request_id) => self.complete(request_id, ReplyBytes::from_slice(reply)),
+            ReplyTo::Local(request_id) => self.queues.complete(request_id, ReplyBytes::from_slice(reply)),
             ReplyTo::Node(node, id) => self.peers.reply(node, id, outcome, reply),
             ReplyTo::Nobody => {}
         }
@@ -172,7 +172,7 @@ impl Node {
     /// Tells a local client that its operation didn't run, unless an earlier attempt may have.
     fn refuse(&mut self, request_id: RequestId, op: EncodedOp<'_>, reason: Unavailable) {
         let error = self.refusal(op.partition(), op.may_have_run(), reason);
-        self.complete_error(request_id, error);
+        self.queues.complete_error(request_id, error);
     }
 
     /// As [`Node::refuse`], for an operation that has only just arrived.
@@ -210,12 +210,12 @@ impl Node {
         };
         if writes && (forwarded.is_cancelled || !forwarded.op.encoded().may_repeat()) {
             self.stats.in_doubt += 1;
-            self.complete_error(request_id, IN_DOUBT);
+            self.queues.complete_error(request_id, IN_DOUBT);
         } else {
             if writes {
                 forwarded.op.set_may_have_run();
             }
-            self.to_retry.push_back(Parked {
+            self.queues.retry(Parked {
                 reply_to: forwarded.reply_to,
                 op: forwarded.op,
                 deadline_us: forwarded.deadline_us,
@@ -232,7 +232,7 @@ impl Node {
         if let ForwardOutcome::Stale(version) = outcome
             && version > self.view.table.version
         {
-            self.pull_table(from);
+            self.queues.pull_table(from);
         }
         let ReplyTo::Local(request_id) = forwarded.reply_to else {
             return self.answer(forwarded.reply_to, outcome, reply);
@@ -244,7 +244,7 @@ impl Node {
             (false, false) => self.router.relays.passed(forwarded.primary),
         }
         match outcome {
-            ForwardOutcome::Done => self.complete(request_id, ReplyBytes::from_node(reply)),
+            ForwardOutcome::Done => self.queues.complete(request_id, ReplyBytes::from_node(reply)),
             // Don't retry: the next primary would pop an element for a client that is gone.
             ForwardOutcome::Stale(_) if forwarded.is_cancelled => {
                 self.refuse(request_id, forwarded.op.encoded(), Unavailable::TryAgain);
@@ -257,7 +257,7 @@ impl Node {
                 if moved || has_no_link || is_swapped {
                     // Retry at once, because there is another node to ask: the table names a different primary by now,
                     // or another relay may have a link.
-                    self.runnable.insert(id);
+                    self.queues.mark_runnable(id);
                 }
                 self.stats.parked += 1;
                 self.router.park(Parked { reply_to, op, deadline_us, reason: Unavailable::TryAgain });
@@ -268,7 +268,7 @@ impl Node {
                     self.give_up(forwarded);
                 } else {
                     self.stats.in_doubt += 1;
-                    self.complete_error(request_id, IN_DOUBT);
+                    self.queues.complete_error(request_id, IN_DOUBT);
                 }
             }
         }

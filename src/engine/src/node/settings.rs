@@ -1,11 +1,18 @@
 //! Requests changes of cluster-wide settings from the controller: named maps, replica counts, database swaps and
 //! keyspace notifications.
 
-use super::Node;
+use super::queues::WorkQueues;
 use crate::controller::Report;
+use crate::lane::NodeView;
+use crate::peers::Peers;
 use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::notifications::Classes;
-use ringdove_core::table::{ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Swap};
+use ringdove_core::table::{
+    ClusterSettings, CopyCounts, MAP_COUNT_MAX, MapDefaults, MapDefinition, Swap, Table,
+};
+
+/// How often a request is repeated until the partition table shows its result.
+const REPEAT_US: u64 = 500_000;
 
 /// Why a node can't ask for databases to be swapped now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -16,51 +23,85 @@ pub enum SwapError {
     NoMajority,
 }
 
-impl Node {
+/// This node's pending requests to the controller. A request may be lost, so it is repeated until the partition table
+/// shows its result.
+#[derive(Default)]
+pub(crate) struct ControllerRequests {
+    /// The named maps that are not defined yet.
+    map_wanted: Vec<MapDefinition>,
+    /// Replica counts that an operator has requested. Kept until the partition table shows them.
+    replicas_wanted: Option<CopyCounts>,
+    /// This node's pending request to swap two databases.
+    swap_wanted: Option<Swap>,
+    /// The number of this node's latest swap request.
+    swaps: u64,
+    /// The requested classes of keyspace notifications. Kept until the partition table shows them.
+    notifications_wanted: Option<Classes>,
+    /// When the requests were last repeated.
+    last_report_us: u64,
+}
+
+impl ControllerRequests {
+    /// Makes the next call of [`Self::repeat`] send the requests without waiting for the interval.
+    pub(crate) fn repeat_soon(&mut self) {
+        self.last_report_us = 0;
+    }
+
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
-    pub(crate) fn define_map(&mut self, definition: MapDefinition) {
+    pub(crate) fn define_map(&mut self, view: &NodeView, queues: &mut WorkQueues, definition: MapDefinition) {
         let is_wanted = self.map_wanted.iter().any(|wanted| wanted.name == definition.name);
         if is_wanted && definition.defaults == MapDefaults::default() {
             // Keep the earlier request, which may have defaults.
             return;
         }
         self.map_wanted.retain(|wanted| wanted.name != definition.name);
-        if self.view.table.takes_map(&definition.name) && self.map_wanted.len() < MAP_COUNT_MAX {
+        if view.table.takes_map(&definition.name) && self.map_wanted.len() < MAP_COUNT_MAX {
             self.map_wanted.push(definition.clone());
-            self.report(Report::DefineMap(definition));
+            queues.report(Report::DefineMap(definition));
         }
     }
 
     /// The cluster's settings, with the replica counts that this node has requested if that request is still pending.
-    pub(crate) fn settings(&self) -> ClusterSettings {
-        let settings = self.view.table.settings;
+    pub(crate) fn settings(&self, view: &NodeView) -> ClusterSettings {
+        let settings = view.table.settings;
         let CopyCounts { replicas, min_copies } = self.replicas_wanted.unwrap_or(settings.copies());
         ClusterSettings { replicas, min_copies, ..settings }
     }
 
     /// Requests new replica counts. Returns false if the cluster is below level 3, or there is no leader with a
     /// majority.
-    pub(crate) fn set_replicas(&mut self, replicas: CopyCounts) -> bool {
-        let can = self.view.table.level >= Level(3) && self.is_led() && self.view.sees_majority();
-        if can && replicas != self.settings().copies() {
+    pub(crate) fn set_replicas(
+        &mut self,
+        view: &NodeView,
+        queues: &mut WorkQueues,
+        replicas: CopyCounts,
+        can_commit: bool,
+    ) -> bool {
+        let can = view.table.level >= Level(3) && can_commit;
+        if can && replicas != self.settings(view).copies() {
             self.replicas_wanted = Some(replicas);
-            self.report(Report::SetReplicas(replicas));
+            queues.report(Report::SetReplicas(replicas));
         }
         can
     }
 
     /// Asks for two databases to be swapped, one pair at a time. Returns the number of the request.
-    pub(crate) fn swap(&mut self, databases: [u8; 2]) -> Result<u64, SwapError> {
+    pub(crate) fn swap(
+        &mut self,
+        queues: &mut WorkQueues,
+        databases: [u8; 2],
+        can_commit: bool,
+    ) -> Result<u64, SwapError> {
         if self.swap_wanted.is_some() {
             return Err(SwapError::Busy);
         }
-        if !self.is_led() || !self.view.sees_majority() {
+        if !can_commit {
             return Err(SwapError::NoMajority);
         }
         self.swaps += 1;
         let swap = Swap { number: self.swaps, databases };
         self.swap_wanted = Some(swap);
-        self.report(Report::Swap(swap));
+        queues.report(Report::Swap(swap));
         Ok(swap.number)
     }
 
@@ -71,8 +112,7 @@ impl Node {
 
     /// Whether this node's notification setting has been committed, and all linked live members have this node's table.
     /// Sends a heartbeat to members that are behind.
-    pub(crate) fn is_agreed_everywhere(&mut self) -> bool {
-        let Node { view, peers, .. } = self;
+    pub(crate) fn is_agreed_everywhere(&self, view: &NodeView, peers: &mut Peers) -> bool {
         let outdated = peers.iter().filter(|(node, peer)| {
             peer.linked && view.table.is_live(*node) && peer.table_version < view.table.version
         });
@@ -82,17 +122,70 @@ impl Node {
     }
 
     /// The classes of keyspace notifications: this node's pending request, or else the table's setting.
-    pub(crate) fn notifications(&self) -> Classes {
-        self.notifications_wanted.unwrap_or(self.view.table.notifications)
+    pub(crate) fn notifications(&self, view: &NodeView) -> Classes {
+        self.notifications_wanted.unwrap_or(view.table.notifications)
     }
 
-    /// Requests new classes of keyspace notifications. Returns false in the same cases as [`Node::set_replicas`].
-    pub(crate) fn set_notifications(&mut self, classes: Classes) -> bool {
-        let can = self.view.table.level >= Level(3) && self.is_led() && self.view.sees_majority();
-        if can && classes != self.notifications() {
+    /// Requests new classes of keyspace notifications. Returns false in the same cases as [`Self::set_replicas`].
+    pub(crate) fn set_notifications(
+        &mut self,
+        view: &NodeView,
+        queues: &mut WorkQueues,
+        classes: Classes,
+        can_commit: bool,
+    ) -> bool {
+        let can = view.table.level >= Level(3) && can_commit;
+        if can && classes != self.notifications(view) {
             self.notifications_wanted = Some(classes);
-            self.report(Report::Notify(classes));
+            queues.report(Report::Notify(classes));
         }
         can
+    }
+
+    /// Sends the pending requests again if that is due. If `wants_to_leave`, a request to leave is sent first.
+    pub(crate) fn repeat(
+        &mut self,
+        view: &NodeView,
+        queues: &mut WorkQueues,
+        now_us: u64,
+        wants_to_leave: bool,
+    ) {
+        if now_us < self.last_report_us + REPEAT_US {
+            return;
+        }
+        let table = &view.table;
+        self.last_report_us = now_us;
+        if wants_to_leave {
+            queues.report(Report::Leave);
+        }
+        // A node that is cut off drops the request, which would be outdated by the time the node is reconnected.
+        self.replicas_wanted = self.replicas_wanted.filter(|_| view.sees_majority());
+        if let Some(replicas) = self.replicas_wanted {
+            queues.report(Report::SetReplicas(replicas));
+            // If the table already has these counts, one report is enough. It is needed to override an earlier
+            // request.
+            self.replicas_wanted = Some(replicas).filter(|wanted| *wanted != table.settings.copies());
+        }
+        self.notifications_wanted = self.notifications_wanted.filter(|_| view.sees_majority());
+        if let Some(classes) = self.notifications_wanted {
+            queues.report(Report::Notify(classes));
+            self.notifications_wanted = Some(classes).filter(|wanted| *wanted != table.notifications);
+        }
+        if let Some(swap) = self.swap_wanted {
+            queues.report(Report::Swap(swap));
+        }
+        for wanted in self.map_wanted.clone() {
+            queues.report(Report::DefineMap(wanted));
+        }
+    }
+
+    /// Drops the requests that `table` fulfils, and those for maps that it cannot accept.
+    pub(crate) fn drop_completed(&mut self, view: &NodeView, table: &Table) {
+        self.replicas_wanted = self.replicas_wanted.filter(|wanted| *wanted != table.settings.copies());
+        let last_swap = table.swaps.get(&view.me).copied().unwrap_or_default();
+        self.swap_wanted = self.swap_wanted.filter(|wanted| wanted.number > last_swap);
+        self.notifications_wanted = self.notifications_wanted.filter(|wanted| *wanted != table.notifications);
+        self.map_wanted
+            .retain(|wanted| table.map_id(&wanted.name).is_none() && table.takes_map(&wanted.name));
     }
 }

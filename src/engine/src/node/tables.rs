@@ -6,11 +6,8 @@ use crate::membership::GossipId;
 use crate::message::{Message, TableStep};
 use ringdove_core::ids::{Epoch, Incarnation, NodeId, TableVersion};
 use ringdove_core::table::{Assignment, MemberStatus, Table};
-use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Interval of the warning that another cluster was met.
-const STRANGER_TOLD_EVERY_US: u64 = 60_000_000;
 /// The maximum plausible lead of another member's table version. No node misses this many entries.
 const VERSIONS_AHEAD_MAX: u64 = 1 << 32;
 
@@ -41,7 +38,7 @@ impl Node {
             && table.members.contains_key(&me)
             && table.carried_by.is_some_and(|survivor| {
                 table.incarnation.same_lineage(mine.incarnation.offshoot(survivor))
-                    && (survivor == me || !self.view.sees_majority() || !self.can_decide())
+                    && (survivor == me || !self.view.sees_majority() || !self.quorum.can_decide(&self.view))
             })
     }
 
@@ -49,7 +46,8 @@ impl Node {
     /// That is never so in a small cluster (see [`Table::after_takeover`]).
     fn is_counted_on(&self, table: &Table) -> bool {
         let mine = &self.view.table;
-        let is_own = |process: &NodeId| *process == self.view.me || self.processes().contains(process);
+        let is_own =
+            |process: &NodeId| *process == self.view.me || self.directories.processes().contains(process);
         let counts = |(theirs, mine): (&Arc<Assignment>, &Arc<Assignment>)| {
             let former = theirs.eligible.iter().map(|former| &former.node);
             theirs.isr.iter().chain(former).any(is_own)
@@ -65,12 +63,12 @@ impl Node {
     /// Whether to accept a link with a node of this incarnation. Settled clusters have no links with each other,
     /// except with a member that was away when an operator accepted its loss.
     pub fn accepts_link(&self, theirs: Incarnation) -> bool {
-        let mine = self.settled_incarnation();
+        let mine = self.joining.settled_incarnation(&self.view);
         let carried = self.view.table.carried_by;
         mine.0 == 0
             || theirs.0 == 0
             || mine.same_lineage(theirs)
-            || !self.can_decide()
+            || !self.quorum.can_decide(&self.view)
             || carried.is_some_and(|survivor| mine.same_lineage(theirs.offshoot(survivor)))
     }
 
@@ -87,9 +85,17 @@ impl Node {
         let mine = &self.view.table;
         let greater = (mine.incarnation, mine.version) > (incarnation, version);
         let other = incarnation.0 != 0 && self.is_foreign(incarnation);
-        match mine.members.contains_key(&self.view.me) && (greater || (other && !self.is_provisional())) {
+        match mine.members.contains_key(&self.view.me)
+            && (greater || (other && !self.joining.is_provisional(&self.view)))
+        {
             true => Some(mine.clone()),
-            false => self.table_lacked(incarnation, version),
+            false => self.recovery.stored_table_newer_than(
+                &self.view,
+                &self.peers,
+                &self.directories,
+                incarnation,
+                version,
+            ),
         }
     }
 
@@ -102,14 +108,6 @@ impl Node {
     pub(crate) fn is_unheard_of(&self, version: TableVersion) -> bool {
         let mine = &self.view.table;
         mine.incarnation.0 != 0 && version.0 > mine.version.0.saturating_add(VERSIONS_AHEAD_MAX)
-    }
-
-    /// Keeps a link to another node at this address.
-    pub(crate) fn maintain(&mut self, node: NodeId, quic: SocketAddr) {
-        if node != self.view.me && self.maintained.get(&node) != Some(&quic) {
-            self.maintained.insert(node, quic);
-            self.outputs.push_back(Output::Maintain(node, quic));
-        }
     }
 
     /// Sends the current table to all members that are not down, as a delta from `before` if a delta can express all
@@ -134,11 +132,18 @@ impl Node {
     /// from another cluster for which this node abandons its own.
     pub(crate) fn wants_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
         let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
-        if table.incarnation.0 == 0 || (is_foreign && !self.may_turn_to(from, table.incarnation)) {
+        if table.incarnation.0 == 0
+            || (is_foreign
+                && !self.joining.may_switch_to(
+                    &self.view,
+                    &self.peers,
+                    &self.recovery,
+                    from,
+                    table.incarnation,
+                ))
+        {
             self.stats.refused.incarnation += 1;
-            let now_us = self.view.now.mono_us;
-            if self.stranger_told_us.is_none_or(|told_us| now_us >= told_us + STRANGER_TOLD_EVERY_US) {
-                self.stranger_told_us = Some(now_us);
+            if self.joining.take_foreign_warning_due(self.view.now.mono_us) {
                 let (theirs, own) = (table.incarnation, self.view.table.incarnation);
                 tracing::warn!(
                     %from, %theirs, %own,
@@ -156,9 +161,11 @@ impl Node {
 
     /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
     pub(crate) fn takes_table(&mut self, table: &Table) -> bool {
-        let is_first = self.view.table.incarnation.0 == 0;
-        (!is_first || self.takes_first_table(table))
-            && (self.is_foreign(table.incarnation) || table.supersedes(&self.view.table))
+        let Node { view, peers, queues, addresses, joining, recovery, departure, .. } = self;
+        let is_acceptable = view.table.incarnation.0 != 0
+            || (!departure.is_requested()
+                && joining.accept_first_table(view, peers, recovery, addresses, queues, table));
+        is_acceptable && (self.is_foreign(table.incarnation) || table.supersedes(&self.view.table))
     }
 
     /// Applies the delta `step` to a clone of the current table. Requests the whole table instead if earlier deltas are
@@ -169,7 +176,7 @@ impl Node {
             return None;
         }
         if step.after != mine.version {
-            self.pull_table(from);
+            self.queues.pull_table(from);
             return None;
         }
         let mut table = (**mine).clone();
@@ -210,10 +217,9 @@ impl Node {
     /// Whether to install a table from the Raft log. The log may still deliver tables of a cluster that this node has
     /// just abandoned.
     pub(crate) fn takes_committed(&mut self, table: &Arc<Table>) -> bool {
-        if let Some(recovery) = &mut self.recovery {
-            recovery.applied(table);
-        }
-        let is_expected = self.view.table.incarnation.0 != 0 || self.awaits_table(table);
+        self.recovery.applied(table);
+        let is_expected = self.view.table.incarnation.0 != 0
+            || self.joining.awaits_table(&self.view, &self.recovery, table);
         is_expected
             && (!self.is_foreign(table.incarnation) || self.is_survived_by(table))
             && self.takes_time_with(None, table)
@@ -221,9 +227,9 @@ impl Node {
 
     /// Prepares for `table`, which is about to be installed.
     pub(crate) fn prepares_for(&mut self, table: &Table) {
-        self.has_begun = table.has_begun();
+        self.joining.record_table(table);
         if self.view.table.incarnation.0 == 0 {
-            self.note_first_table(table);
+            self.joining.record_first_table(&self.view, table);
             // Join the members' gossip, because until now this node may have gossiped with another cluster.
             for member in table.members.values().filter(|member| self.peers.linked(member.node)) {
                 let id = GossipId { node: member.node, generation: 0, quic: member.quic };
@@ -241,26 +247,18 @@ impl Node {
         for (&node, member) in &table.members {
             // Keep dialing members that are down: another process answering at their address proves that they have
             // ended.
-            self.maintain(node, member.quic);
+            self.addresses.maintain(&self.view, &mut self.queues, node, member.quic);
             if member.status == MemberStatus::Down && before.is_live(node) {
                 let served = before.partitions.iter().filter(|held| held.primary == node).count();
                 tracing::warn!(%node, name = member.name, served, "a member is down; others take over its partitions");
                 self.unanswered(node);
             }
         }
-        let gone: Vec<NodeId> =
-            self.maintained.keys().copied().filter(|node| !table.members.contains_key(node)).collect();
-        for node in gone {
-            self.maintained.remove(&node);
-            self.outputs.push_back(Output::Forget(node));
+        for node in self.addresses.non_members(&table) {
+            self.addresses.forget(&mut self.queues, node);
             self.unanswered(node);
         }
-        self.replicas_wanted = self.replicas_wanted.filter(|wanted| *wanted != table.settings.copies());
-        let last_swap = table.swaps.get(&self.view.me).copied().unwrap_or_default();
-        self.swap_wanted = self.swap_wanted.filter(|wanted| wanted.number > last_swap);
-        self.notifications_wanted = self.notifications_wanted.filter(|wanted| *wanted != table.notifications);
-        self.map_wanted
-            .retain(|wanted| table.map_id(&wanted.name).is_none() && table.takes_map(&wanted.name));
+        self.requests.drop_completed(&self.view, &table);
         if before.incarnation == table.incarnation
             && before.is_short_of_replicas()
             && !table.is_short_of_replicas()
@@ -268,26 +266,26 @@ impl Node {
             tracing::info!(members = table.members.len(), "every partition has all its copies");
         }
         let me = self.view.me;
-        if self.leaving && !self.left && before.members.contains_key(&me) && !table.members.contains_key(&me)
-        {
-            self.left = true;
+        if self.departure.finish_if_removed(me, before, &table) {
             self.membership.leave(self.view.now);
-            self.outputs.push_back(Output::Left);
+            self.queues.emit(Output::Left);
         }
-        if !self.leaving && table.is_retired(me) && !before.is_retired(me) {
-            self.outputs.push_back(Output::Removed);
+        if !self.departure.is_requested() && table.is_retired(me) && !before.is_retired(me) {
+            self.queues.emit(Output::Removed);
         }
-        self.outputs.push_back(Output::TableChanged);
-        self.marks.retain_notes(|voter| table.member_of(voter).is_some());
+        self.queues.emit(Output::TableChanged);
+        self.directories.marks_mut().retain_notes(|voter| table.member_of(voter).is_some());
         // Announce the level, from which returning nodes learn whether voters resume their Raft logs.
-        self.change_directory(|_, store| store.level = table.level);
+        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
+            store.level = table.level
+        });
         let now = self.view.now;
         self.controller.table_installed(now, &table);
         if before.incarnation != table.incarnation {
             self.look_for_replaced(now);
             self.follow_leader(now);
         } else if before.members != table.members || before.stores != table.stores {
-            self.map_voters(now);
+            self.voting.map_voters(&self.view, &mut self.controller, now);
         }
         let live = |table: &Table| table.live_members().map(|member| member.node).collect::<Vec<_>>();
         live(before) != live(&table)
@@ -304,10 +302,8 @@ impl Node {
             // This node has no part in the Raft log of the previous incarnation any more.
             self.join_log(table.incarnation, table.level);
         }
-        if std::mem::take(&mut self.leading) {
-            self.controller.resign();
-        }
-        self.entered_us = self.view.now.mono_us;
+        self.voting.step_down(&mut self.controller);
+        self.joining.record_entry(self.view.now);
         if former.0 != 0 && !keeps_replicas && table.incarnation.0 != 0 {
             tracing::warn!(
                 %former, now = %table.incarnation,
@@ -319,11 +315,10 @@ impl Node {
 
     /// Enters the incarnation of `table`.
     pub(crate) fn enter_incarnation(&mut self, table: &Table, keeps_replicas: bool) {
-        self.begins_until_us = 0;
-        self.undecided_us = None;
-        self.pending_seals.clear();
+        self.takeover.finish();
+        self.quorum.reset();
         self.peers.new_incarnation(table.incarnation);
-        self.may_have_missed();
+        self.pubsub.notify_possible_gap(&mut self.queues);
         (self.peers.term, self.peers.leader) = (0, None);
         match keeps_replicas {
             true => self.membership.set_incarnation(self.view.now, table.incarnation),

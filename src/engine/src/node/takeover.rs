@@ -4,28 +4,116 @@
 //! Another process that answers at a member's address is the proof that the member's own process has ended, and its
 //! memory with it. Silence proves nothing: the member may be paused or cut off.
 
-use super::Node;
-use ringdove_core::ids::NodeId;
+use super::queues::WorkQueues;
+use super::{Node, Output};
+use crate::controller;
+use crate::lane::NodeView;
+use ringdove_core::ids::{Level, NodeId};
 use ringdove_core::loss::AcceptLossError;
 use ringdove_core::mutants::Mutant;
-use ringdove_core::table::{MemberStatus, Survival};
+use ringdove_core::table::{MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
 
 /// A member that answered at most this long before its replacement started had no time to continue without this node:
 /// it would first have had to find its link dead, and to have this node's copies removed from the in-sync set.
 const IN_SYNC_US: u64 = 1_500_000;
 
+/// The two waits of a node that starts a new incarnation: for the lost voter's lease, and for the new Raft log.
+#[derive(Default)]
+pub(crate) struct Takeover {
+    /// Since when this node has met the conditions for taking over a small cluster.
+    leader_lost_us: Option<u64>,
+    /// Until this time, the node is waiting for a new incarnation that it has initiated. The current table is the basis
+    /// of that incarnation, and must not change meanwhile.
+    begins_until_us: u64,
+}
+
+impl Takeover {
+    /// Starts or continues the wait for the lost voter's lease. Returns true once the wait has lasted `lease_us`.
+    fn wait_for_lease(&mut self, now: Now, lease_us: u64) -> bool {
+        now.mono_us >= *self.leader_lost_us.get_or_insert(now.mono_us) + lease_us
+    }
+
+    /// Ends the wait for the lost voter's lease. A later takeover has to wait for a full lease again.
+    pub(crate) fn cancel_wait(&mut self) {
+        self.leader_lost_us = None;
+    }
+
+    /// Whether this node has initiated a new incarnation, and is waiting for its first partition table.
+    pub(crate) fn is_starting(&self, now: Now) -> bool {
+        now.mono_us < self.begins_until_us
+    }
+
+    /// Records that this node has entered a new incarnation.
+    pub(crate) fn finish(&mut self) {
+        self.begins_until_us = 0;
+    }
+
+    /// Starts a new incarnation with `table`, which is derived from the current table.
+    pub(crate) fn begin_incarnation(&mut self, view: &NodeView, queues: &mut WorkQueues, table: Table) {
+        /// Longer than forming takes. If it fails, the node follows its cluster again.
+        const FORMED_WITHIN_US: u64 = 2_000_000;
+        self.begins_until_us = view.now.mono_us + FORMED_WITHIN_US;
+        queues.emit(Output::Form(Box::new(table)));
+    }
+
+    /// Whether `table` must be ignored because this node is starting a new incarnation from its current table.
+    pub(crate) fn blocks_table(&self, view: &NodeView, table: &Table) -> bool {
+        self.is_starting(view.now) && table.incarnation == view.table.incarnation
+    }
+}
+
 impl Node {
+    /// Lets the survivor of a small cluster take over as a new incarnation. Returns whether a takeover has begun or is
+    /// pending.
+    pub(crate) fn tick_takeover(&mut self, now: Now) -> bool {
+        let me = self.view.me;
+        let table = self.view.table.clone();
+        // Never take over after asking to stop or leave, because the other node may then write alone.
+        let is_ending = self.departure.is_requested() || self.shutdown.is_requested();
+        if table.incarnation.0 == 0
+            || self.voting.is_leader()
+            || !table.members.contains_key(&me)
+            || is_ending
+        {
+            self.takeover.cancel_wait();
+            return false;
+        }
+        // A voter that has returned with its Raft log is elected again.
+        let resumes = |node: NodeId| {
+            let store = self.directories.holder_of(&self.peers, node).and_then(|(_, other)| other.store);
+            store.is_some_and(|store| store.level >= Level::DURABLE && store.voter == table.voter_of(node))
+        };
+        let alive = |node: NodeId| {
+            node == me || self.membership.is_alive(node) || self.peers.linked(node) || resumes(node)
+        };
+        if !controller::may_take_over(&table, me, alive, |node| {
+            self.directories.may_return(&self.peers, node)
+        }) {
+            self.takeover.cancel_wait();
+            return false;
+        }
+        // The lost voter may still serve reads on its lease from this node: wait until that has run out.
+        if !self.takeover.wait_for_lease(now, self.view.config.peers.lease_us) {
+            return true;
+        }
+        self.takeover.cancel_wait();
+        let incarnation = table.incarnation.successor(me);
+        tracing::warn!(%incarnation, "the other members are lost; this node continues as a new single-node cluster");
+        self.takeover.begin_incarnation(&self.view, &mut self.queues, table.after_takeover(incarnation, me));
+        true
+    }
+
     /// Whether this node is a member of a cluster without a working leader, and needs proof about the other members to
     /// continue. With [`Survival::Takeover`], no proof is needed: see [`Node::tick_availability`].
     pub(super) fn lacks_leader(&self) -> bool {
         let table = &self.view.table;
         table.settings.survival != Survival::Takeover
             && table.members.contains_key(&self.view.me)
-            && !self.leaving
-            && !self.can_decide()
+            && !self.departure.is_requested()
+            && !self.quorum.can_decide(&self.view)
             // The survivor of two may just have taken over.
-            && !self.is_too_late(table)
+            && !self.takeover.blocks_table(&self.view, table)
     }
 
     /// If the quorum is lost and all missing members are proven dead, the survivors continue as after
@@ -33,8 +121,9 @@ impl Node {
     /// to be current, or they have none.
     pub(crate) fn tick_survival(&mut self, now: Now) {
         let table = self.view.table.clone();
-        self.replaced.retain(|node| table.members.contains_key(node));
-        if (self.replaced.is_empty() && !self.view.config.mutation.is(Mutant::TakeSilenceForDeath))
+        self.addresses.prune_replaced(&table);
+        if (self.addresses.replaced().is_empty()
+            && !self.view.config.mutation.is(Mutant::TakeSilenceForDeath))
             || !self.lacks_leader()
         {
             return;
@@ -49,12 +138,16 @@ impl Node {
         // Wait for members that may return with their data directories. With three or more voters, only an operator can
         // give up a member that had a directory, even if it was emptied.
         let is_voted_on = |node| table.has_store(node) && table.stores.voters.len() >= 3;
-        let is_gone = |node| self.replaced.contains(&node) && !self.may_return(node) && !is_voted_on(node);
+        let is_gone = |node| {
+            self.addresses.is_replaced(node)
+                && !self.directories.may_return(&self.peers, node)
+                && !is_voted_on(node)
+        };
         if gone.peek().is_none() || !gone.all(|node| silence || is_gone(node)) {
             return;
         }
         let holds = table.partitions.iter().any(|assignment| {
-            assignment.isr.iter().any(|&node| self.answers(node) && !self.replaced.contains(&node))
+            assignment.isr.iter().any(|&node| self.answers(node) && !self.addresses.is_replaced(node))
         });
         let was_in_sync = |&node: &NodeId| {
             let Some(member) = table.members.get(&node) else { return true };
@@ -65,18 +158,18 @@ impl Node {
                 .peers
                 .iter()
                 .filter(|(other, peer)| *other != node && peer.linked && peer.quic == Some(member.quic));
-            let began_us = match member.quic == self.member.quic {
-                true => Some(self.started_us),
+            let began_us = match member.quic == self.process.member().quic {
+                true => Some(self.process.started_us()),
                 false => next.filter_map(|(_, peer)| peer.began_by_us).max(),
             };
             // A member that died before this node joined can't have removed this node's replicas.
-            let since_us = self.peers.answered_us(node).max(self.entered_us);
+            let since_us = self.peers.answered_us(node).max(self.joining.entered_us());
             began_us.is_some_and(|began_us| began_us <= since_us + IN_SYNC_US)
         };
         // If fewer members are absent than a write needs replicas, they can't have acknowledged any write on their own.
         let away = table.members.values().filter(|member| member.weight > 0 && !self.answers(member.node));
         let could_write = away.count() >= table.replicas_needed();
-        if holds && could_write && !self.replaced.iter().all(was_in_sync) {
+        if holds && could_write && !self.addresses.replaced().iter().all(was_in_sync) {
             return;
         }
         match self.carry_on() {
@@ -87,7 +180,7 @@ impl Node {
             Err(AcceptLossError::Another { .. } | AcceptLossError::TooEarly) => {}
             Err(refusal) => tracing::debug!(?refusal, "not continuing without the lost members yet"),
         }
-        self.view.now = now;
+        self.view.set_now(now);
     }
 
     /// With [`Survival::Takeover`], the survivors continue with their replicas, without a majority or an operator. If
@@ -95,9 +188,9 @@ impl Node {
     pub(crate) fn tick_availability(&mut self, now: Now) {
         let table = &self.view.table;
         if table.settings.survival != Survival::Takeover
-            || self.leaving
+            || self.departure.is_requested()
             || !table.members.contains_key(&self.view.me)
-            || self.can_decide()
+            || self.quorum.can_decide(&self.view)
         {
             return;
         }
@@ -107,19 +200,6 @@ impl Node {
                 "too many members are lost to decide anything; the others continue without them"
             );
         }
-        self.view.now = now;
-    }
-
-    /// Another process was found at the address of a peer. Returns whether that proves a member's death.
-    pub(crate) fn is_replaced(&mut self, now: Now, peer: NodeId) -> bool {
-        if !self.view.table.members.contains_key(&peer) || self.peers.linked(peer) {
-            return false;
-        }
-        if self.replaced.insert(peer) {
-            let name = self.view.table.name_of(peer);
-            tracing::info!(%peer, name, "another process answers at this member's address: its own process has ended");
-        }
-        self.controller.replaced(now, peer);
-        true
+        self.view.set_now(now);
     }
 }

@@ -2,7 +2,10 @@
 //! that.
 
 use super::Node;
+use crate::controller::Controller;
+use crate::lane::NodeView;
 use crate::message::Message;
+use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::MemberStatus;
@@ -23,19 +26,44 @@ pub enum LevelObstacle {
     Silent(NodeId),
 }
 
+/// The delay after which the Raft leader raises the cluster's level.
+#[derive(Default)]
+pub(crate) struct LevelUpgrade {
+    /// Since when all members have supported the next level, if this node is the Raft leader.
+    level_ready_us: Option<u64>,
+}
+
+impl LevelUpgrade {
+    /// Tells the controller to raise the level once `is_ready` has been true without a break for the configured time.
+    fn raise_when_due(&mut self, view: &NodeView, controller: &mut Controller, now: Now, is_ready: bool) {
+        let table = &view.table;
+        if !is_ready {
+            self.level_ready_us = None;
+            controller.raise_level(None);
+            return;
+        }
+        let since_us = *self.level_ready_us.get_or_insert(now.mono_us);
+        if now.mono_us >= since_us + view.config.level_after_us {
+            let members: BTreeSet<NodeId> = table.members.keys().copied().collect();
+            controller.raise_level(Some((table.level.next(), members)));
+        }
+    }
+}
+
+/// Tells `node` this program's version, and whether this node holds the cluster's level.
+pub(crate) fn send_build(view: &NodeView, peers: &mut Peers, node: NodeId) {
+    let holds_level = view.config.holds_level;
+    peers.send_control(node, &Message::Build { version: VERSION, holds_level });
+}
+
 impl Node {
     /// Sets whether this node keeps the cluster at its level.
     pub fn hold_level(&mut self, holds: bool) {
-        self.view.config.holds_level = holds;
+        self.view.set_holds_level(holds);
         let linked = self.peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
         for node in linked.collect::<Vec<_>>() {
-            self.tell_build(node);
+            send_build(&self.view, &mut self.peers, node);
         }
-    }
-
-    pub(crate) fn tell_build(&mut self, node: NodeId) {
-        let holds_level = self.view.config.holds_level;
-        self.peers.send_control(node, &Message::Build { version: VERSION, holds_level });
     }
 
     /// The reason why a node whose build supports levels up to `level_max` can't be in this cluster, if there is one.
@@ -43,7 +71,7 @@ impl Node {
     /// other node's.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         let mine = &self.view.table;
-        let may_turn = incarnation.0 != 0 && self.is_provisional();
+        let may_turn = incarnation.0 != 0 && self.joining.is_provisional(&self.view);
         let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !may_turn;
         is_outdated.then(|| mine.level.outdates(level_max))
     }
@@ -70,7 +98,7 @@ impl Node {
         let mut obstacles = others.filter_map(|member| {
             let node = member.node;
             // A process that has ended never comes back; another build may run in its place.
-            if self.replaced.contains(&node) {
+            if self.addresses.is_replaced(node) {
                 return None;
             }
             let Some(build) = self.peers.builds.get(node) else {
@@ -101,9 +129,9 @@ impl Node {
         let next = table.level.next();
         // Raise the level without delay if a node has already resumed its Raft log, because it found an earlier
         // leader's entry for level 4 there.
-        let is_overdue = self.leading
+        let is_overdue = self.voting.is_leader()
             && table.level < Level::DURABLE
-            && self.is_durable(table)
+            && self.directories.is_durable(&self.view, &self.peers, table)
             && !table
                 .members
                 .keys()
@@ -111,20 +139,11 @@ impl Node {
         if is_overdue {
             return self.controller.raise_level(Some((next, table.members.keys().copied().collect())));
         }
-        if !self.leading
-            || table.incarnation.0 == 0
-            || next > self.level_max()
-            || self.level_obstacle().is_some()
-        {
-            self.level_ready_us = None;
-            self.controller.raise_level(None);
-            return;
-        }
-        let since_us = *self.level_ready_us.get_or_insert(now.mono_us);
-        if now.mono_us >= since_us + self.view.config.level_after_us {
-            let members: BTreeSet<NodeId> = table.members.keys().copied().collect();
-            self.controller.raise_level(Some((next, members)));
-        }
+        let is_ready = self.voting.is_leader()
+            && table.incarnation.0 != 0
+            && next <= self.level_max()
+            && self.level_obstacle().is_none();
+        self.upgrade.raise_when_due(&self.view, &mut self.controller, now, is_ready);
     }
 
     /// Whether a node is known to run a program that can't be in this cluster.

@@ -1,8 +1,14 @@
 //! Connects this node to Raft: keeps its voter id, maps voter ids to processes, follows changes of leader, and chooses
 //! the voters while this node leads.
 
+use super::availability::linked_peers;
+use super::directories::Directories;
+use super::queues::WorkQueues;
 use super::{Node, Output};
 use crate::controller;
+use crate::controller::Controller;
+use crate::lane::NodeView;
+use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::quorum::{Leadership, Voters};
@@ -18,13 +24,15 @@ const RESTART_US: u64 = 10_000_000;
 
 /// This node's part in Raft.
 #[derive(Debug, Default)]
-pub struct Voting {
+pub(crate) struct Voting {
+    /// Whether this node is the Raft leader of its current incarnation.
+    is_leader: bool,
     /// This node's voter id.
-    pub(super) me: VoterId,
+    me: VoterId,
     /// The latest report from this node's Raft instance. It only applies while the node is in the reported incarnation.
-    pub(super) told: Leadership,
+    told: Leadership,
     /// The current voters, mapped to the members that have their voter ids.
-    pub(super) voters: Voters,
+    voters: Voters,
     /// The voter set that this leader last requested, and when.
     ordered: (Vec<VoterId>, u64),
     /// The first table version in which this leader saw `ever_three` set.
@@ -37,139 +45,210 @@ impl Voting {
     pub(super) fn new(me: NodeId) -> Voting {
         Voting { me: me.as_voter(), ..Voting::default() }
     }
-}
 
-impl Node {
+    /// Whether this node is the Raft leader of its current incarnation.
+    pub(crate) fn is_leader(&self) -> bool {
+        self.is_leader
+    }
+
+    /// The latest report from this node's Raft instance, which may be about another incarnation.
+    pub(crate) fn reported(&self) -> &Leadership {
+        &self.told
+    }
+
+    /// The voters that Raft has reported for the current incarnation, as the members that have their voter ids.
+    pub(crate) fn raft_voters(&self) -> &Voters {
+        &self.voters
+    }
+
+    /// Changes this node's voter id.
+    pub(crate) fn set_voter(&mut self, voter: VoterId) {
+        self.me = voter;
+    }
+
+    fn set_reported(&mut self, told: Leadership) {
+        self.told = told;
+    }
+
+    /// Starts a term as the leader, and discards the state of this node's previous term.
+    fn become_leader(&mut self) {
+        self.is_leader = true;
+        self.ordered = (Vec::new(), 0);
+        self.absent_us.clear();
+        self.three_since = None;
+    }
+
+    /// Ends this node's term as the leader, and stops its controller. Does nothing if this node is not the leader.
+    pub(crate) fn step_down(&mut self, controller: &mut Controller) {
+        if std::mem::take(&mut self.is_leader) {
+            controller.resign();
+        }
+    }
+
+    /// Records which voters are absent now. A voter that was already absent keeps its earlier time.
+    fn set_absent(&mut self, now_us: u64, absent: impl Iterator<Item = VoterId>) {
+        let since_us = |voter: VoterId| self.absent_us.get(&voter).copied().unwrap_or(now_us);
+        self.absent_us = absent.map(|voter| (voter, since_us(voter))).collect();
+    }
+
+    /// Whether `voter` is absent, but not for longer than a restart may take.
+    fn may_be_restarting(&self, now_us: u64, voter: VoterId) -> bool {
+        self.absent_us.get(&voter).is_some_and(|since_us| now_us < since_us + RESTART_US)
+    }
+
+    /// Asks Raft to use these voters, unless the same voters were requested recently.
+    fn request_voters(&mut self, queues: &mut WorkQueues, now_us: u64, voters: Vec<VoterId>) {
+        let (ordered, ordered_us) = &self.ordered;
+        if voters != *ordered || now_us >= ordered_us + ORDER_AGAIN_US {
+            self.ordered = (voters.clone(), now_us);
+            queues.emit(Output::Voters(voters));
+        }
+    }
+
     /// This node's voter id.
-    pub fn voter(&self) -> VoterId {
-        self.voting.me
+    pub(crate) fn voter(&self) -> VoterId {
+        self.me
     }
 
     /// The voters, as the members that have their ids. A node without a Raft log knows them from the partition table.
-    pub fn voters(&self) -> Voters {
-        let table = &self.view.table;
+    pub(crate) fn voters(&self, view: &NodeView) -> Voters {
+        let table = &view.table;
         let noted = &table.stores.voters;
-        match noted.is_empty() || noted.contains(&self.voting.me) && !self.voting.voters.all().is_empty() {
-            true => self.voting.voters.clone(),
-            false => Voters::joint([noted.clone()]).map(|voter| self.member_behind(voter)),
+        match noted.is_empty() || noted.contains(&self.me) && !self.voters.all().is_empty() {
+            true => self.voters.clone(),
+            false => Voters::joint([noted.clone()]).map(|voter| member_of_voter(view, voter)),
         }
     }
 
     /// The process that receives Raft messages for `voter`, and the only one that may send them in its name. A process
     /// whose directory is refused as stale is never chosen.
-    pub fn process_of(&self, voter: VoterId) -> NodeId {
-        if voter == self.voting.me {
-            return self.view.me;
+    pub(crate) fn process_of(
+        &self,
+        view: &NodeView,
+        peers: &Peers,
+        directories: &Directories,
+        voter: VoterId,
+    ) -> NodeId {
+        if voter == self.me {
+            return view.me;
         }
-        let holders = self.linked_directories().filter(|(_, other)| {
+        let holders = directories.linked(peers).filter(|(_, other)| {
             !other.is_refused() && other.store.is_some_and(|store| store.voter == voter)
         });
         // Prefer the newest link, because a link outlives its process for a while.
-        let latest = holders.max_by_key(|&(node, _)| self.peers.get(node).map(|peer| peer.linked_us));
+        let latest = holders.max_by_key(|&(node, _)| peers.get(node).map(|peer| peer.linked_us));
         latest.map_or(voter.first_process(), |(node, _)| node)
     }
 
-    fn member_behind(&self, voter: VoterId) -> NodeId {
-        self.view.table.member_of(voter).map_or(voter.first_process(), |member| member.node)
-    }
-
-    /// Makes this node's Raft log take part in `incarnation`, which is at `level`, and in no other. Below level 4, the
-    /// node votes under its process id, because the other members only know it by that.
-    pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
-        if level < Level::DURABLE && incarnation.0 != 0 {
-            self.voting.me = self.view.me.as_voter();
-        }
-        let voter = self.voting.me;
-        self.change_directory(|_, store| store.voter = voter);
-        self.outputs.push_back(Output::JoinLog(voter, incarnation));
-    }
-
-    /// This node's Raft instance reports the leader and the voters.
-    pub(crate) fn leadership(&mut self, now: Now, told: Leadership) {
-        self.voting.told = told;
-        self.follow_leader(now);
-    }
-
-    /// Acts on the leader and the voters that Raft has reported, if they belong to the current incarnation.
-    pub(crate) fn follow_leader(&mut self, now: Now) {
-        self.map_voters(now);
-        let (me, Leadership { incarnation, term, leader, .. }) = (self.view.me, &self.voting.told);
-        let (term, is_current) = (*term, *incarnation == self.view.table.incarnation);
-        let leader = leader.filter(|_| is_current).map(|leader| self.process_of(leader));
-        let leading = leader == Some(me);
-        // If this node was elected, that overrides the leader that others have reported.
-        if leading || (leader.is_some() && term >= self.peers.term) {
-            if self.peers.leader != leader && self.leaving {
-                // Tell the new leader at once that this node is leaving.
-                self.last_report_us = 0;
-            }
-            self.peers.term = term;
-            self.peers.leader = leader;
-            self.leader_lost_us = None;
-        }
-        if leading && !self.leading {
-            tracing::info!(term, "elected Raft leader");
-            self.leading = true;
-            self.voting.ordered = (Vec::new(), 0);
-            self.voting.absent_us.clear();
-            self.voting.three_since = None;
-            let table = self.view.table.clone();
-            self.controller.lead(now, table.clone());
-            for node in self.linked() {
-                self.controller.link(now, node, true);
-            }
-            self.push_table(None, &table);
-        } else if !leading && self.leading {
-            tracing::info!(term, "no longer Raft leader");
-            self.leading = false;
-            self.controller.resign();
-        }
-    }
-
     /// Maps the voter ids to members again, after the voters or the members have changed.
-    pub(super) fn map_voters(&mut self, now: Now) {
-        let told = &self.voting.told;
+    pub(super) fn map_voters(&mut self, view: &NodeView, controller: &mut Controller, now: Now) {
+        let told = &self.told;
         let none = Voters::default();
-        let voters = if told.incarnation == self.view.table.incarnation { &told.voters } else { &none };
+        let voters = if told.incarnation == view.table.incarnation { &told.voters } else { &none };
         let settled = voters.settled().map(<[VoterId]>::to_vec);
-        self.voting.voters = voters.map(|voter| self.member_behind(voter));
-        self.controller.settle_voters(settled);
-        self.controller.set_voters(now, self.voting.voters.all());
+        self.voters = voters.map(|voter| member_of_voter(view, voter));
+        controller.settle_voters(settled);
+        controller.set_voters(now, self.voters.all());
     }
 
     /// Whether a member may still believe that the cluster has two nodes, and so might take over. Until that is ruled
     /// out, no voters are added: a sole voter waits for all members after a restart, but a majority of three voters
     /// would not.
-    fn may_be_taken_over(&mut self) -> bool {
-        let table = &self.view.table;
+    fn may_be_taken_over(&mut self, view: &NodeView, peers: &Peers) -> bool {
+        let table = &view.table;
         if !table.ever_three || table.stores.of.is_empty() {
-            self.voting.three_since = None;
+            self.three_since = None;
             return false;
         }
-        let since = *self.voting.three_since.get_or_insert(table.version);
-        let knows = |node: NodeId| self.peers.get(node).is_some_and(|peer| peer.table_version >= since);
-        table.live_members().any(|member| member.node != self.view.me && !knows(member.node))
+        let since = *self.three_since.get_or_insert(table.version);
+        let knows = |node: NodeId| peers.get(node).is_some_and(|peer| peer.table_version >= since);
+        table.live_members().any(|member| member.node != view.me && !knows(member.node))
+    }
+}
+
+fn member_of_voter(view: &NodeView, voter: VoterId) -> NodeId {
+    view.table.member_of(voter).map_or(voter.first_process(), |member| member.node)
+}
+
+impl Node {
+    /// Makes this node's Raft log take part in `incarnation`, which is at `level`, and in no other. Below level 4, the
+    /// node votes under its process id, because the other members only know it by that.
+    pub(super) fn join_log(&mut self, incarnation: Incarnation, level: Level) {
+        if level < Level::DURABLE && incarnation.0 != 0 {
+            self.voting.set_voter(self.view.me.as_voter());
+        }
+        let voter = self.voting.voter();
+        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
+            store.voter = voter
+        });
+        self.queues.emit(Output::JoinLog(voter, incarnation));
+    }
+
+    /// This node's Raft instance reports the leader and the voters.
+    pub(crate) fn leadership(&mut self, now: Now, told: Leadership) {
+        self.voting.set_reported(told);
+        self.follow_leader(now);
+    }
+
+    /// Acts on the leader and the voters that Raft has reported, if they belong to the current incarnation.
+    pub(crate) fn follow_leader(&mut self, now: Now) {
+        self.voting.map_voters(&self.view, &mut self.controller, now);
+        let (me, Leadership { incarnation, term, leader, .. }) = (self.view.me, self.voting.reported());
+        let (term, is_current) = (*term, *incarnation == self.view.table.incarnation);
+        let leader = leader
+            .filter(|_| is_current)
+            .map(|leader| self.voting.process_of(&self.view, &self.peers, &self.directories, leader));
+        let leading = leader == Some(me);
+        // If this node was elected, that overrides the leader that others have reported.
+        if leading || (leader.is_some() && term >= self.peers.term) {
+            if self.peers.leader != leader && self.departure.is_requested() {
+                // Tell the new leader at once that this node is leaving.
+                self.requests.repeat_soon();
+            }
+            self.peers.term = term;
+            self.peers.leader = leader;
+            self.takeover.cancel_wait();
+        }
+        if leading && !self.voting.is_leader() {
+            tracing::info!(term, "elected Raft leader");
+            self.voting.become_leader();
+            let table = self.view.table.clone();
+            self.controller.lead(now, table.clone());
+            for node in linked_peers(&self.peers) {
+                self.controller.link(now, node, true);
+            }
+            self.push_table(None, &table);
+        } else if !leading && self.voting.is_leader() {
+            tracing::info!(term, "no longer Raft leader");
+            self.voting.step_down(&mut self.controller);
+        }
     }
 
     /// Orders changes of the voters, if this node is the Raft leader.
     pub(crate) fn tick_voters(&mut self, now: Now) {
         let (now_us, me) = (now.mono_us, self.view.me);
         let table = self.view.table.clone();
-        if !self.leading || self.controller.holds_back() || table.voter_of(me) != self.voting.me {
+        if !self.voting.is_leader()
+            || self.controller.holds_back()
+            || table.voter_of(me) != self.voting.voter()
+        {
             return;
         }
         // Put the leader first, so that it is not the voter that gets dropped.
-        let mut current = self.voting.voters.all();
+        let mut current = self.voting.raft_voters().all();
         current.sort_by_key(|&node| node != me);
-        if current.len() == 1 && self.stop.is_none() && !self.leaving && self.may_be_taken_over() {
+        if current.len() == 1
+            && !self.shutdown.is_requested()
+            && !self.departure.is_requested()
+            && self.voting.may_be_taken_over(&self.view, &self.peers)
+        {
             return;
         }
         // A node that died a moment ago is still linked: a set of voters must not depend on it.
         let lately_us = now_us.saturating_sub(self.view.config.peers.lease_us);
         // A stopping leader hands its vote over if it is the only voter, because no other could lead in its place.
         // There are two voters while that change is in progress.
-        let stays = self.stop.is_none() || current.len() > 2;
-        let mut absent_us = std::mem::take(&mut self.voting.absent_us);
+        let stays = !self.shutdown.is_requested() || current.len() > 2;
         let alive = |node: NodeId| {
             let peers = &self.peers;
             let answers = peers.linked(node) && peers.answered_us(node) >= lately_us;
@@ -180,26 +259,20 @@ impl Node {
             if node == me { stays } else { self.membership.is_alive(node) && answers && is_recorded }
         };
         let absent = current.iter().filter(|&&node| !alive(node) || !table.is_live(node));
-        let since_us = |voter: VoterId| absent_us.get(&voter).copied().unwrap_or(now_us);
-        absent_us = absent.map(|&node| table.voter_of(node)).map(|voter| (voter, since_us(voter))).collect();
+        self.voting.set_absent(now_us, absent.map(|&node| table.voter_of(node)));
         let expected = |node: NodeId| {
             node != me
                 && !self.view.config.mutation.is(Mutant::ContinueWithoutOne)
-                && (table.has_store(node) || table.level >= Level::DURABLE && self.may_return(node))
+                && (table.has_store(node)
+                    || table.level >= Level::DURABLE && self.directories.may_return(&self.peers, node))
                 && table.members.get(&node).is_some_and(|member| member.status != MemberStatus::Leaving)
-                && absent_us.get(&table.voter_of(node)).is_some_and(|since_us| now_us < since_us + RESTART_US)
+                && self.voting.may_be_restarting(now_us, table.voter_of(node))
                 && !self.controller.is_lost(now, node)
         };
         let voters = controller::voters(&table, &current, alive, expected);
-        self.voting.absent_us = absent_us;
         let voters: Vec<VoterId> = voters.into_iter().map(|node| table.voter_of(node)).collect();
-        let (ordered, ordered_us) = &self.voting.ordered;
-        if !current.is_empty()
-            && !voters.is_empty()
-            && (voters != *ordered || now_us >= ordered_us + ORDER_AGAIN_US)
-        {
-            self.voting.ordered = (voters.clone(), now_us);
-            self.outputs.push_back(Output::Voters(voters));
+        if !current.is_empty() && !voters.is_empty() {
+            self.voting.request_voters(&mut self.queues, now_us, voters);
         }
     }
 }

@@ -2,7 +2,7 @@
 //! whether it must set its data aside.
 
 use super::roll_call::RollCall;
-use super::{Phase, Recovery};
+use super::{Phase, Restart};
 use crate::node::directories::Entry;
 use crate::node::{Node, Output};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId};
@@ -17,28 +17,32 @@ impl Node {
     /// This node was elected before any partition table lists its process. It proposes the entry that admits it. Once that is
     /// committed, the node has every entry of earlier leaders, and starts its controller.
     pub(super) fn enter_as_leader(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
-        let Recovery { home, latest: table, .. } = self.recovery.as_ref()?;
+        let Restart { home, latest: table, .. } = self.recovery.restart.as_ref()?;
         let (table, incarnation) = (table.clone(), home.table.incarnation);
-        let running: Vec<NodeId> = self.linked_in(incarnation);
+        let running: Vec<NodeId> = self.directories.linked_in(&self.peers, incarnation);
         // Adopt the time of the members that kept running. If there are none, continue the time stored in the
         // directory.
         if running.is_empty() {
-            self.time.resume(now, incarnation, home.ahead_ms, home.latest_ms);
-        } else if !self.time.join(now, incarnation) {
-            running.into_iter().for_each(|node| self.ask_time(node));
+            self.clock.resume(now, incarnation, home.ahead_ms, home.latest_ms);
+        } else if !self.clock.try_join(now, incarnation) {
+            running.into_iter().for_each(|node| self.clock.request_time(&self.view, &mut self.peers, node));
             return None;
         }
-        self.view.now = self.time.read(now);
+        self.view.set_now(self.clock.cluster_now(now));
         // Raise the level again, because the original entry may only have been in another voter's log.
         let mut entry = vec![TableChange::RaiseLevel(Level::DURABLE)];
         // Mark all absent members down in one entry. While a dead primary counted as live, its in-sync replicas would
         // be removed one by one.
-        let gone = table.live_members().map(|member| member.node).filter(|&node| !self.has_checked(node));
-        let earlier = self.processes().iter().copied().filter(|node| !table.members.contains_key(node));
+        let gone = table
+            .live_members()
+            .map(|member| member.node)
+            .filter(|&node| !self.directories.is_checked_by(&self.peers, node));
+        let earlier =
+            self.directories.processes().iter().copied().filter(|node| !table.members.contains_key(node));
         let gone = gone.chain(earlier).filter(|&node| node != self.view.me);
         entry.extend(gone.map(|node| TableChange::SetStatus(node, MemberStatus::Down)));
-        entry.push(TableChange::Enter(self.member.clone(), self.voter()));
-        let is_own = |node: &NodeId| self.processes().contains(node);
+        entry.push(TableChange::Enter(self.process.member().clone(), self.voting.voter()));
+        let is_own = |node: &NodeId| self.directories.processes().contains(node);
         if table.live_members().all(|member| is_own(&member.node)) {
             // Partitions whose only replica is in this directory can return at once, without asking other nodes.
             let is_only_here = |held: &Assignment| {
@@ -54,32 +58,31 @@ impl Node {
             entry.extend(table.members.keys().copied().filter(is_own).map(TableChange::RemoveMember));
         }
         tracing::info!(%incarnation, present = roll.present, "elected after a restart: continuing the cluster");
-        self.outputs.push_back(Output::Propose(entry));
-        self.recovery.as_mut()?.is_alone = roll.present == 0;
+        self.queues.emit(Output::Propose(entry));
+        self.recovery.set_elected_alone(roll.present == 0);
         Some(Phase::Entering { until_us: now.mono_us + PROPOSAL_US })
     }
 
     /// Ends recovery, just before the cluster's first table is installed. If the cluster may lack writes that this
     /// node's directory has, returns the directory's incarnation and the reason.
     pub(crate) fn has_entered(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
-        let recovery = self.recovery.take();
-        self.reunion = Default::default();
-        let is_alone = recovery.as_ref().is_some_and(|recovery| recovery.is_alone);
-        self.change_directory(|_, store| {
+        let restart = self.recovery.finish();
+        let is_alone = restart.as_ref().is_some_and(|restart| restart.is_alone);
+        self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
             store.entry = if is_alone { Entry::Alone } else { Entry::Confirmed }
         });
         self.join_log(table.incarnation, table.level);
-        let home = recovery?.home;
+        let home = restart?.home;
         if home.is_copy {
             return None;
         }
-        if self.linked_directories().any(|(_, other)| other.is_stale && !other.is_refused()) {
+        if self.directories.linked(&self.peers).any(|(_, other)| other.is_stale && !other.is_refused()) {
             let cause = "the cluster has continued with a directory that was set back, and may lack writes that this node has";
             return Some((home.table.incarnation, cause));
         }
         // The founder of the new incarnation had every acknowledged write if it was in sync wherever this node was.
         let lacks_founder = |held: &Arc<Assignment>| {
-            held.isr.iter().any(|node| self.processes().contains(node))
+            held.isr.iter().any(|node| self.directories.processes().contains(node))
                 && !table.carried_by.is_some_and(|founder| held.isr.contains(&founder))
         };
         let is_agreed = table.incarnation == home.table.incarnation
@@ -102,8 +105,8 @@ impl Node {
                 .peers
                 .iter()
                 .any(|(node, peer)| node != member.node && peer.linked && peer.quic == Some(member.quic));
-            if (is_other || member.quic == self.member.quic) && !table.is_live(member.node) {
-                self.is_replaced(now, member.node);
+            if (is_other || member.quic == self.process.member().quic) && !table.is_live(member.node) {
+                self.addresses.mark_replaced(&self.view, &self.peers, &mut self.controller, now, member.node);
             }
         }
     }

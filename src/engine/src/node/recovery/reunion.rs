@@ -11,11 +11,14 @@
 //! journal, and only starts or accepts higher incarnations afterwards.
 
 use super::roll_call::RollCall;
-use super::{ASKING_US, PATIENCE_US, Phase, Recovery};
+use super::{ASKING_US, Context, PATIENCE_US, Phase, Recovery, Restart};
+use crate::lane::NodeView;
 use crate::message::Message;
-use crate::node::directories::Returned;
+use crate::node::addresses::Addresses;
+use crate::node::directories::{Directories, Returned};
 use crate::node::loss::Remaining;
 use crate::node::{Node, Output};
+use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
 use ringdove_core::loss::AcceptLossError;
 use ringdove_core::mutants::Mutant;
@@ -35,7 +38,7 @@ const FORMING_US: u64 = 5_000_000;
 
 /// The consents between a founder and the nodes that have returned.
 #[derive(Debug, Default)]
-pub struct Reunion {
+pub(super) struct Reunion {
     /// The incarnation that this node would begin.
     proposed: Incarnation,
     /// The nodes that have consented: when this node asked them, and the incarnation that it proposed.
@@ -53,195 +56,44 @@ fn is_small(table: &Table) -> bool {
     }
 }
 
-impl Node {
-    /// Starts the next incarnation if Raft can't continue the directory's incarnation, all members are present, and
-    /// this node is first in line to be the founder.
-    pub(super) fn try_reunion(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
-        let recovery = self.recovery.as_ref()?;
-        let table = &recovery.latest;
-        let mutation = self.view.config.mutation;
-        let guesses = mutation.is(Mutant::ContinueWithoutOne) || mutation.is(Mutant::CountAddresses);
-        let is_complete = match self.is_durable(table) {
-            _ if mutation.is(Mutant::ReturnAlone) && !roll.missing.is_empty() => true,
-            true => roll.missing.is_empty() && is_small(table) && self.lacks_voter(recovery, roll),
-            false if guesses && table.ever_three && roll.absent().count() == 1 => {
-                recovery.has_lasted(now, PATIENCE_US)
-            }
-            // Members without directories may have been restarted and lost. They must be a minority, because a majority
-            // could have admitted other members.
-            false => {
-                let are_few = roll.lost.len() == roll.without_directory && roll.lost.len() <= roll.present;
-                roll.missing.is_empty() && (is_small(table) || are_few)
-            }
-        };
-        let may_begin = is_complete
-            && !recovery.home.is_copy
-            && self.has_asked_all(now, recovery, roll)
-            && !self.is_cluster_running(recovery)
-            && self.first_in_order(recovery).is_none()
-            && self.backed().is_none();
-        if !may_begin {
-            return None;
-        }
-        let returned = self.other_returned().filter(|(_, returned)| self.may_return_to(returned.incarnation));
-        let incarnation = self.unites_with(now, &returned.map(|(node, _)| node).collect())?;
-        self.found(now, incarnation, false)
-    }
-
-    /// Whether a small cluster can't elect a leader, because a Raft log is lost and no remaining log belongs to the
-    /// only voter.
-    fn lacks_voter(&self, recovery: &Recovery, roll: &RollCall) -> bool {
-        let others = self
-            .other_returned()
-            .filter_map(|(node, _)| self.directories.of(node)?.store.map(|it| (node, it)));
-        let (mut has_voter, mut lacks_log) = (recovery.home.is_sole_voter(), recovery.home.log.is_none());
-        for (node, store) in others {
-            has_voter |= store.is_sole_voter;
-            lacks_log |= store.voter == node.as_voter();
-        }
-        !has_voter && (lacks_log || !roll.lost.is_empty())
-    }
-
-    /// Whether `other`, which has returned, comes before this node as a founder: it has the newer table, or the lower id.
-    fn comes_before(&self, recovery: &Recovery, other: NodeId, returned: &Returned) -> bool {
-        let Some(order) = recovery.home.compare(returned.incarnation) else { return false };
-        let order =
-            order.then(returned.version.cmp(&recovery.home.table.version)).then(self.view.me.cmp(&other));
-        order == Ordering::Greater
-    }
-
-    /// The address of a node that has returned and comes before this one as a founder.
-    pub(super) fn first_in_order(&self, recovery: &Recovery) -> Option<SocketAddr> {
-        let mut others = self.other_returned();
-        let (first, _) = others.find(|&(node, returned)| self.comes_before(recovery, node, returned))?;
-        self.peers.get(first)?.quic
-    }
-
-    /// Starts `incarnation` from the directory's table. If members `are_given_up`, writes no longer need replicas on
-    /// them.
-    fn found(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
-        let Recovery { home, latest, .. } = self.recovery.as_ref()?;
-        let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
-        self.time.resume(now, incarnation, home.ahead_ms, home.latest_ms);
-        self.view.now = self.time.read(now);
-        self.founded(incarnation);
-        self.join_log(incarnation, former.level);
-        let is_own = |node: &NodeId| self.processes().contains(node);
-        let mut members =
-            former.members.keys().filter(|&&node| former.goes_by_majority() || former.is_live(node));
-        let is_alone = members.all(is_own)
-            && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
-        let table = match is_alone {
-            true => former.resumed_by(incarnation, self.member.clone(), self.voter()),
-            false => former.reunited_by(incarnation, self.member.clone(), self.voter()),
-        };
-        tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data directory");
-        self.outputs.push_back(Output::Form(Box::new(table)));
-        Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
-    }
-
-    /// An operator accepts that the missing members never return. Returns how many there are; `None` if this node is not
-    /// returning.
-    pub(crate) fn continue_without_missing(&mut self) -> Option<Result<usize, AcceptLossError>> {
-        let (now, recovery) = (self.view.now, self.recovery.as_ref()?);
-        // A member that kept running has replicas in memory. That member must decide, so that those replicas are kept.
-        let running = self.linked_members().find(|&(_, stated)| recovery.home.is_in(stated));
-        let running = running.and_then(|(node, _)| self.peers.get(node)?.quic);
-        let elects = self.is_durable(&recovery.latest)
-            && self.has_voters(recovery)
-            && (recovery.phase == Phase::Voting && !recovery.has_lasted(now, PATIENCE_US));
-        // Just after its start, this node may not have discovered the running members yet.
-        if !recovery.has_lasted(now, ASKING_US)
-            || elects
-            || !matches!(recovery.phase, Phase::Waiting | Phase::Voting)
-        {
-            return Some(Err(AcceptLossError::TooEarly));
-        }
-        if let Some(quic) = running.or_else(|| self.first_in_order(recovery)) {
-            return Some(Err(AcceptLossError::Another { resp: None, quic }));
-        }
-        let missing = self.roll_call(now, recovery).absent().count();
-        tracing::warn!(missing, "an operator accepted the loss of the members that have not returned");
-        // If a missing member returns and restarts the cluster before it finds this node, the higher incarnation wins.
-        let incarnation =
-            self.directories.latest_promised(self.former_incarnation()).decided_by(self.view.me);
-        let phase = self.found(now, incarnation, missing > 0)?;
-        self.recovery.as_mut()?.phase = phase;
-        Some(Ok(missing))
-    }
-
-    /// Below level 4, handles the case that too few members kept running to elect a leader and all others have
-    /// returned. A running member starts the next incarnation and admits them. Returns whether such a reunion has begun
-    /// or is pending.
-    pub(crate) fn tick_reunion(&mut self, now: Now) -> bool {
-        let table = self.view.table.clone();
-        if !self.lacks_leader() || self.is_durable(&table) {
-            return false;
-        }
-        let silent = table.live_members().map(|member| member.node).filter(|&node| !self.answers(node));
-        let mut returned: BTreeSet<NodeId> = BTreeSet::new();
-        for process in silent {
-            match self.holder_of(process) {
-                Some((node, _)) if table.members.contains_key(&node) => {}
-                Some((node, _)) => drop(returned.insert(node)),
-                None if self.processes().contains(&process) => {}
-                // The member had no directory, and was restarted.
-                None if self.replaced.contains(&process) && !self.may_return(process) => {}
-                None => return false,
-            }
-        }
-        // Include returned members that the table lists as down. Don't proceed if a member runs 0.1.0, which would drop
-        // its replicas in a new incarnation.
-        let waiting = self
-            .other_returned()
-            .filter(|(_, returned)| returned.incarnation.same_lineage(table.incarnation));
-        returned.extend(waiting.map(|(node, _)| node));
-        let is_outdated = |&node: &NodeId| self.peers.linked(node) && self.peers.level(node) == Level::FIRST;
-        if returned.is_empty() || table.members.keys().any(is_outdated) {
-            return false;
-        }
-        let own = (table.incarnation, table.version);
-        let is_newer = |node: &&NodeId| {
-            self.directories.of(**node).is_some_and(|it| (it.returned.incarnation, it.returned.version) > own)
-        };
-        if let Some(&node) = returned.iter().find(is_newer) {
-            self.pull_table(node);
-            return true;
-        }
-        let Remaining { there, .. } = match self.remaining() {
-            Ok(remaining) => remaining,
-            Err(refusal) => {
-                return matches!(refusal, AcceptLossError::Another { .. } | AcceptLossError::TooEarly);
-            }
-        };
-        let Some(incarnation) = self.unites_with(now, &returned) else { return true };
-        tracing::warn!(
-            %incarnation, members = there.len(), returned = returned.len(),
-            "too few members run to decide anything, and the others have returned with their data: continuing with these as a \
-             new incarnation of the cluster"
-        );
-        self.begin_incarnation(
-            (*table).clone().carried_on(incarnation, self.view.me, |node| there.contains(&node)),
-        );
-        true
+impl Recovery {
+    /// Records that this node has allowed `founder` to start the next incarnation.
+    fn consent_to(&mut self, founder: NodeId, now: Now) {
+        self.reunion.backs = Some((founder, now.mono_us));
     }
 
     /// The table in this returning node's directory, if a member at `incarnation` and `version` lacks it. Always `None`
     /// from level 4 on, where the table may contain uncommitted entries and only Raft distributes tables.
-    pub(crate) fn table_lacked(&self, incarnation: Incarnation, version: TableVersion) -> Option<Arc<Table>> {
-        let table = &self.recovery.as_ref()?.home.table;
+    pub(crate) fn stored_table_newer_than(
+        &self,
+        view: &NodeView,
+        peers: &Peers,
+        directories: &Directories,
+        incarnation: Incarnation,
+        version: TableVersion,
+    ) -> Option<Arc<Table>> {
+        let table = &self.restart.as_ref()?.home.table;
         let is_newer = (table.incarnation, table.version) > (incarnation, version);
-        (table.incarnation.same_lineage(incarnation) && is_newer && !self.is_durable(table))
-            .then(|| table.clone())
+        (table.incarnation.same_lineage(incarnation)
+            && is_newer
+            && !directories.is_durable(view, peers, table))
+        .then(|| table.clone())
     }
 
     /// Returns the next incarnation if all `returned` nodes have recently consented to this node starting it. Otherwise
     /// asks them, and returns `None`.
-    fn unites_with(&mut self, now: Now, returned: &BTreeSet<NodeId>) -> Option<Incarnation> {
-        let former = self.former_incarnation();
-        let latest = self.directories.latest_promised(former);
+    fn collect_consents(
+        &mut self,
+        view: &NodeView,
+        peers: &mut Peers,
+        directories: &Directories,
+        now: Now,
+        returned: &BTreeSet<NodeId>,
+    ) -> Option<Incarnation> {
+        let former = self.former_incarnation(view);
+        let latest = directories.latest_promised(former);
         if latest == former || latest > self.reunion.proposed {
-            self.reunion.proposed = latest.successor(self.view.me);
+            self.reunion.proposed = latest.successor(view.me);
         }
         let incarnation = self.reunion.proposed;
         let has_agreed = |node: &NodeId| {
@@ -254,15 +106,231 @@ impl Node {
             return Some(incarnation);
         }
         let ask = Message::ProposeIncarnation { asked_us: now.mono_us, incarnation, agreed: false };
-        returned.iter().for_each(|&node| self.peers.send_control(node, &ask));
+        returned.iter().for_each(|&node| peers.send_control(node, &ask));
         None
     }
 
     /// Records a returned node's consent to this node starting `incarnation`.
-    pub(crate) fn accepted_incarnation(&mut self, from: NodeId, asked_us: u64, incarnation: Incarnation) {
-        if asked_us <= self.view.now.mono_us {
+    pub(crate) fn record_consent(
+        &mut self,
+        view: &NodeView,
+        from: NodeId,
+        asked_us: u64,
+        incarnation: Incarnation,
+    ) {
+        if asked_us <= view.now.mono_us {
             self.reunion.agreed.insert(from, (asked_us, incarnation));
         }
+    }
+
+    /// The founder that this node has just consented to.
+    fn accepted_founder(
+        &self,
+        view: &NodeView,
+        peers: &Peers,
+        directories: &Directories,
+        addresses: &Addresses,
+    ) -> Option<NodeId> {
+        let (node, agreed_us) = self.reunion.backs?;
+        (view.now.mono_us < agreed_us + BACKED_US && !directories.has_ended(peers, addresses, node))
+            .then_some(node)
+    }
+}
+
+impl Restart {
+    /// Whether a small cluster can't elect a leader, because a Raft log is lost and no remaining log belongs to the
+    /// only voter.
+    fn lacks_voter(&self, cx: Context<'_>, roll: &RollCall) -> bool {
+        let others = cx
+            .directories
+            .returned_peers(cx.peers)
+            .filter_map(|(node, _)| cx.directories.of(node)?.store.map(|it| (node, it)));
+        let (mut has_voter, mut lacks_log) = (self.home.is_sole_voter(), self.home.log.is_none());
+        for (node, store) in others {
+            has_voter |= store.is_sole_voter;
+            lacks_log |= store.voter == node.as_voter();
+        }
+        !has_voter && (lacks_log || !roll.lost.is_empty())
+    }
+
+    /// Whether `other`, which has returned, comes before this node as a founder: it has the newer table, or the lower id.
+    fn comes_before(&self, cx: Context<'_>, other: NodeId, returned: &Returned) -> bool {
+        let Some(order) = self.home.compare(returned.incarnation) else { return false };
+        let order = order.then(returned.version.cmp(&self.home.table.version)).then(cx.view.me.cmp(&other));
+        order == Ordering::Greater
+    }
+
+    /// The address of a node that has returned and comes before this one as a founder.
+    pub(super) fn first_in_order(&self, cx: Context<'_>) -> Option<SocketAddr> {
+        let mut others = cx.directories.returned_peers(cx.peers);
+        let (first, _) = others.find(|&(node, returned)| self.comes_before(cx, node, returned))?;
+        cx.peers.get(first)?.quic
+    }
+}
+
+impl Node {
+    /// Starts the next incarnation if Raft can't continue the directory's incarnation, all members are present, and
+    /// this node is first in line to be the founder.
+    pub(super) fn try_reunion(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
+        let restart = self.recovery.restart.as_ref()?;
+        let table = &restart.latest;
+        let cx = self.recovery_context();
+        let mutation = self.view.config.mutation;
+        let guesses = mutation.is(Mutant::ContinueWithoutOne) || mutation.is(Mutant::CountAddresses);
+        let is_complete = match self.directories.is_durable(&self.view, &self.peers, table) {
+            _ if mutation.is(Mutant::ReturnAlone) && !roll.missing.is_empty() => true,
+            true => roll.missing.is_empty() && is_small(table) && restart.lacks_voter(cx, roll),
+            false if guesses && table.ever_three && roll.absent().count() == 1 => {
+                restart.has_lasted(now, PATIENCE_US)
+            }
+            // Members without directories may have been restarted and lost. They must be a minority, because a majority
+            // could have admitted other members.
+            false => {
+                let are_few = roll.lost.len() == roll.without_directory && roll.lost.len() <= roll.present;
+                roll.missing.is_empty() && (is_small(table) || are_few)
+            }
+        };
+        let may_begin = is_complete
+            && !restart.home.is_copy
+            && restart.has_asked_all(cx, now, roll)
+            && !restart.is_cluster_running(cx)
+            && restart.first_in_order(cx).is_none()
+            && self
+                .recovery
+                .accepted_founder(&self.view, &self.peers, &self.directories, &self.addresses)
+                .is_none();
+        if !may_begin {
+            return None;
+        }
+        let returned = self
+            .directories
+            .returned_peers(&self.peers)
+            .filter(|(_, returned)| self.recovery.may_return_to(returned.incarnation));
+        let returned = returned.map(|(node, _)| node).collect();
+        let incarnation =
+            self.recovery.collect_consents(&self.view, &mut self.peers, &self.directories, now, &returned)?;
+        self.found(now, incarnation, false)
+    }
+
+    /// Starts `incarnation` from the directory's table. If members `are_given_up`, writes no longer need replicas on
+    /// them.
+    fn found(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
+        let Restart { home, latest, .. } = self.recovery.restart.as_ref()?;
+        let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
+        self.clock.resume(now, incarnation, home.ahead_ms, home.latest_ms);
+        self.view.set_now(self.clock.cluster_now(now));
+        self.joining.record_founding(&self.view, incarnation);
+        self.join_log(incarnation, former.level);
+        let is_own = |node: &NodeId| self.directories.processes().contains(node);
+        let mut members =
+            former.members.keys().filter(|&&node| former.goes_by_majority() || former.is_live(node));
+        let is_alone = members.all(is_own)
+            && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
+        let table = match is_alone {
+            true => former.resumed_by(incarnation, self.process.member().clone(), self.voting.voter()),
+            false => former.reunited_by(incarnation, self.process.member().clone(), self.voting.voter()),
+        };
+        tracing::info!(%incarnation, members = former.members.len(), "continuing the cluster of the data directory");
+        self.queues.emit(Output::Form(Box::new(table)));
+        Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
+    }
+
+    /// An operator accepts that the missing members never return. Returns how many there are; `None` if this node is not
+    /// returning.
+    pub(crate) fn continue_without_missing(&mut self) -> Option<Result<usize, AcceptLossError>> {
+        let (now, restart) = (self.view.now, self.recovery.restart.as_ref()?);
+        let cx = self.recovery_context();
+        // A member that kept running has replicas in memory. That member must decide, so that those replicas are kept.
+        let running =
+            self.directories.linked_members(&self.peers).find(|&(_, stated)| restart.home.is_in(stated));
+        let running = running.and_then(|(node, _)| self.peers.get(node)?.quic);
+        let elects = self.directories.is_durable(&self.view, &self.peers, &restart.latest)
+            && restart.has_voters(cx)
+            && (restart.phase == Phase::Voting && !restart.has_lasted(now, PATIENCE_US));
+        // Just after its start, this node may not have discovered the running members yet.
+        if !restart.has_lasted(now, ASKING_US)
+            || elects
+            || !matches!(restart.phase, Phase::Waiting | Phase::Voting)
+        {
+            return Some(Err(AcceptLossError::TooEarly));
+        }
+        if let Some(quic) = running.or_else(|| restart.first_in_order(cx)) {
+            return Some(Err(AcceptLossError::Another { resp: None, quic }));
+        }
+        let missing = restart.roll_call(cx, now).absent().count();
+        tracing::warn!(missing, "an operator accepted the loss of the members that have not returned");
+        // If a missing member returns and restarts the cluster before it finds this node, the higher incarnation wins.
+        let incarnation = self
+            .directories
+            .latest_promised(self.recovery.former_incarnation(&self.view))
+            .decided_by(self.view.me);
+        let phase = self.found(now, incarnation, missing > 0)?;
+        self.recovery.set_phase(phase);
+        Some(Ok(missing))
+    }
+
+    /// Below level 4, handles the case that too few members kept running to elect a leader and all others have
+    /// returned. A running member starts the next incarnation and admits them. Returns whether such a reunion has begun
+    /// or is pending.
+    pub(crate) fn tick_reunion(&mut self, now: Now) -> bool {
+        let table = self.view.table.clone();
+        if !self.lacks_leader() || self.directories.is_durable(&self.view, &self.peers, &table) {
+            return false;
+        }
+        let silent = table.live_members().map(|member| member.node).filter(|&node| !self.answers(node));
+        let mut returned: BTreeSet<NodeId> = BTreeSet::new();
+        for process in silent {
+            match self.directories.holder_of(&self.peers, process) {
+                Some((node, _)) if table.members.contains_key(&node) => {}
+                Some((node, _)) => drop(returned.insert(node)),
+                None if self.directories.processes().contains(&process) => {}
+                // The member had no directory, and was restarted.
+                None if self.addresses.is_replaced(process)
+                    && !self.directories.may_return(&self.peers, process) => {}
+                None => return false,
+            }
+        }
+        // Include returned members that the table lists as down. Don't proceed if a member runs 0.1.0, which would drop
+        // its replicas in a new incarnation.
+        let waiting = self
+            .directories
+            .returned_peers(&self.peers)
+            .filter(|(_, returned)| returned.incarnation.same_lineage(table.incarnation));
+        returned.extend(waiting.map(|(node, _)| node));
+        let is_outdated = |&node: &NodeId| self.peers.linked(node) && self.peers.level(node) == Level::FIRST;
+        if returned.is_empty() || table.members.keys().any(is_outdated) {
+            return false;
+        }
+        let own = (table.incarnation, table.version);
+        let is_newer = |node: &&NodeId| {
+            self.directories.of(**node).is_some_and(|it| (it.returned.incarnation, it.returned.version) > own)
+        };
+        if let Some(&node) = returned.iter().find(is_newer) {
+            self.queues.pull_table(node);
+            return true;
+        }
+        let Remaining { there, .. } = match self.remaining() {
+            Ok(remaining) => remaining,
+            Err(refusal) => {
+                return matches!(refusal, AcceptLossError::Another { .. } | AcceptLossError::TooEarly);
+            }
+        };
+        let Some(incarnation) =
+            self.recovery.collect_consents(&self.view, &mut self.peers, &self.directories, now, &returned)
+        else {
+            return true;
+        };
+        tracing::warn!(
+            %incarnation, members = there.len(), returned = returned.len(),
+            "too few members run to decide anything, and the others have returned with their data: continuing with these as a \
+             new incarnation of the cluster"
+        );
+        self.takeover.begin_incarnation(
+            &self.view,
+            &mut self.queues,
+            (*table).clone().carried_on(incarnation, self.view.me, |node| there.contains(&node)),
+        );
+        true
     }
 
     /// Handles another node's request for consent to start `incarnation`. Returns whether this node consents. The
@@ -274,34 +342,34 @@ impl Node {
         incarnation: Incarnation,
     ) -> bool {
         let Some(stated) = self.peers.get(from).and_then(|peer| peer.stated) else { return false };
-        let is_founder = match &self.recovery {
+        let cx = self.recovery_context();
+        let is_founder = match &self.recovery.restart {
             // A new node's consent doesn't matter, but version 0.1.1 asks for it anyway.
             None => self.view.table.incarnation.0 == 0,
-            Some(Recovery { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
-            Some(recovery) if stated.0 != 0 => recovery.home.is_in(stated),
-            Some(recovery) => {
-                let comes_before = |returned: &Returned| self.comes_before(recovery, from, returned);
-                !self.is_cluster_running(recovery)
-                    && (recovery.home.is_copy
+            Some(Restart { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
+            Some(restart) if stated.0 != 0 => restart.home.is_in(stated),
+            Some(restart) => {
+                let comes_before = |returned: &Returned| restart.comes_before(cx, from, returned);
+                !restart.is_cluster_running(cx)
+                    && (restart.home.is_copy
                         || self.directories.of(from).is_some_and(|it| comes_before(&it.returned)))
             }
         };
-        if !is_founder || self.backed().is_some_and(|backed| backed != from) {
+        if !is_founder
+            || self
+                .recovery
+                .accepted_founder(&self.view, &self.peers, &self.directories, &self.addresses)
+                .is_some_and(|backed| backed != from)
+        {
             return false;
         }
         if !self.directories.promise(incarnation) {
             // Announce this node's promise, so that the founder proposes a higher incarnation.
-            self.tell_directory(from);
+            self.directories.send_announcement(&mut self.peers, from);
             return false;
         }
-        self.reunion.backs = Some((from, self.view.now.mono_us));
+        self.recovery.consent_to(from, self.view.now);
         self.peers.send_control(from, &Message::ProposeIncarnation { asked_us, incarnation, agreed: true });
         true
-    }
-
-    /// The founder that this node has just consented to.
-    fn backed(&self) -> Option<NodeId> {
-        let (node, agreed_us) = self.reunion.backs?;
-        (self.view.now.mono_us < agreed_us + BACKED_US && !self.has_ended(node)).then_some(node)
     }
 }

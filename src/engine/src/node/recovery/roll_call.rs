@@ -1,9 +1,9 @@
 //! Determines which members of the directory's partition table are present. Members are recognized by their
 //! directories, never by their addresses.
 
-use super::Recovery;
-use crate::node::Node;
-use crate::node::directories::{Returned, Store};
+use super::{Context, Restart};
+use crate::node::directories::{Directories, Store};
+use crate::node::process::Process;
 use ringdove_core::ids::{Incarnation, NodeId};
 use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{Member, Table};
@@ -45,19 +45,26 @@ enum Attendance {
     Unknown,
 }
 
-impl Node {
+/// Used only to inject the bug [`Mutant::CountAddresses`], which recognizes members by address.
+fn had_address(process: &Process, directories: &Directories, table: &Table, member: &Member) -> bool {
+    let mut own = directories.processes().iter().filter_map(|process| table.members.get(process));
+    member.quic == process.member().quic || own.any(|own| own.quic == member.quic)
+}
+
+impl Restart {
     /// Finds out which members of the directory's table are there.
-    pub(super) fn roll_call(&self, now: Now, recovery: &Recovery) -> RollCall {
-        let table = &recovery.latest;
+    pub(super) fn roll_call(&self, cx: Context<'_>, now: Now) -> RollCall {
+        let table = &self.latest;
         let is_own = |member: &Member| {
-            self.processes().contains(&member.node)
-                || member.node == self.view.me
-                || table.voter_of(member.node) == self.voter()
-                || self.view.config.mutation.is(Mutant::CountAddresses) && self.had_address(table, member)
+            cx.directories.processes().contains(&member.node)
+                || member.node == cx.view.me
+                || table.voter_of(member.node) == cx.voting.voter()
+                || cx.view.config.mutation.is(Mutant::CountAddresses)
+                    && had_address(cx.process, cx.directories, table, member)
         };
         let mut roll = RollCall::default();
         for member in table.members.values().filter(|member| !is_own(member)) {
-            match (self.attendance_of(now, recovery, member), table.is_live(member.node)) {
+            match (self.attendance_of(cx, now, member), table.is_live(member.node)) {
                 (Attendance::Present, _) => roll.present += 1,
                 (Attendance::Lost { has_directory }, true) => {
                     roll.lost.push(member.node);
@@ -71,30 +78,25 @@ impl Node {
         roll
     }
 
-    /// Used only to inject the bug [`Mutant::CountAddresses`], which recognizes members by address.
-    fn had_address(&self, table: &Table, member: &Member) -> bool {
-        let mut own = self.processes().iter().filter_map(|process| table.members.get(process));
-        member.quic == self.member.quic || own.any(|own| own.quic == member.quic)
-    }
-
-    fn attendance_of(&self, now: Now, recovery: &Recovery, member: &Member) -> Attendance {
-        let table = &recovery.latest;
+    fn attendance_of(&self, cx: Context<'_>, now: Now, member: &Member) -> Attendance {
+        let table = &self.latest;
         let voter = table.voter_of(member.node);
-        let holder = self.holder_of(member.node).map(|(node, _)| node);
-        let processes = [Some(member.node), holder, Some(self.process_of(voter))];
+        let holder = cx.directories.holder_of(cx.peers, member.node).map(|(node, _)| node);
+        let processes =
+            [Some(member.node), holder, Some(cx.voting.process_of(cx.view, cx.peers, cx.directories, voter))];
         if processes
             .into_iter()
             .flatten()
-            .any(|node| self.has_checked(node) && !self.directories.refuses(node))
+            .any(|node| cx.directories.is_checked_by(cx.peers, node) && !cx.directories.refuses(node))
         {
             return Attendance::Present;
         }
-        let newcomers = self.peers.iter().filter(|&(node, _)| self.has_checked(node));
+        let newcomers = cx.peers.iter().filter(|&(node, _)| cx.directories.is_checked_by(cx.peers, node));
         for (node, peer) in newcomers {
             let is_at_address = peer.quic == Some(member.quic);
-            let is_out = peer.stated.is_some_and(|stated| stated.0 == 0 || recovery.home.is_in(stated));
+            let is_out = peer.stated.is_some_and(|stated| stated.0 == 0 || self.home.is_in(stated));
             let has_stayed = |us: u64| now.mono_us >= peer.linked_us + us;
-            let Some(other) = self.directories.of(node) else {
+            let Some(other) = cx.directories.of(node) else {
                 if is_at_address && is_out && (!table.has_store(member.node) || has_stayed(DISPLACED_US)) {
                     return Attendance::Lost { has_directory: false };
                 }
@@ -115,7 +117,7 @@ impl Node {
                         && (was_member || (is_at_address && has_stayed(EMPTIED_US)))
                         && ((incarnation, returned.version) <= (table.incarnation, table.version)
                             || other.store.is_some_and(|store| {
-                                self.marks.finds_stale(node, &[], &Store { voter, ..store })
+                                cx.directories.marks().finds_stale(node, &[], &Store { voter, ..store })
                             }))
                 }
             };
@@ -124,16 +126,5 @@ impl Node {
             }
         }
         Attendance::Unknown
-    }
-
-    /// The linked nodes that are in no cluster yet, and have returned with a member's directory that is neither a copy
-    /// nor stale.
-    pub(super) fn other_returned(&self) -> impl Iterator<Item = (NodeId, &Returned)> {
-        let is_out = |node| self.peers.get(node).is_some_and(|peer| peer.stated == Some(Incarnation(0)));
-        let others =
-            self.linked_directories().filter(move |&(node, other)| is_out(node) && !other.is_refused());
-        others
-            .map(|(node, other)| (node, &other.returned))
-            .filter(|(_, it)| it.incarnation.0 != 0 && !it.is_void())
     }
 }

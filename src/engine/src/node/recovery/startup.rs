@@ -1,9 +1,8 @@
 //! What a node finds in its data directory, and the identity that it starts with.
 
-use super::{Phase, Recovery};
 use crate::journal::marks::Standing;
 use crate::node::Node;
-use crate::node::directories::{Entry, PROCESSES_MAX, Returned, Store};
+use crate::node::directories::{Entry, PROCESSES_MAX, Returned, Store, displace};
 use ringdove_core::ids::{Incarnation, Level, NodeId, VoterId};
 use ringdove_core::quorum::Voters;
 use ringdove_core::table::Table;
@@ -93,7 +92,7 @@ fn bounded(mut processes: Vec<NodeId>, table: Option<&Table>) -> Vec<NodeId> {
 impl Node {
     /// Starts recovery from a data directory that holds a cluster. `processes` are the directory's earlier processes.
     pub(crate) fn returns(&mut self, home: Home, mut processes: Vec<NodeId>) {
-        let (table, quic) = (home.table.clone(), self.member.quic);
+        let (table, quic) = (home.table.clone(), self.process.member().quic);
         if home.is_copy {
             tracing::warn!(
                 "the data directory is a copy: the cluster may have later data, so this one counts only as far as it equals \
@@ -105,10 +104,10 @@ impl Node {
         let former = processes.iter().rev().find_map(|process| table.members.get(process));
         let had_other_address = former.is_some_and(|former| former.quic != quic);
         if had_other_address {
-            self.displace(quic, &processes, &table);
+            displace(&self.view, &mut self.controller, quic, &processes, &table);
         }
         if let Some(log) = &home.log {
-            self.voting.me = log.voter;
+            self.voting.set_voter(log.voter);
         }
         let returned = Returned {
             incarnation: table.incarnation,
@@ -120,7 +119,7 @@ impl Node {
             promised: home.promised,
         };
         let store = Store {
-            voter: self.voter(),
+            voter: self.voting.voter(),
             former: home.voter.filter(|_| home.log.is_none()),
             standing: home.standing,
             level: table.level,
@@ -129,16 +128,8 @@ impl Node {
             entry: Entry::Waiting,
         };
         let now = self.view.now;
-        self.recovery = Some(Recovery {
-            phase: if home.is_copy { Phase::Waiting } else { Phase::Checking },
-            home,
-            latest: table,
-            since_us: now.mono_us,
-            looked_us: now.mono_us,
-            have_seeds_answered: false,
-            is_alone: false,
-        });
-        self.uses_directory(returned, store);
+        self.recovery.begin(now, home);
+        self.directories.set_own(&mut self.view, &mut self.peers, &mut self.controller, returned, store);
         self.tick_recovery(now);
     }
 
@@ -147,7 +138,7 @@ impl Node {
         let returned =
             Returned { is_whole: true, processes: bounded(processes, None), ..Returned::default() };
         let store = Store {
-            voter: self.voter(),
+            voter: self.voting.voter(),
             former: None,
             standing,
             level: Level::FIRST,
@@ -155,7 +146,7 @@ impl Node {
             is_moved: false,
             entry: Entry::Waiting,
         };
-        self.uses_directory(returned, store);
+        self.directories.set_own(&mut self.view, &mut self.peers, &mut self.controller, returned, store);
     }
 }
 

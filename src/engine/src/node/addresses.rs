@@ -1,0 +1,106 @@
+//! Tracks which nodes the driver keeps links to, and which members were replaced by another process at their address.
+
+use super::Output;
+use super::queues::WorkQueues;
+use crate::controller::Controller;
+use crate::lane::NodeView;
+use crate::peers::Peers;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::Table;
+use ringdove_core::time::Now;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+/// What this node knows about the addresses of other nodes.
+#[derive(Default)]
+pub(crate) struct Addresses {
+    /// The links that the driver keeps. Every change is passed to the driver as an [`Output`].
+    maintained: BTreeMap<NodeId, SocketAddr>,
+    replaced: BTreeSet<NodeId>,
+}
+
+impl Addresses {
+    /// Whether the driver keeps a link to `node`.
+    pub(crate) fn maintains(&self, node: NodeId) -> bool {
+        self.maintained.contains_key(&node)
+    }
+
+    /// Whether the driver keeps no links at all.
+    pub(crate) fn maintains_none(&self) -> bool {
+        self.maintained.is_empty()
+    }
+
+    /// Keeps a link to `node` at `addr`, unless an address of that node is already known.
+    pub(crate) fn maintain_if_unknown(&mut self, queues: &mut WorkQueues, node: NodeId, addr: SocketAddr) {
+        if let std::collections::btree_map::Entry::Vacant(entry) = self.maintained.entry(node) {
+            entry.insert(addr);
+            queues.emit(Output::Maintain(node, addr));
+        }
+    }
+
+    /// Stops keeping a link to `node`.
+    pub(crate) fn forget(&mut self, queues: &mut WorkQueues, node: NodeId) {
+        if self.maintained.remove(&node).is_some() {
+            queues.emit(Output::Forget(node));
+        }
+    }
+
+    /// The nodes to which the driver keeps links although `table` doesn't list them.
+    pub(crate) fn non_members(&self, table: &Table) -> Vec<NodeId> {
+        self.maintained.keys().copied().filter(|node| !table.members.contains_key(node)).collect()
+    }
+
+    /// The members whose process has ended, as shown by a different process answering at their address.
+    pub(crate) fn replaced(&self) -> &BTreeSet<NodeId> {
+        &self.replaced
+    }
+
+    /// Whether `node` is one of the [replaced](Self::replaced) members.
+    pub(crate) fn is_replaced(&self, node: NodeId) -> bool {
+        self.replaced.contains(&node)
+    }
+
+    /// Records that `node` is alive, even if another process was found at its address.
+    pub(crate) fn clear_replaced(&mut self, node: NodeId) {
+        self.replaced.remove(&node);
+    }
+
+    /// Forgets the replaced members that `table` no longer lists.
+    pub(crate) fn prune_replaced(&mut self, table: &Table) {
+        self.replaced.retain(|node| table.members.contains_key(node));
+    }
+
+    /// Keeps a link to another node at this address.
+    pub(crate) fn maintain(
+        &mut self,
+        view: &NodeView,
+        queues: &mut WorkQueues,
+        node: NodeId,
+        quic: SocketAddr,
+    ) {
+        if node != view.me && self.maintained.get(&node) != Some(&quic) {
+            self.maintained.insert(node, quic);
+            queues.emit(Output::Maintain(node, quic));
+        }
+    }
+
+    /// Another process was found at the address of a peer. Returns whether that proves a member's death.
+    pub(crate) fn mark_replaced(
+        &mut self,
+        view: &NodeView,
+        peers: &Peers,
+        controller: &mut Controller,
+        now: Now,
+        peer: NodeId,
+    ) -> bool {
+        if !view.table.members.contains_key(&peer) || peers.linked(peer) {
+            return false;
+        }
+        if self.replaced.insert(peer) {
+            let name = view.table.name_of(peer);
+            tracing::info!(%peer, name, "another process answers at this member's address: its own process has ended");
+        }
+        controller.replaced(now, peer);
+        true
+    }
+}

@@ -1,0 +1,136 @@
+//! The work that inputs have caused and that is not done yet.
+//!
+//! | queue | filled by | emptied by |
+//! |---|---|---|
+//! | `runnable`, `to_retry` | routing, timers, lanes | `Engine::settle`, after each input |
+//! | `reports` | lanes, requests of operators | `Node::send_reports`, after each input |
+//! | `pulls` | messages that mention a newer partition table | `Node::send_pulls`, at most ten times a second |
+//! | `completions`, `outputs` | all parts of the node | the driver, after each input |
+
+use super::Output;
+use crate::controller::Report;
+use crate::lane::{ForNode, Parked};
+use crate::peers::Peers;
+use ringdove_commands::op::{Failure, ReplyBytes};
+use ringdove_core::ids::{NodeId, PartitionId};
+use ringdove_core::outcome::RequestId;
+use std::collections::{BTreeSet, VecDeque};
+
+/// The minimum time between two rounds of requests for partition tables.
+const PULL_REPEAT_US: u64 = 100_000;
+
+/// The node's queues of pending work. The [module documentation](self) says who empties each queue.
+#[derive(Default)]
+pub(crate) struct WorkQueues {
+    /// Actions for the driver.
+    outputs: VecDeque<Output>,
+    /// Replies for local clients.
+    completions: VecDeque<(RequestId, ReplyBytes)>,
+    /// Partitions whose parked operations may run now.
+    runnable: BTreeSet<PartitionId>,
+    /// Operations to run again: the node that they were sent to has not answered, or is no longer primary.
+    to_retry: VecDeque<Parked>,
+    /// Reports for the controller.
+    reports: Vec<Report>,
+    /// Nodes to ask for their partition table.
+    pulls: BTreeSet<NodeId>,
+    /// When `pulls` was last emptied.
+    last_pull_us: u64,
+}
+
+impl WorkQueues {
+    /// Queues an action for the driver.
+    pub(crate) fn emit(&mut self, output: Output) {
+        self.outputs.push_back(output);
+    }
+
+    /// Schedules another attempt for the operations that are parked at a partition.
+    pub(crate) fn mark_runnable(&mut self, partition: PartitionId) {
+        self.runnable.insert(partition);
+    }
+
+    /// Schedules another attempt for the operations that are parked at these partitions.
+    pub(crate) fn mark_all_runnable(&mut self, partitions: Vec<PartitionId>) {
+        self.runnable.extend(partitions);
+    }
+
+    /// Queues an operation to be routed again.
+    pub(crate) fn retry(&mut self, operation: Parked) {
+        self.to_retry.push_back(operation);
+    }
+
+    /// Moves the work that a lane has produced into the queues. Keyspace events stay in `work`.
+    pub(crate) fn append(&mut self, work: &mut ForNode) {
+        self.to_retry.append(&mut work.to_retry);
+        self.runnable.append(&mut work.runnable);
+        self.reports.append(&mut work.reports);
+        self.pulls.append(&mut work.pulls);
+    }
+
+    /// Takes the runnable partitions and the operations to retry.
+    #[inline]
+    pub(crate) fn take_operations(&mut self) -> (BTreeSet<PartitionId>, VecDeque<Parked>) {
+        (std::mem::take(&mut self.runnable), std::mem::take(&mut self.to_retry))
+    }
+
+    #[inline]
+    pub(crate) fn has_reports(&self) -> bool {
+        !self.reports.is_empty()
+    }
+
+    #[inline]
+    pub(crate) fn take_reports(&mut self) -> Vec<Report> {
+        std::mem::take(&mut self.reports)
+    }
+
+    /// Takes the nodes to ask for their partition table, at most once per `PULL_REPEAT_US`.
+    #[inline]
+    pub(crate) fn take_due_pulls(&mut self, now_us: u64) -> Option<BTreeSet<NodeId>> {
+        if self.pulls.is_empty() || now_us < self.last_pull_us + PULL_REPEAT_US {
+            return None;
+        }
+        self.last_pull_us = now_us;
+        Some(std::mem::take(&mut self.pulls))
+    }
+
+    #[inline]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.completions.is_empty()
+            && self.outputs.is_empty()
+            && self.runnable.is_empty()
+            && self.to_retry.is_empty()
+            && self.reports.is_empty()
+            && self.pulls.is_empty()
+    }
+
+    /// Queues a report for the controller.
+    pub(crate) fn report(&mut self, report: Report) {
+        self.reports.push(report);
+    }
+
+    /// Queues a request for the partition table of `node`. `send_pulls` sends it.
+    pub(crate) fn pull_table(&mut self, node: NodeId) {
+        self.pulls.insert(node);
+    }
+
+    /// Hands a reply to a local client.
+    pub(crate) fn complete(&mut self, request_id: RequestId, reply: ReplyBytes) {
+        self.completions.push_back((request_id, reply));
+    }
+
+    /// Hands an error to a local client.
+    pub(crate) fn complete_error(&mut self, request_id: RequestId, failure: Failure) {
+        self.complete(request_id, failure.into());
+    }
+
+    /// Returns the next output for the driver to carry out.
+    pub(crate) fn poll(&mut self, peers: &mut Peers) -> Option<Output> {
+        if let Some((request_id, reply)) = self.completions.pop_front() {
+            return Some(Output::Complete(request_id, reply));
+        }
+        if let Some((node, class, frame)) = peers.poll() {
+            return Some(Output::Send(node, class, frame));
+        }
+        self.outputs.pop_front()
+    }
+}

@@ -1,0 +1,137 @@
+//! The node's original of the [`NodeView`], of which each lane has a copy.
+
+use crate::config::EngineConfig;
+use crate::lane::NodeView;
+use crate::peers::Peers;
+use ringdove_core::ids::NodeId;
+use ringdove_core::table::{MemberStatus, Table};
+use ringdove_core::time::Now;
+use ringdove_store::Eviction;
+use smallvec::SmallVec;
+use std::ops::Deref;
+use std::sync::Arc;
+
+/// A [`NodeView`] that records whether the lanes' copies are out of date. It can be read through `Deref`, but only
+/// changed through its methods, so that no change is forgotten.
+pub(crate) struct SharedView {
+    view: NodeView,
+    /// True if `view` has changed since it was last copied to the lanes.
+    is_changed: bool,
+}
+
+impl Deref for SharedView {
+    type Target = NodeView;
+
+    #[inline(always)]
+    fn deref(&self) -> &NodeView {
+        &self.view
+    }
+}
+
+impl SharedView {
+    pub(crate) fn new(me: NodeId, config: EngineConfig) -> SharedView {
+        SharedView { view: NodeView::new(me, config), is_changed: false }
+    }
+
+    /// Sets the time of the current input. The engine passes the time to a lane whenever it calls that lane.
+    #[inline(always)]
+    pub(crate) fn set_now(&mut self, now: Now) {
+        self.view.now = now;
+    }
+
+    /// Sets the partition table, which all lanes must already have installed.
+    pub(crate) fn set_table(&mut self, table: Arc<Table>) {
+        self.view.set_table(table);
+    }
+
+    /// Sets whether this node keeps the cluster at its level. The lanes don't use this setting.
+    pub(crate) fn set_holds_level(&mut self, holds: bool) {
+        self.view.config.holds_level = holds;
+    }
+
+    /// Returns the view for a change that has to reach the lanes.
+    pub(crate) fn edit(&mut self) -> &mut NodeView {
+        self.mark_changed();
+        &mut self.view
+    }
+
+    /// Makes the engine update the lanes' copies before it next calls a lane.
+    pub(crate) fn mark_changed(&mut self) {
+        self.is_changed = true;
+    }
+
+    /// Whether the lanes' copies are out of date.
+    #[inline(always)]
+    pub(crate) fn is_changed(&self) -> bool {
+        self.is_changed
+    }
+
+    /// Returns whether the lanes' copies are out of date, and clears that flag. The caller must update the copies.
+    pub(crate) fn take_changed(&mut self) -> bool {
+        std::mem::take(&mut self.is_changed)
+    }
+
+    /// Drops the reports of full disks that other nodes have not repeated in time.
+    pub(crate) fn expire_full_disks(&mut self) {
+        let view = &mut self.view;
+        let (before, now_us) = (view.full_disks.len(), view.now.mono_us);
+        view.full_disks.retain(|(_, until_us)| *until_us > now_us);
+        self.is_changed |= view.full_disks.len() != before;
+    }
+
+    /// Call this when the set of live members has changed.
+    pub(crate) fn live_members_changed(&mut self, peers: &Peers) {
+        self.view.live_since_us = self.view.now.mono_us;
+        self.update_majority(peers);
+    }
+
+    /// Recomputes `majority_until_us`, the time until which this node counts as being in contact with a majority of the
+    /// live members. There is no limit if the node needs no majority to keep serving.
+    pub(crate) fn update_majority(&mut self, peers: &Peers) {
+        self.is_changed = true;
+        let NodeView { me, ref table, ref config, .. } = self.view;
+        if !table.goes_by_majority() || !table.members.contains_key(&me) {
+            self.view.majority_until_us = u64::MAX;
+            return;
+        }
+        let members = table.members.values().filter(|member| member.status != MemberStatus::Down);
+        let mut answered_us: SmallVec<[u64; 16]> =
+            members.filter(|member| member.node != me).map(|member| peers.answered_us(member.node)).collect();
+        // The number of other members that form a majority together with this node.
+        let needed = answered_us.len().div_ceil(2);
+        self.view.majority_until_us = match needed.checked_sub(1) {
+            None => u64::MAX,
+            Some(index) => {
+                let (_, &mut weakest_us, _) = answered_us.select_nth_unstable_by(index, |a, b| b.cmp(a));
+                weakest_us + config.peers.lease_us
+            }
+        };
+    }
+
+    /// Updates the list of peers whose memory is too full for writes. Partitions with a replica on such a peer count as
+    /// full too.
+    pub(crate) fn update_full_peers(&mut self, peers: &Peers) {
+        let view = &mut self.view;
+        let is_full = |bytes: u64, bytes_max: u64| {
+            // Writes that were in flight when the node reached its bound may take it a little beyond.
+            bytes_max > 0 && bytes > view.bytes_writable(bytes_max) + bytes_max / 32
+        };
+        let full = peers.iter().filter(|(_, peer)| is_full(peer.load.bytes, peer.load.bytes_max));
+        let full: SmallVec<[NodeId; 4]> = match view.config.eviction {
+            Eviction::AllKeysLru => SmallVec::new(),
+            Eviction::NoEviction | Eviction::VolatileTtl => full.map(|(node, _)| node).collect(),
+        };
+        if full != view.full {
+            view.full = full;
+            self.is_changed = true;
+        }
+    }
+
+    /// Requires leases to be renewed before the next read, because time has passed that the boot-time clock didn't
+    /// count.
+    pub(super) fn distrust_leases(&mut self, peers: &mut Peers, now: Now) {
+        self.set_now(now);
+        peers.distrust_leases(now.mono_us);
+        self.update_majority(peers);
+    }
+}
