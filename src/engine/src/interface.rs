@@ -123,7 +123,8 @@ const CANNOT_WAIT: &str =
     "ERR No command can wait for a key until all nodes of the cluster run ringdove 0.1.1 or later";
 
 impl Engine {
-    /// A node that knows no other node. `member` is its own description; `entropy` determines its random choices.
+    /// Creates a node that knows no other node. `member` describes the new node, and `entropy` seeds its random
+    /// choices.
     pub fn new(member: Member, config: EngineConfig, membership: MembershipConfig, entropy: u64) -> Engine {
         Engine {
             lanes: Lanes::new(member.node, config, entropy),
@@ -142,30 +143,30 @@ impl Engine {
 
     /// Updates the lanes' view of the node (`NodeView`) and of its peers, if either has changed.
     #[inline(always)]
-    fn inform(&mut self) {
+    fn sync_view(&mut self) {
         if self.node.view.is_changed() || self.node.peers.has_news() {
-            self.inform_now();
+            self.copy_view();
         }
     }
 
     #[inline(never)]
-    fn inform_now(&mut self) {
+    fn copy_view(&mut self) {
         let Node { view, peers, .. } = &mut self.node;
         if view.take_changed() {
             self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.learn(view));
         }
-        let (news, leader, epochs_version) = (peers.take_news(), peers.leader, peers.epochs_version());
+        let (changes, leader, epochs_version) = (peers.take_news(), peers.leader, peers.epochs_version());
         for lane in self.lanes.lanes_mut() {
             let known = &mut lane.state.peers;
-            news.iter().for_each(|&(node, peer_view)| known.tell(node, peer_view));
+            changes.iter().for_each(|&(node, peer_view)| known.tell(node, peer_view));
             (known.leader, known.epochs_version) = (leader, epochs_version);
         }
     }
 
-    /// Returns a partition and the shared state of its lane, after updating the lanes' facts.
+    /// Returns a partition and the shared state of its lane, after updating the lanes' view of the node.
     #[inline(always)]
     fn enter(&mut self, id: PartitionId) -> Option<(&mut Partition, &mut LaneState)> {
-        self.inform();
+        self.sync_view();
         let (partition, lane) = self.lanes.enter(id)?;
         lane.view.now = self.node.view.now;
         Some((partition, lane))
@@ -174,7 +175,7 @@ impl Engine {
     /// Updates the view and the time of all lanes.
     #[inline]
     fn update_lanes(&mut self) {
-        self.inform();
+        self.sync_view();
         let now = self.node.view.now;
         self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.now = now);
     }
@@ -207,7 +208,7 @@ impl Engine {
 
     // ---- Inputs ----
 
-    /// The link to a peer came up.
+    /// Handles a new link to a peer.
     pub fn link_up(&mut self, now: Now, peer: NodeId, quic: SocketAddr, incarnation: Incarnation) {
         self.node.view.set_now(now);
         // Any output that is still queued in the lanes was meant for the previous link.
@@ -239,7 +240,7 @@ impl Engine {
         self.settle();
     }
 
-    /// The link to a peer was lost.
+    /// Handles the loss of the link to a peer.
     pub fn link_down(&mut self, now: Now, peer: NodeId) {
         self.node.view.set_now(now);
         self.collect_all();
@@ -249,12 +250,12 @@ impl Engine {
         }
         self.node.router.drop_held(peer);
         self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Node(node, _) if node == peer));
-        self.node.unanswered(peer);
+        self.node.abort_forwarded_to(peer);
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
         self.settle();
     }
 
-    /// A gossip datagram.
+    /// Handles a gossip datagram.
     pub fn datagram(&mut self, now: Now, from: NodeId, bytes: &[u8]) {
         self.node.view.set_now(now);
         self.node.peers.heard(from, now.mono_us);
@@ -263,11 +264,12 @@ impl Engine {
         self.settle();
     }
 
-    /// The Raft log applied an entry, or started from a partition table.
+    /// Handles the partition table that the Raft log has produced by applying an entry, or from which the log has
+    /// started.
     pub fn table_committed(&mut self, now: Now, table: Arc<Table>) {
         self.node.view.set_now(now);
         self.finish_installing();
-        if !self.node.takes_committed(&table) {
+        if !self.node.accept_committed(&table) {
             return;
         }
         let before = self.node.view.table.clone();
@@ -285,7 +287,7 @@ impl Engine {
         self.settle();
     }
 
-    /// The Raft leader and the voters, as this node's Raft instance reports them.
+    /// Handles a report from this node's Raft instance on the leader and the voters.
     pub fn leadership(&mut self, now: Now, leadership: Leadership) {
         self.node.view.set_now(now);
         // A new leader must start from the latest table, which it will not receive again.
@@ -336,7 +338,7 @@ impl Engine {
         out: &mut Vec<u8>,
     ) -> Submitted {
         let is_full = self.node.router.len() >= self.node.view.config.waiting_max;
-        let refusal = self.given_up(op.partition).or(is_full.then_some(Unavailable::TryAgain));
+        let refusal = self.fail_fast_reason(op.partition).or(is_full.then_some(Unavailable::TryAgain));
         if let Some(reason) = refusal {
             return Submitted::Failed(self.node.refuse_at_once(op, reason, out));
         }
@@ -385,7 +387,7 @@ impl Engine {
         self.node.pubsub.tick(&self.node.view, &self.node.peers, &mut self.node.queues);
         if self.node.voting.is_leader() {
             if self.node.controller.awaits_answers() {
-                self.node.ask_who_answers(now);
+                self.node.probe_peers(now);
             }
             self.node.controller.tick(now);
         }

@@ -46,7 +46,7 @@ mod view;
 mod voter;
 
 pub use crate::interface::{Arrival, DiscardedData, Engine, Output};
-pub(crate) use databases::{Databases, Led};
+pub(crate) use databases::{Databases, PrimaryDatabase};
 pub use departure::UnreplicatedData;
 pub(crate) use departure::unreplicated;
 pub use join::{DialResult, Seeds};
@@ -132,7 +132,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// A node that knows no other node. `member` is its own description; `entropy` determines its random choices.
+    /// Creates a node that knows no other node. `member` describes the new node, and `entropy` seeds its random
+    /// choices.
     pub(crate) fn new(
         member: Member,
         config: EngineConfig,
@@ -228,7 +229,7 @@ impl Node {
             && !self.departure.is_requested()
     }
 
-    /// The link to a peer was lost.
+    /// Handles the loss of the link to a peer.
     pub(crate) fn link_down(&mut self, now: Now, peer: NodeId) {
         self.peers.link_down(peer);
         self.clock.forget(peer);

@@ -28,11 +28,11 @@ pub struct Forwarded {
     pub reply_to: ReplyTo,
     /// The operation.
     pub op: OwnedOp,
-    /// Its primary.
+    /// The primary of the operation's partition.
     pub primary: NodeId,
-    /// The node that it was sent to: the primary, or a member that has a link to it.
+    /// The node that the operation was sent to: the primary, or a member that has a link to the primary.
     pub to: NodeId,
-    /// When it times out at its primary; the answer may take a little longer.
+    /// When the operation times out at its primary. The answer may arrive a little later.
     pub deadline_us: u64,
     /// True if this is a blocking operation whose client is gone. It is not sent again.
     pub is_cancelled: bool,
@@ -47,12 +47,12 @@ impl Forwarded {
 /// The operations that are in flight, parked or held.
 #[derive(Debug, Default)]
 pub struct Router {
-    /// Relays to primaries without a link.
+    /// The relays for primaries to which this node has no link.
     pub relays: Relays,
     /// For each partition with relayed operations in flight: the relaying member, and the number of operations.
     relayed: BTreeMap<PartitionId, (NodeId, usize)>,
     next_id: u64,
-    /// No answer is overdue before this.
+    /// The earliest time at which an answer can become overdue.
     due_us: u64,
     forwarded: HashedMap<Forwarded>,
     parked: BTreeMap<PartitionId, VecDeque<Parked>>,
@@ -68,7 +68,7 @@ impl Router {
         self.forwarded.len() + self.parked_count + self.held_count
     }
 
-    /// Whether there are none.
+    /// Whether no operation is in flight, parked or held.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

@@ -9,10 +9,10 @@ use ringdove_core::outcome::Unavailable;
 
 impl Engine {
     /// Updates the record of partitions that this node cannot serve.
-    pub(super) fn look_for_outages(&mut self) {
+    pub(super) fn update_outages(&mut self) {
         let node = &mut self.node;
         node.router.relays.retain(|to| node.view.table.is_live(to) && !node.peers.linked(to));
-        let looked_at: Vec<PartitionId> = match node.reaches_all() {
+        let checked: Vec<PartitionId> = match node.reaches_all() {
             // If all members are reachable, a partition can only be unavailable if it has parked operations or was
             // unavailable before.
             true => self.outages.partitions().chain(node.router.parked_partitions()).collect(),
@@ -20,11 +20,11 @@ impl Engine {
         };
         // `obstacle` depends on the lanes' view of the node.
         self.update_lanes();
-        let unserved = looked_at.iter().filter_map(|&id| Some((id, self.obstacle(id)?)));
+        let unserved = checked.iter().filter_map(|&id| Some((id, self.obstacle(id)?)));
         let unserved: Vec<(PartitionId, Unavailable)> = unserved.collect();
-        self.outages.look(self.node.view.now.mono_us, unserved);
-        for id in looked_at {
-            let gives_up = self.given_up(id) == Some(Unavailable::NoPrimary);
+        self.outages.update(self.node.view.now.mono_us, unserved);
+        for id in checked {
+            let gives_up = self.fail_fast_reason(id) == Some(Unavailable::NoPrimary);
             if let Some((partition, _)) = self.enter(id) {
                 partition.give_up(gives_up);
             }
@@ -33,12 +33,12 @@ impl Engine {
 
     /// Handles a change in the set of live members. Partitions with a live primary should be served soon, so their
     /// outages are forgotten, and their operations are parked again instead of being refused.
-    pub(super) fn expect_service(&mut self) {
+    pub(super) fn live_members_changed(&mut self) {
         let node = &mut self.node;
         node.view.live_members_changed(&node.peers);
         let table = &node.view.table;
         self.outages.retain(|id| table.assignment(id).is_some_and(|held| !table.is_live(held.primary)));
-        self.look_for_outages();
+        self.update_outages();
     }
 
     /// The reason why operations on a partition can't be served, as far as this node can tell.
@@ -56,7 +56,7 @@ impl Engine {
 
     /// Returns the reason to refuse an operation instead of parking it, if its partition is unavailable and has been so
     /// for at least the operation timeout.
-    pub(super) fn given_up(&self, id: PartitionId) -> Option<Unavailable> {
+    pub(super) fn fail_fast_reason(&self, id: PartitionId) -> Option<Unavailable> {
         let reason = self.obstacle(id)?;
         let NodeView { config, .. } = &*self.node.view;
         let is_long = self.outages.lasted_us(id, reason) >= self.node.view.present_timeout_us();

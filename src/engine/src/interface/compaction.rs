@@ -21,8 +21,8 @@ impl Engine {
         }))
     }
 
-    /// Makes [`Engine::rewrite`] continue with the partition that needs the oldest segments, unless it is in the middle of
-    /// another one. Returns false if there are no partitions.
+    /// Makes [`Engine::rewrite`] continue with the partition that needs the oldest segments, unless it is in the middle
+    /// of another one. Returns false if there are no partitions.
     pub fn turn_to_oldest(&mut self) -> bool {
         self.journal_state.turn_to_oldest(&self.lanes)
     }
@@ -38,11 +38,11 @@ impl Engine {
     pub fn set_disk_full(&mut self, is_full: bool) {
         if self.node.view.is_disk_full != is_full {
             self.node.view.edit().is_disk_full = is_full;
-            self.tell_disk_full();
+            self.send_disk_full();
         }
     }
 
-    fn tell_disk_full(&mut self) {
+    fn send_disk_full(&mut self) {
         let (view, peers) = (&self.node.view, &mut self.node.peers);
         for &member in view.table.members.keys() {
             peers.send_control(member, &Message::DiskFull(view.is_disk_full));
@@ -50,7 +50,7 @@ impl Engine {
     }
 
     /// Handles another node's report on whether its disk is full.
-    pub(super) fn told_disk_full(&mut self, from: NodeId, is_full: bool) {
+    pub(super) fn handle_disk_full(&mut self, from: NodeId, is_full: bool) {
         let view = self.node.view.edit();
         view.full_disks.retain(|(node, _)| *node != from);
         if is_full {
@@ -61,7 +61,7 @@ impl Engine {
     /// Repeats the report that this node's disk is full, and expires the reports that other nodes have not repeated.
     pub(super) fn tick_full_disks(&mut self) {
         if self.node.view.is_disk_full {
-            self.tell_disk_full();
+            self.send_disk_full();
         }
         self.node.view.expire_full_disks();
     }

@@ -3,7 +3,7 @@
 
 use super::Engine;
 use crate::message::DatabaseLoad;
-use crate::node::Led;
+use crate::node::PrimaryDatabase;
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_store::{Arena, Shard};
@@ -42,15 +42,15 @@ fn expiring_in(shard: &Shard, arena: &Arena, map: MapId) -> u64 {
 
 impl Engine {
     /// Measures the databases in the partitions that this node is the primary of, if a measurement is due.
-    pub(super) fn look_at_databases(&mut self) {
+    pub(super) fn measure_databases(&mut self) {
         if self.databases.take_measurement_due(&self.node.view) {
-            let led = self.led_databases();
+            let led = self.primary_databases();
             self.databases.update(&mut self.node.view, &mut self.node.peers, led);
         }
     }
 
     /// The databases with keys in the partitions that this node is the primary of.
-    fn led_databases(&self) -> Vec<Led> {
+    fn primary_databases(&self) -> Vec<PrimaryDatabase> {
         let mut counts = BTreeMap::<MapId, Count>::new();
         let mut entry_bytes = 0;
         for partition in self.lanes.iter() {
@@ -93,7 +93,7 @@ impl Engine {
                     (partition, replica.map_or(0, |replica| replica.shard.bytes()))
                 });
                 let (number, keys, bytes) = (number as u8, count.led, bytes + count.index_bytes);
-                Led { map, load: DatabaseLoad { number, keys, bytes, room: None }, together }
+                PrimaryDatabase { map, load: DatabaseLoad { number, keys, bytes, room: None }, together }
             })
             .collect()
     }

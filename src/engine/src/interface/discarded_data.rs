@@ -25,8 +25,8 @@ impl Engine {
         self.journal_state.take_discarded_data()
     }
 
-    /// Notes that the replicas on this node are about to be dropped for those of the incarnation `next`.
-    pub(super) fn gives_way(&mut self, former: Incarnation, next: Incarnation, reason: &'static str) {
+    /// Records that this node is about to drop its replicas in order to join the incarnation `next`.
+    pub(super) fn record_data_loss(&mut self, former: Incarnation, next: Incarnation, reason: &'static str) {
         let replicas = self.lanes.iter().filter_map(|partition| partition.replica.as_ref());
         let keys: u64 = replicas.map(|replica| replica.shard.len() as u64).sum();
         if keys > 0 {

@@ -11,7 +11,7 @@ impl Engine {
     pub(super) fn settle(&mut self) {
         self.collect();
         self.run_held();
-        // Progress is bounded by what is waiting.
+        // Work that is left after the last round stays queued for the next call.
         for _ in 0..8 {
             self.collect();
             self.node.send_reports();

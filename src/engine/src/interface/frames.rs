@@ -100,7 +100,7 @@ impl Engine {
                 if let Some((head, refused)) = batch.take() {
                     self.node.peers.grant(from, self.node.view.now.mono_us, &head, refused);
                 }
-                if self.node.is_unheard_of(head.table_version) {
+                if self.node.is_implausible_version(head.table_version) {
                     self.node.stats.refused.sequence += 1;
                     return;
                 }
@@ -110,9 +110,9 @@ impl Engine {
                 if let Some(load) = &head.load
                     && self.node.peers.get(from).is_some_and(|peer| peer.load.bytes != load.bytes)
                 {
-                    self.share_room(from, load.bytes, load.bytes_max);
+                    self.evict_share(from, load.bytes, load.bytes_max);
                 }
-                self.node.doubt_leader(from, head.term, head.leader);
+                self.node.correct_leader(from, head.term, head.leader);
                 self.node.learn_leader(head.term, head.leader);
                 *batch = Some((head, Vec::new()));
             }

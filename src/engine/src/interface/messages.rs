@@ -72,7 +72,9 @@ impl Engine {
                     &Publication { sharded, channel, payload },
                 );
             }
-            Message::Events { number, missed, events } => self.node.notified(from, number, missed, events),
+            Message::Events { number, missed, events } => {
+                self.node.handle_events(from, number, missed, events)
+            }
             Message::Databases(databases) => self.node.peers.told_databases(from, databases),
             Message::Published { number, receivers } => self.node.pubsub.handle_answer(
                 &mut self.node.queues,
@@ -96,11 +98,13 @@ impl Engine {
                 let asked = self.node.clock.handle_answer(now.mono_us, from, asked_us, incarnation, wall_ms);
                 self.node.stats.refused.unasked += u64::from(!asked);
             }
-            // A node speaks only for itself, but members may relay.
-            Message::Join { ref member, relayed } if !self.node.speaks(from, member.node, relayed) => {
+            // A node may only send its own join requests and reports, but a member may relay those of other nodes.
+            Message::Join { ref member, relayed } if !self.node.may_send_for(from, member.node, relayed) => {
                 self.node.stats.refused.sender += 1;
             }
-            Message::Report { from: reporter, relayed, .. } if !self.node.speaks(from, reporter, relayed) => {
+            Message::Report { from: reporter, relayed, .. }
+                if !self.node.may_send_for(from, reporter, relayed) =>
+            {
                 self.node.stats.refused.sender += 1;
             }
             Message::Returned(returned) => self.node.directories.handle_returned(
@@ -119,8 +123,8 @@ impl Engine {
             Message::ProposeIncarnation { asked_us, incarnation, agreed: true } => {
                 self.node.recovery.record_consent(&self.node.view, from, asked_us, incarnation);
             }
-            Message::Store(news) => self.store_news(from, news),
-            Message::DiskFull(is_full) => self.told_disk_full(from, is_full),
+            Message::Store(news) => self.handle_directory_message(from, news),
+            Message::DiskFull(is_full) => self.handle_disk_full(from, is_full),
             Message::DiskLate(is_late) => self.node.directories.record_disk_late(from, is_late),
             Message::Build { version, holds_level } => {
                 self.node.peers.builds.told(from, version, holds_level);
@@ -143,7 +147,7 @@ impl Engine {
             }
             Message::Report { from: reporter, report, relayed } => {
                 if self.node.voting.is_leader() {
-                    self.node.count_report(reporter, &report);
+                    self.node.count_refused_report(reporter, &report);
                     self.node.controller.report(now, reporter, *report);
                 } else if !relayed && let Some(leader) = self.node.peers.leader {
                     let report = Message::Report { from: reporter, report, relayed: true };

@@ -20,7 +20,7 @@ use ringdove_core::time::Now;
 use std::sync::Arc;
 
 impl Engine {
-    /// This node.
+    /// The id of this node.
     pub fn me(&self) -> NodeId {
         self.node.view.me
     }
@@ -32,7 +32,8 @@ impl Engine {
     pub fn table(&self) -> &Arc<Table> {
         &self.node.view.table
     }
-    /// The incarnation that is announced to other nodes: 0 while this node would abandon its cluster for theirs.
+    /// The incarnation that this node reports to other nodes. It is 0 while this node would abandon its cluster for
+    /// another one.
     pub fn settled_incarnation(&self) -> Incarnation {
         self.node.joining.settled_incarnation(&self.node.view)
     }
@@ -53,7 +54,7 @@ impl Engine {
     pub fn is_alive(&self, node: NodeId) -> bool {
         node == self.me() || self.node.membership.is_alive(node)
     }
-    /// Progress of healing and balancing; empty unless this node is the Raft leader.
+    /// The controller's progress in rebuilding and balancing replicas. Empty unless this node is the Raft leader.
     pub fn controller_status(&self) -> ControllerStatus {
         self.node.controller.status()
     }
@@ -97,7 +98,7 @@ impl Engine {
     pub fn load(&self) -> &Load {
         self.node.load()
     }
-    /// The load that this node would report now. The others receive it with the next heartbeat.
+    /// The load that this node would report now. Other nodes receive the load with the next heartbeat.
     pub fn current_load(&self) -> Load {
         let keys = self.sum_led(|replica| replica.shard.len());
         let (bytes, bytes_max) = (self.bytes_used(), self.config().bytes_max);
@@ -130,7 +131,7 @@ impl Engine {
         led.filter_map(|partition| partition.replica.as_ref())
     }
 
-    /// Operations forwarded or parked.
+    /// The number of operations that are forwarded, parked or held.
     pub fn waiting(&self) -> usize {
         self.node.router.len()
     }
@@ -248,7 +249,7 @@ impl Engine {
         self.installer.table().is_some()
     }
 
-    /// Whether this node's table is at least this version, for tests and pages.
+    /// Whether this node's table has at least this version. Used by tests and status pages.
     pub fn has_table(&self, incarnation: Incarnation, version: TableVersion) -> bool {
         (self.table().incarnation, self.table().version) >= (incarnation, version)
     }

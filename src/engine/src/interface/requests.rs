@@ -21,7 +21,7 @@ impl Engine {
     pub fn configure(&mut self, change: impl FnOnce(&mut EngineConfig)) {
         change(&mut self.node.view.edit().config);
         // Update the lanes now, because the very next write must be checked against the new memory limit.
-        self.inform();
+        self.sync_view();
     }
 
     /// Sets the number of connected clients, for status pages.
@@ -56,7 +56,7 @@ impl Engine {
         self.node.peers.end_lease(peer);
     }
 
-    /// Another process was found at the address of a peer.
+    /// Tells the engine that another process was found at the address of a peer.
     pub fn replaced(&mut self, now: Now, peer: NodeId) {
         self.node.view.set_now(now);
         if self.node.addresses.mark_replaced(
@@ -200,7 +200,7 @@ impl Engine {
         Some(self.held())
     }
 
-    /// An operator accepts a loss. Returns the number of partitions or members that are lost.
+    /// Handles an operator's decision to accept a loss. Returns the number of partitions or members that are lost.
     ///
     /// *Partitions:* each partition without a complete replica continues from its best outdated replica, or empty.
     ///

@@ -6,7 +6,7 @@ use super::persistence::node_journal;
 use crate::journal::marks::{Mark, OwnNote, Standing};
 use crate::journal::{Buffer, Condition, Item, Position, Replay};
 use crate::node::directories::StoreNews;
-use crate::node::recovery::{Home, StoredLog};
+use crate::node::recovery::{StoredCluster, StoredLog};
 use crate::node::{DiscardedData, Marks};
 use ringdove_core::ids::{Level, NodeId, VoterId};
 use ringdove_core::table::Table;
@@ -84,7 +84,7 @@ impl Engine {
             // Keep the ids of earlier processes, because a cluster may have admitted one of them without that process
             // learning of it.
             self.journal_processes([node]);
-            self.node.begins_directory(
+            self.node.start_without_cluster(
                 if condition == Condition::Copied { Vec::new() } else { processes },
                 standing,
             );
@@ -102,7 +102,7 @@ impl Engine {
                  and votes again once the others have admitted it"
             );
         }
-        // The Raft log is synced under every policy, so it may be ahead of the journal.
+        // The Raft log is always synced, whatever the journal's sync policy is, so it may be ahead of the journal.
         let logged = log.as_ref().and_then(|log| log.table.as_deref());
         if let Some(logged) =
             logged.filter(|it| it.level >= Level::DURABLE && it.supersedes(&table) && lists_own(it))
@@ -126,9 +126,19 @@ impl Engine {
         self.journal_processes(originals.into_iter().filter(|_| !is_copy).chain([node]));
         let table = Arc::new(table);
         let met = BTreeSet::new();
-        let home =
-            Home { table, log, voter, promised, ahead_ms, latest_ms, standing, is_copy, is_moved, met };
-        self.node.returns(home, processes);
+        let stored = StoredCluster {
+            table,
+            log,
+            voter,
+            promised,
+            ahead_ms,
+            latest_ms,
+            standing,
+            is_copy,
+            is_moved,
+            met,
+        };
+        self.node.start_recovery(stored, processes);
         true
     }
 
@@ -145,11 +155,11 @@ impl Engine {
         if table.incarnation.0 == 0 || self.node.view.table.incarnation.0 != 0 {
             return;
         }
-        let loss = self.node.has_entered(table);
+        let loss = self.node.finish_recovery(table);
         let Some(replay) = self.journal_state.finish_replay() else { return };
         if let Some((former, reason)) = loss.filter(|_| replay.keys() > 0) {
             let keys = replay.keys() as u64;
-            tracing::warn!(%former, now = %table.incarnation, keys, "this node gives way, and its own writes may be lost: {reason}");
+            tracing::warn!(%former, now = %table.incarnation, keys, "this node adopts the cluster's data, and its own writes may be lost: {reason}");
             self.journal_state.record_discarded(DiscardedData {
                 former,
                 next: table.incarnation,
@@ -175,15 +185,15 @@ impl Engine {
     }
 
     /// Handles a message from another node about its data directory, or about this node's directory.
-    pub(super) fn store_news(&mut self, from: NodeId, news: StoreNews) {
-        match news {
+    pub(super) fn handle_directory_message(&mut self, from: NodeId, message: StoreNews) {
+        match message {
             // The notes needed for the check are in the journal, which is still being read. The sender will ask again.
             StoreNews::Opened(_) if self.is_reading() => {}
             StoreNews::Opened(store) => self.node.check_store(from, *store),
             StoreNews::Checked { is_stale } => {
-                if self.node.was_checked(from, is_stale) {
+                if self.node.handle_check_result(from, is_stale) {
                     let incarnation = self.table().incarnation;
-                    self.gives_way(
+                    self.record_data_loss(
                         incarnation,
                         incarnation,
                         "the data directory had been set back to an older state",

@@ -15,8 +15,8 @@ use ringdove_core::outcome::{OpOutcome, Unavailable};
 const SCRATCH_BYTES_MAX: usize = 64 << 10;
 
 impl Engine {
-    /// Runs an operation here if this node is its primary; otherwise forwards it if it is a local client's.
-    /// Never returns [`Executed::Full`].
+    /// Runs an operation if this node is the primary of its partition. Otherwise, an operation of a local client is
+    /// forwarded. Never returns [`Executed::Full`].
     #[inline]
     pub(super) fn attempt(
         &mut self,
@@ -28,7 +28,7 @@ impl Engine {
         match self.enter(op.partition) {
             Some((partition, lane)) if partition.is_primary() => {
                 match partition.execute(lane, op, reply_to, deadline_us, out) {
-                    Executed::Full => self.attempt_with_room(op, reply_to, deadline_us, out),
+                    Executed::Full => self.free_memory_and_retry(op, reply_to, deadline_us, out),
                     executed => executed,
                 }
             }
@@ -51,7 +51,7 @@ impl Engine {
     /// Tries to free memory for a write, and then runs the write again. If there is still too little memory, the reply
     /// is an error.
     #[cold]
-    fn attempt_with_room(
+    fn free_memory_and_retry(
         &mut self,
         op: &Op<'_>,
         reply_to: ReplyTo,
@@ -79,7 +79,7 @@ impl Engine {
             _ => self.run_encoded(op.encoded(), reply_to, deadline_us),
         };
         if let Some(reason) = reason {
-            self.not_now(Parked { reason, ..parked });
+            self.park_or_refuse(Parked { reason, ..parked });
         }
     }
 
@@ -92,7 +92,7 @@ impl Engine {
         if has_to_wait && op.open(&self.node.view.table.places).is_some_and(|opened| self.fits(&opened)) {
             self.node.router.park(parked(Unavailable::TryAgain));
         } else if let Some(reason) = self.run_encoded(op, reply_to, deadline_us) {
-            self.not_now(parked(reason));
+            self.park_or_refuse(parked(reason));
         }
     }
 
@@ -126,7 +126,7 @@ impl Engine {
             return self.node.relay(op, reply_to, deadline_us);
         }
         if op.moved_to(&self.node.view.table).is_some() {
-            // The node that sent it may not know yet that its database was swapped.
+            // The sender may not know yet that the operation's database was swapped.
             let stale = ForwardOutcome::Stale(self.node.view.table.version);
             self.node.answer(reply_to, stale, &[]);
             return None;
@@ -165,14 +165,14 @@ impl Engine {
     }
 
     /// Parks an operation that can't run now, or refuses it.
-    fn not_now(&mut self, parked: Parked) {
+    fn park_or_refuse(&mut self, parked: Parked) {
         let partition = parked.op.encoded().partition();
         let wants_relay = parked.op.encoded().wants_relay();
         // A node that forwarded an operation routes it again by itself. Only two nodes park an operation on behalf of
         // another node: the primary, and a relay whose link to the primary is full.
         let parks_for_others =
             self.leads(partition) || (wants_relay && parked.reason == Unavailable::TryAgain);
-        let given_up = self.given_up(partition);
+        let fail_fast_reason = self.fail_fast_reason(partition);
         let node = &mut self.node;
         match parked.reply_to {
             ReplyTo::Node(..) if !parks_for_others => {
@@ -180,11 +180,11 @@ impl Engine {
                 let version = if no_link { NO_LINK } else { node.view.table.version };
                 node.answer(parked.reply_to, ForwardOutcome::Stale(version), &[]);
             }
-            _ if given_up.is_some()
+            _ if fail_fast_reason.is_some()
                 || node.view.is_overdue(parked.deadline_us)
                 || node.router.len() >= node.view.config.waiting_max =>
             {
-                node.expire(parked.reply_to, parked.op.encoded(), given_up.unwrap_or(parked.reason));
+                node.expire(parked.reply_to, parked.op.encoded(), fail_fast_reason.unwrap_or(parked.reason));
             }
             _ => {
                 node.stats.parked += 1;

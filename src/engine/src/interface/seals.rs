@@ -176,7 +176,7 @@ mod tests {
             let member = Member::up(me, "n1".to_owned(), ([127, 0, 0, 1], 7_000).into());
             let mut engine = Engine::new(member, config, MembershipConfig::default(), 1);
             engine.tick(start);
-            engine.node.begins_directory(earlier, Default::default());
+            engine.node.start_without_cluster(earlier, Default::default());
             engine.order(me, Order::Seal { deposed: NodeId(2), partitions: Vec::new() });
             engine
         };

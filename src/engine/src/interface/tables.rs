@@ -1,4 +1,4 @@
-//! Installing partition tables in the lanes, and leaving one cluster for another.
+//! Installs partition tables, and switches from one cluster or incarnation to another.
 
 use super::Engine;
 use crate::message::TableStep;
@@ -11,7 +11,7 @@ impl Engine {
     /// Handles a complete partition table from another node.
     pub(super) fn table_received(&mut self, from: NodeId, table: Table) {
         self.finish_installing();
-        let Some(is_foreign) = self.node.wants_table(from, &table) else { return };
+        let Some(is_foreign) = self.node.screen_table(from, &table) else { return };
         if is_foreign {
             let keys = self.unreplicated().keys;
             if keys > 0 {
@@ -20,9 +20,9 @@ impl Engine {
                     "abandoning this node's own cluster to join another; its keys are discarded"
                 );
             }
-            self.forget_cluster("it has found another cluster");
+            self.forget_cluster("this node has found another cluster");
         }
-        if self.node.takes_table(&table) {
+        if self.node.should_install(&table) {
             self.install_checked(from, table);
         }
     }
@@ -30,14 +30,14 @@ impl Engine {
     /// Applies the changes that lead to the next table; asks for the whole table if earlier changes are missing here.
     pub(super) fn table_step(&mut self, from: NodeId, step: TableStep) {
         self.finish_installing();
-        if let Some(table) = self.node.step_of(from, step) {
+        if let Some(table) = self.node.apply_table_step(from, step) {
             self.install_checked(from, table);
         }
     }
 
     /// Installs a newer table from a member, unless it is invalid.
     fn install_checked(&mut self, from: NodeId, table: Table) {
-        if self.node.checks_table(from, &table) {
+        if self.node.validate_table(from, &table) {
             self.install(Arc::new(table));
         }
     }
@@ -47,18 +47,18 @@ impl Engine {
         let is_next = table.supersedes(&self.node.view.table)
             && !self.node.takeover.blocks_table(&self.node.view, &table);
         if self.node.is_foreign(table.incarnation) || is_next {
-            self.install_other(table);
+            self.install_unconditionally(table);
         }
     }
 
     /// Installs a table without comparing it with the current one.
-    fn install_other(&mut self, table: Arc<Table>) {
+    fn install_unconditionally(&mut self, table: Arc<Table>) {
         self.finish_installing();
         let before = self.node.view.table.clone();
         if table.incarnation != before.incarnation {
             self.enter_incarnation(&table);
         }
-        self.node.prepares_for(&table);
+        self.node.prepare_for_table(&table);
         // From now on, a deposed primary gets no new lease. The lanes learn of its remaining leases together with the
         // table.
         let mut epochs = self.lanes.iter().zip(&table.partitions);
@@ -93,7 +93,7 @@ impl Engine {
         self.installer.table().unwrap_or(self.table())
     }
 
-    /// Installs the table in the lanes that are due; the node uses it once all of them have it.
+    /// Installs the table in the lanes that are due. The node starts to use the table once all lanes have it.
     pub(super) fn tick_installing(&mut self) {
         let now_us = self.node.view.now.mono_us;
         self.install_until(now_us);
@@ -110,18 +110,18 @@ impl Engine {
         }
         self.update_lanes();
         let Some((before, table)) = self.installer.advance(&mut self.lanes, until_us) else { return };
-        if self.node.goes_by(&before, table.clone()) {
-            self.expect_service();
+        if self.node.activate_table(&before, table.clone()) {
+            self.live_members_changed();
         }
-        self.node.tell_changes(&before, &table);
+        self.node.publish_cluster_events(&before, &table);
         self.journal_entry();
     }
 
     fn enter_incarnation(&mut self, table: &Table) {
-        let keeps_replicas = self.node.turns_to(table);
+        let keeps_replicas = self.node.leave_incarnation(table);
         let former = self.node.view.table.incarnation;
         if former.0 != 0 && !keeps_replicas {
-            self.gives_way(
+            self.record_data_loss(
                 former,
                 table.incarnation,
                 "other nodes have continued the cluster without this one",
@@ -177,7 +177,7 @@ impl Engine {
     pub(super) fn forget_cluster(&mut self, reason: &str) {
         let nothing = self.node.joining.abandon_cluster(&self.node.view, reason);
         self.node.clock.leave_cluster();
-        self.install_other(Arc::new(nothing));
+        self.install_unconditionally(Arc::new(nothing));
         self.lanes.replace_partitions(0);
     }
 }

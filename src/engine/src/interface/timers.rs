@@ -14,7 +14,7 @@ impl Engine {
         let node = &mut self.node;
         node.view.update_majority(&node.peers);
         node.quorum.log_majority_change(&node.view, &node.peers);
-        node.tick_deciding(now);
+        node.tick_quorum(now);
         node.tick_recovery(now);
         node.tick_joining(now);
         if let Some(reason) = node.joining.tick_provisional(
@@ -28,13 +28,13 @@ impl Engine {
             self.forget_cluster(reason);
         }
         if self.node.voting.is_leader() {
-            self.node.tell_of_strays(now);
+            self.node.report_foreign_members(now);
         }
-        self.look_at_partitions();
-        self.look_at_databases();
-        self.look_for_outages();
+        self.survey_partitions();
+        self.measure_databases();
+        self.update_outages();
         let Load { bytes, bytes_max, .. } = *self.node.load();
-        self.share_room(self.node.view.me, bytes, bytes_max);
+        self.evict_share(self.node.view.me, bytes, bytes_max);
         self.lanes().lanes_mut().iter_mut().for_each(|lane| lane.tick_digests());
         self.node.tick_forwarded(now);
         self.node.queues.mark_all_runnable(self.node.router.parked_partitions());
@@ -66,7 +66,7 @@ impl Engine {
     /// their result.
     pub(super) fn tick_membership(&mut self, now: Now) {
         let Engine { node, lanes, .. } = self;
-        node.tick_wishes(now);
+        node.repeat_requests(now);
         node.departure.track_successors(
             &node.view,
             &node.peers,
@@ -82,7 +82,7 @@ impl Engine {
     }
 
     /// Collects the totals of all partitions, in one pass.
-    fn look_at_partitions(&mut self) {
+    fn survey_partitions(&mut self) {
         let used = self.lanes.sum(|lane| lane.state.memory.arena.bytes_used());
         let held = self.lanes.sum(|lane| lane.state.memory.arena.bytes_held());
         let mut all = Survey::default();
@@ -108,7 +108,7 @@ impl Engine {
     /// it is the primary of and that have a replica on `node`. The other primaries receive the same figures and do the
     /// same. If only the full node evicted entries, it would evict its own keys in favour of its replicas of other
     /// primaries' keys, until none of its own were left.
-    pub(super) fn share_room(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
+    pub(super) fn evict_share(&mut self, node: NodeId, bytes: u64, bytes_max: u64) {
         let me = self.node.view.me;
         if node == me {
             self.node.view.update_full_peers(&self.node.peers);

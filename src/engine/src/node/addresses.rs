@@ -84,7 +84,7 @@ impl Addresses {
         }
     }
 
-    /// Another process was found at the address of a peer. Returns whether that proves a member's death.
+    /// Records that another process was found at the address of a peer. Returns whether that proves a member's death.
     pub(crate) fn mark_replaced(
         &mut self,
         view: &NodeView,

@@ -1,10 +1,11 @@
-//! Availability: which members answer this node.
+//! Determines which nodes are reachable from this node.
 
 use super::Node;
 use crate::peers::Peers;
 use ringdove_core::ids::NodeId;
 use ringdove_core::table::MemberStatus;
 
+/// The nodes to which this node has a link.
 pub(super) fn linked_peers(peers: &Peers) -> Vec<NodeId> {
     peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node).collect()
 }
@@ -22,8 +23,8 @@ impl Node {
             })
     }
 
-    /// Whether operations can be sent to `node`: over a link or, unless that is known to fail, relayed by
-    /// another member.
+    /// Whether operations can be sent to `node`, either over a direct link or through a relay. Relaying counts as
+    /// possible until it has failed through every member.
     pub(crate) fn reaches(&self, node: NodeId) -> bool {
         let peers = &self.peers;
         peers.linked(node)

@@ -20,13 +20,13 @@ const TURN_US: u64 = 2_000_000;
 /// The answer of one address that the seeds resolve to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Nothing yet.
+    /// The address has not answered yet.
     Silent,
-    /// Its node refuses this one: it has another secret, or belongs to another cluster.
+    /// The node at the address refuses this node, because it has another secret or belongs to another cluster.
     Refuses,
-    /// Its node is in no cluster and knows of none.
+    /// The node at the address is in no cluster and knows of none.
     NoCluster,
-    /// Its node is in a cluster.
+    /// The node at the address is in a cluster.
     InCluster,
 }
 
@@ -48,19 +48,19 @@ pub struct SeedAnswers {
 /// The next step of a node without a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outlook {
-    /// It forms a cluster, which begins to serve once `needed` nodes have answered in it.
+    /// The node forms a cluster, which begins to serve once `needed` of its members have answered.
     Form {
-        /// Nodes needed.
+        /// The number of nodes that have to answer, including this node.
         needed: usize,
     },
-    /// It waits.
+    /// The node waits for the given reason.
     Wait(Reason),
 }
 
 /// The reason why a node without a cluster waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// A seed refuses it.
+    /// A seed refuses this node.
     Refused,
     /// A seed is in a cluster, which has to let this node in.
     Admission,
@@ -68,13 +68,13 @@ pub enum Reason {
     Nodes {
         /// Nodes that have answered, this one included.
         answered: usize,
-        /// Nodes needed.
+        /// The number of nodes that have to answer, including this node.
         needed: usize,
     },
     /// Some addresses have not answered yet, and may be in a cluster.
     Silence,
-    /// Another node forms the cluster: the one with the lowest address or, if nodes return, with the latest partition
-    /// table.
+    /// The node at this address forms the cluster. That node has the lowest address or, after a restart with data
+    /// directories, the latest partition table.
     Turn(SocketAddr),
     /// Enough nodes have returned with their data directories, and elect a leader.
     Election,
@@ -93,7 +93,7 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Reason::Refused => f.write_str("a seed refuses this node"),
-            Reason::Admission => f.write_str("a seed belongs to a cluster, which has not let this node in yet, or waits for members itself"),
+            Reason::Admission => f.write_str("a seed belongs to a cluster that has not admitted this node yet, or is itself waiting for members"),
             Reason::Nodes { answered, needed } if answered >= needed => {
                 f.write_str("enough nodes have answered, and the new cluster is being formed")
             }
@@ -105,9 +105,10 @@ impl fmt::Display for Reason {
             Reason::Turn(addr) => write!(f, "{addr} forms the cluster"),
             Reason::Election => f.write_str("the nodes that have returned are electing a leader"),
             Reason::OtherCluster => f.write_str(
-                "the data directory is of another cluster than the seeds are in. If those nodes have lost their directories, this one may \
-                 have the only copy of the data: stop them, and continue with it by `ringdove accept-loss --of-members`. To give \
-                 up its data and join them, start with an empty directory",
+                "the data directory belongs to another cluster than the seeds do. If the seeds have lost their \
+                 directories, this directory may have the only copy of the data: stop the seeds, and run \
+                 `ringdove accept-loss --of-members` on this node. To discard this node's data and join the seeds, \
+                 start with an empty directory",
             ),
             Reason::Members { missing, is_copy } => {
                 write!(f, "{missing} of the cluster's members have not returned, and may have later data")?;
@@ -207,7 +208,7 @@ mod tests {
     use Answer::{InCluster, NoCluster, Refuses, Silent};
 
     #[test]
-    fn the_lowest_of_those_that_know_of_no_cluster_forms_one() {
+    fn the_node_with_the_lowest_address_forms_the_cluster() {
         assert_eq!(first(1, &seeds(&[(2, NoCluster), (3, NoCluster)])), Outlook::Form { needed: 2 });
         let second = seeds(&[(1, NoCluster), (3, NoCluster)]);
         assert_eq!(first(2, &second), Outlook::Wait(Reason::Turn(addr(1))));
@@ -245,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn names_that_resolve_to_the_node_alone_need_a_number() {
+    fn seeds_that_resolve_only_to_this_node_need_an_expected_count() {
         let itself = SeedAnswers::default();
         assert_eq!(eventually(1, &itself), None);
         let expecting = |nodes| SeedAnswers { expected: Some(nodes), ..SeedAnswers::default() };

@@ -15,8 +15,8 @@ use ringdove_core::time::cluster::ClusterTime;
 
 /// How often another member is asked for its time, in microseconds.
 const COMPARE_US: u64 = 1_000_000;
-/// A difference between clocks that is worth a line in the log, in milliseconds.
-const NOTED_MS: u64 = 250;
+/// The smallest difference between clocks that is logged, in milliseconds.
+const LOGGED_MS_MIN: u64 = 250;
 
 /// The cluster's time, and the exchange of messages that keeps it in step with the other members.
 pub(crate) struct ClockSync {
@@ -63,7 +63,8 @@ impl ClockSync {
         self.time.resume(now, incarnation, ahead_ms, latest_ms);
     }
 
-    /// Adopts the time that members of `incarnation` have reported. Returns false if no member has reported it recently.
+    /// Adopts the time that members of `incarnation` have reported. Returns false if no member has reported it
+    /// recently.
     pub(crate) fn try_join(&mut self, now: Now, incarnation: Incarnation) -> bool {
         self.time.join(now, incarnation)
     }
@@ -77,7 +78,7 @@ impl ClockSync {
     pub(crate) fn observe(&mut self, view: &mut SharedView, peers: &mut Peers, reading: Now) -> Now {
         let Some(step_ms) = self.time.notice(reading) else { return self.time.read(reading) };
         let now = self.time.read(reading);
-        if self.time.is_settled() && step_ms.unsigned_abs() >= NOTED_MS {
+        if self.time.is_settled() && step_ms.unsigned_abs() >= LOGGED_MS_MIN {
             let cluster_ahead_ms = self.time.ahead_ms(now);
             tracing::info!(
                 step_ms,
@@ -101,9 +102,7 @@ impl ClockSync {
         self.time.is_settled()
     }
 
-    /// Notes what `peer` reports in its hello: the newest level that it supports, and the cluster's time, 0 if it
-    /// has none. Call it before [`Engine::link_up`](crate::node::Engine::link_up); without it the peer is
-    /// sent only messages of the first level.
+    /// Records the contents of a peer's hello. See [`Engine::greeted`](crate::node::Engine::greeted).
     pub(crate) fn handle_hello(
         &mut self,
         peers: &mut Peers,
@@ -143,8 +142,8 @@ impl ClockSync {
         );
     }
 
-    /// Adopts the time of the cluster `incarnation`. Returns false if that time is not known yet. In that case, `from` is
-    /// asked for its time and its partition table, provided that it is linked.
+    /// Adopts the time of the cluster `incarnation`. Returns false if that time is not known yet. In that case, `from`
+    /// is asked for its time and its partition table, provided that it is linked.
     fn adopt(
         &mut self,
         view: &mut SharedView,
@@ -175,7 +174,7 @@ impl ClockSync {
     fn switch_time(&self, view: &mut SharedView, what: &str) {
         view.set_now(self.time.read(view.now));
         let cluster_ahead_ms = self.time.ahead_ms(view.now);
-        if cluster_ahead_ms.unsigned_abs() >= NOTED_MS {
+        if cluster_ahead_ms.unsigned_abs() >= LOGGED_MS_MIN {
             tracing::warn!(cluster_ahead_ms, "{what}");
         }
     }
@@ -208,10 +207,10 @@ impl ClockSync {
 }
 
 impl Node {
-    /// Adopts the cluster's time when `table` is the first from that cluster. `from` is the sender, or `None` if the
-    /// table came from the Raft log. Returns false if the table can't be installed because the time is not known yet; a
-    /// linked sender is then asked for both again.
-    pub(crate) fn takes_time_with(&mut self, from: Option<NodeId>, table: &Table) -> bool {
+    /// Adopts the cluster's time if `table` is the first table from that cluster. `from` is the sender, or `None` if
+    /// the table came from the Raft log. Returns false if the table can't be installed because the time is not known
+    /// yet. A linked sender is then asked again for the time and the table.
+    pub(crate) fn sync_time_for(&mut self, from: Option<NodeId>, table: &Table) -> bool {
         let mine = &self.view.table;
         let enters = mine.incarnation.0 == 0 || self.is_foreign(table.incarnation);
         if self.is_survived_by(table) || self.view.config.mutation.is(Mutant::KeepOwnTime) {

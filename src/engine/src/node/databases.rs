@@ -13,7 +13,7 @@ use ringdove_store::Eviction;
 use smallvec::SmallVec;
 
 /// A database of which this node is the primary, or one of the primaries.
-pub(crate) struct Led {
+pub(crate) struct PrimaryDatabase {
     pub map: MapId,
     pub load: DatabaseLoad,
     /// If the database is kept in one partition: that partition, and its size in bytes.
@@ -24,15 +24,15 @@ pub(crate) struct Led {
 #[derive(Debug, Default)]
 pub(crate) struct Databases {
     /// The sizes last reported to the other nodes.
-    told: Vec<DatabaseLoad>,
+    reported: Vec<DatabaseLoad>,
     /// The databases for which a size warning has been logged.
     warned: SmallVec<[MapId; 2]>,
-    /// When they are measured next.
+    /// When the databases are measured next.
     due_us: u64,
 }
 
 impl Databases {
-    /// Whether the databases are to be measured now.
+    /// Returns whether the databases are due to be measured, and restarts the interval if so.
     pub(crate) fn take_measurement_due(&mut self, view: &NodeView) -> bool {
         const EVERY_US: u64 = 1_000_000;
         let now_us = view.now.mono_us;
@@ -45,9 +45,9 @@ impl Databases {
 
     /// Records the sizes of the databases that this node leads, and reports them to its peers. Writes are refused for a
     /// database that no spare node has room for.
-    pub(crate) fn update(&mut self, view: &mut SharedView, peers: &mut Peers, mut led: Vec<Led>) {
+    pub(crate) fn update(&mut self, view: &mut SharedView, peers: &mut Peers, mut led: Vec<PrimaryDatabase>) {
         let mut outgrown = SmallVec::new();
-        for Led { map, load, together } in &mut led {
+        for PrimaryDatabase { map, load, together } in &mut led {
             let Some((partition, bytes)) = *together else { continue };
             let (here, elsewhere) = size_limits(view, peers, partition, bytes);
             load.room = here.into_iter().chain(elsewhere).min();
@@ -61,18 +61,18 @@ impl Databases {
             view.edit().outgrown = outgrown;
         }
         let loads: Vec<DatabaseLoad> = led.into_iter().map(|led| led.load).collect();
-        if !loads.is_empty() || !self.told.is_empty() {
+        if !loads.is_empty() || !self.reported.is_empty() {
             let linked = peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);
             for node in linked.collect::<SmallVec<[NodeId; 16]>>() {
                 peers.send_control(node, &Message::Databases(loads.clone()));
             }
         }
-        self.told = loads;
+        self.reported = loads;
     }
 
     /// The sizes of the databases that this node leads, as last reported to its peers.
     pub(crate) fn reported(&self) -> &[DatabaseLoad] {
-        &self.told
+        &self.reported
     }
 
     /// Warns an operator once before a database outgrows its node.

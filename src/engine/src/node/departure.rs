@@ -15,18 +15,18 @@ use std::collections::BTreeSet;
 /// The data for which this node has the only in-sync replica.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UnreplicatedData {
-    /// Partitions.
+    /// The number of partitions.
     pub partitions: usize,
-    /// Their keys.
+    /// The number of keys in these partitions.
     pub keys: u64,
 }
 
 /// How often a leaving node repeats the warning that it is waiting.
 const WARN_REPEAT_US: u64 = 5_000_000;
 /// Time that the last nodes of a cluster wait for a node that can take their keys over.
-const HOPE_US: u64 = 10_000_000;
+const SUCCESSOR_WAIT_US: u64 = 10_000_000;
 /// A cluster with only one member for this time counts as a single node: no replacement is expected.
-const LONE_US: u64 = 60_000_000;
+const SINGLE_NODE_US: u64 = 60_000_000;
 
 /// A node that has nothing to hand over waits at most this long for the table to record that it is leaving. The wait is
 /// limited because there may be no leader.
@@ -34,7 +34,7 @@ const ANNOUNCE_US: u64 = 3_000_000;
 
 /// The maximum age of the key counts that members report. When all members are leaving, the leader assumes for this
 /// long that the cluster has keys.
-const KEYS_SAID_US: u64 = 1_000_000;
+const KEY_COUNT_AGE_US: u64 = 1_000_000;
 
 /// How far a node has come in leaving its cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,15 +52,15 @@ pub(crate) struct Departure {
     /// When this node was asked to leave.
     began_us: u64,
     /// The members that were leaving at the same time. They never return, even if the table lists them as down later.
-    fellows: BTreeSet<NodeId>,
+    also_leaving: BTreeSet<NodeId>,
     /// When the warning about data that would be lost was last logged.
     warned_us: u64,
     /// When the cluster last had more than one member.
-    accompanied_us: Option<u64>,
+    had_peers_us: Option<u64>,
     /// Since when no member has been able to take over this node's keys.
-    deserted_us: Option<u64>,
+    no_successor_since_us: Option<u64>,
     /// Until when this node waits for a new node to take over its keys, once no member can.
-    hope_until_us: Option<u64>,
+    wait_until_us: Option<u64>,
 }
 
 impl Departure {
@@ -105,24 +105,24 @@ impl Departure {
     ) {
         let table = &view.table;
         if table.members.len() > 1 {
-            self.accompanied_us = Some(now.mono_us);
+            self.had_peers_us = Some(now.mono_us);
         }
         if is_leader {
-            let hopes = match table.successors().next() {
-                // Set this before the last possible successor is marked as leaving, because one entry may mark all of
-                // them.
+            let expects = match table.successors().next() {
+                // The controller must expect successors before the last member is marked as leaving, because one Raft
+                // entry may mark all members at once.
                 Some(_) => {
-                    self.deserted_us = None;
+                    self.no_successor_since_us = None;
                     table.members.len() > 1
                 }
                 None => {
-                    let since_us = *self.deserted_us.get_or_insert(now.mono_us);
+                    let since_us = *self.no_successor_since_us.get_or_insert(now.mono_us);
                     let may_have_keys =
-                        now.mono_us < since_us + KEYS_SAID_US || cluster_has_keys(view, peers);
+                        now.mono_us < since_us + KEY_COUNT_AGE_US || cluster_has_keys(view, peers);
                     self.expects_successors(view, peers, now, may_have_keys)
                 }
             };
-            controller.expect_successors(hopes);
+            controller.expect_successors(expects);
         }
     }
 
@@ -141,7 +141,7 @@ impl Departure {
         }
         let (me, table) = (view.me, &view.table);
         let leavers = table.members.values().filter(|member| member.status == MemberStatus::Leaving);
-        self.fellows.extend(leavers.map(|member| member.node));
+        self.also_leaving.extend(leavers.map(|member| member.node));
         let reached = || {
             let is_reached = |node: NodeId| membership.is_alive(node) || peers.linked(node);
             table.members.values().filter(move |member| member.node != me && is_reached(member.node))
@@ -156,8 +156,8 @@ impl Departure {
         // that it was leaving too.
         let alone = !reached().any(|member| member.status == MemberStatus::Up && member.weight > 0);
         // This node was never admitted, or has missed its removal: no other node waits for it.
-        let stranger = !table.members.contains_key(&me);
-        if !stranger && !alone {
+        let is_unlisted = !table.members.contains_key(&me);
+        if !is_unlisted && !alone {
             return false;
         }
         let data = unreplicated(view, peers, membership, lanes);
@@ -177,9 +177,9 @@ impl Departure {
                 peer.stated.is_some_and(|stated| stated.0 == 0 || stated.same_lineage(table.incarnation));
             peer.linked && fits && !table.members.contains_key(&node) && !table.is_retired(node)
         });
-        let accompanied = self.accompanied_us.is_some_and(|since_us| now.mono_us < since_us + LONE_US);
-        let hopes = has_keys && (newcomer || accompanied);
-        hopes && now.mono_us < *self.hope_until_us.get_or_insert(now.mono_us + HOPE_US)
+        let had_peers = self.had_peers_us.is_some_and(|since_us| now.mono_us < since_us + SINGLE_NODE_US);
+        let expects = has_keys && (newcomer || had_peers);
+        expects && now.mono_us < *self.wait_until_us.get_or_insert(now.mono_us + SUCCESSOR_WAIT_US)
     }
 
     /// Whether a leaving node that reaches no successor keeps waiting to hand over its data. An absent member may
@@ -193,8 +193,10 @@ impl Departure {
         only: UnreplicatedData,
     ) -> bool {
         let me = view.me;
-        let successors =
-            view.table.successors().any(|member| member.node != me && !self.fellows.contains(&member.node));
+        let successors = view
+            .table
+            .successors()
+            .any(|member| member.node != me && !self.also_leaving.contains(&member.node));
         let successors = successors || self.expects_successors(view, peers, now, only.keys > 0);
         // The only voter waits even without keys, because the Raft log ends with it. The other member may have received
         // all the data without knowing that yet.
@@ -207,7 +209,7 @@ impl Departure {
                 true => tracing::warn!(
                     partitions,
                     keys,
-                    "leaving: waiting for another node to take over the only copies of these keys"
+                    "leaving: waiting for another node to take over the only replicas of these keys"
                 ),
                 false => tracing::warn!(
                     partitions,

@@ -24,18 +24,18 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 /// How often the directory is announced again while this node is returning or a partition is offline.
-const TELL_AGAIN_US: u64 = 2_000_000;
+const ANNOUNCE_AGAIN_US: u64 = 2_000_000;
 /// How often an announcement is repeated until it is answered.
 const ASK_AGAIN_US: u64 = 300_000;
 /// The maximum number of earlier processes of a data directory that are remembered.
 pub const PROCESSES_MAX: usize = 256;
 
-/// What a node with a data directory tells the others about it, at all levels.
+/// What a node announces about its data directory, at every level.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Returned {
     /// The incarnation of the cluster in the directory when the process started.
     pub incarnation: Incarnation,
-    /// The version of its partition table.
+    /// The version of the partition table in the directory when the process started.
     pub version: TableVersion,
     /// Whether the directory has everything that the earlier processes have written.
     pub is_whole: bool,
@@ -78,11 +78,12 @@ pub struct Store {
 /// Whether a node that has started with a data directory is in its cluster, and how it got there.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Entry {
-    /// It is not in the cluster yet.
+    /// The node is not in the cluster yet.
     Waiting,
-    /// It entered together with other members, none of which found its directory stale.
+    /// The node entered the cluster together with other members, and no member found its directory stale.
     Confirmed,
-    /// It continued alone, as the only voter. If its directory is stale, its Raft log is a fork of the cluster's.
+    /// The node continued alone, as the only voter. If its directory is stale, its Raft log has forked from the
+    /// cluster's log.
     Alone,
 }
 
@@ -111,9 +112,9 @@ pub(crate) struct Directories {
     own: Option<(Returned, Store)>,
     /// The earlier processes of this node's directory, after it has turned out to be stale.
     disowned: Vec<NodeId>,
-    others: BTreeMap<NodeId, Other>,
+    others: BTreeMap<NodeId, PeerDirectory>,
     /// When this node last told all peers about its directory.
-    told_us: u64,
+    announced_us: u64,
     /// When this node last repeated its announcement to the peers that haven't answered.
     asked_us: u64,
     /// Whether this node's disk falls behind with its journal.
@@ -122,17 +123,17 @@ pub(crate) struct Directories {
 
 /// The data directory of another node.
 #[derive(Debug, Default)]
-pub(super) struct Other {
+pub(super) struct PeerDirectory {
     pub returned: Returned,
     /// `None` for builds below level 4, and until the announcement has arrived.
     pub store: Option<Store>,
-    /// Whether this node has found it stale.
+    /// Whether this node has found the directory stale.
     pub is_stale: bool,
-    /// Whether its disk falls behind with its journal.
+    /// Whether the peer's disk falls behind with its journal.
     is_late: bool,
 }
 
-impl Other {
+impl PeerDirectory {
     /// Whether this node ignores the directory's vote and its claims to earlier processes, because it is stale. A stale
     /// directory that other members have already accepted is part of the cluster's history, and is not refused.
     pub fn is_refused(&self) -> bool {
@@ -152,14 +153,14 @@ impl Directories {
     }
 
     /// The directory of another node.
-    pub(super) fn of(&self, node: NodeId) -> Option<&Other> {
+    pub(super) fn of(&self, node: NodeId) -> Option<&PeerDirectory> {
         self.others.get(&node)
     }
 
-    /// Whether the directory of `node` [is refused](Other::is_refused).
+    /// Whether the directory of `node` [is refused](PeerDirectory::is_refused).
     #[inline]
     pub fn refuses(&self, node: NodeId) -> bool {
-        self.others.get(&node).is_some_and(Other::is_refused)
+        self.others.get(&node).is_some_and(PeerDirectory::is_refused)
     }
 
     /// The highest of `incarnation` and the incarnations of the same lineage that this node or its peers have promised.
@@ -266,10 +267,10 @@ impl Directories {
         }
         self.asked_us = now.mono_us;
         let table = &view.table;
-        let is_needed = now.mono_us >= self.told_us + TELL_AGAIN_US
+        let is_needed = now.mono_us >= self.announced_us + ANNOUNCE_AGAIN_US
             && (is_returning || table.partition_ids().any(|id| table.is_dead(id)));
         if is_needed {
-            self.told_us = now.mono_us;
+            self.announced_us = now.mono_us;
         }
         for node in linked_peers(peers) {
             if is_needed || (peers.level(node) >= Level::DURABLE && !self.is_checked_by(peers, node)) {
@@ -335,7 +336,7 @@ impl Directories {
         true
     }
 
-    /// Tells the others whether this node's disk falls behind.
+    /// Tells the linked peers when this node's disk starts or stops falling behind with the journal.
     pub(crate) fn set_disk_late(&mut self, peers: &mut Peers, is_late: bool) {
         if std::mem::replace(&mut self.is_late, is_late) != is_late {
             for node in linked_peers(peers) {
@@ -362,7 +363,7 @@ impl Directories {
     }
 
     /// The directories of the linked nodes.
-    pub(super) fn linked(&self, peers: &Peers) -> impl Iterator<Item = (NodeId, &Other)> + Clone {
+    pub(super) fn linked(&self, peers: &Peers) -> impl Iterator<Item = (NodeId, &PeerDirectory)> + Clone {
         let others = self.others.iter().map(|(&node, other)| (node, other));
         others.filter(|&(node, _)| peers.linked(node))
     }
@@ -389,10 +390,11 @@ impl Directories {
             .filter(|(_, it)| it.incarnation.0 != 0 && !it.is_void())
     }
 
-    /// Whether the cluster's voters keep their Raft logs across restarts: this directory or that of a peer has seen level 4.
+    /// Whether the cluster's voters keep their Raft logs across restarts: this directory or that of a peer has seen
+    /// level 4.
     pub(super) fn is_durable(&self, view: &NodeView, peers: &Peers, table: &Table) -> bool {
         let mutation = view.config.mutation;
-        let has_seen = |&(node, other): &(NodeId, &Other)| {
+        let has_seen = |&(node, other): &(NodeId, &PeerDirectory)| {
             let stated = peers.get(node).and_then(|peer| peer.stated).filter(|stated| stated.0 != 0);
             stated.unwrap_or(other.returned.incarnation) == table.incarnation
                 && other.store.is_some_and(|store| store.level >= Level::DURABLE)
@@ -407,8 +409,8 @@ impl Directories {
         let Some((own, _)) = &self.own else { return false };
         let is_member = peers.get(other).is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0));
         let is_same = returned.processes.iter().any(|process| own.processes.contains(process));
-        // If both nodes have restarted from the same directory, the one that is in the cluster stays. If that doesn't
-        // decide it, the one with the original directory stays.
+        // If both nodes have restarted from the same directory, the node that is in the cluster keeps running. If both
+        // or neither are in the cluster, the node with the original directory keeps running.
         let both_returned = is_same && !returned.processes.contains(&view.me);
         let comes_second = (own.was_moved, view.me) > (returned.was_moved, other);
         let is_out = view.table.incarnation.0 == 0;
@@ -426,8 +428,9 @@ impl Directories {
     }
 
     /// The linked node that now uses the data directory of `process`, which has ended.
-    pub(super) fn holder_of(&self, peers: &Peers, process: NodeId) -> Option<(NodeId, &Other)> {
-        let holds = |other: &Other| !other.is_refused() && other.returned.processes.contains(&process);
+    pub(super) fn holder_of(&self, peers: &Peers, process: NodeId) -> Option<(NodeId, &PeerDirectory)> {
+        let holds =
+            |other: &PeerDirectory| !other.is_refused() && other.returned.processes.contains(&process);
         let holders = self.linked(peers).filter(|(_, other)| holds(other));
         // Prefer the newest link, because a link outlives its process for a while.
         holders.max_by_key(|&(node, _)| peers.get(node).map(|peer| peer.linked_us))
@@ -460,8 +463,8 @@ impl Directories {
     }
 }
 
-/// Decides what became of the directories of nodes that previously had the address of `from`, whose announcement is
-/// `own`. They count as lost, unless `from` has moved there from another address.
+/// Decides what became of the directories of the nodes that previously had the address of `from`. Those directories
+/// count as lost, unless `from` has moved there from another address. `own` is the announcement of `from`.
 fn handle_address_reuse(
     view: &NodeView,
     peers: &mut Peers,

@@ -1,19 +1,19 @@
 //! Changes of the cluster, published as JSON on the channel `cluster.events`, in Olric's format.
 //!
-//! Each node derives them from a new partition table and sends them to its own subscribers. So no messages between
-//! nodes are needed, it works with nodes of any build, and each subscriber receives each event once.
+//! Each node derives the events from a new partition table and sends them to its own subscribers. This needs no
+//! messages between nodes and works with nodes of any build, and each subscriber receives each event once.
 
 use super::Node;
 use ringdove_core::ids::NodeId;
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::table::Table;
 
-/// The channel.
+/// The channel on which the events are published.
 const CHANNEL: &[u8] = b"cluster.events";
 
 impl Node {
-    /// Publishes the changes of this table, unless this node has only just entered the cluster.
-    pub(crate) fn tell_changes(&mut self, before: &Table, table: &Table) {
+    /// Publishes the changes from `before` to `table`, unless the two tables belong to different incarnations.
+    pub(crate) fn publish_cluster_events(&mut self, before: &Table, table: &Table) {
         // Pattern subscribers don't receive these events, because they expect only messages from applications.
         let listeners = self.pubsub.registry().listeners(Kind::Channel, CHANNEL);
         if listeners == 0 || before.incarnation != table.incarnation {
@@ -46,7 +46,8 @@ fn changes(before: &Table, table: &Table, me: NodeId) -> Vec<String> {
     for (number, (old, new)) in before.partitions.iter().zip(&table.partitions).enumerate() {
         let completed = old.learners.iter().filter(|node| new.isr.contains(node));
         for &node in completed {
-            // A partition moves with all maps in it, so none is named. Only the two nodes know its length.
+            // The event names no map, because a partition moves with all its maps. The length is 0, because only the
+            // sender and the receiver know the partition's size.
             let what = format!(
                 "\"data_structure\":\"dmap\",\"partition_id\":{number},\"identifier\":\"\",\"is_backup\":{},\"length\":0",
                 node != new.primary
@@ -87,7 +88,7 @@ mod tests {
     }
 
     #[test]
-    fn members_and_replicas_that_come_and_go_are_told_of() {
+    fn changes_of_members_and_replicas_produce_events() {
         use MemberStatus::{Down, Leaving, Up};
         let alone = table(&[(1, Up)], &[1], &[]);
         let two = table(&[(1, Up), (2, Up)], &[1], &[2]);

@@ -26,24 +26,24 @@ const JOIN_REPEAT_US: u64 = 500_000;
 
 /// How long after forming a single-node cluster the node still abandons it for any other cluster that it meets.
 const PROVISIONAL_US: u64 = 60_000_000;
-/// Interval of the warning that another cluster was met.
-const STRANGER_TOLD_EVERY_US: u64 = 60_000_000;
+/// The minimum time between two warnings about a table from another cluster.
+const FOREIGN_WARNING_US: u64 = 60_000_000;
 /// A request to join is given up after this long without an answer.
-const ASKED_US: u64 = 5_000_000;
+const JOIN_TIMEOUT_US: u64 = 5_000_000;
 /// For this long after it has formed, a single-node cluster may be abandoned even if a second node has joined it.
 const YOUNG_US: u64 = 8_000_000;
-/// How long `is_torn` delays a join request. A restarted node finds its former cluster within this time, because
-/// members dial its address every 3 s.
-const TORN_US: u64 = 6_000_000;
-/// Time before a node asks a cluster that it has left to let it in again.
-const SHUNNED_US: u64 = 15_000_000;
+/// The longest delay of a join request while the linked nodes are in different clusters. A restarted node finds its
+/// former cluster within this time, because members dial its address every 3 s.
+const REQUEST_DELAY_US: u64 = 6_000_000;
+/// How long a node waits before it asks to rejoin a cluster that it has left.
+const REJOIN_DELAY_US: u64 = 15_000_000;
 /// The maximum number of clusters in `Joining::seen`.
 const SEEN_MAX: usize = 16;
 /// How long the Raft log of a new cluster may take to start before the node tries to form a cluster again.
 const FOUNDING_US: u64 = 10_000_000;
 /// A member whose frames have named another cluster for this long has left this cluster. The delay gives a new member
 /// time to install the first partition table that lists it.
-const ASTRAY_US: u64 = 3_000_000;
+const FOREIGN_MEMBER_US: u64 = 3_000_000;
 /// A member leaves a cluster that doesn't serve yet once its founder has been silent for this time.
 const FOUNDER_SILENCE_US: u64 = 5_000_000;
 
@@ -58,14 +58,15 @@ pub enum DialResult {
     Silent,
 }
 
-/// The seeds as a driver found them. The node's own address is not among them.
+/// The result of resolving and dialling the seeds. The node's own address is left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Seeds {
     /// The addresses that the seeds resolve to.
     pub found: Vec<(SocketAddr, DialResult)>,
     /// Seeds that don't resolve.
     pub unresolved: usize,
-    /// Whether there are no seeds but this node's own literal address: it is meant to run alone.
+    /// True if the node has no seeds other than its own literal address, which means that the node is meant to run
+    /// alone.
     pub alone: bool,
     /// How many nodes the operator expects, if the seeds don't name them all.
     pub expected: Option<usize>,
@@ -81,12 +82,12 @@ pub(crate) struct Joining {
     /// The nodes that count as seeds: those that answered at a seed address, and returned nodes whose seeds name this
     /// node.
     seed_nodes: BTreeSet<NodeId>,
-    /// The cluster that was asked, and until when no other one is asked.
+    /// The cluster that this node has asked to join, and the time until which this node asks no other cluster.
     asked: Option<(Incarnation, u64)>,
     /// The latest tables of the clusters that linked nodes are in.
-    seen: BTreeMap<Incarnation, Seen>,
-    /// Since when `is_torn` has delayed the join request.
-    torn_since_us: Option<u64>,
+    seen: BTreeMap<Incarnation, KnownCluster>,
+    /// Since when `should_delay_request` has delayed the join request.
+    delayed_since_us: Option<u64>,
     /// The cluster that this node forms or has formed, and when.
     founded: Option<(Incarnation, u64)>,
     /// If the cluster had a single member when it admitted this node, that member.
@@ -95,9 +96,9 @@ pub(crate) struct Joining {
     waits_for: Option<Reason>,
     /// The last cluster that this node left, and until when it won't ask to rejoin. The cluster's members may not know
     /// yet that it has been abandoned.
-    shunned: Option<(Incarnation, u64)>,
+    recently_left: Option<(Incarnation, u64)>,
     /// The last cluster that this node formed and abandoned: its Raft log may still deliver its table.
-    given_up: Option<Incarnation>,
+    abandoned: Option<Incarnation>,
     /// When this node last asked to join; 0 if it may ask at once.
     last_join_us: u64,
     /// How many nodes have to answer before the cluster that this node forms begins to serve.
@@ -115,7 +116,7 @@ pub(crate) struct Joining {
 
 /// The latest table of a cluster that doesn't list this node.
 #[derive(Clone, Copy, Debug)]
-struct Seen {
+struct KnownCluster {
     version: TableVersion,
     /// Whether the cluster is serving and has a single member.
     is_lone: bool,
@@ -156,8 +157,7 @@ impl Joining {
 
     /// Returns whether a warning about another cluster is due, and restarts the interval if so.
     pub(crate) fn take_foreign_warning_due(&mut self, now_us: u64) -> bool {
-        let is_due =
-            self.foreign_warned_us.is_none_or(|warned_us| now_us >= warned_us + STRANGER_TOLD_EVERY_US);
+        let is_due = self.foreign_warned_us.is_none_or(|warned_us| now_us >= warned_us + FOREIGN_WARNING_US);
         if is_due {
             self.foreign_warned_us = Some(now_us);
         }
@@ -248,8 +248,8 @@ impl Joining {
         outlook
     }
 
-    /// Handles the news that `node`, which has returned with its data directory, has this node as a seed. The operator
-    /// intends both for the same cluster, so `node` counts as a seed of this node too.
+    /// Records that `node`, which has returned with its data directory, has this node as a seed. The operator intends
+    /// both nodes for the same cluster, so `node` counts as a seed of this node too.
     pub(crate) fn add_reverse_seed(&mut self, view: &NodeView, directories: &Directories, node: NodeId) {
         if view.table.incarnation.0 == 0 && directories.has_cluster_data(node) {
             self.seed_nodes.insert(node);
@@ -285,11 +285,11 @@ impl Joining {
         let founded = self.has_founded(table.incarnation) || recovery.is_entering();
         let asked = self.asked.is_some_and(|(asked, _)| asked.same_lineage(table.incarnation));
         // A node that has no seeds, and has neither formed nor asked a cluster, accepts the cluster in its Raft log.
-        let Joining { seeds, founded: own, asked: other, given_up, .. } = self;
-        let is_first = seeds.is_none() && own.is_none() && other.is_none() && given_up.is_none();
+        let Joining { seeds, founded: own, asked: other, abandoned, .. } = self;
+        let is_first = seeds.is_none() && own.is_none() && other.is_none() && abandoned.is_none();
         table.members.contains_key(&me)
             && recovery.accepts(table)
-            && (founded || is_first || (asked && self.given_up != Some(table.incarnation)))
+            && (founded || is_first || (asked && self.abandoned != Some(table.incarnation)))
     }
 
     /// Whether this node may join the cluster of `incarnation`: one of its seeds is in that cluster, or the seeds name
@@ -308,7 +308,8 @@ impl Joining {
 
     fn has_recently_left(&self, view: &NodeView, incarnation: Incarnation) -> bool {
         let now_us = view.now.mono_us;
-        self.shunned.is_some_and(|(shunned, until_us)| shunned == incarnation && now_us < until_us)
+        self.recently_left
+            .is_some_and(|(recently_left, until_us)| recently_left == incarnation && now_us < until_us)
     }
 
     /// Chooses the cluster to ask next. Prefers a different cluster than `last`, and then the one with the most linked
@@ -359,7 +360,7 @@ impl Joining {
                     Some(chosen) if self.should_delay_request(peers, directories, queues, now, chosen) => {
                         return None;
                     }
-                    Some(chosen) => (chosen, now_us + ASKED_US),
+                    Some(chosen) => (chosen, now_us + JOIN_TIMEOUT_US),
                     None => {
                         self.asked = None;
                         return None;
@@ -367,7 +368,7 @@ impl Joining {
                 }
             }
         };
-        self.torn_since_us = None;
+        self.delayed_since_us = None;
         self.asked = Some(asked);
         self.last_join_us = now_us;
         Some(asked.0)
@@ -389,9 +390,9 @@ impl Joining {
         for node in directories.linked_in(peers, chosen) {
             queues.pull_table(node);
         }
-        let since_us = *self.torn_since_us.get_or_insert(now.mono_us);
+        let since_us = *self.delayed_since_us.get_or_insert(now.mono_us);
         let is_lone = self.seen.get(&chosen).is_none_or(|seen| seen.is_lone);
-        is_lone && now.mono_us < since_us + TORN_US
+        is_lone && now.mono_us < since_us + REQUEST_DELAY_US
     }
 
     /// The incarnation and table version that this node has seen of another node's cluster.
@@ -400,7 +401,7 @@ impl Joining {
         self.seen.get(&stated).map_or_else(Default::default, |seen| (stated, seen.version))
     }
 
-    /// A node without a cluster has received a table. Returns whether it is to be installed.
+    /// Handles a partition table that arrives while this node has no cluster. Returns whether to install the table.
     pub(crate) fn accept_first_table(
         &mut self,
         view: &NodeView,
@@ -423,7 +424,8 @@ impl Joining {
         if table.members.contains_key(&view.me) {
             return recovery.accepts(table);
         }
-        let seen = Seen { version: table.version, is_lone: table.has_begun() && table.members.len() == 1 };
+        let seen =
+            KnownCluster { version: table.version, is_lone: table.has_begun() && table.members.len() == 1 };
         if self.seen.len() >= SEEN_MAX {
             self.seen.clear();
         }
@@ -438,14 +440,15 @@ impl Joining {
         false
     }
 
-    /// Whether this node would abandon its cluster for another: its cluster doesn't serve yet, or this node has
-    /// just formed it for itself alone.
+    /// Whether this node would abandon its cluster for another one. That is so if the cluster doesn't serve yet, or if
+    /// this node has just formed it as a single-node cluster.
     pub(crate) fn is_provisional(&self, view: &NodeView) -> bool {
         let now_us = view.now.mono_us;
         view.table.incarnation.0 == 0 || !self.has_begun || now_us < self.alone_until_us
     }
 
-    /// The incarnation that is reported to other nodes: 0 while this node would abandon its cluster for theirs.
+    /// The incarnation that this node reports to other nodes. It is 0 while this node would abandon its cluster for
+    /// another one.
     pub(crate) fn settled_incarnation(&self, view: &NodeView) -> Incarnation {
         if self.is_provisional(view) { Incarnation(0) } else { view.table.incarnation }
     }
@@ -508,7 +511,7 @@ impl Joining {
             return self.waits_for;
         }
         let answered = self.answering(view, peers);
-        // Only the node that formed the cluster knows how many it waits for.
+        // Only the node that formed the cluster knows how many members are needed.
         let needed = if is_leader { self.needed } else { answered + 1 };
         (!self.has_begun).then_some(Reason::Nodes { answered, needed })
     }
@@ -538,13 +541,13 @@ impl Joining {
         }
         if self.has_begun {
             // The founder had formed a single-node cluster, and has since found the cluster that it belongs to.
-            let turned = |node: NodeId| {
+            let switched = |node: NodeId| {
                 let peer = peers.get(node);
                 has_left_cluster(view, peers, node)
                     && peer.is_some_and(|peer| peer.stated.is_some_and(|stated| stated.0 != 0))
             };
-            if is_young && table.members.len() == 2 && self.lone_founder.is_some_and(turned) {
-                return Some("the node that formed it for itself has joined another one");
+            if is_young && table.members.len() == 2 && self.lone_founder.is_some_and(switched) {
+                return Some("the founder of the cluster has joined another cluster");
             }
             return None;
         }
@@ -561,35 +564,35 @@ impl Joining {
             return None;
         }
         if self.has_founded(table.incarnation) {
-            // This node formed it, and is not the Raft leader yet.
+            // This node formed the cluster, and is not the Raft leader yet.
             return None;
         }
         // Only the founder can start the cluster serving, so leave if the founder is gone.
         let founder = peers.leader;
-        let has_turned = |node: NodeId| {
+        let has_switched = |node: NodeId| {
             peers.get(node).is_some_and(|peer| {
                 peer.linked && peer.stated.is_some_and(|stated| !stated.same_lineage(table.incarnation))
             })
         };
-        let turned_away = match founder {
-            Some(founder) => has_turned(founder),
-            None => table.members.keys().all(|&node| node == me || has_turned(node)),
+        let founder_switched = match founder {
+            Some(founder) => has_switched(founder),
+            None => table.members.keys().all(|&node| node == me || has_switched(node)),
         };
         let heard_us = founder.map_or(0, |founder| peers.answered_us(founder)).max(self.entered_us);
-        let is_over = turned_away || now.mono_us >= heard_us + FOUNDER_SILENCE_US;
-        is_over.then_some("the node that formed it has left before it began to serve")
+        let is_over = founder_switched || now.mono_us >= heard_us + FOUNDER_SILENCE_US;
+        is_over.then_some("the founder left before the cluster began to serve")
     }
 
-    /// This node leaves its cluster, and looks for one as after its start. Returns the empty table of a node without
-    /// a cluster.
+    /// Abandons the current cluster, so that this node looks for a cluster as it does at startup. Returns the empty
+    /// partition table of a node without a cluster.
     pub(crate) fn abandon_cluster(&mut self, view: &NodeView, reason: &str) -> Table {
         let former = view.table.clone();
         tracing::warn!(incarnation = %former.incarnation, reason, "leaving the cluster; looking for another one");
         if self.has_founded(former.incarnation) {
-            self.given_up = Some(former.incarnation);
+            self.abandoned = Some(former.incarnation);
         }
 
-        self.shunned = Some((former.incarnation, view.now.mono_us + SHUNNED_US));
+        self.recently_left = Some((former.incarnation, view.now.mono_us + REJOIN_DELAY_US));
         self.founded = None;
         self.asked = None;
         self.seen.clear();
@@ -656,11 +659,11 @@ impl Node {
         outlook
     }
 
-    /// Forms a cluster of this one node. It begins to serve once `needed` nodes, this one included, have answered in
-    /// it; until then this node abandons it for any other that it meets.
+    /// Forms a cluster that consists of this node. The cluster begins to serve once `needed` nodes, including this one,
+    /// have answered. Until then, this node abandons the cluster for any other cluster that it meets.
     ///
-    /// A cluster formed for a single node serves at once. It is still provisional for a minute, while no other node
-    /// joins: so a node that is restarted with the options of its first start returns to its cluster.
+    /// A cluster that needs only one node serves at once, but may remain provisional. See
+    /// [`Engine::form`](super::Engine::form).
     pub fn form(&mut self, now: Now, incarnation: Incarnation, settings: ClusterSettings, needed: usize) {
         self.view.set_now(now);
         self.clock.start_cluster(&mut self.view, incarnation);
@@ -689,7 +692,7 @@ impl Node {
         };
         let members = self.directories.linked_in(&self.peers, cluster);
         let join = Message::Join { member: Box::new(self.process.member().clone()), relayed: false };
-        for node in self.relays_among(members) {
+        for node in self.choose_relays(members) {
             self.peers.send_control(node, &join);
             self.queues.pull_table(node);
         }
@@ -697,19 +700,19 @@ impl Node {
 
     /// Reports to the controller which members have switched to another cluster: they are alive, but never answer
     /// in this one.
-    pub(crate) fn tell_of_strays(&mut self, now: Now) {
-        let strays: Vec<(NodeId, bool)> = self
+    pub(crate) fn report_foreign_members(&mut self, now: Now) {
+        let members: Vec<(NodeId, bool)> = self
             .view
             .table
             .members
             .keys()
             .filter_map(|&node| {
                 let peer = self.peers.get(node)?;
-                let long = peer.astray_us.is_some_and(|since_us| now.mono_us >= since_us + ASTRAY_US);
+                let long = peer.astray_us.is_some_and(|since_us| now.mono_us >= since_us + FOREIGN_MEMBER_US);
                 Some((node, peer.linked && long))
             })
             .collect();
-        for (node, strayed) in strays {
+        for (node, strayed) in members {
             self.controller.strayed(now, node, strayed);
         }
     }

@@ -8,9 +8,9 @@ use ringdove_core::ids::NodeId;
 use ringdove_core::loss::{AcceptLossError, Loss};
 
 /// The members of a cluster that has lost its quorum, by whether they answer.
-pub(crate) struct Remaining {
+pub(crate) struct Survivors {
     /// The members that answer.
-    pub there: Vec<NodeId>,
+    pub reachable: Vec<NodeId>,
     /// The members that don't answer, although the table lists them as live.
     pub gone: Vec<NodeId>,
 }
@@ -20,9 +20,9 @@ impl Node {
         if self.waits_for_members() {
             return Err(AcceptLossError::NoMajority);
         }
-        self.ask_a_member()?;
+        self.require_member()?;
         let table = &self.view.table;
-        if !self.is_led() || !self.view.sees_majority() {
+        if !self.has_working_leader() || !self.view.sees_majority() {
             return Err(if self.quorum.can_decide(&self.view) {
                 AcceptLossError::TooEarly
             } else {
@@ -41,8 +41,9 @@ impl Node {
         Ok(dead)
     }
 
-    /// Succeeds on a member. A non-member redirects the operator to a linked member.
-    fn ask_a_member(&self) -> Result<(), AcceptLossError> {
+    /// Checks that this node is a member. If it is not, the error redirects the operator to a linked member where
+    /// possible.
+    fn require_member(&self) -> Result<(), AcceptLossError> {
         if self.view.table.members.contains_key(&self.view.me) {
             return Ok(());
         }
@@ -58,12 +59,16 @@ impl Node {
         if let Some(outcome) = self.continue_without_missing() {
             return outcome;
         }
-        self.ask_a_member()?;
+        self.require_member()?;
         self.view.update_majority(&self.peers);
         if !self.view.in_minority() && self.quorum.can_decide(&self.view) {
-            return Err(if self.is_led() { AcceptLossError::Majority } else { AcceptLossError::TooEarly });
+            return Err(if self.has_working_leader() {
+                AcceptLossError::Majority
+            } else {
+                AcceptLossError::TooEarly
+            });
         }
-        let lost = self.carry_on()?;
+        let lost = self.continue_with_survivors()?;
         tracing::warn!(
             lost,
             "an operator accepted the loss of most members; the others continue without them"
@@ -75,8 +80,8 @@ impl Node {
     ///
     /// # Errors
     /// It is too early, or another member must decide.
-    pub(crate) fn carry_on(&mut self) -> Result<usize, AcceptLossError> {
-        let Remaining { there, gone } = self.remaining()?;
+    pub(crate) fn continue_with_survivors(&mut self) -> Result<usize, AcceptLossError> {
+        let Survivors { reachable, gone } = self.remaining()?;
         // A member that gossip still considers alive would rejoin at once.
         if gone.iter().any(|&node| {
             self.membership.is_alive(node) && !self.directories.has_ended(&self.peers, &self.addresses, node)
@@ -86,23 +91,23 @@ impl Node {
         let (me, table) = (self.view.me, self.view.table.clone());
         let incarnation = table.incarnation.offshoot(me);
         tracing::warn!(
-            %incarnation, survivors = there.len(), gone = gone.len(),
+            %incarnation, survivors = reachable.len(), gone = gone.len(),
             "continuing as a new incarnation of the cluster, without the members that are gone"
         );
         self.takeover.begin_incarnation(
             &self.view,
             &mut self.queues,
-            table.survived_by(incarnation, me, |node| there.contains(&node)),
+            table.survived_by(incarnation, me, |node| reachable.contains(&node)),
         );
         Ok(gone.len())
     }
 
-    /// The members that this node can continue with, if this node is the one to decide: the survivor with the lowest
-    /// id.
+    /// Divides the members into survivors and lost members. Only the survivor with the lowest id may start a new
+    /// incarnation, so the call fails on all other nodes.
     ///
     /// # Errors
     /// It is too early, or another member must decide.
-    pub(crate) fn remaining(&self) -> Result<Remaining, AcceptLossError> {
+    pub(crate) fn remaining(&self) -> Result<Survivors, AcceptLossError> {
         let (me, table, peers) = (self.view.me, &self.view.table, &self.peers);
         let now_us = self.view.now.mono_us;
         // Go by recent answers, because the link to a dead node stays up for a while.
@@ -111,24 +116,25 @@ impl Node {
             // The voters that answer elect a leader.
             return Err(AcceptLossError::TooEarly);
         }
-        let (there, mut gone): (Vec<NodeId>, Vec<NodeId>) =
+        let (reachable, mut gone): (Vec<NodeId>, Vec<NodeId>) =
             table.members.keys().partition(|&&node| answers(node));
         gone.retain(|&node| table.is_live(node));
-        if let Some(&first) = there.iter().min()
+        if let Some(&first) = reachable.iter().min()
             && let Some(member) = table.members.get(&first).filter(|_| first != me)
         {
             return Err(AcceptLossError::Another { resp: Some(member.resp), quic: member.quic });
         }
         let is_newer = |node| peers.get(node).is_some_and(|peer| peer.table_version > table.version);
-        // Leases given to the lost members must have run out, as they may still serve reads on them.
+        // The leases that this node granted to the lost members must have expired, because those members may still be
+        // serving reads.
         let lingers = |node| now_us < peers.granted_until_us(node) || peers.linked(node);
-        if there.iter().any(|&node| is_newer(node)) || gone.iter().any(|&node| lingers(node)) {
+        if reachable.iter().any(|&node| is_newer(node)) || gone.iter().any(|&node| lingers(node)) {
             return Err(AcceptLossError::TooEarly);
         }
-        Ok(Remaining { there, gone })
+        Ok(Survivors { reachable, gone })
     }
 
-    /// An operator accepts a loss; see [`Engine::accept_loss`](crate::node::Engine::accept_loss).
+    /// Implements [`Engine::accept_loss`](crate::node::Engine::accept_loss).
     ///
     /// # Errors
     /// [`AcceptLossError`]: nothing has changed.

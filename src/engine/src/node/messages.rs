@@ -5,6 +5,7 @@ use crate::controller::Report;
 use ringdove_core::ids::NodeId;
 
 impl Node {
+    /// Adopts the leader that a peer names, if its term is newer or this node knows no leader of the same term.
     pub(crate) fn learn_leader(&mut self, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
         if leader.is_some()
@@ -17,7 +18,7 @@ impl Node {
 
     /// Forgets that `from` is the Raft leader if `from` itself is in an earlier term and doesn't claim to lead. The
     /// earlier information was wrong.
-    pub(crate) fn doubt_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
+    pub(crate) fn correct_leader(&mut self, from: NodeId, term: u64, leader: Option<NodeId>) {
         let peers = &mut self.peers;
         if peers.leader == Some(from) && leader != Some(from) && term < peers.term {
             peers.term = term;
@@ -25,13 +26,15 @@ impl Node {
         }
     }
 
-    /// Whether `from` may speak for `node`: it is that node, or a member that relays.
-    pub(crate) fn speaks(&self, from: NodeId, node: NodeId, relayed: bool) -> bool {
+    /// Whether `from` may send a message on behalf of `node`. A relayed message must come from a live member, and any
+    /// other message must come from `node` itself.
+    pub(crate) fn may_send_for(&self, from: NodeId, node: NodeId, relayed: bool) -> bool {
         if relayed { self.view.table.is_live(from) } else { from == node }
     }
 
-    /// Counts a report that the controller can't use: its epoch is over, or its sender isn't the primary.
-    pub(crate) fn count_report(&mut self, reporter: NodeId, report: &Report) {
+    /// Counts a report as refused if its partition is unknown, its epoch is not current, or its sender isn't the
+    /// primary.
+    pub(crate) fn count_refused_report(&mut self, reporter: NodeId, report: &Report) {
         let (Report::Completed { partition, epoch, .. }
         | Report::HandoverReady { partition, epoch, .. }
         | Report::HandoverCancel { partition, epoch }

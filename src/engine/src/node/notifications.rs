@@ -31,7 +31,7 @@ impl Node {
     }
 
     /// Publishes the keyspace events that another node has sent.
-    pub(crate) fn notified(&mut self, from: NodeId, number: u64, missed: bool, mut events: &[u8]) {
+    pub(crate) fn handle_events(&mut self, from: NodeId, number: u64, missed: bool, mut events: &[u8]) {
         if self.peers.arrived(from, number) == Arrival::Again {
             self.stats.refused.sequence += 1;
             return;

@@ -8,12 +8,12 @@ use ringdove_core::outcome::Unavailable;
 use std::collections::BTreeMap;
 
 /// The maximum time counted between two checks, so that a pause of this process doesn't count as an outage.
-const BETWEEN_LOOKS_US_MAX: u64 = 250_000;
+const CHECK_GAP_US_MAX: u64 = 250_000;
 
 /// The partitions that are unavailable, entirely or for writes, and for how long.
 #[derive(Debug, Default)]
 pub struct Outages {
-    looked_us: u64,
+    checked_us: u64,
     known: BTreeMap<PartitionId, Outage>,
 }
 
@@ -31,9 +31,9 @@ fn only_writes(reason: Unavailable) -> bool {
 impl Outages {
     /// Updates the outages. `unserved` lists all partitions that are unavailable now, with the reason. A partition that
     /// was also unavailable at the last check counts as unavailable for the time in between.
-    pub fn look(&mut self, now_us: u64, unserved: impl IntoIterator<Item = (PartitionId, Unavailable)>) {
-        let passed_us = now_us.saturating_sub(self.looked_us).min(BETWEEN_LOOKS_US_MAX);
-        self.looked_us = now_us;
+    pub fn update(&mut self, now_us: u64, unserved: impl IntoIterator<Item = (PartitionId, Unavailable)>) {
+        let passed_us = now_us.saturating_sub(self.checked_us).min(CHECK_GAP_US_MAX);
+        self.checked_us = now_us;
         let before = std::mem::take(&mut self.known);
         let outage = |id: PartitionId, reason: Unavailable| {
             let writes_only = only_writes(reason);
@@ -43,7 +43,8 @@ impl Outages {
         self.known = unserved.into_iter().map(|(id, reason)| (id, outage(id, reason))).collect();
     }
 
-    /// For how long a partition had not been served at the last check, for a reason of this kind.
+    /// How long the partition had been unavailable at the last check. Returns 0 unless the outage affected the same
+    /// operations as `reason` does: only writes, or all operations.
     pub fn lasted_us(&self, partition: PartitionId, reason: Unavailable) -> u64 {
         let known = self.known.get(&partition).filter(|known| known.writes_only == only_writes(reason));
         known.map_or(0, |known| known.lasted_us)
@@ -66,21 +67,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_outage_lasts_from_look_to_look_and_a_pause_counts_for_little() {
+    fn an_outage_grows_between_checks_and_a_pause_is_capped() {
         let (none, short) = (Unavailable::NoPrimary, Unavailable::NoReplicas);
         let both = [(PartitionId(1), none), (PartitionId(2), none)];
         let mut outages = Outages::default();
         let lasted_us = |outages: &Outages| both.map(|(id, reason)| outages.lasted_us(id, reason));
-        for look in 1..=11 {
-            outages.look(look * 100_000, both);
+        for update in 1..=11 {
+            outages.update(update * 100_000, both);
         }
         assert_eq!(lasted_us(&outages), [1_000_000; 2]);
-        outages.look(1_200_000, [(PartitionId(2), none)]);
+        outages.update(1_200_000, [(PartitionId(2), none)]);
         assert_eq!(lasted_us(&outages), [0, 1_100_000]);
-        outages.look(60_000_000, both);
-        assert_eq!(lasted_us(&outages), [0, 1_100_000 + BETWEEN_LOOKS_US_MAX]);
+        outages.update(60_000_000, both);
+        assert_eq!(lasted_us(&outages), [0, 1_100_000 + CHECK_GAP_US_MAX]);
         // Reads are served again, writes are not.
-        outages.look(60_100_000, [(PartitionId(2), short)]);
+        outages.update(60_100_000, [(PartitionId(2), short)]);
         assert_eq!(lasted_us(&outages), [0, 0]);
         assert_eq!(outages.lasted_us(PartitionId(2), short), 0);
     }

@@ -147,7 +147,7 @@ impl Marks {
         }
     }
 
-    /// Notes the report of `process`, whose directory has this voter id.
+    /// Records the progress that `process` has reported for the directory with this voter id.
     pub(super) fn note(&mut self, process: NodeId, voter: VoterId, progress: Progress) {
         let note = self.notes.entry(voter).or_insert(PeerNote { voter, process, progress });
         // Frames may overtake each other.
@@ -183,12 +183,12 @@ impl Marks {
         }
     }
 
-    /// A peer has checked this node's directory.
+    /// Records that a peer has checked this node's directory.
     pub(super) fn answered(&mut self, node: NodeId) {
         self.reported.entry(node).or_default();
     }
 
-    /// A peer has yet to check this node's directory.
+    /// Records that a peer has yet to check this node's directory.
     pub(super) fn awaits_answer(&mut self, node: NodeId) {
         self.reported.remove(&node);
     }

@@ -23,8 +23,8 @@ use smallvec::SmallVec;
 const SILENCE_US: u64 = 1_000_000;
 /// The maximum wait for a member's answer, which may have been lost. Publishers shouldn't have to wait for the full
 /// operation timeout.
-const PATIENCE_US: u64 = 2_000_000;
-const CROWDED: &str = "TRYAGAIN Too much is on its way to another node; retry in 100 ms";
+const ANSWER_TIMEOUT_US: u64 = 2_000_000;
+const LINK_FULL: &str = "TRYAGAIN Too much data is queued for another node; retry in 100 ms";
 
 /// The subscriptions at this node, and the publications that wait for the answers of other members.
 #[derive(Default)]
@@ -123,7 +123,7 @@ impl PubSub {
         }
     }
 
-    /// Another member has handed a publication to `receivers` subscribers.
+    /// Handles a member's answer that it has delivered a publication to `receivers` subscribers.
     pub(crate) fn handle_answer(
         &mut self,
         queues: &mut WorkQueues,
@@ -186,22 +186,22 @@ impl Node {
         let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::new());
         let mut has_room = pubsub.publications() + router.len() < view.config.waiting_max;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.linked) {
-            let is_heard_of = now.mono_us < peer.heard_us + SILENCE_US;
+            let is_responsive = now.mono_us < peer.heard_us + SILENCE_US;
             // A joining node has subscribers as soon as it has a partition table, which may be before the
             // table here lists it.
-            if is_heard_of && view.table.members.contains_key(&node) {
+            if is_responsive && view.table.members.contains_key(&node) {
                 awaited.push(node);
             }
             // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but
             // too slowly.
-            has_room &= peer.has_room() || !is_heard_of;
+            has_room &= peer.has_room() || !is_responsive;
             if peer.has_room() {
                 linked.push(node);
             }
         }
         if !has_room {
-            // No subscriber has received it: the publisher may send it again.
-            append_error(out, CROWDED);
+            // No subscriber has received the message, so the publisher may send it again.
+            append_error(out, LINK_FULL);
             return Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain));
         }
         stats.published += 1;
@@ -210,7 +210,7 @@ impl Node {
             let message = Message::Publish { number, sharded, channel, payload };
             linked.iter().for_each(|&node| peers.send(node, &message));
             if !awaited.is_empty() {
-                let deadline_us = now.mono_us + PATIENCE_US.min(view.config.op_timeout_us);
+                let deadline_us = now.mono_us + ANSWER_TIMEOUT_US.min(view.config.op_timeout_us);
                 let receivers = self.pubsub.deliver(&mut self.queues, &mut self.stats, publication);
                 self.pubsub.await_answers(number, Waiting { request_id, receivers, awaited, deadline_us });
                 return Submitted::Pending(payload.len());

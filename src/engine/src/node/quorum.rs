@@ -10,13 +10,13 @@ use ringdove_core::table::MemberStatus;
 use ringdove_core::time::Now;
 
 /// How long the cluster may be without a leader before `can_decide` returns false. Longer than two elections take.
-const UNDECIDED_US: u64 = 5_000_000;
+const LEADERLESS_US: u64 = 5_000_000;
 
 /// The results of the periodic checks for a working Raft leader and for a majority of the members.
 #[derive(Default)]
 pub(crate) struct Quorum {
     /// Since when there has been no Raft leader that can commit entries.
-    undecided_us: Option<u64>,
+    leaderless_since_us: Option<u64>,
     /// Whether most members answered at the last check; `None` while this node is not a member.
     has_majority: Option<bool>,
 }
@@ -24,20 +24,20 @@ pub(crate) struct Quorum {
 impl Quorum {
     /// Records whether there is a working Raft leader now.
     fn record_leader(&mut self, now: Now, has_leader: bool) {
-        self.undecided_us = (!has_leader).then(|| self.undecided_us.unwrap_or(now.mono_us));
+        self.leaderless_since_us = (!has_leader).then(|| self.leaderless_since_us.unwrap_or(now.mono_us));
     }
 
     /// Gives a new incarnation the full time to elect its leader.
     pub(crate) fn reset(&mut self) {
-        self.undecided_us = None;
+        self.leaderless_since_us = None;
     }
 
-    /// Whether a Raft leader can commit entries, or could within the last `UNDECIDED_US`, which allows for an election.
+    /// Whether a Raft leader can commit entries, or could within the last `LEADERLESS_US`, which allows for an election.
     pub(crate) fn can_decide(&self, view: &NodeView) -> bool {
         if view.config.mutation.is(Mutant::CountMembersForVoters) {
             return view.sees_majority();
         }
-        self.undecided_us.is_none_or(|since_us| view.now.mono_us < since_us + UNDECIDED_US)
+        self.leaderless_since_us.is_none_or(|since_us| view.now.mono_us < since_us + LEADERLESS_US)
     }
 
     /// Logs when this node loses the majority that it needs, and when it has one again.
@@ -73,7 +73,7 @@ impl Quorum {
 impl Node {
     /// Whether a request can be committed now: there is a working Raft leader, and a majority of the members answers.
     pub(crate) fn can_commit(&self) -> bool {
-        self.is_led() && self.view.sees_majority()
+        self.has_working_leader() && self.view.sees_majority()
     }
 
     /// Whether `node` has answered within the time of a lease.
@@ -85,7 +85,7 @@ impl Node {
     }
 
     /// Whether there is a reachable Raft leader that is in contact with a quorum.
-    pub(crate) fn is_led(&self) -> bool {
+    pub(crate) fn has_working_leader(&self) -> bool {
         match self.voting.is_leader() {
             true => self.peers.is_quorate,
             false => self.peers.leader.is_some_and(|leader| match self.peers.linked(leader) {
@@ -97,9 +97,9 @@ impl Node {
     }
 
     /// Checks whether there is a Raft leader that can commit entries.
-    pub(crate) fn tick_deciding(&mut self, now: Now) {
+    pub(crate) fn tick_quorum(&mut self, now: Now) {
         self.peers.is_quorate =
             !self.voting.is_leader() || self.voting.raft_voters().have_majority(|voter| self.answers(voter));
-        self.quorum.record_leader(now, self.is_led());
+        self.quorum.record_leader(now, self.has_working_leader());
     }
 }

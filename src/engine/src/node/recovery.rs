@@ -14,7 +14,7 @@
 //! | `Founding` | begins a new incarnation (`reunion`) | the first table of that incarnation is committed |
 //!
 //! Recovery ends with the first partition table that lists this process. Partitions then continue from the replicas
-//! that nodes have brought back (`controller/salvage.rs`).
+//! that nodes have brought back (`controller/recovery.rs`).
 //!
 //! Raft doesn't know about takeovers, in which the survivor of a two-node cluster starts a new incarnation on its own.
 //! A cluster's only voter therefore doesn't resume its log until every member that its table lists as live has
@@ -39,38 +39,38 @@ use ringdove_core::ids::{Incarnation, Level, NodeId};
 use ringdove_core::table::{Member, Table};
 use ringdove_core::time::Now;
 use roll_call::RollCall;
-pub use startup::{Home, StoredLog};
+pub use startup::{StoredCluster, StoredLog};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// How long to wait for members' answers in cases where the node can continue without them.
-const ASKING_US: u64 = 2_000_000;
+const ANSWER_WAIT_US: u64 = 2_000_000;
 /// How long to wait for the other members if a running member has answered.
 const OTHERS_US: u64 = 200_000;
 /// A node whose address has changed waits this long to hear from its earlier process, which may still be running.
-const TWIN_US: u64 = 1_000_000;
+const CLONE_WAIT_US: u64 = 1_000_000;
 /// If this process is paused for longer than this, it restarts its wait for other members.
 const PAUSE_US: u64 = 1_000_000;
 /// After this time, the node considers that the missing members may never return.
-const PATIENCE_US: u64 = 7_000_000;
+const MISSING_AFTER_US: u64 = 7_000_000;
 
 /// The state of a node that has started with a data directory and is not in its cluster yet.
 #[derive(Debug)]
 struct Restart {
-    home: Home,
+    stored: StoredCluster,
     phase: Phase,
     /// The newest partition table that this node has, for the addresses of the members.
     latest: Arc<Table>,
     since_us: u64,
     /// When `tick_recovery` last ran. Used to detect pauses.
-    looked_us: u64,
+    checked_us: u64,
     /// Whether all addresses of the seeds have answered.
     have_seeds_answered: bool,
     /// Whether this node was elected although no other member has checked its directory.
     is_alone: bool,
 }
 
-/// See the [module](self).
+/// A phase of recovery. The [module documentation](self) describes each phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
     Checking,
@@ -93,45 +93,46 @@ impl Restart {
             .into_iter()
             .all(|node| cx.directories.is_checked_by(cx.peers, node))
             && (roll.missing.is_empty() || (self.is_cluster_running(cx) && self.has_lasted(now, OTHERS_US)));
-        (have_answered && (!has_moved || self.has_lasted(now, TWIN_US))) || self.has_lasted(now, ASKING_US)
+        (have_answered && (!has_moved || self.has_lasted(now, CLONE_WAIT_US)))
+            || self.has_lasted(now, ANSWER_WAIT_US)
     }
 
     /// Whether the directory's Raft log may take part in its incarnation again.
     fn may_resume_log(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
-        let home = &self.home;
+        let stored = &self.stored;
         let may_lead_alone = || roll.missing.is_empty() && self.has_asked_all(cx, now, roll);
-        home.log.is_some()
-            && cx.directories.is_durable(cx.view, cx.peers, &home.table)
+        stored.log.is_some()
+            && cx.directories.is_durable(cx.view, cx.peers, &stored.table)
             && !self.has_found_later(cx)
-            && (!home.is_sole_voter() || may_lead_alone())
+            && (!stored.is_sole_voter() || may_lead_alone())
     }
 
     /// Whether the seeds, and the members that the table lists as down, have had time to report that they continued
     /// without this node.
     fn has_asked_all(&self, cx: Context<'_>, now: Now, roll: &RollCall) -> bool {
         let knows_seeds = roll.present > 0 || !cx.joining.has_seeds() || self.have_seeds_answered;
-        (roll.unheard == 0 && knows_seeds) || self.has_lasted(now, ASKING_US)
+        (roll.silent_down == 0 && knows_seeds) || self.has_lasted(now, ANSWER_WAIT_US)
     }
 
     fn is_elected(&self, cx: Context<'_>) -> bool {
-        let told = cx.voting.reported();
-        told.leader == Some(cx.voting.voter()) && told.incarnation == self.home.table.incarnation
+        let reported = cx.voting.reported();
+        reported.leader == Some(cx.voting.voter()) && reported.incarnation == self.stored.table.incarnation
     }
 
     /// Whether a linked node is in the incarnation of the directory, or in a later one.
     fn is_cluster_running(&self, cx: Context<'_>) -> bool {
-        cx.directories.linked_members(cx.peers).any(|(_, stated)| self.home.is_in(stated))
+        cx.directories.linked_members(cx.peers).any(|(_, stated)| self.stored.is_in(stated))
     }
 
     /// Whether a linked node is in a later incarnation than the directory, or has returned with a directory of one.
     fn has_found_later(&self, cx: Context<'_>) -> bool {
         let running = cx.directories.linked_members(cx.peers).map(|(_, stated)| stated);
         let returned = cx.directories.returned_peers(cx.peers).map(|(_, returned)| returned.incarnation);
-        running.chain(returned).any(|other| self.home.compare(other) == Some(Ordering::Greater))
+        running.chain(returned).any(|other| self.stored.compare(other) == Some(Ordering::Greater))
     }
 
     fn reason_to_wait(&self, cx: Context<'_>, roll: &RollCall) -> Reason {
-        let is_foreign = |(_, stated): (NodeId, Incarnation)| self.home.compare(stated).is_none();
+        let is_foreign = |(_, stated): (NodeId, Incarnation)| self.stored.compare(stated).is_none();
         let missing = roll.absent().count();
         let has_leader = self.phase == Phase::Voting && cx.voting.reported().leader.is_some();
         match self.phase {
@@ -140,22 +141,24 @@ impl Restart {
             Phase::Entering { .. } | Phase::Founding { .. } => Reason::Election,
             _ if cx.directories.linked_members(cx.peers).any(is_foreign) => Reason::OtherCluster,
             _ if has_leader && self.has_voters(cx) => Reason::Election,
-            _ if missing > 0 || self.home.is_copy => Reason::Members { missing, is_copy: self.home.is_copy },
-            _ => self.first_in_order(cx).map_or(Reason::Election, Reason::Turn),
+            _ if missing > 0 || self.stored.is_copy => {
+                Reason::Members { missing, is_copy: self.stored.is_copy }
+            }
+            _ => self.preferred_founder(cx).map_or(Reason::Election, Reason::Turn),
         }
     }
 
     /// Whether this node and its linked peers form a quorum. The voters are taken from the Raft log or, failing that,
     /// from the partition table.
     fn has_voters(&self, cx: Context<'_>) -> bool {
-        let is_there = |voter| {
+        let is_reachable = |voter| {
             voter == cx.voting.voter()
                 || cx.peers.linked(cx.voting.process_of(cx.view, cx.peers, cx.directories, voter))
         };
         let noted = &self.latest.stores.voters;
         match cx.voting.reported().voters.all().is_empty() {
-            true => noted.iter().filter(|&&voter| is_there(voter)).count() * 2 > noted.len(),
-            false => cx.voting.reported().voters.have_majority(is_there),
+            true => noted.iter().filter(|&&voter| is_reachable(voter)).count() * 2 > noted.len(),
+            false => cx.voting.reported().voters.have_majority(is_reachable),
         }
     }
 }
@@ -182,14 +185,14 @@ pub(crate) struct Recovery {
 
 impl Recovery {
     /// Starts recovery from the contents of a data directory.
-    fn begin(&mut self, now: Now, home: Home) {
-        let table = home.table.clone();
+    fn begin(&mut self, now: Now, stored: StoredCluster) {
+        let table = stored.table.clone();
         self.restart = Some(Restart {
-            phase: if home.is_copy { Phase::Waiting } else { Phase::Checking },
-            home,
+            phase: if stored.is_copy { Phase::Waiting } else { Phase::Checking },
+            stored,
             latest: table,
             since_us: now.mono_us,
-            looked_us: now.mono_us,
+            checked_us: now.mono_us,
             have_seeds_answered: false,
             is_alone: false,
         });
@@ -216,7 +219,7 @@ impl Recovery {
     /// Stops using the Raft log of a stale directory. Returns true if the node may already have resumed that log.
     fn discard_log(&mut self) -> bool {
         let Some(restart) = &mut self.restart else { return false };
-        (restart.home.is_copy, restart.home.log) = (true, None);
+        (restart.stored.is_copy, restart.stored.log) = (true, None);
         // Don't end the `Checking` phase early: the directory may also be a clone of one that is in use.
         if restart.phase == Phase::Checking {
             return false;
@@ -240,7 +243,7 @@ impl Recovery {
     pub(crate) fn accepts(&self, table: &Table) -> bool {
         let Some(restart) = &self.restart else { return true };
         let has_voted = matches!(restart.phase, Phase::Voting | Phase::Entering { .. });
-        !has_voted || table.level >= Level::DURABLE || table.incarnation != restart.home.table.incarnation
+        !has_voted || table.level >= Level::DURABLE || table.incarnation != restart.stored.table.incarnation
     }
 
     /// Records whether all addresses of the seeds have answered.
@@ -268,24 +271,24 @@ impl Recovery {
     /// Whether this node may enter `incarnation`. A returning node may only enter the cluster of its data directory;
     /// other nodes may enter any.
     pub(crate) fn may_return_to(&self, incarnation: Incarnation) -> bool {
-        self.restart.as_ref().is_none_or(|restart| restart.home.compare(incarnation).is_some())
+        self.restart.as_ref().is_none_or(|restart| restart.stored.compare(incarnation).is_some())
     }
 
     /// The current incarnation or, while this node is returning, the one in its directory.
     pub(crate) fn former_incarnation(&self, view: &NodeView) -> Incarnation {
-        self.restart.as_ref().map_or(&view.table, |restart| &restart.home.table).incarnation
+        self.restart.as_ref().map_or(&view.table, |restart| &restart.stored.table).incarnation
     }
 
-    /// Records the linked processes, and restarts the wait if this process was paused. Returns the newest partition table
-    /// that this node has, or `None` if the node is not returning.
+    /// Records the linked processes, and restarts the wait if this process was paused. Returns the newest partition
+    /// table that this node has, or `None` if the node is not returning.
     fn observe(&mut self, peers: &Peers, directories: &Directories, now: Now) -> Option<Arc<Table>> {
         let restart = self.restart.as_mut()?;
-        if std::mem::replace(&mut restart.looked_us, now.mono_us) + PAUSE_US < now.mono_us {
+        if std::mem::replace(&mut restart.checked_us, now.mono_us) + PAUSE_US < now.mono_us {
             restart.since_us = now.mono_us;
         }
         for (node, _) in peers.iter().filter(|(_, peer)| peer.linked) {
             let earlier = directories.of(node).into_iter().flat_map(|other| &other.returned.processes);
-            restart.home.met.extend(earlier.chain([&node]));
+            restart.stored.met.extend(earlier.chain([&node]));
         }
         Some(restart.latest.clone())
     }
@@ -297,7 +300,7 @@ impl Node {
         Context { view, process, peers, directories, voting, joining }
     }
 
-    /// Takes the next step, if the node is not in its cluster yet.
+    /// Advances recovery, if this node is not in its cluster yet.
     pub(crate) fn tick_recovery(&mut self, now: Now) {
         if self.departure.is_requested() {
             return;
@@ -330,7 +333,7 @@ impl Node {
             Phase::Checking => restart.is_checked(cx, now, &roll).then_some(Phase::Waiting),
             Phase::Waiting if restart.may_resume_log(cx, now, &roll) => {
                 tracing::info!(voter = %self.voting.voter(), "resuming the Raft log of the data directory");
-                self.join_log(restart.home.table.incarnation, Level::DURABLE);
+                self.join_log(restart.stored.table.incarnation, Level::DURABLE);
                 // Announce level 4, which makes a leader that is still at level 3 raise the level.
                 self.directories.update_own(
                     &mut self.view,
@@ -341,7 +344,7 @@ impl Node {
                 Some(Phase::Voting)
             }
             Phase::Voting
-                if is_elected && (roll.missing.is_empty() || restart.has_lasted(now, ASKING_US)) =>
+                if is_elected && (roll.missing.is_empty() || restart.has_lasted(now, ANSWER_WAIT_US)) =>
             {
                 self.enter_as_leader(now, &roll)
             }
@@ -351,9 +354,9 @@ impl Node {
         }
     }
 
-    /// A peer has checked this node's directory. Returns whether the directory has just turned out to be stale, which the
-    /// journal has to record.
-    pub(crate) fn was_checked(&mut self, by: NodeId, is_stale: bool) -> bool {
+    /// Handles a peer's answer on whether this node's directory is stale. Returns true if the directory has just turned
+    /// out to be stale, in which case the caller must record that in the journal.
+    pub(crate) fn handle_check_result(&mut self, by: NodeId, is_stale: bool) -> bool {
         self.directories.marks_mut().answered(by);
         let Some((own, store)) = self.directories.own().filter(|_| is_stale) else { return false };
         let by = self.peers.get(by).and_then(|peer| peer.quic).map(|quic| quic.to_string());
@@ -363,7 +366,7 @@ impl Node {
                 tracing::warn!(
                     by,
                     "the data directory lacks writes that another node knows of: it was set back to an older state. This node \
-                     joins as a new one, and its data counts only as far as it equals that of other nodes"
+                     joins as a new one, and its data is only reused where it matches the data of other nodes"
                 );
                 self.give_up_identity();
                 true
@@ -399,14 +402,17 @@ impl Node {
 
     /// Whether this node waits for members of its cluster that may never return.
     pub(crate) fn waits_for_members(&self) -> bool {
-        self.recovery.restart.as_ref().is_some_and(|restart| restart.has_lasted(self.view.now, PATIENCE_US))
+        self.recovery
+            .restart
+            .as_ref()
+            .is_some_and(|restart| restart.has_lasted(self.view.now, MISSING_AFTER_US))
             && matches!(
                 self.joining.waits_for(&self.view, &self.peers, self.voting.is_leader()),
                 Some(Reason::Members { .. })
             )
     }
 
-    /// The members that may have later data and have not returned, for humans.
+    /// The names and addresses of the members that have not returned and may have newer data.
     pub fn missing_members(&self) -> Vec<String> {
         let Some(restart) = &self.recovery.restart else { return Vec::new() };
         let roll = restart.roll_call(self.recovery_context(), self.view.now);
@@ -420,6 +426,6 @@ impl Node {
         self.recovery
             .restart
             .as_ref()
-            .map_or_else(|| self.clock.time().ahead_ms(now), |restart| restart.home.ahead_ms)
+            .map_or_else(|| self.clock.time().ahead_ms(now), |restart| restart.stored.ahead_ms)
     }
 }

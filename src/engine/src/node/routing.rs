@@ -19,7 +19,7 @@ pub(crate) const MISDIRECTED: &[u8] =
     b"-ERR the operation was sent to a partition that its keys don't belong to\r\n";
 
 const COMMAND_TOO_LONG: &str =
-    "ERR The command is too long to be passed on to the node that has its keys; write fewer at a time";
+    "ERR The command is too long to be forwarded to the node that has its keys; send less data at a time";
 
 /// A relay only forwards to a primary that has answered a message sent within this time.
 const ANSWERED_LATELY_US: u64 = 1_000_000;
@@ -46,7 +46,7 @@ impl Node {
         if is_here || !matches!(reply_to, ReplyTo::Local(_)) || !self.view.table.is_live(primary) {
             return Executed::NotNow(Unavailable::NoPrimary);
         }
-        let Some(to) = self.way_to(primary, op.partition) else {
+        let Some(to) = self.next_hop(primary, op.partition) else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
         if !self.peers.has_room(to) {
@@ -72,12 +72,12 @@ impl Node {
 
     /// The next hop for an operation to `primary`: the primary itself or, without a link to it, a member that may
     /// have one.
-    fn way_to(&mut self, primary: NodeId, partition: PartitionId) -> Option<NodeId> {
+    fn next_hop(&mut self, primary: NodeId, partition: PartitionId) -> Option<NodeId> {
         let Node { view, peers, router, .. } = self;
         let is_linked = |node| peers.linked(node);
-        let under_way = router.relayed_over(partition).filter(|&over| is_linked(over));
-        if under_way.is_some() || is_linked(primary) {
-            return under_way.or(Some(primary));
+        let current_relay = router.relayed_over(partition).filter(|&over| is_linked(over));
+        if current_relay.is_some() || is_linked(primary) {
+            return current_relay.or(Some(primary));
         }
         if view.config.mutation.is(Mutant::NoRelays) {
             return None;
@@ -113,7 +113,7 @@ impl Node {
         None
     }
 
-    /// Holds an operation of `node` back until earlier replies have arrived there.
+    /// Holds back an operation from `node` until that node has received earlier replies.
     pub(crate) fn hold(&mut self, node: NodeId, reply_to: ReplyTo, op: EncodedOp<'_>, deadline_us: u64) {
         let reason = Unavailable::TryAgain;
         if self.router.len() >= self.view.config.waiting_max {
@@ -134,7 +134,8 @@ impl Node {
         }
     }
 
-    /// `from` asks whether the client of a forwarded operation still waits. A relay asks the client's node.
+    /// Handles the question of `from` whether the client of a forwarded operation is still waiting. A relay passes the
+    /// question on to the client's node.
     pub(crate) fn wake(&mut self, from: NodeId, id: u64) {
         let Some(forwarded) = self.router.awaited(from, id) else { return };
         let partition = forwarded.op.encoded().partition();
@@ -161,6 +162,7 @@ impl Node {
         }
     }
 
+    /// Refuses an operation that cannot wait any longer.
     pub(crate) fn expire(&mut self, reply_to: ReplyTo, op: EncodedOp<'_>, reason: Unavailable) {
         self.stats.expired_patience += 1;
         match reply_to {
@@ -169,7 +171,8 @@ impl Node {
         }
     }
 
-    /// Tells a local client that its operation didn't run, unless an earlier attempt may have.
+    /// Tells a local client that its operation didn't run. If an earlier attempt may have run, the error says that the
+    /// outcome is unknown.
     fn refuse(&mut self, request_id: RequestId, op: EncodedOp<'_>, reason: Unavailable) {
         let error = self.refusal(op.partition(), op.may_have_run(), reason);
         self.queues.complete_error(request_id, error);
@@ -193,15 +196,15 @@ impl Node {
         if may_have_run { IN_DOUBT } else { self.view.refusal(partition, reason) }
     }
 
-    /// Ends the operations that were sent to `node` and not answered: reads and exactly-once writes
-    /// run again, other writes are in doubt.
-    pub(crate) fn unanswered(&mut self, node: NodeId) {
+    /// Gives up the unanswered operations that were sent to `node`. Reads and exactly-once writes are retried. Other
+    /// writes fail with an unknown outcome.
+    pub(crate) fn abort_forwarded_to(&mut self, node: NodeId) {
         for forwarded in self.router.lost(node) {
-            self.give_up(forwarded);
+            self.abort_forwarded(forwarded);
         }
     }
 
-    fn give_up(&mut self, mut forwarded: Forwarded) {
+    fn abort_forwarded(&mut self, mut forwarded: Forwarded) {
         let writes = forwarded.op.encoded().writes();
         let ReplyTo::Local(request_id) = forwarded.reply_to else {
             let stale = ForwardOutcome::Stale(self.view.table.version);
@@ -224,6 +227,7 @@ impl Node {
         }
     }
 
+    /// Handles the reply to a forwarded operation.
     pub(crate) fn forward_reply(&mut self, from: NodeId, id: u64, outcome: ForwardOutcome, reply: &[u8]) {
         let Some(forwarded) = self.router.answered(from, id) else {
             self.stats.refused.unasked += 1;
@@ -265,7 +269,7 @@ impl Node {
             ForwardOutcome::Expired(reason) => self.refuse(request_id, forwarded.op.encoded(), reason),
             ForwardOutcome::InDoubt => {
                 if forwarded.op.encoded().may_repeat() {
-                    self.give_up(forwarded);
+                    self.abort_forwarded(forwarded);
                 } else {
                     self.stats.in_doubt += 1;
                     self.queues.complete_error(request_id, IN_DOUBT);

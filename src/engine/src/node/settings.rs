@@ -28,15 +28,15 @@ pub enum SwapError {
 #[derive(Default)]
 pub(crate) struct ControllerRequests {
     /// The named maps that are not defined yet.
-    map_wanted: Vec<MapDefinition>,
+    pending_maps: Vec<MapDefinition>,
     /// Replica counts that an operator has requested. Kept until the partition table shows them.
-    replicas_wanted: Option<CopyCounts>,
+    pending_replicas: Option<CopyCounts>,
     /// This node's pending request to swap two databases.
-    swap_wanted: Option<Swap>,
+    pending_swap: Option<Swap>,
     /// The number of this node's latest swap request.
     swaps: u64,
     /// The requested classes of keyspace notifications. Kept until the partition table shows them.
-    notifications_wanted: Option<Classes>,
+    pending_notifications: Option<Classes>,
     /// When the requests were last repeated.
     last_report_us: u64,
 }
@@ -49,14 +49,14 @@ impl ControllerRequests {
 
     /// Requests the definition of a named map, if its name is valid and the partition table has room for it.
     pub(crate) fn define_map(&mut self, view: &NodeView, queues: &mut WorkQueues, definition: MapDefinition) {
-        let is_wanted = self.map_wanted.iter().any(|wanted| wanted.name == definition.name);
+        let is_wanted = self.pending_maps.iter().any(|wanted| wanted.name == definition.name);
         if is_wanted && definition.defaults == MapDefaults::default() {
             // Keep the earlier request, which may have defaults.
             return;
         }
-        self.map_wanted.retain(|wanted| wanted.name != definition.name);
-        if view.table.takes_map(&definition.name) && self.map_wanted.len() < MAP_COUNT_MAX {
-            self.map_wanted.push(definition.clone());
+        self.pending_maps.retain(|wanted| wanted.name != definition.name);
+        if view.table.takes_map(&definition.name) && self.pending_maps.len() < MAP_COUNT_MAX {
+            self.pending_maps.push(definition.clone());
             queues.report(Report::DefineMap(definition));
         }
     }
@@ -64,7 +64,7 @@ impl ControllerRequests {
     /// The cluster's settings, with the replica counts that this node has requested if that request is still pending.
     pub(crate) fn settings(&self, view: &NodeView) -> ClusterSettings {
         let settings = view.table.settings;
-        let CopyCounts { replicas, min_copies } = self.replicas_wanted.unwrap_or(settings.copies());
+        let CopyCounts { replicas, min_copies } = self.pending_replicas.unwrap_or(settings.copies());
         ClusterSettings { replicas, min_copies, ..settings }
     }
 
@@ -79,7 +79,7 @@ impl ControllerRequests {
     ) -> bool {
         let can = view.table.level >= Level(3) && can_commit;
         if can && replicas != self.settings(view).copies() {
-            self.replicas_wanted = Some(replicas);
+            self.pending_replicas = Some(replicas);
             queues.report(Report::SetReplicas(replicas));
         }
         can
@@ -92,7 +92,7 @@ impl ControllerRequests {
         databases: [u8; 2],
         can_commit: bool,
     ) -> Result<u64, SwapError> {
-        if self.swap_wanted.is_some() {
+        if self.pending_swap.is_some() {
             return Err(SwapError::Busy);
         }
         if !can_commit {
@@ -100,14 +100,14 @@ impl ControllerRequests {
         }
         self.swaps += 1;
         let swap = Swap { number: self.swaps, databases };
-        self.swap_wanted = Some(swap);
+        self.pending_swap = Some(swap);
         queues.report(Report::Swap(swap));
         Ok(swap.number)
     }
 
     /// Stops repeating the swap request with this number.
     pub(crate) fn drop_swap(&mut self, number: u64) {
-        self.swap_wanted = self.swap_wanted.filter(|wanted| wanted.number != number);
+        self.pending_swap = self.pending_swap.filter(|wanted| wanted.number != number);
     }
 
     /// Whether this node's notification setting has been committed, and all linked live members have this node's table.
@@ -118,12 +118,12 @@ impl ControllerRequests {
         });
         let outdated: Vec<NodeId> = outdated.map(|(node, _)| node).collect();
         outdated.iter().for_each(|&node| peers.send_heartbeat_now(node));
-        outdated.is_empty() && self.notifications_wanted.is_none()
+        outdated.is_empty() && self.pending_notifications.is_none()
     }
 
     /// The classes of keyspace notifications: this node's pending request, or else the table's setting.
     pub(crate) fn notifications(&self, view: &NodeView) -> Classes {
-        self.notifications_wanted.unwrap_or(view.table.notifications)
+        self.pending_notifications.unwrap_or(view.table.notifications)
     }
 
     /// Requests new classes of keyspace notifications. Returns false in the same cases as [`Self::set_replicas`].
@@ -136,7 +136,7 @@ impl ControllerRequests {
     ) -> bool {
         let can = view.table.level >= Level(3) && can_commit;
         if can && classes != self.notifications(view) {
-            self.notifications_wanted = Some(classes);
+            self.pending_notifications = Some(classes);
             queues.report(Report::Notify(classes));
         }
         can
@@ -159,33 +159,34 @@ impl ControllerRequests {
             queues.report(Report::Leave);
         }
         // A node that is cut off drops the request, which would be outdated by the time the node is reconnected.
-        self.replicas_wanted = self.replicas_wanted.filter(|_| view.sees_majority());
-        if let Some(replicas) = self.replicas_wanted {
+        self.pending_replicas = self.pending_replicas.filter(|_| view.sees_majority());
+        if let Some(replicas) = self.pending_replicas {
             queues.report(Report::SetReplicas(replicas));
             // If the table already has these counts, one report is enough. It is needed to override an earlier
             // request.
-            self.replicas_wanted = Some(replicas).filter(|wanted| *wanted != table.settings.copies());
+            self.pending_replicas = Some(replicas).filter(|wanted| *wanted != table.settings.copies());
         }
-        self.notifications_wanted = self.notifications_wanted.filter(|_| view.sees_majority());
-        if let Some(classes) = self.notifications_wanted {
+        self.pending_notifications = self.pending_notifications.filter(|_| view.sees_majority());
+        if let Some(classes) = self.pending_notifications {
             queues.report(Report::Notify(classes));
-            self.notifications_wanted = Some(classes).filter(|wanted| *wanted != table.notifications);
+            self.pending_notifications = Some(classes).filter(|wanted| *wanted != table.notifications);
         }
-        if let Some(swap) = self.swap_wanted {
+        if let Some(swap) = self.pending_swap {
             queues.report(Report::Swap(swap));
         }
-        for wanted in self.map_wanted.clone() {
+        for wanted in self.pending_maps.clone() {
             queues.report(Report::DefineMap(wanted));
         }
     }
 
     /// Drops the requests that `table` fulfils, and those for maps that it cannot accept.
     pub(crate) fn drop_completed(&mut self, view: &NodeView, table: &Table) {
-        self.replicas_wanted = self.replicas_wanted.filter(|wanted| *wanted != table.settings.copies());
+        self.pending_replicas = self.pending_replicas.filter(|wanted| *wanted != table.settings.copies());
         let last_swap = table.swaps.get(&view.me).copied().unwrap_or_default();
-        self.swap_wanted = self.swap_wanted.filter(|wanted| wanted.number > last_swap);
-        self.notifications_wanted = self.notifications_wanted.filter(|wanted| *wanted != table.notifications);
-        self.map_wanted
+        self.pending_swap = self.pending_swap.filter(|wanted| wanted.number > last_swap);
+        self.pending_notifications =
+            self.pending_notifications.filter(|wanted| *wanted != table.notifications);
+        self.pending_maps
             .retain(|wanted| table.map_id(&wanted.name).is_none() && table.takes_map(&wanted.name));
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct Shutdown {
     /// in its term, because the next leader doesn't know of the stop.
     confirmed: Option<(u64, TableVersion)>,
     /// The time and table version at which this node had handed everything over.
-    relieved: Option<(u64, TableVersion)>,
+    handed_over: Option<(u64, TableVersion)>,
 }
 
 impl Shutdown {
@@ -50,20 +50,21 @@ impl Shutdown {
         if others.is_empty() || !table.is_live(me) {
             return 0;
         }
-        let has_heir = |isr: &[NodeId]| isr.iter().any(|node| others.contains(node));
-        let led = table.partitions.iter().filter(|held| held.primary == me && has_heir(&held.isr)).count();
+        let has_successor = |isr: &[NodeId]| isr.iter().any(|node| others.contains(node));
+        let led =
+            table.partitions.iter().filter(|held| held.primary == me && has_successor(&held.isr)).count();
         let confirmed = self.confirmed.filter(|&(term, _)| term == peers.term);
         let lacks_table = confirmed.is_none_or(|(_, version)| table.version < version);
         let left = led + usize::from(is_leader) + usize::from(lacks_table);
         if left > 0 {
-            self.relieved = None;
+            self.handed_over = None;
             if confirmed.is_none() && now_us >= self.report_due_us {
                 self.report_due_us = now_us + REPORT_REPEAT_US;
                 queues.report(Report::Stop);
             }
             return left + others.len();
         }
-        let (since_us, version) = *self.relieved.get_or_insert((now_us, table.version));
+        let (since_us, version) = *self.handed_over.get_or_insert((now_us, table.version));
         others.retain(|&node| {
             let has_table = peers.get(node).is_some_and(|peer| peer.table_version >= version);
             !has_table || peers.answered_us(node) < since_us

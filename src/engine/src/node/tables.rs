@@ -12,25 +12,26 @@ use std::sync::Arc;
 const VERSIONS_AHEAD_MAX: u64 = 1 << 32;
 
 /// Checks that a table of a later incarnation can result from a takeover of this cluster.
-fn taken_over(table: &Table, mine: &Table) -> Result<(), String> {
+fn check_takeover(table: &Table, mine: &Table) -> Result<(), String> {
     if !mine.settings.may_become(&table.settings) {
-        return Err("a takeover changes no settings".into());
+        return Err("the takeover changes the settings".into());
     }
     match table.carried_by {
         Some(survivor) if table.members.contains_key(&survivor) || table.is_retired(survivor) => Ok(()),
-        _ => Err("it names no member that took over".into()),
+        _ => Err("the table names no member that took over".into()),
     }
 }
 
 impl Node {
+    /// Whether this node is in a cluster and `incarnation` belongs to a different one.
     pub(crate) fn is_foreign(&self, incarnation: Incarnation) -> bool {
         let mine = self.view.table.incarnation;
         mine.0 != 0 && !mine.same_lineage(incarnation)
     }
 
-    /// Whether `table` belongs to an incarnation that a survivor started after the majority was permanently lost (see
-    /// [`Engine::accept_loss`](crate::node::Engine::accept_loss)), and lists this node. This node may have been
-    /// away at the time.
+    /// Whether `table` lists this node and belongs to an incarnation that a survivor started after the majority was
+    /// permanently lost (see [`Engine::accept_loss`](crate::node::Engine::accept_loss)). This node may have been away
+    /// at the time.
     pub(crate) fn is_survived_by(&self, table: &Table) -> bool {
         let (me, mine) = (self.view.me, &self.view.table);
         mine.incarnation.0 != 0
@@ -44,7 +45,7 @@ impl Node {
 
     /// Whether `table`, from a new incarnation that other members started, relies on replicas that this node holds.
     /// That is never so in a small cluster (see [`Table::after_takeover`]).
-    fn is_counted_on(&self, table: &Table) -> bool {
+    fn relies_on_local_replicas(&self, table: &Table) -> bool {
         let mine = &self.view.table;
         let is_own =
             |process: &NodeId| *process == self.view.me || self.directories.processes().contains(process);
@@ -105,7 +106,7 @@ impl Node {
     }
 
     /// Whether `version` is implausibly far ahead of this node's table in the same incarnation.
-    pub(crate) fn is_unheard_of(&self, version: TableVersion) -> bool {
+    pub(crate) fn is_implausible_version(&self, version: TableVersion) -> bool {
         let mine = &self.view.table;
         mine.incarnation.0 != 0 && version.0 > mine.version.0.saturating_add(VERSIONS_AHEAD_MAX)
     }
@@ -130,7 +131,7 @@ impl Node {
 
     /// Decides whether to consider a table that `from` has sent. Returns `None` to reject it, and `Some(true)` if it is
     /// from another cluster for which this node abandons its own.
-    pub(crate) fn wants_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
+    pub(crate) fn screen_table(&mut self, from: NodeId, table: &Table) -> Option<bool> {
         let is_foreign = self.is_foreign(table.incarnation) && !self.is_survived_by(table);
         if table.incarnation.0 == 0
             || (is_foreign
@@ -147,7 +148,7 @@ impl Node {
                 let (theirs, own) = (table.incarnation, self.view.table.incarnation);
                 tracing::warn!(
                     %from, %theirs, %own,
-                    "rejected a linked node's partition table: it is of another cluster, and neither node leaves its own"
+                    "rejected a linked node's partition table: it belongs to another cluster, and this node stays in its own"
                 );
             }
             return None;
@@ -160,7 +161,7 @@ impl Node {
     }
 
     /// Whether to install a whole table: it must be newer than the current one, or from another cluster.
-    pub(crate) fn takes_table(&mut self, table: &Table) -> bool {
+    pub(crate) fn should_install(&mut self, table: &Table) -> bool {
         let Node { view, peers, queues, addresses, joining, recovery, departure, .. } = self;
         let is_acceptable = view.table.incarnation.0 != 0
             || (!departure.is_requested()
@@ -170,7 +171,7 @@ impl Node {
 
     /// Applies the delta `step` to a clone of the current table. Requests the whole table instead if earlier deltas are
     /// missing.
-    pub(crate) fn step_of(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
+    pub(crate) fn apply_table_step(&mut self, from: NodeId, step: TableStep) -> Option<Table> {
         let mine = &self.view.table;
         if step.version <= mine.version {
             return None;
@@ -194,10 +195,10 @@ impl Node {
     }
 
     /// Whether a newer table from a member is valid.
-    pub(crate) fn checks_table(&mut self, from: NodeId, table: &Table) -> bool {
+    pub(crate) fn validate_table(&mut self, from: NodeId, table: &Table) -> bool {
         let mine = &self.view.table;
         let same = table.incarnation == mine.incarnation;
-        if same && self.is_unheard_of(table.version) {
+        if same && self.is_implausible_version(table.version) {
             self.stats.refused.sequence += 1;
             tracing::warn!(%from, version = %table.version, "rejected a partition table: its version is too far ahead");
             return false;
@@ -205,28 +206,28 @@ impl Node {
         let follows = match same {
             true => table.checks_after(mine),
             false if mine.incarnation.0 == 0 || self.is_foreign(table.incarnation) => table.checks(),
-            false => table.checks().and_then(|()| taken_over(table, mine)),
+            false => table.checks().and_then(|()| check_takeover(table, mine)),
         };
         if let Err(fault) = follows {
             self.refuse_table(from, &fault);
             return false;
         }
-        self.takes_time_with(Some(from), table)
+        self.sync_time_for(Some(from), table)
     }
 
     /// Whether to install a table from the Raft log. The log may still deliver tables of a cluster that this node has
     /// just abandoned.
-    pub(crate) fn takes_committed(&mut self, table: &Arc<Table>) -> bool {
+    pub(crate) fn accept_committed(&mut self, table: &Arc<Table>) -> bool {
         self.recovery.applied(table);
         let is_expected = self.view.table.incarnation.0 != 0
             || self.joining.awaits_table(&self.view, &self.recovery, table);
         is_expected
             && (!self.is_foreign(table.incarnation) || self.is_survived_by(table))
-            && self.takes_time_with(None, table)
+            && self.sync_time_for(None, table)
     }
 
     /// Prepares for `table`, which is about to be installed.
-    pub(crate) fn prepares_for(&mut self, table: &Table) {
+    pub(crate) fn prepare_for_table(&mut self, table: &Table) {
         self.joining.record_table(table);
         if self.view.table.incarnation.0 == 0 {
             self.joining.record_first_table(&self.view, table);
@@ -240,7 +241,7 @@ impl Node {
 
     /// Makes `table` the node's current table, after all lanes have installed it. Returns whether the set of live
     /// members has changed.
-    pub(crate) fn goes_by(&mut self, before: &Table, table: Arc<Table>) -> bool {
+    pub(crate) fn activate_table(&mut self, before: &Table, table: Arc<Table>) -> bool {
         self.peers.table_version = table.version;
         self.peers.unseal(|id| table.assignment(id).map_or(Epoch(0), |assignment| assignment.epoch));
         self.view.set_table(table.clone());
@@ -251,19 +252,19 @@ impl Node {
             if member.status == MemberStatus::Down && before.is_live(node) {
                 let served = before.partitions.iter().filter(|held| held.primary == node).count();
                 tracing::warn!(%node, name = member.name, served, "a member is down; others take over its partitions");
-                self.unanswered(node);
+                self.abort_forwarded_to(node);
             }
         }
         for node in self.addresses.non_members(&table) {
             self.addresses.forget(&mut self.queues, node);
-            self.unanswered(node);
+            self.abort_forwarded_to(node);
         }
         self.requests.drop_completed(&self.view, &table);
         if before.incarnation == table.incarnation
             && before.is_short_of_replicas()
             && !table.is_short_of_replicas()
         {
-            tracing::info!(members = table.members.len(), "every partition has all its copies");
+            tracing::info!(members = table.members.len(), "every partition has all its replicas");
         }
         let me = self.view.me;
         if self.departure.finish_if_removed(me, before, &table) {
@@ -282,7 +283,7 @@ impl Node {
         let now = self.view.now;
         self.controller.table_installed(now, &table);
         if before.incarnation != table.incarnation {
-            self.look_for_replaced(now);
+            self.find_replaced_members(now);
             self.follow_leader(now);
         } else if before.members != table.members || before.stores != table.stores {
             self.voting.map_voters(&self.view, &mut self.controller, now);
@@ -293,11 +294,11 @@ impl Node {
 
     /// Leaves the current incarnation for that of `table`. Returns whether this node keeps its replicas. Survivors of a
     /// takeover keep them, while a node that was left behind starts without data.
-    pub(crate) fn turns_to(&mut self, table: &Table) -> bool {
+    pub(crate) fn leave_incarnation(&mut self, table: &Table) -> bool {
         let former = self.view.table.incarnation;
         let begins = table.carried_by == Some(self.view.me);
         let keeps_replicas =
-            former.0 != 0 && (begins || self.is_survived_by(table) || self.is_counted_on(table));
+            former.0 != 0 && (begins || self.is_survived_by(table) || self.relies_on_local_replicas(table));
         if former.0 != 0 {
             // This node has no part in the Raft log of the previous incarnation any more.
             self.join_log(table.incarnation, table.level);

@@ -14,8 +14,9 @@ use ringdove_core::mutants::Mutant;
 use ringdove_core::table::{MemberStatus, Survival, Table};
 use ringdove_core::time::Now;
 
-/// A member that answered at most this long before its replacement started had no time to continue without this node:
-/// it would first have had to find its link dead, and to have this node's copies removed from the in-sync set.
+/// If a member answered within this time before its replacement started, that member can't have continued without this
+/// node. It would first have had to detect the dead link, and to have this node's replicas removed from the in-sync
+/// sets.
 const IN_SYNC_US: u64 = 1_500_000;
 
 /// The two waits of a node that starts a new incarnation: for the lost voter's lease, and for the new Raft log.
@@ -51,7 +52,8 @@ impl Takeover {
 
     /// Starts a new incarnation with `table`, which is derived from the current table.
     pub(crate) fn begin_incarnation(&mut self, view: &NodeView, queues: &mut WorkQueues, table: Table) {
-        /// Longer than forming takes. If it fails, the node follows its cluster again.
+        /// An upper bound on the time to start the new Raft log. After this time, the node accepts tables of its old
+        /// incarnation again.
         const FORMED_WITHIN_US: u64 = 2_000_000;
         self.begins_until_us = view.now.mono_us + FORMED_WITHIN_US;
         queues.emit(Output::Form(Box::new(table)));
@@ -172,10 +174,10 @@ impl Node {
         if holds && could_write && !self.addresses.replaced().iter().all(was_in_sync) {
             return;
         }
-        match self.carry_on() {
+        match self.continue_with_survivors() {
             Ok(lost) => tracing::error!(
                 lost,
-                "too many voters were restarted; the other members continue with their copies, which are current"
+                "too many voters were restarted; the other members continue with their replicas, which are current"
             ),
             Err(AcceptLossError::Another { .. } | AcceptLossError::TooEarly) => {}
             Err(refusal) => tracing::debug!(?refusal, "not continuing without the lost members yet"),
@@ -194,10 +196,10 @@ impl Node {
         {
             return;
         }
-        if let Ok(lost) = self.carry_on() {
+        if let Ok(lost) = self.continue_with_survivors() {
             tracing::error!(
                 lost,
-                "too many members are lost to decide anything; the others continue without them"
+                "too many members are lost to form a quorum; the others continue without them"
             );
         }
         self.view.set_now(now);

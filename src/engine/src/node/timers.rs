@@ -1,5 +1,4 @@
-//! The node's periodic work: repeating requests, expiring forwarded operations, updating its load, and taking over a
-//! small cluster.
+//! The node's periodic work: repeating requests, expiring forwarded operations, and updating its load.
 
 use super::Node;
 use crate::lane::Survey;
@@ -12,8 +11,8 @@ use ringdove_core::time::Now;
 use smallvec::SmallVec;
 
 impl Node {
-    /// Schedules a retry of parked operations whose primary is reachable, because it may only have lacked the newest
-    /// partition table.
+    /// Schedules a retry of the parked operations whose primary is reachable. The primary may have refused them only
+    /// because it lacked the newest partition table.
     pub(crate) fn tick_parked(&mut self) {
         for id in self.router.parked_partitions() {
             let Some(assignment) = self.view.table.assignment(id) else { continue };
@@ -24,8 +23,9 @@ impl Node {
         }
     }
 
-    /// Repeats joining and reporting until the table shows the result.
-    pub(crate) fn tick_wishes(&mut self, now: Now) {
+    /// Repeats this node's requests to join, to leave and to change settings, until the partition table shows their
+    /// result.
+    pub(crate) fn repeat_requests(&mut self, now: Now) {
         let now_us = now.mono_us;
         let me = self.view.me;
         let table = self.view.table.clone();
@@ -40,7 +40,7 @@ impl Node {
                 self.controller.join(now, self.process.member().clone());
             } else {
                 let join = Message::Join { member: Box::new(self.process.member().clone()), relayed: false };
-                for node in self.towards_leader() {
+                for node in self.next_hops_to_leader() {
                     self.peers.send_control(node, &join);
                 }
             }
@@ -53,8 +53,9 @@ impl Node {
         );
     }
 
-    /// Reports to the controller when each node last answered, and sends a heartbeat to those that haven't lately.
-    pub(crate) fn ask_who_answers(&mut self, now: Now) {
+    /// Tells the controller when each linked node last answered, and sends a heartbeat to the nodes that have not
+    /// answered recently.
+    pub(crate) fn probe_peers(&mut self, now: Now) {
         const LATELY_US: u64 = 100_000;
         let peers = &mut self.peers;
         let linked = peers.iter().filter(|(_, peer)| peer.linked).map(|(node, _)| node);

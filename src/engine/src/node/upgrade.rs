@@ -71,8 +71,8 @@ impl Node {
     /// other node's.
     pub fn outdated(&self, level_max: Level, incarnation: Incarnation) -> Option<String> {
         let mine = &self.view.table;
-        let may_turn = incarnation.0 != 0 && self.joining.is_provisional(&self.view);
-        let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !may_turn;
+        let may_switch = incarnation.0 != 0 && self.joining.is_provisional(&self.view);
+        let is_outdated = mine.incarnation.0 != 0 && level_max < mine.level && !may_switch;
         is_outdated.then(|| mine.level.outdates(level_max))
     }
 

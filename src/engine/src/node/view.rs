@@ -1,4 +1,4 @@
-//! The node's original of the [`NodeView`], of which each lane has a copy.
+//! The node's own [`NodeView`], from which the copies in the lanes are updated.
 
 use crate::config::EngineConfig;
 use crate::lane::NodeView;
@@ -79,7 +79,7 @@ impl SharedView {
         self.is_changed |= view.full_disks.len() != before;
     }
 
-    /// Call this when the set of live members has changed.
+    /// Records that the set of live members has changed, and recomputes the majority.
     pub(crate) fn live_members_changed(&mut self, peers: &Peers) {
         self.view.live_since_us = self.view.now.mono_us;
         self.update_majority(peers);

@@ -18,8 +18,8 @@ use std::collections::BTreeMap;
 
 /// An order to change the voters is repeated after this time.
 const ORDER_AGAIN_US: u64 = 2_000_000;
-/// A voter with a data directory may be absent for this long before another member replaces it, so that a restart doesn't
-/// change the voters.
+/// A voter with a data directory may be absent for this long before another member replaces it, so that a restart
+/// doesn't change the voters.
 const RESTART_US: u64 = 10_000_000;
 
 /// This node's part in Raft.
@@ -30,7 +30,7 @@ pub(crate) struct Voting {
     /// This node's voter id.
     me: VoterId,
     /// The latest report from this node's Raft instance. It only applies while the node is in the reported incarnation.
-    told: Leadership,
+    reported: Leadership,
     /// The current voters, mapped to the members that have their voter ids.
     voters: Voters,
     /// The voter set that this leader last requested, and when.
@@ -53,7 +53,7 @@ impl Voting {
 
     /// The latest report from this node's Raft instance, which may be about another incarnation.
     pub(crate) fn reported(&self) -> &Leadership {
-        &self.told
+        &self.reported
     }
 
     /// The voters that Raft has reported for the current incarnation, as the members that have their voter ids.
@@ -66,8 +66,8 @@ impl Voting {
         self.me = voter;
     }
 
-    fn set_reported(&mut self, told: Leadership) {
-        self.told = told;
+    fn set_reported(&mut self, reported: Leadership) {
+        self.reported = reported;
     }
 
     /// Starts a term as the leader, and discards the state of this node's previous term.
@@ -110,7 +110,7 @@ impl Voting {
         self.me
     }
 
-    /// The voters, as the members that have their ids. A node without a Raft log knows them from the partition table.
+    /// The members that are Raft voters. A node without a Raft log takes the voters from the partition table.
     pub(crate) fn voters(&self, view: &NodeView) -> Voters {
         let table = &view.table;
         let noted = &table.stores.voters;
@@ -142,9 +142,9 @@ impl Voting {
 
     /// Maps the voter ids to members again, after the voters or the members have changed.
     pub(super) fn map_voters(&mut self, view: &NodeView, controller: &mut Controller, now: Now) {
-        let told = &self.told;
+        let reported = &self.reported;
         let none = Voters::default();
-        let voters = if told.incarnation == view.table.incarnation { &told.voters } else { &none };
+        let voters = if reported.incarnation == view.table.incarnation { &reported.voters } else { &none };
         let settled = voters.settled().map(<[VoterId]>::to_vec);
         self.voters = voters.map(|voter| member_of_voter(view, voter));
         controller.settle_voters(settled);
@@ -184,9 +184,9 @@ impl Node {
         self.queues.emit(Output::JoinLog(voter, incarnation));
     }
 
-    /// This node's Raft instance reports the leader and the voters.
-    pub(crate) fn leadership(&mut self, now: Now, told: Leadership) {
-        self.voting.set_reported(told);
+    /// Records and acts on a report from this node's Raft instance on the leader and the voters.
+    pub(crate) fn leadership(&mut self, now: Now, reported: Leadership) {
+        self.voting.set_reported(reported);
         self.follow_leader(now);
     }
 
@@ -244,7 +244,7 @@ impl Node {
         {
             return;
         }
-        // A node that died a moment ago is still linked: a set of voters must not depend on it.
+        // Require a recent answer from each voter, because a node that died a moment ago is still linked.
         let lately_us = now_us.saturating_sub(self.view.config.peers.lease_us);
         // A stopping leader hands its vote over if it is the only voter, because no other could lead in its place.
         // There are two voters while that change is in progress.

@@ -1,68 +1,69 @@
-//! Relays: other members over which operations reach a member that this node has no link to.
+//! Chooses relays. A relay is a member that passes operations on to a primary to which this node has no link.
 //!
-//! A node finds out by trying which members have a link: an operation that is sent to one without a link comes back,
-//! and goes to the next.
+//! A node finds a relay by trying the members in turn. A member that has no link to the primary refuses the operation,
+//! and the node then sends the operation to the next member.
 
 use ringdove_core::ids::NodeId;
 use std::collections::BTreeMap;
 
-/// A member that had no link to another is asked again after this.
+/// How long a member is not used as a relay after it has reported that it has no link to the primary.
 const ASK_AGAIN_US: u64 = 1_000_000;
 
-/// The relay to each member without a link.
+/// The relay for each member to which this node has no link.
 #[derive(Debug, Default)]
 pub struct Relays {
-    ways: BTreeMap<NodeId, Way>,
+    routes: BTreeMap<NodeId, Route>,
 }
 
 #[derive(Debug, Default)]
-struct Way {
-    /// The member asked last.
+struct Route {
+    /// The member that was last chosen as the relay.
     over: Option<NodeId>,
-    /// Those that had no link, and until when they are not asked.
+    /// The members that had no link to the destination, each with the time until which it is skipped.
     refused_until_us: BTreeMap<NodeId, u64>,
-    /// Whether no member had a link when all had been asked, and no operation has come through since.
+    /// True if every candidate has refused to relay, and no relayed operation has been answered since.
     fails: bool,
 }
 
 impl Relays {
-    /// The member to send an operation for `to` over: the same as last time, if that still can be; `None` if
-    /// none of the `candidates` has a link.
+    /// Chooses the relay for an operation to `to`. Keeps the previous relay if possible, so that operations stay in
+    /// order. Returns `None` if all `candidates` have recently refused.
     pub fn choose(
         &mut self,
         to: NodeId,
         now_us: u64,
         candidates: impl Iterator<Item = NodeId>,
     ) -> Option<NodeId> {
-        let way = self.ways.entry(to).or_default();
-        way.refused_until_us.retain(|_, until_us| now_us < *until_us);
-        let able: Vec<NodeId> = candidates.filter(|node| !way.refused_until_us.contains_key(node)).collect();
-        way.over = way.over.filter(|over| able.contains(over)).or(able.first().copied());
-        way.fails |= way.over.is_none();
-        way.over
+        let route = self.routes.entry(to).or_default();
+        route.refused_until_us.retain(|_, until_us| now_us < *until_us);
+        let usable: Vec<NodeId> =
+            candidates.filter(|node| !route.refused_until_us.contains_key(node)).collect();
+        route.over = route.over.filter(|over| usable.contains(over)).or(usable.first().copied());
+        route.fails |= route.over.is_none();
+        route.over
     }
 
-    /// An operation for `to` came back from `over`, which has no link either.
+    /// Records that the relay `over` has refused an operation because it has no link to `to`.
     pub fn refused(&mut self, to: NodeId, over: NodeId, now_us: u64) {
-        let way = self.ways.entry(to).or_default();
-        way.refused_until_us.insert(over, now_us + ASK_AGAIN_US);
+        let route = self.routes.entry(to).or_default();
+        route.refused_until_us.insert(over, now_us + ASK_AGAIN_US);
     }
 
-    /// An operation for `to` was answered.
+    /// Records that a relayed operation for `to` was answered.
     pub fn passed(&mut self, to: NodeId) {
-        if let Some(way) = self.ways.get_mut(&to) {
-            way.fails = false;
+        if let Some(route) = self.routes.get_mut(&to) {
+            route.fails = false;
         }
     }
 
-    /// Whether all members were asked for a way to `to` in vain, and no operation has come through since.
+    /// True if every candidate has refused to relay to `to`, and no relayed operation has been answered since.
     pub fn fails(&self, to: NodeId) -> bool {
-        self.ways.get(&to).is_some_and(|way| way.fails)
+        self.routes.get(&to).is_some_and(|route| route.fails)
     }
 
-    /// Forgets the ways to members that need none.
+    /// Forgets the routes to the members for which `needed` is false.
     pub fn retain(&mut self, needed: impl Fn(NodeId) -> bool) {
-        self.ways.retain(|&to, _| needed(to));
+        self.routes.retain(|&to, _| needed(to));
     }
 }
 
@@ -79,7 +80,7 @@ mod tests {
         relays.refused(TO, NodeId(1), 0);
         assert_eq!(relays.choose(TO, 1, all()), Some(NodeId(2)));
         relays.passed(TO);
-        // The same for as long as it has one: operations keep their order.
+        // The relay stays the same while it has a link, so that operations keep their order.
         assert_eq!(relays.choose(TO, 2 * ASK_AGAIN_US, all()), Some(NodeId(2)));
         relays.refused(TO, NodeId(2), 2 * ASK_AGAIN_US);
         relays.refused(TO, NodeId(1), 2 * ASK_AGAIN_US);

@@ -14,16 +14,16 @@ use std::sync::Arc;
 const PROPOSAL_US: u64 = 500_000;
 
 impl Node {
-    /// This node was elected before any partition table lists its process. It proposes the entry that admits it. Once that is
-    /// committed, the node has every entry of earlier leaders, and starts its controller.
+    /// Proposes the entry that admits this node, which was elected before any partition table lists its process. Once
+    /// that entry is committed, the node has every entry of earlier leaders, and starts its controller.
     pub(super) fn enter_as_leader(&mut self, now: Now, roll: &RollCall) -> Option<Phase> {
-        let Restart { home, latest: table, .. } = self.recovery.restart.as_ref()?;
-        let (table, incarnation) = (table.clone(), home.table.incarnation);
+        let Restart { stored, latest: table, .. } = self.recovery.restart.as_ref()?;
+        let (table, incarnation) = (table.clone(), stored.table.incarnation);
         let running: Vec<NodeId> = self.directories.linked_in(&self.peers, incarnation);
         // Adopt the time of the members that kept running. If there are none, continue the time stored in the
         // directory.
         if running.is_empty() {
-            self.clock.resume(now, incarnation, home.ahead_ms, home.latest_ms);
+            self.clock.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
         } else if !self.clock.try_join(now, incarnation) {
             running.into_iter().for_each(|node| self.clock.request_time(&self.view, &mut self.peers, node));
             return None;
@@ -65,37 +65,37 @@ impl Node {
 
     /// Ends recovery, just before the cluster's first table is installed. If the cluster may lack writes that this
     /// node's directory has, returns the directory's incarnation and the reason.
-    pub(crate) fn has_entered(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
+    pub(crate) fn finish_recovery(&mut self, table: &Table) -> Option<(Incarnation, &'static str)> {
         let restart = self.recovery.finish();
         let is_alone = restart.as_ref().is_some_and(|restart| restart.is_alone);
         self.directories.update_own(&mut self.view, &mut self.peers, &mut self.controller, |_, store| {
             store.entry = if is_alone { Entry::Alone } else { Entry::Confirmed }
         });
         self.join_log(table.incarnation, table.level);
-        let home = restart?.home;
-        if home.is_copy {
+        let stored = restart?.stored;
+        if stored.is_copy {
             return None;
         }
         if self.directories.linked(&self.peers).any(|(_, other)| other.is_stale && !other.is_refused()) {
             let cause = "the cluster has continued with a directory that was set back, and may lack writes that this node has";
-            return Some((home.table.incarnation, cause));
+            return Some((stored.table.incarnation, cause));
         }
         // The founder of the new incarnation had every acknowledged write if it was in sync wherever this node was.
         let lacks_founder = |held: &Arc<Assignment>| {
             held.isr.iter().any(|node| self.directories.processes().contains(node))
                 && !table.carried_by.is_some_and(|founder| held.isr.contains(&founder))
         };
-        let is_agreed = table.incarnation == home.table.incarnation
+        let is_agreed = table.incarnation == stored.table.incarnation
             || table.incarnation == self.directories.promised()
             || table.carried_by == Some(self.view.me);
         let cause = "other nodes have continued the cluster without this one, and may lack writes that only it had accepted";
-        (!is_agreed && home.table.partitions.iter().any(lacks_founder))
-            .then_some((home.table.incarnation, cause))
+        (!is_agreed && stored.table.partitions.iter().any(lacks_founder))
+            .then_some((stored.table.incarnation, cause))
     }
 
     /// After recovery, finds the members at whose address another process answers. The driver reported them before this
     /// node was in the cluster, and doesn't report them again.
-    pub(crate) fn look_for_replaced(&mut self, now: Now) {
+    pub(crate) fn find_replaced_members(&mut self, now: Now) {
         if self.directories.own().is_none_or(|(own, _)| own.incarnation.0 == 0) {
             return;
         }

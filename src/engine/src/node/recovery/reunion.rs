@@ -7,16 +7,16 @@
 //!
 //! The node that starts the incarnation is its *founder*. A member that kept running is preferred, since it has its
 //! replicas in memory. Otherwise the node with the newest table is the founder. The founder first asks the returned
-//! nodes for consent ([`Message::ProposeIncarnation`]), as version 0.1.1 does. Each returned node writes that consent to its
-//! journal, and only starts or accepts higher incarnations afterwards.
+//! nodes for consent ([`Message::ProposeIncarnation`]), as version 0.1.1 does. Each returned node writes that consent
+//! to its journal, and only starts or accepts higher incarnations afterwards.
 
 use super::roll_call::RollCall;
-use super::{ASKING_US, Context, PATIENCE_US, Phase, Recovery, Restart};
+use super::{ANSWER_WAIT_US, Context, MISSING_AFTER_US, Phase, Recovery, Restart};
 use crate::lane::NodeView;
 use crate::message::Message;
 use crate::node::addresses::Addresses;
 use crate::node::directories::{Directories, Returned};
-use crate::node::loss::Remaining;
+use crate::node::loss::Survivors;
 use crate::node::{Node, Output};
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, Level, NodeId, TableVersion, VoterId};
@@ -30,9 +30,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// A consent is valid for this long after the founder asked for it.
-const AGREED_US: u64 = 1_000_000;
+const CONSENT_VALID_US: u64 = 1_000_000;
 /// A node that has consented waits this long for the founder, before it consents to another founder or becomes one.
-const BACKED_US: u64 = 5_000_000;
+const FOUNDER_WAIT_US: u64 = 5_000_000;
 /// How long forming the next incarnation may take before the node goes back to waiting.
 const FORMING_US: u64 = 5_000_000;
 
@@ -44,7 +44,7 @@ pub(super) struct Reunion {
     /// The nodes that have consented: when this node asked them, and the incarnation that it proposed.
     agreed: BTreeMap<NodeId, (u64, Incarnation)>,
     /// The founder that this node has consented to, and when.
-    backs: Option<(NodeId, u64)>,
+    founder: Option<(NodeId, u64)>,
 }
 
 /// Whether the cluster is small enough to have a single voter, which normally means at most two nodes.
@@ -59,7 +59,7 @@ fn is_small(table: &Table) -> bool {
 impl Recovery {
     /// Records that this node has allowed `founder` to start the next incarnation.
     fn consent_to(&mut self, founder: NodeId, now: Now) {
-        self.reunion.backs = Some((founder, now.mono_us));
+        self.reunion.founder = Some((founder, now.mono_us));
     }
 
     /// The table in this returning node's directory, if a member at `incarnation` and `version` lacks it. Always `None`
@@ -72,7 +72,7 @@ impl Recovery {
         incarnation: Incarnation,
         version: TableVersion,
     ) -> Option<Arc<Table>> {
-        let table = &self.restart.as_ref()?.home.table;
+        let table = &self.restart.as_ref()?.stored.table;
         let is_newer = (table.incarnation, table.version) > (incarnation, version);
         (table.incarnation.same_lineage(incarnation)
             && is_newer
@@ -99,7 +99,7 @@ impl Recovery {
         let has_agreed = |node: &NodeId| {
             let agreed = self.reunion.agreed.get(node);
             agreed.is_some_and(|&(asked_us, proposed)| {
-                proposed == incarnation && now.mono_us < asked_us + AGREED_US
+                proposed == incarnation && now.mono_us < asked_us + CONSENT_VALID_US
             })
         };
         if returned.iter().all(has_agreed) {
@@ -131,8 +131,8 @@ impl Recovery {
         directories: &Directories,
         addresses: &Addresses,
     ) -> Option<NodeId> {
-        let (node, agreed_us) = self.reunion.backs?;
-        (view.now.mono_us < agreed_us + BACKED_US && !directories.has_ended(peers, addresses, node))
+        let (node, agreed_us) = self.reunion.founder?;
+        (view.now.mono_us < agreed_us + FOUNDER_WAIT_US && !directories.has_ended(peers, addresses, node))
             .then_some(node)
     }
 }
@@ -145,7 +145,7 @@ impl Restart {
             .directories
             .returned_peers(cx.peers)
             .filter_map(|(node, _)| cx.directories.of(node)?.store.map(|it| (node, it)));
-        let (mut has_voter, mut lacks_log) = (self.home.is_sole_voter(), self.home.log.is_none());
+        let (mut has_voter, mut lacks_log) = (self.stored.is_sole_voter(), self.stored.log.is_none());
         for (node, store) in others {
             has_voter |= store.is_sole_voter;
             lacks_log |= store.voter == node.as_voter();
@@ -153,15 +153,16 @@ impl Restart {
         !has_voter && (lacks_log || !roll.lost.is_empty())
     }
 
-    /// Whether `other`, which has returned, comes before this node as a founder: it has the newer table, or the lower id.
+    /// Whether `other`, which has returned, comes before this node as a founder: it has the newer table, or the lower
+    /// id.
     fn comes_before(&self, cx: Context<'_>, other: NodeId, returned: &Returned) -> bool {
-        let Some(order) = self.home.compare(returned.incarnation) else { return false };
-        let order = order.then(returned.version.cmp(&self.home.table.version)).then(cx.view.me.cmp(&other));
+        let Some(order) = self.stored.compare(returned.incarnation) else { return false };
+        let order = order.then(returned.version.cmp(&self.stored.table.version)).then(cx.view.me.cmp(&other));
         order == Ordering::Greater
     }
 
     /// The address of a node that has returned and comes before this one as a founder.
-    pub(super) fn first_in_order(&self, cx: Context<'_>) -> Option<SocketAddr> {
+    pub(super) fn preferred_founder(&self, cx: Context<'_>) -> Option<SocketAddr> {
         let mut others = cx.directories.returned_peers(cx.peers);
         let (first, _) = others.find(|&(node, returned)| self.comes_before(cx, node, returned))?;
         cx.peers.get(first)?.quic
@@ -181,7 +182,7 @@ impl Node {
             _ if mutation.is(Mutant::ReturnAlone) && !roll.missing.is_empty() => true,
             true => roll.missing.is_empty() && is_small(table) && restart.lacks_voter(cx, roll),
             false if guesses && table.ever_three && roll.absent().count() == 1 => {
-                restart.has_lasted(now, PATIENCE_US)
+                restart.has_lasted(now, MISSING_AFTER_US)
             }
             // Members without directories may have been restarted and lost. They must be a minority, because a majority
             // could have admitted other members.
@@ -191,10 +192,10 @@ impl Node {
             }
         };
         let may_begin = is_complete
-            && !restart.home.is_copy
+            && !restart.stored.is_copy
             && restart.has_asked_all(cx, now, roll)
             && !restart.is_cluster_running(cx)
-            && restart.first_in_order(cx).is_none()
+            && restart.preferred_founder(cx).is_none()
             && self
                 .recovery
                 .accepted_founder(&self.view, &self.peers, &self.directories, &self.addresses)
@@ -209,15 +210,15 @@ impl Node {
         let returned = returned.map(|(node, _)| node).collect();
         let incarnation =
             self.recovery.collect_consents(&self.view, &mut self.peers, &self.directories, now, &returned)?;
-        self.found(now, incarnation, false)
+        self.found_incarnation(now, incarnation, false)
     }
 
-    /// Starts `incarnation` from the directory's table. If members `are_given_up`, writes no longer need replicas on
-    /// them.
-    fn found(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
-        let Restart { home, latest, .. } = self.recovery.restart.as_ref()?;
+    /// Starts `incarnation` from the directory's table. If `are_given_up` is true, writes no longer need replicas on
+    /// the missing members.
+    fn found_incarnation(&mut self, now: Now, incarnation: Incarnation, are_given_up: bool) -> Option<Phase> {
+        let Restart { stored, latest, .. } = self.recovery.restart.as_ref()?;
         let former = Table { ever_three: latest.ever_three && !are_given_up, ..(**latest).clone() };
-        self.clock.resume(now, incarnation, home.ahead_ms, home.latest_ms);
+        self.clock.resume(now, incarnation, stored.ahead_ms, stored.latest_ms);
         self.view.set_now(self.clock.cluster_now(now));
         self.joining.record_founding(&self.view, incarnation);
         self.join_log(incarnation, former.level);
@@ -235,26 +236,26 @@ impl Node {
         Some(Phase::Founding { until_us: now.mono_us + FORMING_US })
     }
 
-    /// An operator accepts that the missing members never return. Returns how many there are; `None` if this node is not
-    /// returning.
+    /// Handles an operator's decision to give up the missing members. Returns the number of those members, or `None` if
+    /// this node is not returning.
     pub(crate) fn continue_without_missing(&mut self) -> Option<Result<usize, AcceptLossError>> {
         let (now, restart) = (self.view.now, self.recovery.restart.as_ref()?);
         let cx = self.recovery_context();
         // A member that kept running has replicas in memory. That member must decide, so that those replicas are kept.
         let running =
-            self.directories.linked_members(&self.peers).find(|&(_, stated)| restart.home.is_in(stated));
+            self.directories.linked_members(&self.peers).find(|&(_, stated)| restart.stored.is_in(stated));
         let running = running.and_then(|(node, _)| self.peers.get(node)?.quic);
         let elects = self.directories.is_durable(&self.view, &self.peers, &restart.latest)
             && restart.has_voters(cx)
-            && (restart.phase == Phase::Voting && !restart.has_lasted(now, PATIENCE_US));
+            && (restart.phase == Phase::Voting && !restart.has_lasted(now, MISSING_AFTER_US));
         // Just after its start, this node may not have discovered the running members yet.
-        if !restart.has_lasted(now, ASKING_US)
+        if !restart.has_lasted(now, ANSWER_WAIT_US)
             || elects
             || !matches!(restart.phase, Phase::Waiting | Phase::Voting)
         {
             return Some(Err(AcceptLossError::TooEarly));
         }
-        if let Some(quic) = running.or_else(|| restart.first_in_order(cx)) {
+        if let Some(quic) = running.or_else(|| restart.preferred_founder(cx)) {
             return Some(Err(AcceptLossError::Another { resp: None, quic }));
         }
         let missing = restart.roll_call(cx, now).absent().count();
@@ -264,7 +265,7 @@ impl Node {
             .directories
             .latest_promised(self.recovery.former_incarnation(&self.view))
             .decided_by(self.view.me);
-        let phase = self.found(now, incarnation, missing > 0)?;
+        let phase = self.found_incarnation(now, incarnation, missing > 0)?;
         self.recovery.set_phase(phase);
         Some(Ok(missing))
     }
@@ -309,7 +310,7 @@ impl Node {
             self.queues.pull_table(node);
             return true;
         }
-        let Remaining { there, .. } = match self.remaining() {
+        let Survivors { reachable, .. } = match self.remaining() {
             Ok(remaining) => remaining,
             Err(refusal) => {
                 return matches!(refusal, AcceptLossError::Another { .. } | AcceptLossError::TooEarly);
@@ -321,14 +322,14 @@ impl Node {
             return true;
         };
         tracing::warn!(
-            %incarnation, members = there.len(), returned = returned.len(),
-            "too few members run to decide anything, and the others have returned with their data: continuing with these as a \
+            %incarnation, members = reachable.len(), returned = returned.len(),
+            "too few members run to form a quorum, and the others have returned with their data: continuing with these as a \
              new incarnation of the cluster"
         );
         self.takeover.begin_incarnation(
             &self.view,
             &mut self.queues,
-            (*table).clone().carried_on(incarnation, self.view.me, |node| there.contains(&node)),
+            (*table).clone().carried_on(incarnation, self.view.me, |node| reachable.contains(&node)),
         );
         true
     }
@@ -347,11 +348,11 @@ impl Node {
             // A new node's consent doesn't matter, but version 0.1.1 asks for it anyway.
             None => self.view.table.incarnation.0 == 0,
             Some(Restart { phase: Phase::Entering { .. } | Phase::Founding { .. }, .. }) => false,
-            Some(restart) if stated.0 != 0 => restart.home.is_in(stated),
+            Some(restart) if stated.0 != 0 => restart.stored.is_in(stated),
             Some(restart) => {
                 let comes_before = |returned: &Returned| restart.comes_before(cx, from, returned);
                 !restart.is_cluster_running(cx)
-                    && (restart.home.is_copy
+                    && (restart.stored.is_copy
                         || self.directories.of(from).is_some_and(|it| comes_before(&it.returned)))
             }
         };
@@ -359,7 +360,7 @@ impl Node {
             || self
                 .recovery
                 .accepted_founder(&self.view, &self.peers, &self.directories, &self.addresses)
-                .is_some_and(|backed| backed != from)
+                .is_some_and(|founder| founder != from)
         {
             return false;
         }

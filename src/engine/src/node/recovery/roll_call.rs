@@ -24,10 +24,10 @@ pub(super) struct RollCall {
     pub missing: Vec<NodeId>,
     /// Live members whose directory was emptied or set back, or that had none and were restarted.
     pub lost: Vec<NodeId>,
-    /// How many of the lost ones were replaced by a process without a directory.
+    /// How many of the lost members were replaced by a process without a directory.
     pub without_directory: usize,
     /// How many members that were down have not answered.
-    pub unheard: usize,
+    pub silent_down: usize,
 }
 
 impl RollCall {
@@ -52,7 +52,7 @@ fn had_address(process: &Process, directories: &Directories, table: &Table, memb
 }
 
 impl Restart {
-    /// Finds out which members of the directory's table are there.
+    /// Determines which members of the directory's table are present.
     pub(super) fn roll_call(&self, cx: Context<'_>, now: Now) -> RollCall {
         let table = &self.latest;
         let is_own = |member: &Member| {
@@ -71,7 +71,7 @@ impl Restart {
                     roll.without_directory += usize::from(!has_directory);
                 }
                 (Attendance::Unknown, true) => roll.missing.push(member.node),
-                (Attendance::Unknown, false) => roll.unheard += 1,
+                (Attendance::Unknown, false) => roll.silent_down += 1,
                 (Attendance::Lost { .. }, false) => {}
             }
         }
@@ -94,7 +94,7 @@ impl Restart {
         let newcomers = cx.peers.iter().filter(|&(node, _)| cx.directories.is_checked_by(cx.peers, node));
         for (node, peer) in newcomers {
             let is_at_address = peer.quic == Some(member.quic);
-            let is_out = peer.stated.is_some_and(|stated| stated.0 == 0 || self.home.is_in(stated));
+            let is_out = peer.stated.is_some_and(|stated| stated.0 == 0 || self.stored.is_in(stated));
             let has_stayed = |us: u64| now.mono_us >= peer.linked_us + us;
             let Some(other) = cx.directories.of(node) else {
                 if is_at_address && is_out && (!table.has_store(member.node) || has_stayed(DISPLACED_US)) {

@@ -13,21 +13,21 @@ use std::sync::Arc;
 /// The contents of the Raft log in a data directory.
 #[derive(Clone, Debug, Default)]
 pub struct StoredLog {
-    /// The voter id that it belongs to.
+    /// The voter id that the log belongs to.
     pub voter: VoterId,
-    /// The incarnation of its group; 0 if the node was in none.
+    /// The incarnation of the log's Raft group; 0 if the node was in no group.
     pub incarnation: Incarnation,
-    /// The partition table after all its entries, whether they are committed or not.
+    /// The partition table that results from all entries of the log, whether they are committed or not.
     pub table: Option<Arc<Table>>,
-    /// The voters after all its entries.
+    /// The voters that result from all entries of the log.
     pub voters: Voters<VoterId>,
-    /// How many changes it has synced.
+    /// The number of changes that the log has synced.
     pub writes: u64,
 }
 
 /// What the data directory records about the node's cluster.
 #[derive(Debug)]
-pub struct Home {
+pub struct StoredCluster {
     /// The newest partition table in the journal or the Raft log.
     pub table: Arc<Table>,
     /// The Raft log, if the node may use it.
@@ -50,7 +50,7 @@ pub struct Home {
     pub met: BTreeSet<NodeId>,
 }
 
-impl Home {
+impl StoredCluster {
     /// Whether the Raft log makes this node the only voter.
     pub(super) fn is_sole_voter(&self) -> bool {
         self.log.as_ref().is_some_and(|log| {
@@ -91,12 +91,12 @@ fn bounded(mut processes: Vec<NodeId>, table: Option<&Table>) -> Vec<NodeId> {
 
 impl Node {
     /// Starts recovery from a data directory that holds a cluster. `processes` are the directory's earlier processes.
-    pub(crate) fn returns(&mut self, home: Home, mut processes: Vec<NodeId>) {
-        let (table, quic) = (home.table.clone(), self.process.member().quic);
-        if home.is_copy {
+    pub(crate) fn start_recovery(&mut self, stored: StoredCluster, mut processes: Vec<NodeId>) {
+        let (table, quic) = (stored.table.clone(), self.process.member().quic);
+        if stored.is_copy {
             tracing::warn!(
-                "the data directory is a copy: the cluster may have later data, so this one counts only as far as it equals \
-                 that of other nodes. If it was moved on purpose, and the original is gone, start with --data-moved"
+                "the data directory is a copy: the cluster may have later data, so its entries are only reused where \
+                 they match those of other nodes. If it was moved on purpose, and the original is gone, start with --data-moved"
             );
             processes.clear();
         }
@@ -106,35 +106,35 @@ impl Node {
         if had_other_address {
             displace(&self.view, &mut self.controller, quic, &processes, &table);
         }
-        if let Some(log) = &home.log {
+        if let Some(log) = &stored.log {
             self.voting.set_voter(log.voter);
         }
         let returned = Returned {
             incarnation: table.incarnation,
             version: table.version,
-            is_whole: home.standing.is_whole,
+            is_whole: stored.standing.is_whole,
             processes,
-            was_moved: home.is_moved,
+            was_moved: stored.is_moved,
             had_other_address,
-            promised: home.promised,
+            promised: stored.promised,
         };
         let store = Store {
             voter: self.voting.voter(),
-            former: home.voter.filter(|_| home.log.is_none()),
-            standing: home.standing,
+            former: stored.voter.filter(|_| stored.log.is_none()),
+            standing: stored.standing,
             level: table.level,
-            is_sole_voter: home.is_sole_voter(),
-            is_moved: home.is_moved,
+            is_sole_voter: stored.is_sole_voter(),
+            is_moved: stored.is_moved,
             entry: Entry::Waiting,
         };
         let now = self.view.now;
-        self.recovery.begin(now, home);
+        self.recovery.begin(now, stored);
         self.directories.set_own(&mut self.view, &mut self.peers, &mut self.controller, returned, store);
         self.tick_recovery(now);
     }
 
     /// Starts with a data directory that holds no cluster. `processes` are the directory's earlier processes.
-    pub(crate) fn begins_directory(&mut self, processes: Vec<NodeId>, standing: Standing) {
+    pub(crate) fn start_without_cluster(&mut self, processes: Vec<NodeId>, standing: Standing) {
         let returned =
             Returned { is_whole: true, processes: bounded(processes, None), ..Returned::default() };
         let store = Store {
