@@ -2,8 +2,8 @@
 //! is the primary of, and learns the other figures from its peers.
 
 use super::Engine;
+use super::database_limits::PrimaryDatabase;
 use crate::message::DatabaseLoad;
-use crate::node::PrimaryDatabase;
 use ringdove_core::database::{DATABASES, Spread};
 use ringdove_core::ids::{MapId, NodeId};
 use ringdove_store::{Arena, Shard};

@@ -4,9 +4,9 @@
 //! Such a database must fit on each node that has a replica, and on a spare node that would take over if one of them is
 //! lost.
 
-use super::view::SharedView;
 use crate::lane::NodeView;
 use crate::message::{DatabaseLoad, Load, Message};
+use crate::node::SharedView;
 use crate::peers::Peers;
 use ringdove_core::ids::{MapId, NodeId, PartitionId};
 use ringdove_store::Eviction;
