@@ -17,7 +17,7 @@ use ringdove_core::ids::{Epoch, Incarnation, MapId, NodeId, PartitionId, Slot};
 use ringdove_core::outcome::RequestId;
 use ringdove_core::pubsub::{Kind, Publication};
 use ringdove_core::resp::{
-    CommonArgs, Decoded, Decoder, DecoderLimits, Front, Proto, Reply, ReplyLimits, Trust,
+    CommandPrefix, CommonArgs, Decoded, Decoder, DecoderLimits, Proto, Reply, ReplyLimits, Trust,
 };
 use ringdove_core::table::{ClusterSettings, Member, Survival, Table, TableChange};
 use ringdove_core::time::Now;
@@ -39,7 +39,7 @@ const LIMITS: DecoderLimits =
 /// Checks that the RESP decoder finds the same commands however the input is split into chunks.
 pub fn resp(input: &[u8]) {
     pipeline(input);
-    for trust in [Trust::Authenticated, Trust::Stranger] {
+    for trust in [Trust::Authenticated, Trust::Unauthenticated] {
         let whole = commands(input, trust, input.len().max(1));
         for cut in [1, 2, 7] {
             assert_eq!(commands(input, trust, cut), whole, "cut every {cut} bytes");
@@ -55,7 +55,8 @@ fn commands(input: &[u8], trust: Trust, piece: usize) -> (Vec<Vec<Vec<u8>>>, Opt
         buffer.extend_from_slice(piece);
         loop {
             let is_trusted = trust == Trust::Authenticated;
-            let common = is_trusted.then(|| common(&mut decoder, &buffer, &mut Front::none())).flatten();
+            let common =
+                is_trusted.then(|| common(&mut decoder, &buffer, &mut CommandPrefix::none())).flatten();
             let owned =
                 common.map(|(args, consumed)| (args.iter().map(|arg| arg.to_vec()).collect(), consumed));
             if let Some((args, consumed)) = owned {
@@ -84,7 +85,7 @@ fn commands(input: &[u8], trust: Trust, piece: usize) -> (Vec<Vec<Vec<u8>>>, Opt
 fn common<'a>(
     decoder: &mut Decoder,
     buffer: &'a [u8],
-    front: &mut Front<'a>,
+    front: &mut CommandPrefix<'a>,
 ) -> Option<(CommonArgs<'a>, usize)> {
     let mut args = CommonArgs::new();
     let consumed = decoder.decode_common(buffer, front, &mut args)?;
@@ -97,7 +98,8 @@ fn common<'a>(
 /// Decodes consecutive commands on the fast path. When the decoder reports a repeat of the previous command,
 /// the name and the number of arguments must match.
 fn pipeline(mut input: &[u8]) {
-    let (mut decoder, mut front, mut before) = (Decoder::new(LIMITS), Front::none(), CommonArgs::new());
+    let (mut decoder, mut front, mut before) =
+        (Decoder::new(LIMITS), CommandPrefix::none(), CommonArgs::new());
     while let Some((args, consumed)) = common(&mut decoder, input, &mut front) {
         if front.is_same() {
             assert_eq!((before.len(), before[0]), (args.len(), args[0]));
@@ -184,7 +186,7 @@ pub fn client_wire(input: &[u8]) {
     let mut rest = input;
     while let Ok(Some((found, taken))) = frame::split(rest, 64 << 10) {
         assert!(0 < taken && taken <= rest.len());
-        let _ = found.outlook();
+        let _ = found.peek_key();
         let _ = found.to_node();
         let _ = found.from_node();
         rest = &rest[taken..];
@@ -200,10 +202,10 @@ pub fn control(input: &[u8]) {
     if let Ok(hello) = Hello::decode(input) {
         assert_eq!(Hello::decode(&hello.encode()[2..]), Ok(hello));
     }
-    std::hint::black_box(EncodedOp(input).first_key(&DatabaseMaps::UNMOVED).map(|key| key.hash));
-    if let Some(opened) = EncodedOp(input).open(&DatabaseMaps::UNMOVED) {
-        let again = OwnedOp::new(&opened.as_op(), &DatabaseMaps::UNMOVED);
-        assert!(again.encoded().open(&DatabaseMaps::UNMOVED).is_some());
+    std::hint::black_box(EncodedOp(input).first_key(&DatabaseMaps::UNSWAPPED).map(|key| key.hash));
+    if let Some(opened) = EncodedOp(input).open(&DatabaseMaps::UNSWAPPED) {
+        let again = OwnedOp::new(&opened.as_op(), &DatabaseMaps::UNSWAPPED);
+        assert!(again.encoded().open(&DatabaseMaps::UNSWAPPED).is_some());
         assert_eq!(again.encoded().partition(), opened.as_op().partition);
     }
     let limits = DedupLimits { clients_max: 4, bytes_max: 1_000, ..DedupLimits::default() };

@@ -13,7 +13,7 @@ mod rig;
 use lone_node::{Node, append, connect};
 use rig::{Failure, median, results};
 use ringdove_commands::session::{Connection, Host};
-use ringdove_core::resp::{CommonArgs, Decoder, DecoderLimits, Front};
+use ringdove_core::resp::{CommandPrefix, CommonArgs, Decoder, DecoderLimits};
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
@@ -73,7 +73,7 @@ fn drive(connection: &mut Connection, host: &mut impl Host, batch: &[u8]) {
 }
 
 fn decode(decoder: &mut Decoder, batch: &[u8]) {
-    let (mut at, mut front) = (0, Front::none());
+    let (mut at, mut front) = (0, CommandPrefix::none());
     while at < batch.len() {
         let mut args = CommonArgs::new();
         let Some(consumed) = decoder.decode_common(&batch[at..], &mut front, &mut args) else { break };

@@ -60,7 +60,7 @@ impl Node {
             entropy: self.hlc.last().0,
             token: FencingToken::default(),
             maps: &NO_MAPS,
-            places: &DatabaseMaps::UNMOVED,
+            places: &DatabaseMaps::UNSWAPPED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };

@@ -355,7 +355,7 @@ fn operation() -> Vec<u8> {
             &args,
         )
     };
-    OwnedOp::new(&op, &DatabaseMaps::UNMOVED).encoded().0.to_vec()
+    OwnedOp::new(&op, &DatabaseMaps::UNSWAPPED).encoded().0.to_vec()
 }
 
 /// Returns an encoded deduplication update, and an encoded deduplication table that contains the update.

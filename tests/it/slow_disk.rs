@@ -111,8 +111,9 @@ fn others_do_not_wait_for_a_slow_disk_and_replace_a_broken_one() {
     assert!(!nodes[2].wait(DEADLINE).success() && said.contains("check the disk"), "{said}");
     // After a failed sync, the last writes may be missing, so the directory must be treated as after a
     // reboot.
-    let past = Directory::open(&root.path().join("2")).expect("a data directory").past().clone();
-    assert!(!past.is_same_boot && !past.is_copy, "{past:?}");
+    let previous_use =
+        Directory::open(&root.path().join("2")).expect("a data directory").previous_use().clone();
+    assert!(!previous_use.is_same_boot && !previous_use.is_copy, "{previous_use:?}");
     eventually("the others have taken over", DEADLINE, || write(&mut client, key));
     fs::write(&disk, "0").expect("it is written");
     nodes[2] = start(&nodes, 2);

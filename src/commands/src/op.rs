@@ -37,7 +37,7 @@ pub struct Op<'a> {
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
     /// Large arguments and reply values, which are passed without copying.
-    pub long: Option<&'a LargeArgs>,
+    pub large: Option<&'a LargeArgs>,
 }
 
 /// Holds the large arguments of an operation, and at most one large value of its reply, so that they need not be
@@ -109,8 +109,8 @@ impl<'a> Op<'a> {
         proto: Proto,
         args: &'a [&'a [u8]],
     ) -> Op<'a> {
-        let (exactly_once, may_have_run, key_hash, long) = (None, false, None, None);
-        Op { spec, partition, map, proto, exactly_once, may_have_run, key_hash, args, long }
+        let (exactly_once, may_have_run, key_hash, large) = (None, false, None, None);
+        Op { spec, partition, map, proto, exactly_once, may_have_run, key_hash, args, large }
     }
 
     /// How long the operation may block, in microseconds; 0 if its command is not a blocking command.

@@ -38,13 +38,13 @@ pub struct DatabaseMaps([u8; DATABASES as usize]);
 
 impl Default for DatabaseMaps {
     fn default() -> DatabaseMaps {
-        DatabaseMaps::UNMOVED
+        DatabaseMaps::UNSWAPPED
     }
 }
 
 impl DatabaseMaps {
     /// The initial assignment, in which no databases are swapped.
-    pub const UNMOVED: DatabaseMaps = DatabaseMaps([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
+    pub const UNSWAPPED: DatabaseMaps = DatabaseMaps([0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15]);
 
     /// The map that currently stores a database.
     pub fn map_of(&self, number: u16) -> MapId {

@@ -122,7 +122,7 @@ pub struct Event {
 
 /// An event in the form in which nodes send it to each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Told<'a> {
+pub struct WireEvent<'a> {
     /// The kinds of channels to publish it on.
     pub classes: Classes,
     /// The number of the database.
@@ -136,13 +136,13 @@ pub struct Told<'a> {
 impl Event {
     /// Converts the event for sending, with `classes` as the enabled classes. Returns `None` if the event's map is not
     /// a database.
-    pub fn told(&self, classes: Classes, places: &DatabaseMaps) -> Option<Told<'_>> {
+    pub fn told(&self, classes: Classes, places: &DatabaseMaps) -> Option<WireEvent<'_>> {
         let database = places.number_of(self.map)? as u8;
-        Some(Told { classes, database, name: self.name.as_bytes(), key: &self.key })
+        Some(WireEvent { classes, database, name: self.name.as_bytes(), key: &self.key })
     }
 }
 
-impl<'a> Told<'a> {
+impl<'a> WireEvent<'a> {
     /// Appends the event to a message: `classes u16, database u8, name_len u8, key_len u32`, name, key.
     pub fn encode(&self, out: &mut Vec<u8>) {
         out.extend_from_slice(&self.classes.0.to_le_bytes());
@@ -153,12 +153,12 @@ impl<'a> Told<'a> {
     }
 
     /// Decodes an event from the front of `input`, and advances `input`. Returns `None` if there is no complete event.
-    pub fn decode(input: &mut &'a [u8]) -> Option<Told<'a>> {
+    pub fn decode(input: &mut &'a [u8]) -> Option<WireEvent<'a>> {
         let (&[low, high, database, name_len, ref key_len @ ..], rest) = input.split_first_chunk::<8>()?;
         let (name, rest) = rest.split_at_checked(usize::from(name_len))?;
         let (key, rest) = rest.split_at_checked(u32::from_le_bytes(*key_len) as usize)?;
         *input = rest;
-        Some(Told { classes: Classes(u16::from_le_bytes([low, high])), database, name, key })
+        Some(WireEvent { classes: Classes(u16::from_le_bytes([low, high])), database, name, key })
     }
 }
 
@@ -270,14 +270,14 @@ mod tests {
     #[test]
     fn events_are_read_as_they_were_written() {
         let event = Event { map: MapId::of_database(3), name: "set", key: b"key"[..].into() };
-        let told = event.told(Classes::KEYSPACE, &DatabaseMaps::UNMOVED).expect("a database");
+        let told = event.told(Classes::KEYSPACE, &DatabaseMaps::UNSWAPPED).expect("a database");
         let mut bytes = Vec::new();
         (0..2).for_each(|_| told.encode(&mut bytes));
         let mut rest = &bytes[..];
-        assert_eq!([Told::decode(&mut rest), Told::decode(&mut rest)], [Some(told); 2]);
+        assert_eq!([WireEvent::decode(&mut rest), WireEvent::decode(&mut rest)], [Some(told); 2]);
         assert!(rest.is_empty());
-        assert!((0..14).all(|end| Told::decode(&mut &bytes[..end]).is_none()));
-        assert_eq!(Event { map: MapId(1), ..event }.told(Classes::KEYSPACE, &DatabaseMaps::UNMOVED), None);
+        assert!((0..14).all(|end| WireEvent::decode(&mut &bytes[..end]).is_none()));
+        assert_eq!(Event { map: MapId(1), ..event }.told(Classes::KEYSPACE, &DatabaseMaps::UNSWAPPED), None);
     }
 
     #[test]

@@ -473,7 +473,7 @@ impl Table {
     }
 
     /// Whether a map of this name exists or may be added.
-    pub fn takes_map(&self, name: &str) -> bool {
+    pub fn accepts_map(&self, name: &str) -> bool {
         let fits = (1..=NAME_BYTES_MAX).contains(&name.len()) && self.maps.len() < MAP_COUNT_MAX;
         fits || self.map_id(name).is_some()
     }
@@ -514,7 +514,7 @@ impl Table {
     }
 
     /// Whether the cluster needs a majority of its members to continue after failures.
-    pub fn goes_by_majority(&self) -> bool {
+    pub fn requires_majority(&self) -> bool {
         match self.settings.survival {
             Survival::Auto => self.ever_three,
             Survival::Majority => true,
@@ -528,7 +528,7 @@ impl Table {
     /// `Down` members count in clusters that need a majority to continue; the survivor of a small cluster continues
     /// alone. `Leaving` members don't count.
     pub fn replicas_needed(&self) -> usize {
-        let by_majority = self.goes_by_majority();
+        let by_majority = self.requires_majority();
         let counts = |member: &&Member| match member.status {
             MemberStatus::Up => true,
             MemberStatus::Leaving => false,

@@ -76,7 +76,7 @@ pub struct EngineConfig {
 impl EngineConfig {
     /// Maximum bytes of records in one message: one part of an operation, and the record that filled it.
     pub fn records_bytes_max(&self) -> usize {
-        self.group_bytes_max + record::TOGETHER_BYTES_MAX
+        self.group_bytes_max + record::OPERATION_RECORDS_BYTES_MAX
     }
 }
 
@@ -91,7 +91,7 @@ impl Default for EngineConfig {
             minority_timeout_us: 500_000,
             tail_bytes_max: 64 << 20,
             group_bytes_max: 256 << 10,
-            together_bytes_max: record::TOGETHER_BYTES_MAX,
+            together_bytes_max: record::OPERATION_RECORDS_BYTES_MAX,
             resend_us: 400_000,
             lag_us_max: 4_000_000,
             unlinked_us_max: 1_000_000,

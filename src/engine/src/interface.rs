@@ -159,7 +159,8 @@ impl Engine {
         if view.take_changed() {
             self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.view.learn(view));
         }
-        let (changes, leader, epochs_version) = (peers.take_news(), peers.leader, peers.epochs_version());
+        let (changes, leader, epochs_version) =
+            (peers.take_changed_views(), peers.leader, peers.epochs_version());
         for lane in self.lanes.lanes_mut() {
             let known = &mut lane.state.peers;
             changes.iter().for_each(|&(node, peer_view)| known.tell(node, peer_view));
@@ -197,7 +198,7 @@ impl Engine {
         let (is_prompt, turn) = (view.config.lane_lag_us_max == 0, view.now.mono_us >> 9);
         for (number, lane) in (0..).zip(self.lanes.lanes_mut()) {
             let is_busy = !is_prompt && (turn + number) % 4 == 0;
-            if lane.state.outbox.has_mail() && !is_busy {
+            if lane.state.outbox.has_output() && !is_busy {
                 self.node.collect(&mut lane.state.outbox);
             }
         }
@@ -250,7 +251,7 @@ impl Engine {
         self.collect_all();
         self.node.link_down(now, peer);
         for lane in self.lanes().lanes_mut() {
-            lane.each(|partition, state| partition.look_for_links(state));
+            lane.each(|partition, state| partition.check_links(state));
         }
         self.node.router.drop_held(peer);
         self.unblock(&|reply_to| matches!(reply_to, ReplyTo::Node(node, _) if node == peer));

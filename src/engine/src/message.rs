@@ -10,7 +10,7 @@
 mod bounds;
 
 use crate::controller::{Order, Report, Sealed};
-use crate::node::directories::{Returned, StoreNews};
+use crate::node::directories::{DirectoryMessage, Returned};
 use ringdove_core::ids::{Epoch, Incarnation, Level, NodeId, PartitionId, Sequence, TableVersion, Version};
 use ringdove_core::outcome::Unavailable;
 use ringdove_core::table::{Assignment, Member, Table};
@@ -317,7 +317,7 @@ pub enum Message<'a> {
         id: u64,
     },
     /// Information about the data directory of the sender or of the receiver. From level 4 on.
-    Store(StoreNews),
+    Store(DirectoryMessage),
     /// Whether the sender's disk is full. If so, primaries refuse writes that the sender would have to store. A node
     /// repeats this message while its disk stays full.
     DiskFull(bool),

@@ -169,7 +169,7 @@ impl Node {
     /// Collects the output of a lane, except for replies to local clients.
     pub(crate) fn collect(&mut self, outbox: &mut Outbox) {
         let peers = &mut self.peers;
-        let mut work = outbox.collect(|node, to| peers.take_mail(node, to));
+        let mut work = outbox.collect(|node, to| peers.take_output(node, to));
         self.queues.append(&mut work);
         if !work.events.is_empty() {
             self.notify(&work.events);
@@ -186,13 +186,13 @@ impl Node {
                 }
                 MembershipOutput::Up(node, addr) => {
                     tracing::debug!(%node, %addr, "gossip: node is up");
-                    self.controller.member_heard(now, node, true);
+                    self.controller.set_gossip_status(now, node, true);
                     self.addresses.maintain_if_unknown(&mut self.queues, node, addr);
                 }
                 MembershipOutput::Suspect(node) => tracing::debug!(%node, "gossip: node is suspect"),
                 MembershipOutput::Down(node) => {
                     tracing::info!(%node, name = self.view.table.name_of(node), "gossip: node is down");
-                    self.controller.member_heard(now, node, false);
+                    self.controller.set_gossip_status(now, node, false);
                     if !self.view.table.members.contains_key(&node) {
                         self.addresses.forget(&mut self.queues, node);
                     }

@@ -5,7 +5,7 @@
 //! there are [`PeerConfig::batch_bytes`] of them.
 //!
 //! Urgent messages are never resent, so the bytes in flight must not exceed what a link can buffer. See
-//! [`Peer::has_room`].
+//! [`Peer::has_capacity`].
 
 mod backlog;
 pub mod builds;
@@ -114,7 +114,7 @@ pub struct Peer {
     /// The incarnation in the peer's latest frame on this link. It is 0 if the peer belongs to no cluster.
     pub stated: Option<Incarnation>,
     /// Since when the peer's frames have named a different cluster than this node's, or no cluster.
-    pub astray_us: Option<u64>,
+    pub foreign_since_us: Option<u64>,
     /// Smoothed time between a batch and its ack, in microseconds; 0 is unknown.
     pub rtt_us: u64,
     urgent: Vec<u8>,
@@ -199,7 +199,7 @@ const RECORD_BYTES_MAX: usize = 64 << 20;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Arrival {
     /// The operation may run.
-    Welcome,
+    Runnable,
     /// The operation must wait, because too many replies to its sender are in flight.
     Throttled,
     /// The operation must not run, because it is a duplicate or is too old to rule that out.
@@ -285,10 +285,10 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.linked)
     }
 
-    /// Whether the bytes in flight to `node` are [below the limit](Peer::has_room), so that another operation may
+    /// Whether the bytes in flight to `node` are [below the limit](Peer::has_capacity), so that another operation may
     /// run for it.
-    pub fn has_room(&self, node: NodeId) -> bool {
-        self.peers.get(&node).is_none_or(Peer::has_room)
+    pub fn has_capacity(&self, node: NodeId) -> bool {
+        self.peers.get(&node).is_none_or(Peer::has_capacity)
     }
 
     /// The newest level that both `node` and this node support.
@@ -308,7 +308,7 @@ impl Peers {
         let peer = self.peers.entry(node).or_default();
         peer.clear();
         peer.linked = true;
-        (peer.stated, peer.astray_us) = (None, None);
+        (peer.stated, peer.foreign_since_us) = (None, None);
         peer.linked_us = now_us;
         peer.heard_us = now_us;
         peer.batch_sent_us = 0;
@@ -342,13 +342,13 @@ impl Peers {
         let peer = self.peers.entry(node).or_default();
         match peer.forwards.note(number) {
             false => Arrival::Again,
-            true if peer.has_room() => Arrival::Welcome,
+            true if peer.has_capacity() => Arrival::Runnable,
             true => Arrival::Throttled,
         }
     }
 
     /// Records the databases of which `node` is a primary.
-    pub fn told_databases(&mut self, node: NodeId, mut databases: Vec<DatabaseLoad>) {
+    pub fn set_databases(&mut self, node: NodeId, mut databases: Vec<DatabaseLoad>) {
         databases.truncate(usize::from(DATABASES));
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.databases = databases;
@@ -375,7 +375,7 @@ impl Peers {
         let is_ours = incarnation.same_lineage(self.incarnation);
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.stated = Some(incarnation);
-            peer.astray_us = if is_ours { None } else { peer.astray_us.or(Some(now_us)) };
+            peer.foreign_since_us = if is_ours { None } else { peer.foreign_since_us.or(Some(now_us)) };
         }
     }
 
@@ -410,7 +410,7 @@ impl Peers {
     /// message reports the gap.
     pub fn send_events(&mut self, node: NodeId, number: u64, events: &[u8]) {
         let Some(peer) = self.peers.get_mut(&node) else { return };
-        if !peer.has_room() {
+        if !peer.has_capacity() {
             peer.misses_events = true;
             return;
         }
@@ -427,7 +427,7 @@ impl Peers {
 
     /// Moves a lane's output for `node` into the send queues, or drops the output if the link is down. Returns
     /// false if the peer is unknown.
-    pub fn take_mail(&mut self, node: NodeId, to: &mut ToPeer) -> bool {
+    pub fn take_output(&mut self, node: NodeId, to: &mut ToPeer) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         peer.held_back = peer.held_back.saturating_add_signed(std::mem::take(&mut to.held_back));
         if std::mem::take(&mut to.sends_heartbeat_now) {
@@ -462,7 +462,7 @@ impl Peers {
     }
 
     /// Takes the changed peer views, to be passed to the lanes. The view is `None` for a peer that was removed.
-    pub fn take_news(&mut self) -> SmallVec<[(NodeId, Option<PeerView>); 4]> {
+    pub fn take_changed_views(&mut self) -> SmallVec<[(NodeId, Option<PeerView>); 4]> {
         let peer_view = |node: NodeId| (node, self.peers.get(&node).map(Peer::peer_view));
         self.changed.drain(..).map(peer_view).collect()
     }
@@ -498,7 +498,7 @@ impl Peers {
     }
 
     /// Whether records, acknowledgements or replies are queued for the next frame to `node`.
-    pub fn has_mail_for(&self, node: NodeId) -> bool {
+    pub fn has_output_for(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_some_and(|peer| !peer.urgent.is_empty() || !peer.records.is_empty())
     }
 
@@ -618,7 +618,7 @@ impl Peers {
     }
 
     /// Whether `node` may be sent the whole partition table now, which is allowed once per `TABLE_SEND_INTERVAL_US`.
-    pub fn may_tell_table(&mut self, node: NodeId, now_us: u64) -> bool {
+    pub fn may_send_table(&mut self, node: NodeId, now_us: u64) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         let due = peer.table_sent_us.is_none_or(|told_us| now_us >= told_us + TABLE_SEND_INTERVAL_US);
         if due {
@@ -677,7 +677,7 @@ impl Peers {
         self.epochs_version = TableVersion(0);
         for peer in self.peers.values_mut() {
             peer.clear();
-            peer.astray_us = None;
+            peer.foreign_since_us = None;
             peer.table_version = TableVersion(0);
             // The epochs of the new incarnation may be lower, and never reach those that were promised.
             peer.sealed.clear();
@@ -750,7 +750,7 @@ impl Peer {
 
     /// Whether the bytes in flight are below the limit, so that more operations may be sent to this peer or run for it.
     #[inline]
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         self.urgent.len() + self.backlog.bytes() + self.held_back < URGENT_BYTES_MAX
     }
 
@@ -800,7 +800,7 @@ mod tests {
             outbox.encode_records(&records);
             outbox.send_records(node, Mark { partition, epoch, sequence, attempt: 0, fence: 0 });
         }
-        outbox.collect(|node, to| peers.take_mail(node, to));
+        outbox.collect(|node, to| peers.take_output(node, to));
         let mut sent = Vec::new();
         for flush in 0..3 {
             peers.flush(flush);

@@ -162,7 +162,7 @@ impl Fleet {
             let phase_us = fleet.random.below(TICK_US);
             fleet.after(phase_us, Event::Tick(node));
             fleet.controller.link(now, node, true);
-            fleet.controller.member_heard(now, node, true);
+            fleet.controller.set_gossip_status(now, node, true);
             fleet.controller.join(now, about);
         }
         fleet.drain_controller();
@@ -212,7 +212,7 @@ impl Fleet {
                     }
                     if node == LEADER {
                         let now = self.now();
-                        self.controller.member_heard(now, other, alive);
+                        self.controller.set_gossip_status(now, other, alive);
                         self.drain_controller();
                     }
                 }

@@ -297,5 +297,5 @@ fn misdirected(table: &Table, random: &mut Random) -> OwnedOp {
     let partition = PartitionId(if count == 1 { 1 } else { (at.0 + 1) % count });
     let op =
         Op::new(command::lookup(b"set").expect("SET is a command"), partition, MapId(0), Proto::Resp2, &args);
-    OwnedOp::new(&op, &DatabaseMaps::UNMOVED)
+    OwnedOp::new(&op, &DatabaseMaps::UNSWAPPED)
 }

@@ -40,12 +40,12 @@ pub fn whole(cluster: &Cluster) -> bool {
     crate::checks::unsettled(cluster, &[]).is_none()
 }
 
-/// Builds the operation for a command, routed by its first key. `long` holds the large values of the command and its
+/// Builds the operation for a command, routed by its first key. `large` holds the large values of the command and its
 /// reply, so that they need not be copied.
-pub fn op_of<'a>(engine: &Engine, args: &'a [&'a [u8]], long: Option<&'a LargeArgs>) -> Op<'a> {
+pub fn op_of<'a>(engine: &Engine, args: &'a [&'a [u8]], large: Option<&'a LargeArgs>) -> Op<'a> {
     let spec = command::resolve(args).expect("a command");
     let partition = engine.table().partition_of(Slot::of(args.get(1).copied().unwrap_or_default()));
-    Op { long, ..Op::new(spec, partition, MapId(0), Proto::Resp2, args) }
+    Op { large, ..Op::new(spec, partition, MapId(0), Proto::Resp2, args) }
 }
 
 /// Submits a command at a node, with `number` as its request id. Returns the reply if it came at once.
@@ -59,11 +59,11 @@ pub fn submit_large(
     node: NodeId,
     number: u64,
     args: &[&[u8]],
-    long: Option<&LargeArgs>,
+    large: Option<&LargeArgs>,
 ) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let submitted = cluster.input(node, |engine, now| {
-        let op = op_of(engine, args, long);
+        let op = op_of(engine, args, large);
         Some(engine.submit(now, RequestId { sink: 1, number }, &op, &mut out))
     });
     submitted.and_then(Submitted::outcome).map(|_| out)

@@ -134,9 +134,9 @@ enum LargeBody {
 
 impl Large {
     fn new(view: &EntryView<'_>, value_hash: u64) -> Large {
-        let value = match (view.value.elements, view.value.long) {
+        let value = match (view.value.elements, view.value.large) {
             (Some(elements), _) => LargeBody::Elements(Box::new(elements.clone())),
-            (_, Some(long)) => LargeBody::Bytes(long.clone()),
+            (_, Some(large)) => LargeBody::Bytes(large.clone()),
             _ => LargeBody::Bytes(LargeValue::copied(view.value.bytes, value_hash)),
         };
         Large { head: view.large_head(value_hash), value }
@@ -149,7 +149,7 @@ impl Large {
     /// The memory that the entry uses, in bytes: its allocations and its slot in the page.
     fn size(&self) -> u64 {
         let value = match &self.value {
-            LargeBody::Bytes(long) => heap_bytes(long.bytes().len()),
+            LargeBody::Bytes(large) => heap_bytes(large.bytes().len()),
             LargeBody::Elements(elements) => elements.bytes(),
         };
         heap_bytes(self.head.len()) + value + size_of::<Option<Large>>() as u64
@@ -297,7 +297,7 @@ impl Arena {
     }
 
     /// Restarts the idle timeouts: every entry counts as having been used at `now` or later.
-    pub fn begin_uses(&mut self, now: Now) {
+    pub fn reset_idle_times(&mut self, now: Now) {
         self.used_since_s = now_s(now);
     }
 
@@ -436,7 +436,7 @@ impl Arena {
         let large = self.large(id);
         let head = entry::read(large.map_or(&[], |large| &large.head));
         let value = match large.map(|large| &large.value) {
-            Some(LargeBody::Bytes(long)) => Value { bytes: long.bytes(), long: Some(long), ..head.value },
+            Some(LargeBody::Bytes(large)) => Value { bytes: large.bytes(), large: Some(large), ..head.value },
             Some(LargeBody::Elements(elements)) => Value { elements: Some(elements), ..head.value },
             None => head.value,
         };

@@ -87,7 +87,7 @@ pub struct Keyspace<'a> {
     /// The number of lookups that found a live entry.
     hits: u64,
     /// The wall time set by [`Keyspace::wait`]; 0 if the command does not want to block.
-    look_again_ms: u64,
+    retry_at_ms: u64,
     /// Receives keyspace notifications; `None` if they are disabled.
     pub notifications: Option<&'a mut Notifications>,
 }
@@ -110,7 +110,7 @@ impl<'a> Keyspace<'a> {
             undo_log: None,
             lookups: 0,
             hits: 0,
-            look_again_ms: 0,
+            retry_at_ms: 0,
             notifications: None,
         }
     }
@@ -121,26 +121,26 @@ impl<'a> Keyspace<'a> {
     }
 
     /// Resets the counters to an earlier result of [`lookups_and_hits`](Keyspace::lookups_and_hits).
-    pub fn count_as(&mut self, lookups_and_hits: (u64, u64)) {
+    pub fn set_lookups_and_hits(&mut self, lookups_and_hits: (u64, u64)) {
         (self.lookups, self.hits) = lookups_and_hits;
     }
 
     /// Records that the command found nothing to do and wants to block until its key is written. The command is retried
-    /// at the wall time `look_again_ms` even without a write; 0 means no such retry.
-    pub fn wait(&mut self, look_again_ms: u64) {
-        self.look_again_ms = if look_again_ms == 0 { u64::MAX } else { look_again_ms };
+    /// at the wall time `retry_at_ms` even without a write; 0 means no such retry.
+    pub fn wait(&mut self, retry_at_ms: u64) {
+        self.retry_at_ms = if retry_at_ms == 0 { u64::MAX } else { retry_at_ms };
     }
 
     /// The wall time at which to retry a command that called [wait](Keyspace::wait). Returns `u64::MAX` if only a write
     /// wakes the command, and 0 if the command does not want to block.
     #[inline]
-    pub fn look_again_ms(&self) -> u64 {
-        self.look_again_ms
+    pub fn retry_at_ms(&self) -> u64 {
+        self.retry_at_ms
     }
 
     /// Whether keyspace notifications are enabled.
     #[inline]
-    pub fn is_observed(&self) -> bool {
+    pub fn has_notifications(&self) -> bool {
         self.notifications.is_some()
     }
 
@@ -531,7 +531,7 @@ impl<'a> Keyspace<'a> {
     pub(crate) fn remove_as(&mut self, class: Classes, event: &'static str, position: IndexPosition) {
         let EntryView { map, key, .. } = self.arena.view(self.shard.id(position));
         let hash = KeyRef::new(map, key).hash;
-        let notified_key = self.is_observed().then(|| key.to_vec());
+        let notified_key = self.has_notifications().then(|| key.to_vec());
         self.remove(position, hash);
         if let Some(key) = notified_key {
             self.notify(class, event, &KeyRef { map, key: &key, hash });

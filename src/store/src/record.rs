@@ -33,7 +33,7 @@ pub use log::{Boundary, RecordLog};
 
 /// The maximum size of one operation's records that are sent in a single message. It allows for a key and a value of
 /// maximum length, plus the accompanying records.
-pub const TOGETHER_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (1 << 20);
+pub const OPERATION_RECORDS_BYTES_MAX: usize = (KEY_BYTES_MAX + VALUE_BYTES_MAX) as usize + (1 << 20);
 
 const PUT: u8 = 1;
 const DELETE: u8 = 2;
@@ -45,7 +45,7 @@ const SHARE: u8 = 7;
 const RANGE_DELETE: u8 = 8;
 
 /// The maximum size of the changes in one record: enough for one element with the longest name and value.
-const CHANGES_BYTES_MAX: u32 = KEY_BYTES_MAX + VALUE_BYTES_MAX + packed::AROUND_BYTES_MAX as u32;
+const CHANGES_BYTES_MAX: u32 = KEY_BYTES_MAX + VALUE_BYTES_MAX + packed::OVERHEAD_BYTES_MAX as u32;
 /// The maximum length of a range delete's bound: a score, the longest member name, and one byte to make the bound
 /// exclusive.
 const SORT_KEY_BYTES_MAX: u32 = 8 + KEY_BYTES_MAX + 1;

@@ -67,7 +67,7 @@ impl Primary {
             entropy: self.hlc.last().0,
             token: FencingToken::default(),
             maps: &self.maps,
-            places: &DatabaseMaps::UNMOVED,
+            places: &DatabaseMaps::UNSWAPPED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };
@@ -639,8 +639,8 @@ fn long_values_are_kept_counted_and_replicated() {
     let put = |primary: &mut Primary, value: Value<'_>| {
         primary.keyspace().put(key, value, 0);
     };
-    let (short, long) = (Value::string("short"), large_value(1, 300_000));
-    let kept = Value::from(StringValue { bytes: long.bytes(), long: Some(&long) });
+    let (short, large) = (Value::string("short"), large_value(1, 300_000));
+    let kept = Value::from(StringValue { bytes: large.bytes(), large: Some(&large) });
     put(&mut primary, short);
     let (used, resident) = (primary.arena.bytes_used(), primary.arena.bytes_resident());
     for round in 0..4 {
@@ -648,8 +648,8 @@ fn long_values_are_kept_counted_and_replicated() {
         // a short one. The memory accounting must stay consistent.
         put(&mut primary, kept);
         let held =
-            primary.shard.get(&primary.arena, key).and_then(|view| view.value.long).expect("a long value");
-        assert_eq!(held.bytes().as_ptr(), long.bytes().as_ptr(), "not copied");
+            primary.shard.get(&primary.arena, key).and_then(|view| view.value.large).expect("a long value");
+        assert_eq!(held.bytes().as_ptr(), large.bytes().as_ptr(), "not copied");
         let with_large = primary.arena.bytes_used();
         assert!((used + 300_000..used + 400_000).contains(&with_large), "{with_large}");
         let other = large_value(2, 300_000);
@@ -676,10 +676,10 @@ fn long_values_are_kept_counted_and_replicated() {
 #[test]
 fn evicting_a_long_value_gives_its_bytes() {
     let mut primary = Primary::new();
-    let long = large_value(1, 5 << 20);
-    let value = StringValue { bytes: long.bytes(), long: Some(&long) };
+    let large = large_value(1, 5 << 20);
+    let value = StringValue { bytes: large.bytes(), large: Some(&large) };
     primary.keyspace().put(KeyRef::new(UNNAMED, b"key"), value, 0);
-    drop(long);
+    drop(large);
     let freed = primary.keyspace().evict(Eviction::AllKeysLru, 1);
     assert!((5 << 20..6 << 20).contains(&freed), "{freed}");
     assert!(primary.arena.bytes_used() < 1 << 20);

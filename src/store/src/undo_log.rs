@@ -148,7 +148,7 @@ impl Keyspace<'_> {
         }
         *self.hlc = hlc;
         self.context.token = token;
-        self.count_as(lookups_and_hits);
+        self.set_lookups_and_hits(lookups_and_hits);
         log
     }
 

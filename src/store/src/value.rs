@@ -122,7 +122,7 @@ pub struct Value<'a> {
     /// The encoded value, as stored in entries and records.
     pub(crate) bytes: &'a [u8],
     /// The same bytes, if the value is large and can be shared.
-    pub(crate) long: Option<&'a LargeValue>,
+    pub(crate) large: Option<&'a LargeValue>,
     /// The elements of a large collection, which has no `bytes`.
     pub(crate) elements: Option<&'a Elements>,
 }
@@ -130,7 +130,7 @@ pub struct Value<'a> {
 impl<'a> Value<'a> {
     #[inline]
     pub(crate) fn new(kind: EntryKind, bytes: &'a [u8]) -> Value<'a> {
-        Value { kind, bytes, long: None, elements: None }
+        Value { kind, bytes, large: None, elements: None }
     }
 
     /// The kind of the value.
@@ -198,8 +198,8 @@ impl<'a> Value<'a> {
     /// The hash of the value.
     #[inline]
     pub(crate) fn hash(&self) -> u64 {
-        if let Some(long) = self.long {
-            return long.hash();
+        if let Some(large) = self.large {
+            return large.hash();
         }
         match self.elements {
             None => self.kind.hash_of(self.bytes),
@@ -214,8 +214,8 @@ impl<'a> Value<'a> {
 
     /// Returns an owned copy that outlives the entry. A large value is shared instead of copied.
     pub fn to_buf(&self) -> ValueBuf {
-        let bytes = if self.long.is_some() { Vec::new() } else { self.bytes.to_vec() };
-        ValueBuf { kind: self.kind, bytes, long: self.long.cloned(), elements: self.elements.cloned() }
+        let bytes = if self.large.is_some() { Vec::new() } else { self.bytes.to_vec() };
+        ValueBuf { kind: self.kind, bytes, large: self.large.cloned(), elements: self.elements.cloned() }
     }
 }
 
@@ -225,29 +225,29 @@ pub struct ValueBuf {
     kind: EntryKind,
     bytes: Vec<u8>,
     /// The bytes of a large string. If this is set, `bytes` is empty.
-    long: Option<LargeValue>,
+    large: Option<LargeValue>,
     /// The elements of a large collection. If this is set, `bytes` is empty.
     elements: Option<Elements>,
 }
 
 impl ValueBuf {
     pub(crate) fn new(kind: EntryKind, bytes: Vec<u8>) -> ValueBuf {
-        ValueBuf { kind, bytes, long: None, elements: None }
+        ValueBuf { kind, bytes, large: None, elements: None }
     }
 
     /// A large collection.
     pub(crate) fn of_elements(kind: EntryKind, elements: Elements) -> ValueBuf {
-        ValueBuf { kind, bytes: Vec::new(), long: None, elements: Some(elements) }
+        ValueBuf { kind, bytes: Vec::new(), large: None, elements: Some(elements) }
     }
 }
 
 impl<'a> From<&'a ValueBuf> for Value<'a> {
     fn from(buf: &'a ValueBuf) -> Value<'a> {
-        let long = buf.long.as_ref();
+        let large = buf.large.as_ref();
         Value {
             kind: buf.kind,
-            bytes: long.map_or(&buf.bytes[..], |long| long.bytes()),
-            long,
+            bytes: large.map_or(&buf.bytes[..], |large| large.bytes()),
+            large,
             elements: buf.elements.as_ref(),
         }
     }

@@ -4,7 +4,7 @@ use super::save::{Saved, begin_file, end_file};
 use crate::Failure;
 use crate::progress::Progress;
 use ringdove_core::text::visible;
-use ringdove_engine::journal::export::{Coverage, Export, Rebuilding};
+use ringdove_engine::journal::export::{Coverage, Export, ExportBuilder};
 use ringdove_engine::journal::{ItemError, ReplayError};
 use ringdove_server::config::ByteSize;
 use ringdove_server::journal::DirectoryError;
@@ -35,7 +35,7 @@ pub fn read(path: &Path, skips_damage: bool) -> Result<Export, Failure> {
     // Accepting gaps makes incomplete replicas count as complete, so accept gaps only if the journal is really damaged.
     let is_damaged = skips_damage && matches!(source.scan(false, drop), Err(DirectoryError::Journal { .. }));
     let now_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis() as u64;
-    let (mut rebuilding, mut applied) = (Rebuilding::new(now_ms, is_damaged), Ok(()));
+    let (mut rebuilding, mut applied) = (ExportBuilder::new(now_ms, is_damaged), Ok(()));
     let (mut progress, bytes, mut read_bytes) = (Progress::new(), source.bytes(), 0);
     let found = source.scan(is_damaged, |frames| {
         for (at, items) in frames {

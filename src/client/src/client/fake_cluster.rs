@@ -419,7 +419,7 @@ impl State {
                 assert!(head.exactly_once.is_none(), "a command in parts can't be numbered");
                 loop {
                     let mut replies = Vec::new();
-                    while let Some(sub) = gather.next_sub() {
+                    while let Some(sub) = gather.next_request() {
                         let reply = self.execute(sub.spec, sub.partition, head.map, &sub.args);
                         replies.push((sub.index, reply));
                     }
@@ -487,7 +487,7 @@ impl State {
             map,
             proto: Proto::Resp3,
             key_hash: None,
-            long: None,
+            large: None,
             sources: command::Sources::All,
         };
         command::execute(spec, request, &mut keys, &mut reply);

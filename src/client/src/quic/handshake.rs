@@ -328,7 +328,7 @@ pub fn misdirected(ours: NodeId, theirs: &Hello) -> Option<(CloseCode, &'static 
 
 /// Returns the reason to refuse a link if the two nodes have different cluster names. An empty name matches every name,
 /// so that a running cluster can be given a name one node at a time.
-pub fn of_other_clusters(dialled: &str, dialling: &str) -> Option<String> {
+pub fn cluster_mismatch(dialled: &str, dialling: &str) -> Option<String> {
     let differ = !dialled.is_empty() && !dialling.is_empty() && dialled != dialling;
     differ.then(|| {
         format!("the dialled node belongs to cluster `{dialled}`, the dialling node to cluster `{dialling}`")

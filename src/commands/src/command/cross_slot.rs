@@ -154,11 +154,11 @@ impl Copies {
             entropy: 0,
             token: FencingToken::default(),
             maps: &Vec::new(),
-            places: &DatabaseMaps::UNMOVED,
+            places: &DatabaseMaps::UNSWAPPED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };
-        let request = Request { args, map: *map, proto, key_hash: None, long: None, sources: Sources::All };
+        let request = Request { args, map: *map, proto, key_hash: None, large: None, sources: Sources::All };
         execute(spec, request, &mut Keyspace::new(shard, arena, hlc, log, context), out);
     }
 }

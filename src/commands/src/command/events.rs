@@ -118,7 +118,7 @@ pub(super) fn run_observed(
         keyspace.peek(key);
         keys.push(ObservedKey { key, before: Entry::of(keyspace, key), after: None, is_first: true });
     }
-    keyspace.count_as(counted);
+    keyspace.set_lookups_and_hits(counted);
     run(spec, request, keyspace, out);
     let (count, mut seen) = (keys.len(), HashSet::new());
     for observed in &mut keys {

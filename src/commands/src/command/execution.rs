@@ -26,7 +26,7 @@ pub struct Request<'a> {
     pub key_hash: Option<u64>,
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
-    pub long: Option<&'a LargeArgs>,
+    pub large: Option<&'a LargeArgs>,
     /// The keys that a blocking pop may take from.
     pub sources: Sources,
 }
@@ -45,7 +45,7 @@ pub struct Execution<'a, 'k> {
     pub reply: ReplyWriter<'a>,
     /// The large values (256 KiB or more) of the arguments and the reply, which are shared instead
     /// of copied.
-    pub long: Option<&'a LargeArgs>,
+    pub large: Option<&'a LargeArgs>,
     /// The keys that a blocking pop may take from.
     pub(super) sources: Sources,
     /// The hash of the first key, if it is already known.
@@ -56,7 +56,7 @@ pub struct Execution<'a, 'k> {
 /// one reply to `out`: an error if the command was refused.
 #[inline]
 pub fn execute(spec: &'static CommandSpec, request: Request<'_>, keys: &mut Keyspace<'_>, out: &mut Vec<u8>) {
-    match keys.is_observed() {
+    match keys.has_notifications() {
         false => run(spec, request, keys, out),
         true => run_observed(spec, request, keys, out),
     }
@@ -69,7 +69,7 @@ pub(super) fn run(
     keys: &mut Keyspace<'_>,
     out: &mut Vec<u8>,
 ) {
-    let Request { args, map, proto, key_hash, long, sources } = request;
+    let Request { args, map, proto, key_hash, large, sources } = request;
     let start = out.len();
     let bytes_max = keys.context().limits.key_bytes_max as usize;
     let outcome = if !spec.accepts(args.len()) {
@@ -78,7 +78,7 @@ pub(super) fn run(
         Err(CommandError::KeyTooLong { bytes_max })
     } else {
         let reply = ReplyWriter::new(out, proto);
-        (spec.exec)(&mut Execution { spec, keys, args, map, reply, long, sources, key_hash })
+        (spec.exec)(&mut Execution { spec, keys, args, map, reply, large, sources, key_hash })
     };
     if let Err(error) = outcome {
         debug_assert_eq!(out.len(), start, "{} wrote a reply and then refused", spec.name);
@@ -109,7 +109,7 @@ impl<'a> Execution<'a, '_> {
     #[inline]
     pub(super) fn value(&self, index: usize) -> Value<'a> {
         let bytes = self.args[index];
-        StringValue { bytes, long: self.long.and_then(|long| long.value(bytes)) }.into()
+        StringValue { bytes, large: self.large.and_then(|large| large.value(bytes)) }.into()
     }
 
     /// The absolute expiry that the map's default TTL gives to a new entry, or 0 if the map has no default TTL.
@@ -150,7 +150,7 @@ impl<'a> Execution<'a, '_> {
 pub(super) struct StringEntry<'a> {
     pub value: &'a [u8],
     /// The same value, if it is large and can be shared.
-    pub long: Option<&'a LargeValue>,
+    pub large: Option<&'a LargeValue>,
     pub expire_at_ms: u64,
     pub version: Version,
 }
@@ -159,24 +159,24 @@ impl<'a> StringEntry<'a> {
     /// Refuses an entry that is not a string.
     #[inline]
     pub(super) fn of(view: &EntryView<'a>) -> Result<StringEntry<'a>, CommandError> {
-        let StringValue { bytes: value, long } = view.value.as_string().ok_or(CommandError::WrongType)?;
-        Ok(StringEntry { value, long, expire_at_ms: view.expire_at_ms, version: view.version })
+        let StringValue { bytes: value, large } = view.value.as_string().ok_or(CommandError::WrongType)?;
+        Ok(StringEntry { value, large, expire_at_ms: view.expire_at_ms, version: view.version })
     }
 }
 
 /// Replies with a string. A large value is shared with the reply if possible; otherwise the value is copied.
 #[inline]
-pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, long: Option<&LargeArgs>, entry: &StringEntry<'_>) {
-    match entry.long {
+pub(super) fn reply_value(reply: &mut ReplyWriter<'_>, large: Option<&LargeArgs>, entry: &StringEntry<'_>) {
+    match entry.large {
         None => reply.bulk(entry.value),
-        Some(value) => reply_large(reply, long, value.bytes()),
+        Some(value) => reply_large(reply, large, value.bytes()),
     }
 }
 
 #[inline(never)]
-fn reply_large(reply: &mut ReplyWriter<'_>, long: Option<&LargeArgs>, bytes: &Bytes) {
-    let splice = || Splice { at: reply.bulk_around(bytes.len()), bytes: bytes.clone() };
-    let is_shared = bytes.len() >= LARGE_BYTES_MIN && long.is_some_and(|long| long.store_reply(splice));
+fn reply_large(reply: &mut ReplyWriter<'_>, large: Option<&LargeArgs>, bytes: &Bytes) {
+    let splice = || Splice { at: reply.bulk_framing(bytes.len()), bytes: bytes.clone() };
+    let is_shared = bytes.len() >= LARGE_BYTES_MIN && large.is_some_and(|large| large.store_reply(splice));
     if !is_shared {
         reply.bulk(bytes);
     }

@@ -2,7 +2,7 @@
 //! use these bounds to check their size before they run.
 
 use ringdove_core::number::parse_integer;
-use ringdove_store::elements::packed::AROUND_BYTES_MAX;
+use ringdove_store::elements::packed::OVERHEAD_BYTES_MAX;
 
 /// The maximum bytes of values that a command with these arguments may write, if the longest value at its keys has
 /// `stored` bytes now.
@@ -44,7 +44,7 @@ pub(super) fn nothing(_: &[&[u8]], _: usize) -> usize {
 
 /// The bound for commands that write at most their arguments, each of which may become an element.
 pub(super) fn arguments(args: &[&[u8]], _: usize) -> usize {
-    args.iter().map(|arg| arg.len() + AROUND_BYTES_MAX).sum()
+    args.iter().map(|arg| arg.len() + OVERHEAD_BYTES_MAX).sum()
 }
 
 /// The bound for commands that write at most the stored value plus their arguments.

@@ -240,7 +240,7 @@ struct Primary {
     log: RecordLog,
     maps: Vec<MapDefinition>,
     now: Now,
-    long: LargeValue,
+    large: LargeValue,
 }
 
 /// The state that a rollback must restore.
@@ -272,8 +272,8 @@ fn large_value(bytes: usize) -> LargeValue {
 }
 
 impl Primary {
-    /// Creates all of [`KEYS`] in both maps, last used five minutes ago. LONG stands for `long`.
-    fn new(long: &LargeValue) -> Primary {
+    /// Creates all of [`KEYS`] in both maps, last used five minutes ago. LONG stands for `large`.
+    fn new(large: &LargeValue) -> Primary {
         let defaults = MapDefaults { idle_ms: 1_000_000, ttl_ms: 5_000_000, ..MapDefaults::default() };
         let mut primary = Primary {
             shard: Shard::new(),
@@ -282,7 +282,7 @@ impl Primary {
             log: RecordLog::new(),
             maps: vec![MapDefinition { name: "sessions".into(), defaults }],
             now: Now { mono_us: 0, wall_ms: START_MS },
-            long: long.clone(),
+            large: large.clone(),
         };
         // The arena's bookkeeping grows with the maximum number of blocks that it has had at a time.
         let sizes = [100, 1_000, 9_000, 20_000, 40_000, 60_000, 70_000];
@@ -291,14 +291,14 @@ impl Primary {
         }
         primary.run(MapId(0), &["FLUSHALL"]);
         while !primary.shard.tidy(&mut primary.arena, 100) {}
-        let (hashed, long) = ("h".repeat(300), "l".repeat(70_000));
+        let (hashed, large) = ("h".repeat(300), "l".repeat(70_000));
         for map in [MapId(0), SESSIONS] {
             for command in [
                 &["SET", "{t}number", "41"][..],
                 &["SET", "{t}float", "1.5"],
                 &["SET", "{t}text", "some text"],
                 &["SET", "{t}hashed", &hashed],
-                &["SET", "{t}long", &long],
+                &["SET", "{t}long", &large],
                 &["SET", "{t}expiring", "7", "EX", "900"],
                 &["SET", "{t}expired", "7", "EX", "100"],
                 &["HSET", "{t}hash", "n", "5", "a", "1.5"],
@@ -314,7 +314,7 @@ impl Primary {
                 &["SADD", "{t}set", "a", "b", "5"],
                 &["RPUSH", "{t}list", "a", "b", "5", "a"],
                 &["RPUSH", "{t}one-item", "s"],
-                &["RPUSH", "{t}large-item", &long],
+                &["RPUSH", "{t}large-item", &large],
                 &["ZADD", "{t}zset", "1", "a", "2", "b", "3", "5"],
                 &["RD.LOCK", "{t}lock", "ann", "900000"],
                 &["RD.LOCK", "{t}lost-lock", "ann", "100000"],
@@ -339,7 +339,7 @@ impl Primary {
                 sequence: Sequence(self.log.count() as u64 + 1),
             },
             maps: &self.maps,
-            places: &DatabaseMaps::UNMOVED,
+            places: &DatabaseMaps::UNSWAPPED,
             limits: Limits::default(),
             level: Level::NEWEST,
         };
@@ -347,8 +347,8 @@ impl Primary {
     }
 
     fn run(&mut self, map: MapId, words: &[&str]) -> String {
-        let long = self.long.clone();
-        run(&mut self.keyspace(), &long, map, words)
+        let large = self.large.clone();
+        run(&mut self.keyspace(), &large, map, words)
     }
 
     /// Splits a form of a command into words, and substitutes its placeholders.
@@ -396,24 +396,24 @@ impl Primary {
     }
 }
 
-fn arguments<'a>(long: &'a LargeValue, words: &[&'a str]) -> Vec<&'a [u8]> {
+fn arguments<'a>(large: &'a LargeValue, words: &[&'a str]) -> Vec<&'a [u8]> {
     let argument = |word: &&'a str| match DUMPS.iter().find(|(name, _)| name == word) {
         Some((_, dump)) => *dump,
-        None if *word == "LONG" => &long.bytes()[..],
+        None if *word == "LONG" => &large.bytes()[..],
         None => word.as_bytes(),
     };
     words.iter().map(argument).collect()
 }
 
 /// Runs a command and returns its reply.
-fn run(keys: &mut Keyspace<'_>, long: &LargeValue, map: MapId, words: &[&str]) -> String {
-    let args = arguments(long, words);
+fn run(keys: &mut Keyspace<'_>, large: &LargeValue, map: MapId, words: &[&str]) -> String {
+    let args = arguments(large, words);
     let spec = resolve(&args).expect("a command");
-    let (proto, key_hash, long) = (Proto::Resp2, None, LargeArgs::of(vec![long.clone()]));
+    let (proto, key_hash, large) = (Proto::Resp2, None, LargeArgs::of(vec![large.clone()]));
     let mut out = Vec::new();
     execute(
         spec,
-        Request { args: &args, map, proto, key_hash, long: Some(&long), sources: super::Sources::All },
+        Request { args: &args, map, proto, key_hash, large: Some(&large), sources: super::Sources::All },
         keys,
         &mut out,
     );
@@ -453,8 +453,8 @@ fn spec_of(form: &str) -> &'static CommandSpec {
 
 #[test]
 fn every_write_that_is_undone_leaves_no_trace() {
-    let long = large_value(300_000);
-    let mut primary = Primary::new(&long);
+    let large = large_value(300_000);
+    let mut primary = Primary::new(&large);
     let before = primary.state();
     assert!(before.contents.len() == 38 && before.records.is_empty());
     let mut effective = BTreeSet::new();
@@ -463,7 +463,7 @@ fn every_write_that_is_undone_leaves_no_trace() {
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let mut keys = primary.keyspace();
         keys.begin_transaction();
-        run(&mut keys, &long, map, &words);
+        run(&mut keys, &large, map, &words);
         let effects = keys.roll_back();
         if !effects.is_empty() {
             effective.insert(spec_of(form).name);
@@ -476,18 +476,18 @@ fn every_write_that_is_undone_leaves_no_trace() {
 
 #[test]
 fn commands_change_and_write_no_more_than_the_table_says() {
-    let long = large_value(300_000);
-    let mut primary = Primary::new(&long);
+    let large = large_value(300_000);
+    let mut primary = Primary::new(&large);
     each_case(&KEYS, |form, map, key, other| {
         let words = primary.words(form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
-        let (args, spec) = (arguments(&long, &words), spec_of(form));
+        let (args, spec) = (arguments(&large, &words), spec_of(form));
         if spec.keys == KeySpec::NONE {
             return;
         }
         let mut keys = primary.keyspace();
         keys.begin_transaction();
-        run(&mut keys, &long, map, &words);
+        run(&mut keys, &large, map, &words);
         let effects = keys.roll_back();
         let mut records = effects.records();
         let entry = |key| primary.shard.get(&primary.arena, KeyRef::new(map, key));
@@ -512,15 +512,15 @@ fn commands_change_and_write_no_more_than_the_table_says() {
 
 #[test]
 fn a_committed_transaction_equals_direct_execution() {
-    let long = large_value(300_000);
+    let large = large_value(300_000);
     each_case(&["{t}text", "{t}lock", "{t}missing"], |form, map, key, other| {
-        let (mut plain, mut tried) = (Primary::new(&long), Primary::new(&long));
+        let (mut plain, mut tried) = (Primary::new(&large), Primary::new(&large));
         let words = plain.words(form, map, key, other);
         let words: Vec<&str> = words.iter().map(String::as_str).collect();
         let expected = plain.run(map, &words);
         let mut keys = tried.keyspace();
         keys.begin_transaction();
-        let reply = run(&mut keys, &long, map, &words);
+        let reply = run(&mut keys, &large, map, &words);
         keys.commit();
         assert_eq!(reply, expected, "{words:?}");
         let [expected, kept] = [&mut plain, &mut tried].map(|primary| {
@@ -537,8 +537,8 @@ fn a_committed_transaction_equals_direct_execution() {
 
 #[test]
 fn many_changes_are_rolled_back_in_order() {
-    let long = large_value(300_000);
-    let mut primary = Primary::new(&long);
+    let large = large_value(300_000);
+    let mut primary = Primary::new(&large);
     for number in 0..5_000 {
         primary.run(MapId(0), &["SET", &format!("{number}"), "v"]);
     }
@@ -561,7 +561,7 @@ fn many_changes_are_rolled_back_in_order() {
                 Some(undo_log) => keys.resume_transaction(undo_log),
                 None => keys.begin_transaction(),
             }
-            run(&mut keys, &long, map, &words);
+            run(&mut keys, &large, map, &words);
             if step == 7 {
                 // Enough entries to split segments of the index.
                 for number in 0..below(6_000) {
@@ -588,9 +588,9 @@ fn many_changes_are_rolled_back_in_order() {
 
 #[test]
 fn locks_of_a_transaction_that_was_paused_have_tokens_that_grow() {
-    let long = large_value(1);
-    let mut primary = Primary::new(&long);
-    let lock = |keys: &mut Keyspace<'_>, key| run(keys, &long, MapId(0), &["RD.LOCK", key, "ann", "1000"]);
+    let large = large_value(1);
+    let mut primary = Primary::new(&large);
+    let lock = |keys: &mut Keyspace<'_>, key| run(keys, &large, MapId(0), &["RD.LOCK", key, "ann", "1000"]);
     let mut keys = primary.keyspace();
     keys.begin_transaction();
     let first = lock(&mut keys, "a");
@@ -604,8 +604,8 @@ fn locks_of_a_transaction_that_was_paused_have_tokens_that_grow() {
 
 #[test]
 fn generic_commands_preserve_a_list_and_string_commands_refuse_it() {
-    let long = large_value(300_000);
-    let mut primary = Primary::new(&long);
+    let large = large_value(300_000);
+    let mut primary = Primary::new(&large);
     let check = |primary: &mut Primary, command: &str, expected: &str| {
         let reply = primary.run(MapId(0), &command.split(' ').collect::<Vec<_>>());
         assert_eq!(reply.replace("\r\n", " ").trim_end(), expected, "{command}");

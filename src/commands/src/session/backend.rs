@@ -17,7 +17,7 @@ pub trait Backend {
     ///
     /// Operations that a connection submits to one partition take effect in the order of their submission. Unless the
     /// result is [`Submitted::Pending`], exactly one encoded reply has been appended to `out`. A large value (256 KiB
-    /// or more) of that reply may be in `op.long` instead.
+    /// or more) of that reply may be in `op.large` instead.
     fn submit(&mut self, op_id: OpId, op: Op<'_>, out: &mut Vec<u8>) -> Submitted;
     /// Sends a message to all subscribers in the cluster. The reply is their number, and arrives as for
     /// [`Backend::submit`]. Each subscriber gets the messages of one connection in the order in which they were

@@ -9,7 +9,7 @@ use ringdove_core::database::Spread;
 use ringdove_core::ids::{MapId, PartitionId};
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::KeySpec;
-use ringdove_core::resp::{COMMON_ARGS_MAX, Decoded, Decoder, Front, ProtocolError, Trust};
+use ringdove_core::resp::{COMMON_ARGS_MAX, CommandPrefix, Decoded, Decoder, ProtocolError, Trust};
 
 /// The maximum number of commands in a batch.
 const COMMANDS_MAX: usize = 64;
@@ -104,7 +104,7 @@ impl<'a> Batch<'a> {
         trust: Trust,
         spread: Spread,
     ) -> Stop {
-        let (mut end, mut front) = (0, Front::none());
+        let (mut end, mut front) = (0, CommandPrefix::none());
         loop {
             let is_full = self.commands.is_full() || self.args.len() >= ARGS_MAX;
             if is_full || (end == input.len() && end > 0) {
@@ -114,7 +114,7 @@ impl<'a> Batch<'a> {
             let args_at = self.args.len();
             let common = match trust {
                 Trust::Authenticated => decoder.decode_common(rest, &mut front, &mut self.args),
-                Trust::Stranger => None,
+                Trust::Unauthenticated => None,
             };
             let Some(consumed) = common else {
                 return match decoder.decode(rest, trust) {

@@ -34,7 +34,7 @@ pub(super) struct Command<'a> {
     /// How to encode the reply.
     pub proto: Proto,
     /// The command's large values (256 KiB or more), which are shared instead of copied.
-    pub long: Option<&'a LargeArgs>,
+    pub large: Option<&'a LargeArgs>,
     /// The command's name and arguments.
     pub args: &'a [&'a [u8]],
 }

@@ -63,9 +63,9 @@ impl Default for ConnectionLimits {
 /// One RESP connection. A driver runs this loop around it:
 ///
 /// 1. While [`Connection::wants_input`], read into [`Connection::input`] and call [`process`](Connection::process).
-///    Read at most [`Connection::input_room`] bytes at a time.
+///    Read at most [`Connection::input_bytes_max`] bytes at a time.
 /// 2. When an operation is done, [`complete`](Connection::complete) it.
-/// 3. After each of these steps, if [`Connection::output_is_due`], write all [pieces](Connection::output_piece) and
+/// 3. After each of these steps, if [`Connection::output_is_due`], write all [pieces](Connection::output_chunk) and
 ///    call [`Connection::output_written`]. Then call `process` again, to continue with input that a limit held back.
 ///    [Release](Connection::release_output) output that has been held back for a while.
 /// 4. When [`Connection::turn_is_over`], yield to other connections, [begin a turn](Connection::begin_turn), and
@@ -81,12 +81,12 @@ pub struct Connection {
     input: Vec<u8>,
     /// A large argument (256 KiB or more) of the command at the front of `input`, in its own buffer. `input` ends
     /// before it.
-    long: Option<LargeInput>,
+    large: Option<LargeInput>,
     /// The minimum number of bytes that are missing from the command at the front of `input`.
     needed: usize,
     /// Skips the rest of a command that exceeds a limit.
     excess: Option<Box<Excess>>,
-    breach: Option<ProtocolError>,
+    protocol_error: Option<ProtocolError>,
     pipeline: Pipeline,
 }
 
@@ -103,17 +103,17 @@ impl Connection {
         Connection {
             decoder: Decoder::new(limits.decoder),
             input: Vec::new(),
-            long: None,
+            large: None,
             needed: 0,
             excess: None,
-            breach: None,
+            protocol_error: None,
             pipeline: Pipeline {
                 limits,
                 session: Session::new(id, remote, local, now, password),
                 last: None,
                 output: Vec::new(),
                 large_output: LargeOutput::default(),
-                long: LargeArgs::default(),
+                large: LargeArgs::default(),
                 scratch: Vec::new(),
                 pending: VecDeque::new(),
                 next: 0,
@@ -145,21 +145,21 @@ impl Connection {
     /// The buffer to which a driver appends received bytes. The driver must not change the bytes that are already in
     /// it. While the buffer is empty, the driver may use its allocation elsewhere.
     pub fn input(&mut self) -> &mut Vec<u8> {
-        match &mut self.long {
+        match &mut self.large {
             None => &mut self.input,
-            Some(long) => long.bytes(),
+            Some(large) => large.bytes(),
         }
     }
 
     /// The maximum number of bytes to append to the input before it is [processed](Connection::process).
-    pub fn input_room(&self) -> usize {
-        self.long.as_ref().map_or(usize::MAX, LargeInput::missing)
+    pub fn input_bytes_max(&self) -> usize {
+        self.large.as_ref().map_or(usize::MAX, LargeInput::missing)
     }
 
     /// Whether a large argument is being received. That takes many reads, and other connections should have their
     /// turns in between.
     pub fn receives_large(&self) -> bool {
-        self.long.is_some()
+        self.large.is_some()
     }
 
     /// Whether the connection has used up its time slice and should yield to other connections. No further command
@@ -182,7 +182,7 @@ impl Connection {
 
     /// Whether there is input that [`process`](Connection::process) may have left because of a limit.
     pub fn has_input(&self) -> bool {
-        (!self.input.is_empty() && self.long.is_none()) || self.pipeline.split.is_some()
+        (!self.input.is_empty() && self.large.is_none()) || self.pipeline.split.is_some()
     }
 
     /// The minimum number of bytes that are missing from the current command, to reserve memory before reading; 0 if
@@ -205,7 +205,7 @@ impl Connection {
 
     /// The next contiguous piece of the output for the driver to write, starting at offset `at`. Unlike `output`, the
     /// pieces include large values. A piece is empty only at the end of the output.
-    pub fn output_piece(&self, at: usize) -> &[u8] {
+    pub fn output_chunk(&self, at: usize) -> &[u8] {
         self.pipeline.large_output.piece(&self.pipeline.output, at)
     }
 
@@ -239,8 +239,8 @@ impl Connection {
     }
 
     /// The protocol error that closes the connection, if there was one.
-    pub fn breach(&self) -> Option<ProtocolError> {
-        self.breach
+    pub fn protocol_error(&self) -> Option<ProtocolError> {
+        self.protocol_error
     }
 
     /// Whether commands wait for their replies.
@@ -262,7 +262,7 @@ impl Connection {
     pub fn info(&self) -> ClientInfo {
         ClientInfo {
             input_bytes: self.input.len()
-                + self.long.as_ref().map_or(0, LargeInput::len)
+                + self.large.as_ref().map_or(0, LargeInput::len)
                 + self.pipeline.session.queued_bytes(),
             output_bytes: self.pipeline.output_len() + self.pipeline.pending_bytes,
             queued: self.pipeline.session.queued(),
@@ -276,7 +276,7 @@ impl Connection {
         self.begin_turn();
         let mut rest = bytes;
         loop {
-            let (now, later) = rest.split_at(rest.len().min(self.input_room()));
+            let (now, later) = rest.split_at(rest.len().min(self.input_bytes_max()));
             self.input().extend_from_slice(now);
             self.process(host);
             rest = later;
@@ -288,7 +288,7 @@ impl Connection {
 
     /// Begins all whole commands of the input, as far as the limits allow.
     pub fn process(&mut self, host: &mut impl Host) {
-        let Connection { decoder, input, long, needed, excess, breach, pipeline } = self;
+        let Connection { decoder, input, large, needed, excess, protocol_error, pipeline } = self;
         if pipeline.session.info.map != MapId(0) && !pipeline.follow_database(host) {
             return;
         }
@@ -299,11 +299,11 @@ impl Connection {
             return;
         }
         pipeline.session.info.active_at_us = host.now().mono_us;
-        if let Some(mut incoming) = long.take() {
+        if let Some(mut incoming) = large.take() {
             incoming.advance();
             *needed = incoming.missing();
             if *needed > 0 {
-                *long = Some(incoming);
+                *large = Some(incoming);
                 return;
             }
             decoder.put_large(incoming.finish());
@@ -324,14 +324,17 @@ impl Connection {
                         pipeline.refuse_excess(limit);
                     }
                     Err(error) => {
-                        *breach = Some(error);
+                        *protocol_error = Some(error);
                         pipeline.end(error);
                     }
                 }
                 continue;
             }
-            let trust =
-                if pipeline.session.is_authenticated() { Trust::Authenticated } else { Trust::Stranger };
+            let trust = if pipeline.session.is_authenticated() {
+                Trust::Authenticated
+            } else {
+                Trust::Unauthenticated
+            };
             let spread = Spread { map: pipeline.session.info.map, partitions: partition_count };
             let mut batch = Batch::new(pipeline.last);
             let stop = batch.decode(decoder, &input[at..], trust, spread);
@@ -381,14 +384,14 @@ impl Connection {
                 Stop::Unbatched(consumed) if pipeline.may_begin() => {
                     let args = decoder.args(&input[at..]);
                     if !args.is_empty() {
-                        pipeline.long = LargeArgs::of(decoder.long().to_vec());
+                        pipeline.large = LargeArgs::of(decoder.large().to_vec());
                         if let Some(has_reply) = pipeline.begin(&args, None, None, host) {
                             if !has_reply {
                                 pipeline.save_prefix_of_args(&args);
                             }
                             pipeline.end_call(&args, has_reply, host);
                         }
-                        pipeline.long = LargeArgs::default();
+                        pipeline.large = LargeArgs::default();
                     }
                     drop(args);
                     decoder.release();
@@ -406,14 +409,14 @@ impl Connection {
                         *excess = Some(Box::new(rest));
                     }
                     None => {
-                        *breach = Some(error);
+                        *protocol_error = Some(error);
                         pipeline.end(error);
                     }
                 },
             }
         }
         if !pipeline.closing {
-            *long = begin_large_input(decoder, input, at, needed);
+            *large = begin_large_input(decoder, input, at, needed);
         }
         if pipeline.closing || at == input.len() {
             input.clear();
@@ -449,12 +452,12 @@ fn begin_large_input(
     let received = input.len().checked_sub(start).filter(|received| received + LINE_END < length)?;
     // If this much contiguous memory is not available, the argument arrives in the input buffer, which grows piece by
     // piece.
-    let mut long = LargeInput::new(length).ok()?;
-    long.bytes().extend_from_slice(&input[start..]);
-    long.advance();
+    let mut large = LargeInput::new(length).ok()?;
+    large.bytes().extend_from_slice(&input[start..]);
+    large.advance();
     input.truncate(start);
     *needed = length - received;
-    Some(long)
+    Some(large)
 }
 
 /// The state of a connection's commands, from their arrival until their replies are sent.
@@ -468,7 +471,7 @@ struct Pipeline {
     /// Large values to insert into `output`.
     large_output: LargeOutput,
     /// The large values of the current command and of its reply.
-    long: LargeArgs,
+    large: LargeArgs,
     /// The buffer for replies that don't go directly into `output`.
     scratch: Vec<u8>,
     /// Commands whose replies are not in `output` yet, in order; the last is number `next - 1`.
@@ -660,7 +663,7 @@ impl Pipeline {
         let (proto, first) = (self.session.proto(), op_id(self.next, 0));
         let out = if direct { &mut self.output } else { &mut self.scratch };
         let before = out.len();
-        let command = Command { spec, map: self.session.info.map, proto, long: Some(&self.long), args };
+        let command = Command { spec, map: self.session.info.map, proto, large: Some(&self.large), args };
         match calls::begin(&command, first, host.backend(), out)? {
             Dispatch::One { partition, slot } => {
                 self.begin_single(spec, partition, || slot, None, args, wants_reply, host)?
@@ -715,13 +718,13 @@ impl Pipeline {
         }
         let out = if direct { &mut self.output } else { &mut self.scratch };
         let before = out.len();
-        self.long.open(direct);
-        let long = Some(&self.long);
-        let op = Op { key_hash, long, ..Op::new(spec, partition, self.session.info.map, proto, args) };
+        self.large.open(direct);
+        let large = Some(&self.large);
+        let op = Op { key_hash, large, ..Op::new(spec, partition, self.session.info.map, proto, args) };
         let submitted = host.backend().submit(op_id, op, out);
         // Always call `take`, because it also keeps the next operation from storing a value unless that is allowed
         // again.
-        let splice = self.long.take();
+        let splice = self.large.take();
         match submitted {
             Submitted::Pending(bytes) => {
                 self.pending_bytes += bytes;

@@ -67,7 +67,7 @@ pub trait NodeInfo {
         None
     }
     /// Calls `visit` for every replica on this node.
-    fn holdings(&self, _visit: &mut dyn FnMut(&LocalReplica<'_>)) {}
+    fn local_replicas(&self, _visit: &mut dyn FnMut(&LocalReplica<'_>)) {}
     /// Whether DEBUG is allowed.
     fn debug_allowed(&self) -> bool;
     /// Whether a transaction on keys of several slots may run, one command after the other.
@@ -180,9 +180,9 @@ pub struct JournalStats {
     /// Whether writing to the journal has failed.
     pub has_failed: bool,
     /// How long the current compaction has been running, in seconds; `None` if none is running.
-    pub rewriting_s: Option<u64>,
+    pub current_compaction_s: Option<u64>,
     /// How long the last compaction took, in seconds; `None` if none has finished yet.
-    pub rewritten_in_s: Option<u64>,
+    pub last_compaction_s: Option<u64>,
     /// The total number of bytes to replay at startup.
     pub replay_bytes: u64,
     /// The number of bytes replayed so far.

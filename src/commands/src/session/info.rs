@@ -135,10 +135,10 @@ fn persistence(text: &mut Text, Sources { telemetry, stats, .. }: &Sources<'_>) 
     let seconds = |seconds: Option<u64>| seconds.map_or(-1, |seconds| seconds as i64);
     let journal = stats.journal.unwrap_or_default();
     text.line("aof_enabled", u8::from(stats.journal.is_some()));
-    text.line("aof_rewrite_in_progress", u8::from(journal.rewriting_s.is_some()));
+    text.line("aof_rewrite_in_progress", u8::from(journal.current_compaction_s.is_some()));
     text.line("aof_rewrite_scheduled", 0);
-    text.line("aof_last_rewrite_time_sec", seconds(journal.rewritten_in_s));
-    text.line("aof_current_rewrite_time_sec", seconds(journal.rewriting_s));
+    text.line("aof_last_rewrite_time_sec", seconds(journal.last_compaction_s));
+    text.line("aof_current_rewrite_time_sec", seconds(journal.current_compaction_s));
     text.line("aof_last_bgrewrite_status", "ok");
     text.line("aof_last_write_status", if journal.has_failed { "err" } else { "ok" });
     if stats.journal.is_some() {
@@ -259,7 +259,7 @@ mod tests {
 
         let journal = JournalStats {
             bytes: 70,
-            rewriting_s: Some(3),
+            current_compaction_s: Some(3),
             replay_bytes: 400,
             replayed_bytes: 100,
             replay_ms: 2_000,

@@ -19,7 +19,7 @@ fn value(seed: usize, bytes: usize) -> Vec<u8> {
 fn take_output(connection: &mut Connection) -> Vec<u8> {
     let mut output = Vec::new();
     loop {
-        let piece = connection.output_piece(output.len());
+        let piece = connection.output_chunk(output.len());
         if piece.is_empty() {
             break;
         }
@@ -132,21 +132,21 @@ proptest! {
 fn a_large_value_is_stored_and_sent_without_copying() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    let long = value(3, LARGE_BYTES_MIN + 7);
-    let set = command(&[b"SET", b"k", &long]);
+    let large = value(3, LARGE_BYTES_MIN + 7);
+    let set = command(&[b"SET", b"k", &large]);
     connection.receive(&set[..1_000], &mut node);
     assert!(connection.receives_large());
     let (received_at, room) = (connection.input().as_ptr(), connection.input().capacity());
-    assert_eq!(room, long.len());
+    assert_eq!(room, large.len());
     let input_bytes = connection.info().input_bytes;
     assert_eq!(input_bytes, 1_000, "what came is counted, not what is announced");
     connection.receive(&set[1_000..], &mut node);
     assert_eq!(sent(&mut connection), "+OK");
     connection.receive(b"GET k\r\n", &mut node);
-    assert_eq!(connection.info().output_bytes, bulk(&long).len());
-    let header = connection.output_piece(0).len();
-    assert_eq!(connection.output_piece(header).as_ptr(), received_at);
-    assert_eq!(take_output(&mut connection), bulk(&long));
+    assert_eq!(connection.info().output_bytes, bulk(&large).len());
+    let header = connection.output_chunk(0).len();
+    assert_eq!(connection.output_chunk(header).as_ptr(), received_at);
+    assert_eq!(take_output(&mut connection), bulk(&large));
 }
 
 #[test]
@@ -154,12 +154,12 @@ fn a_reply_shows_the_value_as_it_was() {
     for change in [&b"SET k short\r\n"[..], b"DEL k\r\n", b"APPEND k more\r\n", b"FLUSHALL\r\n"] {
         let mut node = TestNode::new(1);
         let (mut reader, mut writer) = (node.connect(), node.connect());
-        let long = value(4, LARGE_BYTES_MIN);
-        writer.receive(&command(&[b"SET", b"k", &long]), &mut node);
+        let large = value(4, LARGE_BYTES_MIN);
+        writer.receive(&command(&[b"SET", b"k", &large]), &mut node);
         reader.receive(b"GET k\r\n", &mut node);
         writer.receive(change, &mut node);
         reader.receive(b"PING\r\n", &mut node);
-        assert_eq!(take_output(&mut reader), [&bulk(&long)[..], b"+PONG\r\n"].concat());
+        assert_eq!(take_output(&mut reader), [&bulk(&large)[..], b"+PONG\r\n"].concat());
     }
 }
 
@@ -167,8 +167,8 @@ fn a_reply_shows_the_value_as_it_was() {
 fn replies_that_wait_are_whole() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    let long = value(5, LARGE_BYTES_MIN);
-    connection.receive(&command(&[b"SET", b"k", &long]), &mut node);
+    let large = value(5, LARGE_BYTES_MIN);
+    connection.receive(&command(&[b"SET", b"k", &large]), &mut node);
     assert_eq!(sent(&mut connection), "+OK");
     node.deferring = true;
     connection.receive(b"GET k\r\nPING\r\n", &mut node);
@@ -177,7 +177,7 @@ fn replies_that_wait_are_whole() {
     connection.receive(b"GET k\r\n", &mut node);
     assert_eq!(connection.output_len(), 0);
     node.release(0, &mut connection);
-    assert_eq!(take_output(&mut connection), [&bulk(&long)[..], b"+PONG\r\n", &bulk(&long)].concat());
+    assert_eq!(take_output(&mut connection), [&bulk(&large)[..], b"+PONG\r\n", &bulk(&large)].concat());
 }
 
 #[test]
@@ -185,8 +185,8 @@ fn a_command_with_large_values_respects_the_output_limit() {
     let mut node = TestNode::new(1);
     let limits = ConnectionLimits { output_bytes_max: 1_000, ..ConnectionLimits::default() };
     let mut connection = node.connect_with(limits);
-    let long = value(6, LARGE_BYTES_MIN);
-    let set = command(&[b"SET", b"k", &long]);
+    let large = value(6, LARGE_BYTES_MIN);
+    let set = command(&[b"SET", b"k", &large]);
     connection.receive(&command(&[b"SET", b"l", &[b'x'; 2_000]]), &mut node);
     assert_eq!(sent(&mut connection), "+OK");
     node.deferring = true;
@@ -202,7 +202,7 @@ fn a_command_with_large_values_respects_the_output_limit() {
         connection.process(&mut node);
         assert_eq!(connection.output_len(), 2_009, "it is whole, and has not begun");
     }
-    let expected = [&bulk(&[b'x'; 2_000])[..], b"+OK\r\n", &bulk(&long)].concat();
+    let expected = [&bulk(&[b'x'; 2_000])[..], b"+OK\r\n", &bulk(&large)].concat();
     assert_eq!(drain(&mut connection, &mut node), expected);
 
     // Replies above the limit hold the next command back, even if it has already been received.
@@ -211,13 +211,13 @@ fn a_command_with_large_values_respects_the_output_limit() {
     let mut expected = Vec::new();
     let mut input = Vec::new();
     for _ in 0..3 {
-        input.extend_from_slice(&command(&[b"GETSET", b"k", &long]));
-        expected.extend_from_slice(&bulk(&long));
+        input.extend_from_slice(&command(&[b"GETSET", b"k", &large]));
+        expected.extend_from_slice(&bulk(&large));
     }
     let mut output = Vec::new();
     for piece in input.chunks(50_000) {
         connection.receive(piece, &mut node);
-        assert!(connection.output_len() <= bulk(&long).len());
+        assert!(connection.output_len() <= bulk(&large).len());
         output.extend(drain(&mut connection, &mut node));
     }
     assert_eq!(output, expected);
@@ -246,9 +246,9 @@ fn large_values_are_checked_before_memory_is_allocated() {
 
     // Arguments in their own buffers count towards the limit.
     let mut connection = node.connect_with(limits);
-    let long = value(7, LARGE_BYTES_MIN * 2);
-    let mut input = format!("*5\r\n$4\r\nMSET\r\n$1\r\nk\r\n${}\r\n", long.len()).into_bytes();
-    input.extend_from_slice(&long);
+    let large = value(7, LARGE_BYTES_MIN * 2);
+    let mut input = format!("*5\r\n$4\r\nMSET\r\n$1\r\nk\r\n${}\r\n", large.len()).into_bytes();
+    input.extend_from_slice(&large);
     input.extend_from_slice(format!("\r\n$1\r\nl\r\n${}\r\n", LARGE_BYTES_MIN).as_bytes());
     input.extend_from_slice(&value(8, LARGE_BYTES_MIN));
     input.extend_from_slice(b"\r\n");
@@ -261,8 +261,8 @@ fn large_values_are_checked_before_memory_is_allocated() {
 
     // The limit of the store applies, too.
     let mut connection = node.connect();
-    let long = value(8, (1 << 20) + 1);
-    connection.receive(&command(&[b"SET", b"k", &long]), &mut node);
+    let large = value(8, (1 << 20) + 1);
+    connection.receive(&command(&[b"SET", b"k", &large]), &mut node);
     assert!(sent(&mut connection).starts_with("-ERR"));
     assert!(!connection.is_closed());
 }
@@ -271,8 +271,8 @@ fn large_values_are_checked_before_memory_is_allocated() {
 fn suppressed_replies_leave_no_large_values() {
     let mut node = TestNode::new(1);
     let mut connection = node.connect();
-    let long = value(9, LARGE_BYTES_MIN);
-    connection.receive(&command(&[b"SET", b"k", &long]), &mut node);
+    let large = value(9, LARGE_BYTES_MIN);
+    connection.receive(&command(&[b"SET", b"k", &large]), &mut node);
     assert_eq!(sent(&mut connection), "+OK");
     connection.receive(b"CLIENT REPLY SKIP\r\nGET k\r\nPING\r\n", &mut node);
     assert_eq!(take_output(&mut connection), b"+PONG\r\n");

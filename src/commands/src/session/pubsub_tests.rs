@@ -152,8 +152,8 @@ fn large_messages_are_shared() {
     publish(&mut node, &mut connection, false, "a", "short");
     assert!(connection.output().len() < 100, "its own part only, and no more before that is written");
     let (mut at, mut whole) = (0, Vec::new());
-    while !connection.output_piece(at).is_empty() {
-        whole.extend_from_slice(connection.output_piece(at));
+    while !connection.output_chunk(at).is_empty() {
+        whole.extend_from_slice(connection.output_chunk(at));
         at = whole.len();
     }
     assert_eq!(at, connection.output_len());

@@ -181,7 +181,7 @@ impl TestNode {
                 map: op.map,
                 proto: op.proto,
                 key_hash: op.key_hash,
-                long: op.long,
+                large: op.large,
                 sources: crate::command::Sources::All,
             },
             &mut keys,
@@ -247,8 +247,8 @@ impl Backend for TestNode {
             return Submitted::Done;
         }
         let mut reply = Vec::new();
-        if let Some(long) = op.long {
-            long.open(false);
+        if let Some(large) = op.large {
+            large.open(false);
         }
         self.run(op, &mut reply);
         let held = reply.len();

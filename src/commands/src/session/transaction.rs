@@ -9,7 +9,7 @@ use ringdove_core::database::Spread;
 use ringdove_core::ids::{Level, Slot};
 use ringdove_core::resp::{Reply, ReplyLimits, ReplyWriter};
 use ringdove_core::table::Table;
-use ringdove_store::record::TOGETHER_BYTES_MAX;
+use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
 
 /// Maximum number of keys that a client may watch at a time.
 const WATCHED_MAX: usize = 1_024;
@@ -126,7 +126,7 @@ impl Session {
             return Ok(());
         }
         let bytes: usize = args.iter().map(|arg| arg.len()).sum();
-        if transaction.commands.bytes() + bytes > TOGETHER_BYTES_MAX {
+        if transaction.commands.bytes() + bytes > OPERATION_RECORDS_BYTES_MAX {
             return Err(CommandError::err(
                 "the transaction is too large: the limit is 64 MiB; send fewer commands at a time",
             ));

@@ -264,7 +264,7 @@ impl<'a> RawFrame<'a> {
     /// Peeks at a request in order to prefetch its key. Returns the partition that the request names, the
     /// [`KeyRef::hash`] of its first argument after the command name, and whether it has an exactly-once tag, which
     /// indicates a write. The rest of the frame is not validated.
-    pub fn outlook(self) -> Option<(PartitionId, u64, bool)> {
+    pub fn peek_key(self) -> Option<(PartitionId, u64, bool)> {
         let mut body = Body { kind: self.kind, rest: self.body };
         let (head, _) = (self.kind == REQUEST).then(|| body.head())?.ok()?;
         let partition = head.partition?;
@@ -669,11 +669,11 @@ mod tests {
             ToNode::Ping { id }.encode(&mut bytes);
             let frames = decode_all(&bytes).unwrap();
             prop_assert_eq!(frames.len(), 2);
-            let outlook = partition.zip(args.get(1)).map(|(partition, key)| {
+            let peek_key = partition.zip(args.get(1)).map(|(partition, key)| {
                 (PartitionId(partition), KeyRef::new(MapId(map), key).hash, exactly_once.is_some())
             });
-            prop_assert_eq!(frames[0].outlook(), outlook);
-            prop_assert_eq!(frames[1].outlook(), None);
+            prop_assert_eq!(frames[0].peek_key(), peek_key);
+            prop_assert_eq!(frames[1].peek_key(), None);
             prop_assert_eq!(
                 frames[0].to_node(), Ok(ToNode::Request(Request { head, args: borrowed }))
             );
@@ -724,7 +724,7 @@ mod tests {
             bytes.push(kind);
             bytes.extend_from_slice(&body);
             if let Ok(Some((frame, _))) = split(&bytes, FRAME_BYTES_MAX) {
-                let _ = frame.outlook();
+                let _ = frame.peek_key();
                 let _ = frame.to_node();
                 let _ = frame.from_node();
             }
@@ -741,7 +741,7 @@ mod tests {
             bytes.truncate(cut.index(bytes.len() + 1));
             if let Ok(frames) = decode_all(&bytes) {
                 for frame in frames {
-                    let _ = frame.outlook();
+                    let _ = frame.peek_key();
                     let _ = frame.to_node();
                 }
             }

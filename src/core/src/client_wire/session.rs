@@ -299,7 +299,7 @@ impl ClientSession {
                 break;
             };
             seen += bytes;
-            if let Some((partition, key_hash, is_tagged)) = frame.outlook() {
+            if let Some((partition, key_hash, is_tagged)) = frame.peek_key() {
                 keys.push((partition, key_hash));
                 writes |= is_tagged;
             }

@@ -22,7 +22,7 @@ const UNTRUSTED_ARGS_MAX: i64 = 10;
 const UNTRUSTED_BULK_BYTES_MAX: i64 = 16_384;
 
 const UNAUTHENTICATED_LIMIT: Limit =
-    Limit::Stranger(UNTRUSTED_ARGS_MAX as usize, UNTRUSTED_BULK_BYTES_MAX as usize);
+    Limit::Unauthenticated(UNTRUSTED_ARGS_MAX as usize, UNTRUSTED_BULK_BYTES_MAX as usize);
 
 /// The minimum length of a large value. A large argument can be received, and a large reply value sent, outside the
 /// connection's buffer, which avoids copying it.
@@ -52,7 +52,7 @@ pub enum Trust {
     /// The client is authenticated, so only [`DecoderLimits`] applies.
     Authenticated,
     /// The client is not authenticated yet, and may only send commands just large enough to authenticate.
-    Stranger,
+    Unauthenticated,
 }
 
 /// A protocol violation. The client receives the text as an error, and the connection is closed.
@@ -123,13 +123,13 @@ struct Span {
     end: usize,
 }
 
-/// The start of a [`Span`] that stands for a large value; its end is the index of that value in `Decoder::long`.
+/// The start of a [`Span`] that stands for a large value; its end is the index of that value in `Decoder::large`.
 const IS_LARGE: usize = usize::MAX;
 
 /// The cached start of the previous command on the fast path: its argument count and its name. Most commands in a
 /// pipeline start like their predecessor, and one comparison then replaces parsing these fields.
 #[derive(Clone, Copy, Debug)]
-pub struct Front<'a> {
+pub struct CommandPrefix<'a> {
     /// `word` holds the first 16 bytes as an integer, and `mask` selects those that belong to the prefix. No input
     /// matches until `learn` has been called.
     word: u128,
@@ -142,13 +142,13 @@ pub struct Front<'a> {
     is_same: bool,
 }
 
-impl<'a> Front<'a> {
+impl<'a> CommandPrefix<'a> {
     /// Creates a prefix that matches no input.
-    pub const fn none() -> Front<'a> {
-        Front { word: 1, mask: 0, tail: &[], end: 0, count: 0, name: &[], is_same: false }
+    pub const fn none() -> CommandPrefix<'a> {
+        CommandPrefix { word: 1, mask: 0, tail: &[], end: 0, count: 0, name: &[], is_same: false }
     }
 
-    /// Remembers the first bytes for [`Front::is_of`].
+    /// Remembers the first bytes for [`CommandPrefix::is_of`].
     #[inline(never)] // In a pipeline, few commands need it.
     fn learn(&mut self, buffer: &'a [u8]) {
         const BYTES: usize = size_of::<u128>();
@@ -200,8 +200,8 @@ pub struct Decoder {
     missing: usize,
     spans: SmallVec<[Span; 8]>,
     /// Arguments that were received separately.
-    long: Vec<LargeValue>,
-    /// The total size of the values in `long`, in bytes.
+    large: Vec<LargeValue>,
+    /// The total size of the values in `large`, in bytes.
     large_bytes: usize,
     /// The concatenated arguments of an inline command, with quotes removed.
     unquoted: Vec<u8>,
@@ -233,7 +233,7 @@ impl Decoder {
             position: 0,
             missing: 0,
             spans: SmallVec::new(),
-            long: Vec::new(),
+            large: Vec::new(),
             large_bytes: 0,
             unquoted: Vec::new(),
             is_inline: false,
@@ -269,7 +269,7 @@ impl Decoder {
             if count > self.limits.args_max as i64 {
                 return Err(self.exceed(Limit::Arguments(self.limits.args_max), rest, next, invalid));
             }
-            if trust == Trust::Stranger && count > UNTRUSTED_ARGS_MAX {
+            if trust == Trust::Unauthenticated && count > UNTRUSTED_ARGS_MAX {
                 return Err(self.exceed(
                     UNAUTHENTICATED_LIMIT,
                     rest,
@@ -304,7 +304,7 @@ impl Decoder {
                         invalid,
                     ));
                 }
-                if trust == Trust::Stranger && length > UNTRUSTED_BULK_BYTES_MAX {
+                if trust == Trust::Unauthenticated && length > UNTRUSTED_BULK_BYTES_MAX {
                     return Err(self.exceed(
                         UNAUTHENTICATED_LIMIT,
                         rest,
@@ -361,7 +361,7 @@ impl Decoder {
     pub fn args<'a>(&'a self, buffer: &'a [u8]) -> SmallVec<[&'a [u8]; 8]> {
         let source = if self.is_inline { &self.unquoted[..] } else { buffer };
         let arg = |span: &Span| match *span {
-            Span { start: IS_LARGE, end } => self.long.get(end).map_or(&[][..], |value| value.bytes()),
+            Span { start: IS_LARGE, end } => self.large.get(end).map_or(&[][..], |value| value.bytes()),
             Span { start, end } => source.get(start..end).unwrap_or_default(),
         };
         self.spans.iter().map(arg).collect()
@@ -381,15 +381,15 @@ impl Decoder {
     /// trailing CRLF.
     pub fn put_large(&mut self, value: LargeValue) {
         debug_assert_eq!(self.awaits_large().map(|(_, length)| length), Some(value.bytes().len()));
-        self.spans.push(Span { start: IS_LARGE, end: self.long.len() });
+        self.spans.push(Span { start: IS_LARGE, end: self.large.len() });
         self.large_bytes += value.bytes().len();
-        self.long.push(value);
+        self.large.push(value);
         self.stage = Stage::LineEnd;
     }
 
     /// Arguments of the command that were received separately.
-    pub fn long(&self) -> &[LargeValue] {
-        &self.long
+    pub fn large(&self) -> &[LargeValue] {
+        &self.large
     }
 
     /// Discards the decoded state, so that the current command is decoded again from its start. A complete command with
@@ -397,12 +397,12 @@ impl Decoder {
     /// the saved state instead.
     pub fn rewind(&mut self) {
         self.excess = None;
-        self.stage = if self.long.is_empty() { Stage::Start } else { Stage::Length };
+        self.stage = if self.large.is_empty() { Stage::Start } else { Stage::Length };
     }
 
     /// Frees the large values, and returns to the start of a command.
     pub fn release(&mut self) {
-        self.long.clear();
+        self.large.clear();
         self.large_bytes = 0;
         self.stage = Stage::Start;
     }
@@ -416,7 +416,7 @@ impl Decoder {
     pub fn decode_common<'a, const N: usize>(
         &mut self,
         buffer: &'a [u8],
-        front: &mut Front<'a>,
+        front: &mut CommandPrefix<'a>,
         args: &mut ArrayVec<&'a [u8], N>,
     ) -> Option<usize> {
         if !matches!(self.stage, Stage::Start | Stage::Complete) {
@@ -452,13 +452,13 @@ impl Decoder {
     }
 
     /// Parses the argument count and the name of a command for the fast path.
-    fn front<'a>(&self, buffer: &'a [u8]) -> Option<Front<'a>> {
+    fn front<'a>(&self, buffer: &'a [u8]) -> Option<CommandPrefix<'a>> {
         let (count, after) = short_length(buffer.strip_prefix(b"*")?)?;
         if count > COMMON_ARGS_MAX.min(self.limits.args_max) {
             return None;
         }
         let (name, end) = self.common_arg(buffer, 1 + after)?;
-        Some(Front { count, name, end, ..Front::none() })
+        Some(CommandPrefix { count, name, end, ..CommandPrefix::none() })
     }
 
     /// The argument whose length line begins at `position`, and where the next one begins.
@@ -599,7 +599,7 @@ mod tests {
             loop {
                 let (consumed, common) = {
                     let mut args = CommonArgs::new();
-                    let consumed = decoder.decode_common(&buffer, &mut Front::none(), &mut args);
+                    let consumed = decoder.decode_common(&buffer, &mut CommandPrefix::none(), &mut args);
                     (consumed, args.iter().map(|arg| arg.to_vec()).collect::<Vec<_>>())
                 };
                 let (args, consumed) = match consumed {
@@ -677,10 +677,13 @@ mod tests {
     #[test]
     fn unauthenticated_clients_have_lower_limits() {
         let mut decoder = Decoder::new(DecoderLimits::default());
-        assert_eq!(decoder.decode(b"*11\r\n", Trust::Stranger), Err(ProtocolError::UnauthenticatedCount));
+        assert_eq!(
+            decoder.decode(b"*11\r\n", Trust::Unauthenticated),
+            Err(ProtocolError::UnauthenticatedCount)
+        );
         let mut decoder = Decoder::new(DecoderLimits::default());
         assert_eq!(
-            decoder.decode(b"*1\r\n$16385\r\n", Trust::Stranger),
+            decoder.decode(b"*1\r\n$16385\r\n", Trust::Unauthenticated),
             Err(ProtocolError::UnauthenticatedLength)
         );
     }
@@ -717,7 +720,8 @@ mod tests {
         for (before, first) in &commands {
             for (words, second) in &commands {
                 let input = format!("{first}{second}{second}PING padded until there is enough of it\r\n");
-                let (mut decoder, mut front) = (Decoder::new(DecoderLimits::default()), Front::none());
+                let (mut decoder, mut front) =
+                    (Decoder::new(DecoderLimits::default()), CommandPrefix::none());
                 let mut at = 0;
                 for expected in [before, words, words] {
                     let mut args = CommonArgs::new();

@@ -30,7 +30,7 @@ pub enum Limit {
     #[error(
         "NOAUTH Authentication required. Before it, a command may have {0} arguments of {1} bytes at most"
     )]
-    Stranger(usize, usize),
+    Unauthenticated(usize, usize),
 }
 
 /// The state of skipping a command that exceeds a limit.

@@ -13,8 +13,8 @@ mod reply;
 mod writer;
 
 pub use decoder::{
-    COMMON_ARGS_MAX, CommonArgs, Decoded, Decoder, DecoderLimits, Front, LARGE_BYTES_MIN, ProtocolError,
-    Trust,
+    COMMON_ARGS_MAX, CommandPrefix, CommonArgs, Decoded, Decoder, DecoderLimits, LARGE_BYTES_MIN,
+    ProtocolError, Trust,
 };
 pub use excess::{Excess, Limit};
 pub use reply::{Reply, ReplyError, ReplyLimits};

@@ -97,7 +97,7 @@ impl<'a> ReplyWriter<'a> {
 
     /// Writes only the framing of a [`ReplyWriter::bulk`] of `length` bytes. Returns the offset in the output at which
     /// the caller must insert the bytes.
-    pub fn bulk_around(&mut self, length: usize) -> usize {
+    pub fn bulk_framing(&mut self, length: usize) -> usize {
         self.number_line(b'$', length as i64);
         let at = self.out.len();
         self.end_line();

@@ -437,7 +437,7 @@ impl Table {
     }
 
     fn define_map(&mut self, definition: &MapDefinition) -> bool {
-        if !self.takes_map(&definition.name) {
+        if !self.accepts_map(&definition.name) {
             return false;
         }
         let known = self.maps.iter_mut().find(|map| map.name == definition.name);

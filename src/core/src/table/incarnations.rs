@@ -42,12 +42,12 @@ impl Table {
     ) -> Table {
         // Stop requiring a majority, which could never be reached without the lost members.
         let former = Table { ever_three: false, ..self.clone() };
-        former.carried_on(incarnation, survivor, survives)
+        former.continued_by(incarnation, survivor, survives)
     }
 
     /// The first table of the incarnation that `survivor` starts with the members for which `survives` is true. The
     /// other members are marked down, and may return with their data directories.
-    pub fn carried_on(
+    pub fn continued_by(
         mut self,
         incarnation: Incarnation,
         survivor: NodeId,

@@ -256,7 +256,7 @@ fn maps_and_names_are_bounded() {
     let applied = table.apply(&entry);
     assert_eq!((applied.applied, applied.skipped), (MAP_COUNT_MAX, 1));
     assert_eq!(table.map_id("map 0"), Some(MapId(1)));
-    assert!(table.takes_map("map 0") && !table.takes_map("another"));
+    assert!(table.accepts_map("map 0") && !table.accepts_map("another"));
     let mut long = member(3);
     long.zone = Some("z".repeat(NAME_BYTES_MAX + 1));
     assert!(!one(&mut table, TableChange::PutMember(long)));

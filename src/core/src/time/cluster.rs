@@ -159,7 +159,7 @@ impl ClusterTime {
 
     /// Like [`ClusterTime::join`], for a `member` that runs the first release, which doesn't answer time requests. Uses
     /// the time from the member's hello if there is one, and otherwise the local wall clock, as that release does.
-    pub fn join_unasked(&mut self, now: Now, member: NodeId, incarnation: Incarnation) {
+    pub fn join_from_hello(&mut self, now: Now, member: NodeId, incarnation: Incarnation) {
         let sample = self.samples.get(&member);
         let own_ms = self.machine_offset_ms.unwrap_or(offset_ms(now.wall_ms, now.mono_us));
         let offset_ms = sample.map_or(own_ms, |sample| sample.offset_ms);

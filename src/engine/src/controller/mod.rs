@@ -4,7 +4,7 @@
 //! observations: what gossip reports, which links are up, and how members answer its orders. It does no I/O. Each
 //! input is a method call, and the caller drains the outputs with [`Controller::poll`] after every call.
 //!
-//! [`Controller::link`], [`Controller::member_heard`] and [`Controller::set_voters`] may be called at any time.
+//! [`Controller::link`], [`Controller::set_gossip_status`] and [`Controller::set_voters`] may be called at any time.
 //! Call [`Controller::lead`] when this node becomes the leader, because reports and join requests are ignored until
 //! then. Call [`Controller::tick`] at the time that [`Controller::next_wake`] returns.
 //!
@@ -252,8 +252,8 @@ impl Controller {
     }
 
     /// Records that gossip has reported a member as alive or as down.
-    pub fn member_heard(&mut self, now: Now, node: NodeId, alive: bool) {
-        self.observed.member_heard(node, alive);
+    pub fn set_gossip_status(&mut self, now: Now, node: NodeId, alive: bool) {
+        self.observed.set_gossip_status(node, alive);
         self.observe(now, node);
     }
 

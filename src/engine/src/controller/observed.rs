@@ -54,7 +54,7 @@ pub(super) struct Observed {
 }
 
 impl Observed {
-    pub(super) fn member_heard(&mut self, node: NodeId, alive: bool) {
+    pub(super) fn set_gossip_status(&mut self, node: NodeId, alive: bool) {
         self.gossip.insert(node, alive);
     }
 

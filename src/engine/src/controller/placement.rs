@@ -189,7 +189,7 @@ impl<'a> Layout<'a> {
         self.sets[partition].iter().filter(|&&owner| self.zone[owner] == self.zone[node]).count()
     }
 
-    fn has_room(&self, node: Node) -> bool {
+    fn has_capacity(&self, node: Node) -> bool {
         self.held[node].len() < self.quota[node]
     }
 
@@ -265,7 +265,7 @@ impl<'a> Layout<'a> {
                 let first = preference
                     .iter()
                     .copied()
-                    .find(|&node| self.has_room(node) && firsts[node] < first_max(node))
+                    .find(|&node| self.has_capacity(node) && firsts[node] < first_max(node))
                     .or_else(|| self.choose(partition, &preference));
                 if let Some(node) = first {
                     firsts[node] += 1;
@@ -285,7 +285,7 @@ impl<'a> Layout<'a> {
     fn choose(&self, partition: usize, preference: &[Node]) -> Option<Node> {
         let open = |node: &Node| self.fits(partition, *node, None);
         let cost = |node: &Node| (self.neighbours(partition, *node), self.crowding(partition, *node, None));
-        let below_quota = |node: &Node| open(node) && self.has_room(*node);
+        let below_quota = |node: &Node| open(node) && self.has_capacity(*node);
         let all = 0..self.nodes.len();
         preference
             .iter()
@@ -338,7 +338,7 @@ impl<'a> Layout<'a> {
     /// quota that should get it.
     fn best_move(&self, node: Node, as_primary: bool, start: usize) -> Option<(usize, Node)> {
         let mut below_quota: Vec<Node> =
-            (0..self.nodes.len()).filter(|&other| self.has_room(other)).collect();
+            (0..self.nodes.len()).filter(|&other| self.has_capacity(other)).collect();
         below_quota.sort_by_key(|&other| self.fullness(other));
         below_quota.into_iter().find_map(|to| {
             let around = self.held[node].range(start..).chain(self.held[node].range(..start));
@@ -370,7 +370,7 @@ impl<'a> Layout<'a> {
                     }
                     reached[taker] = true;
                     from[taker] = Some((giver, partition));
-                    if self.has_room(taker) {
+                    if self.has_capacity(taker) {
                         return self.shift_along(&from, taker);
                     }
                     queue.push_back(taker);

@@ -59,7 +59,7 @@ impl Engine {
     pub(super) fn fail_fast_reason(&self, id: PartitionId) -> Option<Unavailable> {
         let reason = self.obstacle(id)?;
         let NodeView { config, .. } = &*self.node.view;
-        let is_long = self.outages.lasted_us(id, reason) >= self.node.view.present_timeout_us();
+        let is_long = self.outages.lasted_us(id, reason) >= self.node.view.current_timeout_us();
         (is_long && !config.mutation.is(Mutant::WaitForEachRequest)).then_some(reason)
     }
 }

@@ -67,9 +67,9 @@ impl Engine {
     }
 
     /// Sets the length of the longest write for which the disk has room; `None` if it has room for any.
-    pub fn set_disk_room(&mut self, bytes: Option<u64>) {
-        if self.node.view.disk_room_bytes != bytes {
-            self.node.view.edit().disk_room_bytes = bytes;
+    pub fn set_disk_free_bytes(&mut self, bytes: Option<u64>) {
+        if self.node.view.disk_free_bytes != bytes {
+            self.node.view.edit().disk_free_bytes = bytes;
         }
     }
 }

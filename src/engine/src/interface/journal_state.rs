@@ -93,12 +93,12 @@ impl JournalState {
         let Some(turn) = self.compaction.turn() else { return };
         let Some((partition, lane)) = lanes.enter(PartitionId(turn as u16)) else { return };
         let Some(journal) = &mut lane.journal else { return };
-        if lane.rewritten != Some(partition.id) {
+        if lane.compacting != Some(partition.id) {
             self.compaction.start_again();
         }
         self.compaction.add(lane.shared.drain(..));
         let is_written = self.compaction.step(partition, &lane.memory.arena, at, bytes_max, journal);
-        lane.rewritten = self.compaction.reads().then_some(partition.id);
+        lane.compacting = self.compaction.reads().then_some(partition.id);
         if let Some(replica) = partition.replica.as_mut().filter(|replica| is_written && !replica.is_saved) {
             replica.kept = None;
             self.written.push((at, partition.id, replica.attempt));

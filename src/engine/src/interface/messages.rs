@@ -30,7 +30,7 @@ impl Engine {
         };
         if let Some(id) = partition_of(&message) {
             if let Message::SnapshotChunk { entries, .. } = &message {
-                self.lanes().lane_of(id).make_room_for_replica(entries.len());
+                self.lanes().lane_of(id).free_memory_for_replica(entries.len());
             }
             let Some((partition, lane)) = self.enter(id) else {
                 self.node.stats.refused.partition += 1;
@@ -48,7 +48,7 @@ impl Engine {
                 let deadline_us = now.mono_us + patience_us.min(patience_us_max);
                 match arrival {
                     Arrival::Again => self.node.stats.refused.sequence += 1,
-                    Arrival::Welcome if !self.node.router.has_held(from) => {
+                    Arrival::Runnable if !self.node.router.has_held(from) => {
                         self.run_forwarded(reply_to, op, deadline_us);
                     }
                     _ => self.node.hold(from, reply_to, op, deadline_us),
@@ -75,7 +75,7 @@ impl Engine {
             Message::Events { number, missed, events } => {
                 self.node.handle_events(from, number, missed, events)
             }
-            Message::Databases(databases) => self.node.peers.told_databases(from, databases),
+            Message::Databases(databases) => self.node.peers.set_databases(from, databases),
             Message::Published { number, receivers } => self.node.pubsub.handle_answer(
                 &mut self.node.queues,
                 &mut self.node.stats,
@@ -87,7 +87,7 @@ impl Engine {
             Message::TableStep(step) => self.table_step(from, step),
             Message::TablePull { incarnation, version }
                 if let Some(table) = self.node.newer_table_than(incarnation, version)
-                    && self.node.peers.may_tell_table(from, now.mono_us) =>
+                    && self.node.peers.may_send_table(from, now.mono_us) =>
             {
                 self.node.peers.send_control(from, &Message::Table(Box::new((*table).clone())));
             }
@@ -198,7 +198,7 @@ impl Engine {
                 partition.acked(lane, from, *mark);
             }
         }
-        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.look_for_events());
+        self.lanes.lanes_mut().iter_mut().for_each(|lane| lane.state.schedule_notifications());
         for (id, refusal) in ack.refused {
             // The partition's first mark is enough: if it belongs to the current attempt, so do all later marks.
             let mark = marks.iter().find(|mark| mark.partition == id);

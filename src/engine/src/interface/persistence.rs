@@ -171,10 +171,10 @@ impl Engine {
 
     /// Drops from the journal the data that keeps the oldest segments alive (see `needs_segments`), because disk space
     /// is more important.
-    pub fn let_segments_go(&mut self) {
+    pub fn release_segments(&mut self) {
         let Some(index) = self.journal_state.compaction().earliest() else { return };
         if let Some((partition, lane)) = self.lanes.enter(PartitionId(index as u16)) {
-            partition.let_segments_go(lane);
+            partition.release_segments(lane);
         }
     }
 

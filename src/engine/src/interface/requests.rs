@@ -4,7 +4,7 @@
 use super::Engine;
 use crate::config::EngineConfig;
 use crate::lane::LaneState;
-use crate::node::bootstrap::Outlook;
+use crate::node::bootstrap::BootstrapStep;
 use crate::node::{Seeds, SwapError};
 use crate::partition::Partition;
 use ringdove_commands::op::Submitted;
@@ -75,7 +75,7 @@ impl Engine {
         self.node.hold_level(holds);
     }
 
-    /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::takes_map)
+    /// Requests the definition of a named map, if the partition table [accepts](ringdove_core::table::Table::accepts_map)
     /// it. The map appears in the table once it is defined.
     pub fn define_map(&mut self, now: Now, definition: MapDefinition) {
         self.node.view.set_now(now);
@@ -139,7 +139,7 @@ impl Engine {
 
     /// Handles the result of dialling the seeds, while the node has no cluster yet. Forms a cluster if that is due, and
     /// returns the next step.
-    pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> Outlook {
+    pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
         self.node.seeds_answered(now, seeds, settings)
     }
 
@@ -178,7 +178,7 @@ impl Engine {
     }
 
     /// Announces through gossip that this node is stopping, so that the other nodes need not wait for a timeout.
-    pub fn says_goodbye(&mut self, now: Now) {
+    pub fn announce_stop(&mut self, now: Now) {
         self.node.view.set_now(now);
         self.node.membership.leave(now);
         self.node.drain_membership();

@@ -5,7 +5,7 @@ use super::Engine;
 use super::persistence::node_journal;
 use crate::journal::marks::{Mark, OwnNote, Standing};
 use crate::journal::{Buffer, Condition, Item, Position, Replay};
-use crate::node::directories::StoreNews;
+use crate::node::directories::DirectoryMessage;
 use crate::node::recovery::{StoredCluster, StoredLog};
 use crate::node::{DiscardedData, Marks};
 use ringdove_core::ids::{Level, NodeId, VoterId};
@@ -170,27 +170,27 @@ impl Engine {
         let now = self.node.view.now;
         for (id, mut replica, is_whole, learner_state) in replay.into_replicas() {
             let Some((partition, lane)) = self.lanes.enter(id) else { continue };
-            (partition.learner_state, partition.learnt_since) = learner_state;
+            (partition.learner_state, partition.learner_state_since) = learner_state;
             match is_whole {
                 true => {
                     // It is unknown when the entries were last used before the restart, so idle times count from now.
-                    lane.memory.arena.begin_uses(now);
+                    lane.memory.arena.reset_idle_times(now);
                     replica.is_back = true;
                     partition.replica = Some(replica);
                 }
                 // The replica is incomplete, because it was still being received from another node.
-                false => lane.condemn(replica.shard),
+                false => lane.free_lazily(replica.shard),
             }
         }
     }
 
     /// Handles a message from another node about its data directory, or about this node's directory.
-    pub(super) fn handle_directory_message(&mut self, from: NodeId, message: StoreNews) {
+    pub(super) fn handle_directory_message(&mut self, from: NodeId, message: DirectoryMessage) {
         match message {
             // The notes needed for the check are in the journal, which is still being read. The sender will ask again.
-            StoreNews::Opened(_) if self.is_reading() => {}
-            StoreNews::Opened(store) => self.node.check_store(from, *store),
-            StoreNews::Checked { is_stale } => {
+            DirectoryMessage::Opened(_) if self.is_reading() => {}
+            DirectoryMessage::Opened(store) => self.node.check_store(from, *store),
+            DirectoryMessage::Checked { is_stale } => {
                 if self.node.handle_check_result(from, is_stale) {
                     let incarnation = self.table().incarnation;
                     self.record_data_loss(
@@ -204,10 +204,10 @@ impl Engine {
                 self.journal_entry();
                 self.node.tick_recovery(self.node.view.now);
             }
-            StoreNews::IsSeed => {
+            DirectoryMessage::IsSeed => {
                 self.node.joining.add_reverse_seed(&self.node.view, &self.node.directories, from)
             }
-            StoreNews::Reached(progress) => {
+            DirectoryMessage::Reached(progress) => {
                 // Write the note now only if other items are waiting to be written. Otherwise it waits for the next
                 // tick, because a separate write would delay replies.
                 if self.node.directories.record_progress(from, progress) && self.unwritten_bytes() > 0 {

@@ -59,10 +59,10 @@ impl Engine {
         out: &mut Vec<u8>,
     ) -> Executed {
         let lane = self.lanes().lane_of(op.partition);
-        lane.make_room_for_write(op.bytes());
-        lane.state.has_made_room = true;
+        lane.free_memory_for_write(op.bytes());
+        lane.state.has_freed_memory = true;
         let attempt = self.attempt(op, reply_to, deadline_us, out);
-        self.lanes.lane_of(op.partition).state.has_made_room = false;
+        self.lanes.lane_of(op.partition).state.has_freed_memory = false;
         attempt
     }
 
@@ -75,7 +75,7 @@ impl Engine {
         }
         let Parked { reply_to, ref op, deadline_us, .. } = parked;
         let reason = match reply_to {
-            ReplyTo::Node(node, _) if !self.node.peers.has_room(node) => Some(Unavailable::TryAgain),
+            ReplyTo::Node(node, _) if !self.node.peers.has_capacity(node) => Some(Unavailable::TryAgain),
             _ => self.run_encoded(op.encoded(), reply_to, deadline_us),
         };
         if let Some(reason) = reason {
@@ -100,8 +100,9 @@ impl Engine {
     pub(super) fn run_held(&mut self) {
         for node in self.node.router.held_nodes() {
             loop {
-                let (now_us, has_room) = (self.node.view.now.mono_us, self.node.peers.has_room(node));
-                let next = self.node.router.next_held(node, |next| has_room || now_us >= next.deadline_us);
+                let (now_us, has_capacity) = (self.node.view.now.mono_us, self.node.peers.has_capacity(node));
+                let next =
+                    self.node.router.next_held(node, |next| has_capacity || now_us >= next.deadline_us);
                 let Some(Parked { reply_to, op, deadline_us, reason }) = next else { break };
                 match now_us >= deadline_us {
                     true => self.node.expire(reply_to, op.encoded(), reason),

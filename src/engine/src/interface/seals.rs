@@ -55,7 +55,7 @@ impl Engine {
             Order::Seal { deposed, partitions } => self.seal(from, deposed, partitions, false),
             Order::SealEligible { deposed, partitions } => self.seal(from, deposed, partitions, true),
             Order::Merge { partition, epoch, to } => match self.enter(partition) {
-                Some((partition, lane)) => partition.pass_delta(lane, epoch, to),
+                Some((partition, lane)) => partition.send_delta(lane, epoch, to),
                 None => self.node.stats.refused.partition += 1,
             },
             Order::Stop(version) => {

@@ -93,7 +93,7 @@ impl Engine {
             all.keys += keys;
             all.migrations += migrations;
             all.copy_left_bytes += copy_left_bytes;
-            all.wants_tick |= wants_tick || !lane.is_at_rest();
+            all.wants_tick |= wants_tick || !lane.is_idle();
         }
         debug_assert!(held >= used);
         self.schedule.set_idle(!all.wants_tick && self.node.is_alone_and_idle());

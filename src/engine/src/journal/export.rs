@@ -15,7 +15,7 @@ use std::io::{self, Write};
 const STEP: ScanLimit = ScanLimit { count: 1_000, bytes: 1 << 20 };
 
 /// Rebuilds the partitions of a journal in memory.
-pub struct Rebuilding {
+pub struct ExportBuilder {
     lanes: Lanes,
     replay: Replay,
     /// The machine's wall clock, in milliseconds.
@@ -50,12 +50,12 @@ pub struct Export {
     keys: u64,
 }
 
-impl Rebuilding {
+impl ExportBuilder {
     /// Starts with no data. With `accepts_gaps`, the replay tolerates missing parts of the journal.
-    pub fn new(wall_ms: u64, accepts_gaps: bool) -> Rebuilding {
+    pub fn new(wall_ms: u64, accepts_gaps: bool) -> ExportBuilder {
         let mut replay = Replay::default();
         replay.accepts_gaps = accepts_gaps;
-        Rebuilding { lanes: Lanes::new(NodeId(0), EngineConfig::default(), 0), replay, wall_ms }
+        ExportBuilder { lanes: Lanes::new(NodeId(0), EngineConfig::default(), 0), replay, wall_ms }
     }
 
     /// Applies the items of the journal's next frame, which is at this position.
@@ -78,7 +78,7 @@ impl Rebuilding {
     /// Starts the export after the whole journal has been applied. Returns `None` if the journal has no partition table
     /// of a cluster.
     pub fn finish(self) -> Option<Export> {
-        let Rebuilding { lanes, mut replay, wall_ms } = self;
+        let ExportBuilder { lanes, mut replay, wall_ms } = self;
         let table = replay.table.take().filter(|table| !table.partitions.is_empty())?;
         let now_ms = wall_ms.saturating_add_signed(replay.ahead_ms).max(replay.latest_ms());
         let processes = [&replay.originals[..], &replay.processes].concat();

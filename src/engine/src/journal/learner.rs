@@ -57,7 +57,7 @@ impl LearnerReplay {
     /// Discards the collected records.
     pub fn end(&mut self, state: &mut LaneState) {
         if let Some(LearnerState::Records(staging)) = self.learner_state.take() {
-            state.memory.condemn(staging.replica.shard);
+            state.memory.free_lazily(staging.replica.shard);
         }
     }
 

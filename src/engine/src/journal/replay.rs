@@ -279,7 +279,7 @@ impl Replay {
                 replica.hlc.observe(clock);
                 replica.last = replica.last.max(last);
                 if let Some(replaced) = replaced {
-                    lanes.lane_of(partition).state.memory.condemn(replaced.shard);
+                    lanes.lane_of(partition).state.memory.free_lazily(replaced.shard);
                 }
             }
         }
@@ -331,7 +331,7 @@ impl Replay {
         [Some(former.replica), former.replaced]
             .into_iter()
             .flatten()
-            .for_each(|replica| memory.condemn(replica.shard));
+            .for_each(|replica| memory.free_lazily(replica.shard));
         Ok(())
     }
 
@@ -343,7 +343,7 @@ impl Replay {
         (restored.is_whole, restored.begun_at) = (false, None);
         restored.learning.replace();
         if let Some(older) = restored.replaced.replace(old) {
-            lanes.lane_of(id).state.memory.condemn(older.shard);
+            lanes.lane_of(id).state.memory.free_lazily(older.shard);
         }
         Ok(())
     }
@@ -378,7 +378,7 @@ impl Replay {
             for (id, mut former) in (0..).map(PartitionId).zip(self.partitions.drain(..)) {
                 former.learning.end(&mut lanes.lane_of(id).state);
                 let replicas = [Some(former.replica), former.replaced].into_iter().flatten();
-                replicas.for_each(|replica| lanes.lane_of(id).state.memory.condemn(replica.shard));
+                replicas.for_each(|replica| lanes.lane_of(id).state.memory.free_lazily(replica.shard));
             }
         }
         self.partitions.resize_with(count, || Restored::empty(Epoch(0)));
@@ -399,7 +399,7 @@ impl Replay {
                 // its replica is gone.
                 let had_replica = is_void || assignment.isr.contains(&node);
                 let void = std::mem::replace(replica, Replica::empty(Epoch(0)));
-                lanes.lane_of(id).state.memory.condemn(void.shard);
+                lanes.lane_of(id).state.memory.free_lazily(void.shard);
                 *is_whole = is_in_sync && had_replica && assignment.epoch == assignment.origin;
             }
         }

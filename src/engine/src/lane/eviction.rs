@@ -9,7 +9,7 @@ const FREED_AT_A_TIME: usize = 256;
 
 impl Lane {
     /// Frees enough memory for a write of `bytes` on this node, if possible.
-    pub fn make_room_for_write(&mut self, bytes: usize) {
+    pub fn free_memory_for_write(&mut self, bytes: usize) {
         self.free_cleared(bytes);
         self.delete_expired(bytes);
         self.evict_for(bytes);
@@ -17,7 +17,7 @@ impl Lane {
 
     /// Frees memory for a part of a replica that is being built here. The sender cannot do this, because it does
     /// not know what else this node receives.
-    pub fn make_room_for_replica(&mut self, bytes: usize) {
+    pub fn free_memory_for_replica(&mut self, bytes: usize) {
         let bytes_max = self.state.view.config.bytes_max;
         if bytes_max > 0 && self.state.memory.bytes_held() + bytes as u64 > bytes_max {
             self.free_cleared(bytes);

@@ -32,7 +32,7 @@ impl Memory {
     }
 
     /// Discards a replica's entries. Their memory counts as free immediately, and is actually freed in bounded steps.
-    pub fn condemn(&mut self, mut shard: Shard) {
+    pub fn free_lazily(&mut self, mut shard: Shard) {
         if !shard.release_some(&mut self.arena, 0) {
             self.to_free.push_back(shard);
         }

@@ -37,7 +37,7 @@ pub struct NodeView {
     /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
     /// The size of the largest write that still fits on the data directory's disk, or `None` if any write fits.
-    pub disk_room_bytes: Option<u64>,
+    pub disk_free_bytes: Option<u64>,
     /// The other nodes whose disks are full, each with the time at which its report expires unless it is repeated.
     pub full_disks: SmallVec<[(NodeId, u64); 2]>,
     /// True if a write may be refused because a peer's memory is full, a database is too large, or a disk is short of
@@ -64,7 +64,7 @@ impl NodeView {
             outgrown: SmallVec::new(),
             processes: Arc::new([]),
             is_disk_full: false,
-            disk_room_bytes: None,
+            disk_free_bytes: None,
             full_disks: SmallVec::new(),
             is_tight: false,
             replicas_min: 1,
@@ -91,10 +91,10 @@ impl NodeView {
         self.outgrown.clone_from(&others.outgrown);
         self.processes.clone_from(&others.processes);
         self.is_disk_full = others.is_disk_full;
-        self.disk_room_bytes = others.disk_room_bytes;
+        self.disk_free_bytes = others.disk_free_bytes;
         self.full_disks.clone_from(&others.full_disks);
         let is_disk_tight =
-            self.is_disk_full || self.disk_room_bytes.is_some() || !self.full_disks.is_empty();
+            self.is_disk_full || self.disk_free_bytes.is_some() || !self.full_disks.is_empty();
         self.is_tight = !self.full.is_empty() || !self.outgrown.is_empty() || is_disk_tight;
     }
 
@@ -143,7 +143,7 @@ impl NodeView {
     }
 
     /// The current timeout for operations: `minority_timeout_us` in a minority, otherwise `op_timeout_us`.
-    pub fn present_timeout_us(&self) -> u64 {
+    pub fn current_timeout_us(&self) -> u64 {
         if self.in_minority() { self.config.minority_timeout_us } else { self.config.op_timeout_us }
     }
 
@@ -163,7 +163,7 @@ impl NodeView {
     /// Whether an operation has passed its deadline, or has waited longer than the current timeout.
     pub fn is_overdue(&self, deadline_us: u64) -> bool {
         let waited_us = (self.now.mono_us + self.config.op_timeout_us).saturating_sub(deadline_us);
-        self.now.mono_us >= deadline_us || waited_us >= self.present_timeout_us()
+        self.now.mono_us >= deadline_us || waited_us >= self.current_timeout_us()
     }
 
     /// Whether the table lists the full number of in-sync replicas on live nodes, so that this node's replica is not
@@ -200,7 +200,7 @@ impl NodeView {
         bytes: usize,
         mut followers: impl Iterator<Item = NodeId>,
     ) -> Option<&'static str> {
-        if self.is_disk_full || self.disk_room_bytes.is_some_and(|room| bytes as u64 > room) {
+        if self.is_disk_full || self.disk_free_bytes.is_some_and(|room| bytes as u64 > room) {
             return Some(
                 "MISCONF The disk with the data directory is full: only commands that need no room are executed. Free some \
                  room there; writes then continue by themselves",

@@ -50,7 +50,7 @@ pub struct Outbox {
     pub completions: VecDeque<(RequestId, ReplyBytes)>,
     for_node: ForNode,
     /// True if there is any output other than replies for local clients.
-    has_mail: bool,
+    has_output: bool,
 }
 
 /// Requests to the node itself.
@@ -114,7 +114,7 @@ fn slot(to_peers: &mut Vec<(NodeId, ToPeer)>, node: NodeId) -> &mut ToPeer {
 
 impl Outbox {
     fn to(&mut self, node: NodeId) -> &mut ToPeer {
-        self.has_mail = true;
+        self.has_output = true;
         slot(&mut self.to_peers, node)
     }
 
@@ -171,7 +171,7 @@ impl Outbox {
 
     /// Sends the records last encoded; `mark` describes the records that their ack confirms.
     pub fn send_records(&mut self, node: NodeId, mark: Mark) {
-        self.has_mail = true;
+        self.has_output = true;
         let to = slot(&mut self.to_peers, node);
         to.records.extend_from_slice(&self.scratch);
         to.marks.push(mark);
@@ -218,20 +218,20 @@ impl Outbox {
     }
 
     fn for_node(&mut self) -> &mut ForNode {
-        self.has_mail = true;
+        self.has_output = true;
         &mut self.for_node
     }
 
     /// Whether there is any output other than replies for local clients.
     #[inline]
-    pub fn has_mail(&self) -> bool {
-        self.has_mail
+    pub fn has_output(&self) -> bool {
+        self.has_output
     }
 
     /// Takes all output except the replies for local clients. Each peer's messages are passed to `take`, which returns
     /// whether that peer is still known.
     pub fn collect(&mut self, mut take: impl FnMut(NodeId, &mut ToPeer) -> bool) -> ForNode {
-        self.has_mail = false;
+        self.has_output = false;
         empty(&mut self.scratch);
         self.to_peers.retain_mut(|(node, to)| take(*node, to));
         std::mem::take(&mut self.for_node)

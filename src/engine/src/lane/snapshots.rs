@@ -46,7 +46,7 @@ impl Lane {
 
 impl SnapshotPace {
     /// Whether both the rate limit and the send window allow another chunk to `node`.
-    fn has_room(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
+    fn has_capacity(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
         // The budget may not be checked again before the next tick, so the budget until then may be spent now.
         const AHEAD_US: u64 = 20_000;
         let is_affordable = self.paid_us <= now_us + AHEAD_US;
@@ -56,7 +56,7 @@ impl SnapshotPace {
 
     /// The next node, in round-robin order, that has waiting chunks and may be sent one.
     fn next_due(&self, now_us: u64, config: &EngineConfig) -> Option<NodeId> {
-        let due = self.waiting.keys().copied().filter(|&node| self.has_room(now_us, config, node));
+        let due = self.waiting.keys().copied().filter(|&node| self.has_capacity(now_us, config, node));
         due.min_by_key(|&node| (Some(node) <= self.last, node))
     }
 
@@ -137,7 +137,7 @@ mod tests {
             now_us = 1_000_000 + tick * 20_000;
             // Two receivers share the budget.
             for node in [NodeId(2), NodeId(3)] {
-                while pace.has_room(now_us, &config, node) {
+                while pace.has_capacity(now_us, &config, node) {
                     pace.sent(now_us, &config, node, 2 * chunk, chunk);
                     pace.release_window(node, 2 * chunk);
                     sent += chunk as u64;
@@ -148,11 +148,11 @@ mod tests {
         now_us += 60_000_000;
         config.snapshot_bytes_per_s = 0;
         for _ in 0..5 {
-            assert!(pace.has_room(now_us, &config, NodeId(2)));
+            assert!(pace.has_capacity(now_us, &config, NodeId(2)));
             pace.sent(now_us, &config, NodeId(2), chunk, 1);
         }
-        assert!(!pace.has_room(now_us, &config, NodeId(2)), "the window is full");
-        assert!(pace.has_room(now_us, &config, NodeId(3)));
+        assert!(!pace.has_capacity(now_us, &config, NodeId(2)), "the window is full");
+        assert!(pace.has_capacity(now_us, &config, NodeId(3)));
     }
 
     #[test]

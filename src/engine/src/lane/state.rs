@@ -39,7 +39,7 @@ pub struct LaneState {
     /// Items for the journal, if this node has one.
     pub journal: Option<Box<Buffer>>,
     /// The partition that journal compaction is currently rewriting.
-    pub(crate) rewritten: Option<PartitionId>,
+    pub(crate) compacting: Option<PartitionId>,
     /// Keys that were given another key's collection while their partition was being compacted. The journal may
     /// lack those collections.
     pub(crate) shared: Vec<SharedKey>,
@@ -48,7 +48,7 @@ pub struct LaneState {
     /// The start of the current rate-limit period, and the number of entries returned to old replicas in it.
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
-    pub(crate) has_made_room: bool,
+    pub(crate) has_freed_memory: bool,
     /// Keyspace notifications waiting to be published; `None` if notifications are off.
     pub notifications: Option<Box<Notifications>>,
     /// True if this node skipped partition tables during which a replica may have been rebuilt without this node's
@@ -94,11 +94,11 @@ impl LaneState {
             waiters: Queues::default(),
             lone_log: if config.keeps_journal { RecordLog::new() } else { RecordLog::counting() },
             journal: config.keeps_journal.then(|| Box::new(Buffer::new(config.journal_frame_bytes_max))),
-            rewritten: None,
+            compacting: None,
             shared: Vec::new(),
             unsaved: VecDeque::new(),
             restored: (0, 0),
-            has_made_room: false,
+            has_freed_memory: false,
             may_have_missed_rebuilds: false,
             ticked_us: 0,
             runs_since_us: 0,
@@ -114,7 +114,7 @@ impl LaneState {
     /// Clears all state that refers to partitions. Call it before the partitions are replaced.
     pub(super) fn forget_partitions(&mut self) {
         self.needs_tick = PartitionSet::default();
-        self.rewritten = None;
+        self.compacting = None;
         self.shared.clear();
         self.unsaved.clear();
         self.notifications = None;
@@ -124,7 +124,7 @@ impl LaneState {
 
     /// Schedules pending notifications for the next flush, because their writes may have been committed.
     #[inline]
-    pub fn look_for_events(&mut self) {
+    pub fn schedule_notifications(&mut self) {
         if let Some(notifications) = &mut self.notifications {
             notifications.is_due = !notifications.is_empty();
         }
@@ -161,12 +161,12 @@ impl LaneState {
     pub fn reaches_controller(&self) -> bool {
         let linked =
             self.peers.leader.is_some_and(|leader| leader == self.view.me || self.peers.linked(leader));
-        linked || (self.view.table.goes_by_majority() && self.view.sees_majority())
+        linked || (self.view.table.requires_majority() && self.view.sees_majority())
     }
 
     /// Discards a replica's entries. Their memory is freed in bounded steps.
-    pub fn condemn(&mut self, shard: Shard) {
-        self.memory.condemn(shard);
+    pub fn free_lazily(&mut self, shard: Shard) {
+        self.memory.free_lazily(shard);
     }
 
     /// Whether an eligible replica of the partition is expected to return on a node other than `learner`. `since_us` is
@@ -229,7 +229,7 @@ impl LaneState {
     /// Whether anything should be sent soon.
     pub fn wants_flush(&self) -> bool {
         !self.dirty.is_empty()
-            || self.outbox.has_mail()
+            || self.outbox.has_output()
             || !self.outbox.completions.is_empty()
             || self.notifications.as_ref().is_some_and(|notifications| notifications.is_due)
     }

@@ -45,7 +45,7 @@ impl Lane {
                 state.needs_tick.insert(id);
             }
         }
-        state.look_for_events();
+        state.schedule_notifications();
         for _ in 0..FREED_STEPS {
             self.free_some();
         }
@@ -174,7 +174,7 @@ impl Lane {
     }
 
     /// Whether no partition waits for a timer, and nothing is left to be freed.
-    pub fn is_at_rest(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.state.needs_tick.is_empty() && self.state.memory.is_tidy()
     }
 }

@@ -47,7 +47,7 @@ pub struct SeedAnswers {
 
 /// The next step of a node without a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outlook {
+pub enum BootstrapStep {
     /// The node forms a cluster, which begins to serve once `needed` of its members have answered.
     Form {
         /// The number of nodes that have to answer, including this node.
@@ -132,24 +132,27 @@ pub struct Forming {
 
 impl Forming {
     /// Decides what the node at `own` does after a round of answers.
-    pub fn decide(&mut self, now_us: u64, own: SocketAddr, seeds: &SeedAnswers) -> Outlook {
+    pub fn decide(&mut self, now_us: u64, own: SocketAddr, seeds: &SeedAnswers) -> BootstrapStep {
         let outlook = self.judge(now_us, own, seeds);
-        if !matches!(outlook, Outlook::Form { .. } | Outlook::Wait(Reason::Silence | Reason::Turn(_))) {
+        if !matches!(
+            outlook,
+            BootstrapStep::Form { .. } | BootstrapStep::Wait(Reason::Silence | Reason::Turn(_))
+        ) {
             self.enough_since_us = None;
         }
         outlook
     }
 
-    fn judge(&mut self, now_us: u64, own: SocketAddr, seeds: &SeedAnswers) -> Outlook {
+    fn judge(&mut self, now_us: u64, own: SocketAddr, seeds: &SeedAnswers) -> BootstrapStep {
         let count = |answer| seeds.others.iter().filter(|(_, given)| *given == answer).count();
         if count(Answer::InCluster) > 0 {
-            return Outlook::Wait(Reason::Admission);
+            return BootstrapStep::Wait(Reason::Admission);
         }
         if seeds.alone {
-            return Outlook::Form { needed: 1 };
+            return BootstrapStep::Form { needed: 1 };
         }
         if count(Answer::Refuses) > 0 {
-            return Outlook::Wait(Reason::Refused);
+            return BootstrapStep::Wait(Reason::Refused);
         }
         let named = 1 + seeds.others.len() + seeds.unresolved;
         let needed = match seeds.expected {
@@ -158,21 +161,21 @@ impl Forming {
         };
         let answered = 1 + count(Answer::NoCluster);
         if answered < needed {
-            return Outlook::Wait(Reason::Nodes { answered, needed });
+            return BootstrapStep::Wait(Reason::Nodes { answered, needed });
         }
         let since_us = *self.enough_since_us.get_or_insert(now_us);
         let waited_us = now_us.saturating_sub(since_us);
         let silent = count(Answer::Silent) + seeds.unresolved > 0;
         if silent && waited_us < SILENCE_US {
-            return Outlook::Wait(Reason::Silence);
+            return BootstrapStep::Wait(Reason::Silence);
         }
         let able =
             seeds.others.iter().filter(|(_, answer)| *answer == Answer::NoCluster).map(|(addr, _)| addr);
         let lower: BTreeSet<&SocketAddr> = able.chain(&seeds.linked).filter(|&&addr| addr < own).collect();
         let turn_after_us = lower.len() as u64 * TURN_US + if silent { SILENCE_US } else { 0 };
         match lower.first() {
-            Some(&&lowest) if waited_us < turn_after_us => Outlook::Wait(Reason::Turn(lowest)),
-            _ => Outlook::Form { needed },
+            Some(&&lowest) if waited_us < turn_after_us => BootstrapStep::Wait(Reason::Turn(lowest)),
+            _ => BootstrapStep::Form { needed },
         }
     }
 }
@@ -192,16 +195,16 @@ mod tests {
         }
     }
 
-    fn first(own: u8, seeds: &SeedAnswers) -> Outlook {
+    fn first(own: u8, seeds: &SeedAnswers) -> BootstrapStep {
         Forming::default().decide(0, addr(own), seeds)
     }
 
     /// The final decision if nothing changes, and its time in seconds.
-    fn eventually(own: u8, seeds: &SeedAnswers) -> Option<(u64, Outlook)> {
+    fn eventually(own: u8, seeds: &SeedAnswers) -> Option<(u64, BootstrapStep)> {
         let mut forming = Forming::default();
         (0..60u64).find_map(|half_s| {
             let outlook = forming.decide(half_s * 500_000, addr(own), seeds);
-            matches!(outlook, Outlook::Form { .. }).then_some((half_s / 2, outlook))
+            matches!(outlook, BootstrapStep::Form { .. }).then_some((half_s / 2, outlook))
         })
     }
 
@@ -209,18 +212,22 @@ mod tests {
 
     #[test]
     fn the_node_with_the_lowest_address_forms_the_cluster() {
-        assert_eq!(first(1, &seeds(&[(2, NoCluster), (3, NoCluster)])), Outlook::Form { needed: 2 });
+        assert_eq!(first(1, &seeds(&[(2, NoCluster), (3, NoCluster)])), BootstrapStep::Form { needed: 2 });
         let second = seeds(&[(1, NoCluster), (3, NoCluster)]);
-        assert_eq!(first(2, &second), Outlook::Wait(Reason::Turn(addr(1))));
-        assert_eq!(eventually(2, &second), Some((2, Outlook::Form { needed: 2 })), "if the first doesn't");
+        assert_eq!(first(2, &second), BootstrapStep::Wait(Reason::Turn(addr(1))));
+        assert_eq!(
+            eventually(2, &second),
+            Some((2, BootstrapStep::Form { needed: 2 })),
+            "if the first doesn't"
+        );
         let third = seeds(&[(1, NoCluster), (2, NoCluster)]);
-        assert_eq!(eventually(3, &third), Some((4, Outlook::Form { needed: 2 })));
+        assert_eq!(eventually(3, &third), Some((4, BootstrapStep::Form { needed: 2 })));
     }
 
     #[test]
     fn a_node_that_reaches_too_few_forms_nothing() {
         let cut_off = seeds(&[(2, Silent), (3, Silent)]);
-        assert_eq!(first(1, &cut_off), Outlook::Wait(Reason::Nodes { answered: 1, needed: 2 }));
+        assert_eq!(first(1, &cut_off), BootstrapStep::Wait(Reason::Nodes { answered: 1, needed: 2 }));
         assert_eq!(eventually(1, &cut_off), None);
         let two_of_five = seeds(&[(2, NoCluster), (3, Silent), (4, Silent), (5, Silent)]);
         assert_eq!(eventually(1, &two_of_five), None);
@@ -230,17 +237,17 @@ mod tests {
     #[test]
     fn a_wrong_address_among_the_seeds_costs_some_seconds() {
         let mistyped = seeds(&[(99, Silent), (2, NoCluster), (3, NoCluster)]);
-        assert_eq!(first(1, &mistyped), Outlook::Wait(Reason::Silence));
-        assert_eq!(eventually(1, &mistyped), Some((3, Outlook::Form { needed: 3 })));
+        assert_eq!(first(1, &mistyped), BootstrapStep::Wait(Reason::Silence));
+        assert_eq!(eventually(1, &mistyped), Some((3, BootstrapStep::Form { needed: 3 })));
         let unresolved = SeedAnswers { unresolved: 1, ..seeds(&[(2, NoCluster), (3, NoCluster)]) };
-        assert_eq!(eventually(1, &unresolved), Some((3, Outlook::Form { needed: 3 })));
+        assert_eq!(eventually(1, &unresolved), Some((3, BootstrapStep::Form { needed: 3 })));
     }
 
     #[test]
     fn a_cluster_and_a_refusal_keep_a_node_from_forming_another() {
         for (answer, reason) in [(InCluster, Reason::Admission), (Refuses, Reason::Refused)] {
             let seeds = seeds(&[(2, NoCluster), (3, answer)]);
-            assert_eq!(first(1, &seeds), Outlook::Wait(reason));
+            assert_eq!(first(1, &seeds), BootstrapStep::Wait(reason));
             assert_eq!(eventually(1, &seeds), None);
         }
     }
@@ -250,8 +257,8 @@ mod tests {
         let itself = SeedAnswers::default();
         assert_eq!(eventually(1, &itself), None);
         let expecting = |nodes| SeedAnswers { expected: Some(nodes), ..SeedAnswers::default() };
-        assert_eq!(first(1, &expecting(1)), Outlook::Form { needed: 1 });
-        assert_eq!(first(1, &expecting(3)), Outlook::Wait(Reason::Nodes { answered: 1, needed: 2 }));
-        assert_eq!(first(1, &SeedAnswers { alone: true, ..itself }), Outlook::Form { needed: 1 });
+        assert_eq!(first(1, &expecting(1)), BootstrapStep::Form { needed: 1 });
+        assert_eq!(first(1, &expecting(3)), BootstrapStep::Wait(Reason::Nodes { answered: 1, needed: 2 }));
+        assert_eq!(first(1, &SeedAnswers { alone: true, ..itself }), BootstrapStep::Form { needed: 1 });
     }
 }

@@ -161,7 +161,7 @@ impl ClockSync {
                 queues.pull_table(from);
                 return false;
             }
-            self.time.join_unasked(now, from, incarnation);
+            self.time.join_from_hello(now, from, incarnation);
         }
         self.switch_time(
             view,
@@ -219,7 +219,7 @@ impl Node {
         // Other members have started a new incarnation, perhaps with the time from a data directory.
         let is_renewed = mine.incarnation.0 != 0
             && mine.incarnation != table.incarnation
-            && mine.goes_by_majority()
+            && mine.requires_majority()
             && table.carried_by != Some(self.view.me);
         if !is_renewed && (!enters || self.clock.time().is_of(table.incarnation)) {
             return true;

@@ -89,10 +89,10 @@ pub enum Entry {
 
 /// A message about a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum StoreNews {
+pub enum DirectoryMessage {
     /// The sender's directory. It follows [`Message::Returned`], and is repeated until it is answered.
     Opened(Box<Store>),
-    /// The answer to [`StoreNews::Opened`].
+    /// The answer to [`DirectoryMessage::Opened`].
     Checked {
         /// True if the receiver's directory lacks writes that it had earlier reported to the sender.
         is_stale: bool,
@@ -245,7 +245,7 @@ impl Directories {
     pub(super) fn send_announcement(&mut self, peers: &mut Peers, node: NodeId) {
         let Some((returned, store)) = &self.own else { return };
         peers.send_control(node, &Message::Returned(Box::new(returned.clone())));
-        peers.send_control(node, &Message::Store(StoreNews::Opened(Box::new(*store))));
+        peers.send_control(node, &Message::Store(DirectoryMessage::Opened(Box::new(*store))));
         if self.is_late {
             peers.send_control(node, &Message::DiskLate(true));
         }
@@ -254,7 +254,7 @@ impl Directories {
     /// Whether a linked node has checked this node's directory, or runs a build that doesn't check.
     pub(super) fn is_checked_by(&self, peers: &Peers, node: NodeId) -> bool {
         peers.linked(node)
-            && peers.builds.has_told(node)
+            && peers.builds.has_reported(node)
             && (self.marks.has_answered(node) || peers.level(node) < Level::DURABLE)
     }
 
@@ -525,7 +525,7 @@ impl Node {
         }
         // A node that is about to take over must not let its peer resume the old incarnation.
         if !self.takeover.is_starting(self.view.now) {
-            self.peers.send_control(from, &Message::Store(StoreNews::Checked { is_stale }));
+            self.peers.send_control(from, &Message::Store(DirectoryMessage::Checked { is_stale }));
         }
     }
 }

@@ -5,14 +5,14 @@
 //! is answered or has timed out. A node that a cluster lists is therefore really in that cluster.
 
 use super::addresses::Addresses;
-use super::directories::{Directories, StoreNews};
+use super::directories::{Directories, DirectoryMessage};
 use super::queues::WorkQueues;
 use super::recovery::Recovery;
 use super::{Node, Output};
 use crate::controller::Controller;
 use crate::lane::NodeView;
 use crate::message::Message;
-use crate::node::bootstrap::{Answer, Forming, Outlook, Reason, SeedAnswers};
+use crate::node::bootstrap::{Answer, BootstrapStep, Forming, Reason, SeedAnswers};
 use crate::peers::Peers;
 use ringdove_core::ids::{Incarnation, NodeId, TableVersion};
 use ringdove_core::mutants::Mutant;
@@ -198,7 +198,7 @@ impl Joining {
         directories: &Directories,
         own: SocketAddr,
         seeds: &Seeds,
-    ) -> Outlook {
+    ) -> BootstrapStep {
         let found: BTreeSet<SocketAddr> = seeds.found.iter().map(|&(addr, _)| addr).collect();
         let names_others = !found.is_empty() || seeds.unresolved > 0;
         self.seeds = names_others.then_some(found);
@@ -242,8 +242,8 @@ impl Joining {
         };
         let outlook = self.forming.decide(view.now.mono_us, own, &answers);
         self.waits_for = match outlook {
-            Outlook::Wait(reason) => Some(reason),
-            Outlook::Form { .. } => None,
+            BootstrapStep::Wait(reason) => Some(reason),
+            BootstrapStep::Form { .. } => None,
         };
         outlook
     }
@@ -609,7 +609,7 @@ fn answer_of(peers: &Peers, directories: &Directories, node: NodeId) -> Answer {
         // The node is about to restart its cluster, which this node can then join.
         Some(Incarnation(0)) if directories.has_cluster_data(node) => Answer::InCluster,
         // The node may have a data directory that it hasn't announced yet.
-        Some(Incarnation(0)) if !peers.builds.has_told(node) => Answer::Silent,
+        Some(Incarnation(0)) if !peers.builds.has_reported(node) => Answer::Silent,
         Some(Incarnation(0)) => Answer::NoCluster,
         Some(_) => Answer::InCluster,
     }
@@ -619,13 +619,13 @@ fn answer_of(peers: &Peers, directories: &Directories, node: NodeId) -> Answer {
 fn has_left_cluster(view: &NodeView, peers: &Peers, node: NodeId) -> bool {
     let now_us = view.now.mono_us;
     let long = |since_us: u64| now_us >= since_us + view.config.peers.lease_us;
-    peers.get(node).is_some_and(|peer| peer.linked && peer.astray_us.is_some_and(long))
+    peers.get(node).is_some_and(|peer| peer.linked && peer.foreign_since_us.is_some_and(long))
 }
 
 impl Node {
     /// Handles a round of dialing the seeds while this node has no cluster. Forms a cluster if the rules allow it, and
     /// returns the next step.
-    pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> Outlook {
+    pub fn seeds_answered(&mut self, now: Now, seeds: &Seeds, settings: ClusterSettings) -> BootstrapStep {
         self.view.set_now(now);
         if self.recovery.is_returning() {
             let is_linked =
@@ -633,10 +633,10 @@ impl Node {
             self.recovery.seeds_answered(seeds.unresolved == 0 && seeds.found.iter().all(is_linked));
             for &(_, dialled) in &seeds.found {
                 if let DialResult::Linked(node) = dialled {
-                    self.peers.send_control(node, &Message::Store(StoreNews::IsSeed));
+                    self.peers.send_control(node, &Message::Store(DirectoryMessage::IsSeed));
                 }
             }
-            return Outlook::Wait(self.joining.last_wait_reason());
+            return BootstrapStep::Wait(self.joining.last_wait_reason());
         }
 
         let outlook = self.joining.evaluate_seeds(
@@ -646,7 +646,7 @@ impl Node {
             self.process.member().quic,
             seeds,
         );
-        if let Outlook::Form { needed } = outlook
+        if let BootstrapStep::Form { needed } = outlook
             && !self.departure.is_requested()
             // Wait for the peers' clock readings, because a new cluster starts with the time of the majority.
             && !self.clock.time().awaits_answers(now.mono_us)
@@ -708,7 +708,8 @@ impl Node {
             .keys()
             .filter_map(|&node| {
                 let peer = self.peers.get(node)?;
-                let long = peer.astray_us.is_some_and(|since_us| now.mono_us >= since_us + FOREIGN_MEMBER_US);
+                let long =
+                    peer.foreign_since_us.is_some_and(|since_us| now.mono_us >= since_us + FOREIGN_MEMBER_US);
                 Some((node, peer.linked && long))
             })
             .collect();

@@ -3,7 +3,7 @@
 use super::Node;
 use crate::peers::Arrival;
 use ringdove_core::ids::NodeId;
-use ringdove_core::notifications::{Event, Told};
+use ringdove_core::notifications::{Event, WireEvent};
 
 /// A message is sent once it holds this many bytes of events.
 const MESSAGE_BYTES_MAX: usize = 256 << 10;
@@ -40,7 +40,7 @@ impl Node {
             self.pubsub.notify_possible_gap(&mut self.queues);
         }
         while !events.is_empty() {
-            match Told::decode(&mut events) {
+            match WireEvent::decode(&mut events) {
                 Some(told) => self.pubsub.publish_event(&mut self.queues, &mut self.stats, &told),
                 None => return self.stats.refused.malformed += 1,
             }

@@ -2,7 +2,7 @@
 //! journal reaches, and keeps a note of each peer's latest report. The notes later reveal a directory that was set
 //! back.
 
-use super::directories::{Store, StoreNews};
+use super::directories::{DirectoryMessage, Store};
 use crate::journal::marks::{Mark, OwnNote, PeerNote, Progress};
 use crate::journal::{Buffer, Item, Position};
 use crate::message::Message;
@@ -140,9 +140,9 @@ impl Marks {
         let synced = synced.map_or(Mark::default(), |synced| Mark::at(run, synced));
         let progress = Progress { written: Mark::at(run, written), synced };
         for (&node, (reported, sent_us)) in &mut self.reported {
-            if *reported != progress && (peers.has_mail_for(node) || now_us >= *sent_us + REPORT_EVERY_US) {
+            if *reported != progress && (peers.has_output_for(node) || now_us >= *sent_us + REPORT_EVERY_US) {
                 (*reported, *sent_us) = (progress, now_us);
-                peers.send(node, &Message::Store(StoreNews::Reached(progress)));
+                peers.send(node, &Message::Store(DirectoryMessage::Reached(progress)));
             }
         }
     }

@@ -11,7 +11,7 @@ use crate::stats::Stats;
 use ringdove_commands::op::Submitted;
 use ringdove_core::ids::NodeId;
 use ringdove_core::limits::OPERATION_BYTES_MAX;
-use ringdove_core::notifications::{Classes, Told};
+use ringdove_core::notifications::{Classes, WireEvent};
 use ringdove_core::outcome::{OpOutcome, RequestId, Unavailable};
 use ringdove_core::pubsub::{Delivery, InFlight, NAME_BYTES_MAX, Publication, Registry, Waiting};
 use ringdove_core::resp::{Proto, ReplyWriter};
@@ -77,11 +77,11 @@ impl PubSub {
     }
 
     /// Publishes an event to the subscribers here.
-    pub(super) fn publish_event(&mut self, queues: &mut WorkQueues, stats: &mut Stats, told: &Told<'_>) {
+    pub(super) fn publish_event(&mut self, queues: &mut WorkQueues, stats: &mut Stats, told: &WireEvent<'_>) {
         if self.registry.is_empty() {
             return;
         }
-        let &Told { classes, database, name, key } = told;
+        let &WireEvent { classes, database, name, key } = told;
         let channel = |kind: &str, of: &[u8]| [format!("__{kind}@{database}__:").as_bytes(), of].concat();
         let mut publish = |channel: &[u8], payload: &[u8]| {
             // Skip longer channel names, because matching patterns against them is slow.
@@ -184,7 +184,7 @@ impl Node {
         }
         let Node { view, peers, stats, router, pubsub, .. } = self;
         let (mut linked, mut awaited) = (SmallVec::<[NodeId; 8]>::new(), SmallVec::new());
-        let mut has_room = pubsub.publications() + router.len() < view.config.waiting_max;
+        let mut has_capacity = pubsub.publications() + router.len() < view.config.waiting_max;
         for (node, peer) in peers.iter().filter(|(_, peer)| peer.linked) {
             let is_responsive = now.mono_us < peer.heard_us + SILENCE_US;
             // A joining node has subscribers as soon as it has a partition table, which may be before the
@@ -194,12 +194,12 @@ impl Node {
             }
             // Only a responsive peer with a full queue makes the publisher retry: that peer does receive messages, but
             // too slowly.
-            has_room &= peer.has_room() || !is_responsive;
-            if peer.has_room() {
+            has_capacity &= peer.has_capacity() || !is_responsive;
+            if peer.has_capacity() {
                 linked.push(node);
             }
         }
-        if !has_room {
+        if !has_capacity {
             // No subscriber has received the message, so the publisher may send it again.
             append_error(out, LINK_FULL);
             return Submitted::Failed(OpOutcome::NotRun(Unavailable::TryAgain));

@@ -49,7 +49,7 @@ impl Node {
         let Some(to) = self.next_hop(primary, op.partition) else {
             return Executed::NotNow(Unavailable::NoPrimary);
         };
-        if !self.peers.has_room(to) {
+        if !self.peers.has_capacity(to) {
             return Executed::NotNow(Unavailable::TryAgain);
         }
         let mut op = OwnedOp::new(op, &self.view.table.places);
@@ -104,7 +104,7 @@ impl Node {
         if !peers.linked(primary) || !answers || !view.table.is_live(primary) {
             return Some(Unavailable::NoPrimary);
         }
-        if !peers.has_room(primary) {
+        if !peers.has_capacity(primary) {
             return Some(Unavailable::TryAgain);
         }
         let mut op = op.to_owned();

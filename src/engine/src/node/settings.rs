@@ -55,7 +55,7 @@ impl ControllerRequests {
             return;
         }
         self.pending_maps.retain(|wanted| wanted.name != definition.name);
-        if view.table.takes_map(&definition.name) && self.pending_maps.len() < MAP_COUNT_MAX {
+        if view.table.accepts_map(&definition.name) && self.pending_maps.len() < MAP_COUNT_MAX {
             self.pending_maps.push(definition.clone());
             queues.report(Report::DefineMap(definition));
         }
@@ -187,6 +187,6 @@ impl ControllerRequests {
         self.pending_notifications =
             self.pending_notifications.filter(|wanted| *wanted != table.notifications);
         self.pending_maps
-            .retain(|wanted| table.map_id(&wanted.name).is_none() && table.takes_map(&wanted.name));
+            .retain(|wanted| table.map_id(&wanted.name).is_none() && table.accepts_map(&wanted.name));
     }
 }

@@ -57,7 +57,7 @@ impl Node {
         };
         mine.incarnation.0 != 0
             && mine.incarnation.same_lineage(table.incarnation)
-            && mine.goes_by_majority()
+            && mine.requires_majority()
             && table.partitions.iter().zip(&mine.partitions).any(counts)
     }
 

@@ -90,7 +90,7 @@ impl SharedView {
     pub(crate) fn update_majority(&mut self, peers: &Peers) {
         self.is_changed = true;
         let NodeView { me, ref table, ref config, .. } = self.view;
-        if !table.goes_by_majority() || !table.members.contains_key(&me) {
+        if !table.requires_majority() || !table.members.contains_key(&me) {
             self.view.majority_until_us = u64::MAX;
             return;
         }

@@ -61,7 +61,7 @@ impl Partition {
         attachments.peek()?;
         let last = self.replica.as_ref().map_or(Sequence(0), |replica| replica.last);
         // A process accepts no records from a primary before it knows that it is a learner.
-        let knew = attachments.any(|since| Some(since) == self.learnt_since);
+        let knew = attachments.any(|since| Some(since) == self.learner_state_since);
         Some(match &self.learner_state {
             _ if !knew => Taken::Nothing,
             Some(LearnerState::Records(staging)) => {
@@ -87,7 +87,7 @@ impl Partition {
 
     /// Stops keeping the learner's records in the journal, because the journal has grown too long. The records would no
     /// longer survive a restart, so the learner asks for its snapshot.
-    pub(crate) fn let_segments_go(&mut self, lane: &mut LaneState) {
+    pub(crate) fn release_segments(&mut self, lane: &mut LaneState) {
         let learner_state = match &mut self.learner_state {
             Some(LearnerState::Records(staging)) => Some(staging),
             _ => None,
@@ -120,7 +120,7 @@ impl Partition {
     pub(super) fn drop_learner_state(&mut self, lane: &mut LaneState) {
         let Some(learner_state) = self.learner_state.take() else { return };
         if let LearnerState::Records(staging) = learner_state {
-            lane.condemn(staging.replica.shard);
+            lane.free_lazily(staging.replica.shard);
         }
         lane.journal_unlearned(self.id);
     }

@@ -70,7 +70,7 @@ pub struct Partition {
     /// What an earlier process of this node received as a learner, restored from the journal.
     pub learner_state: Option<LearnerState>,
     /// The table version that identifies the learner attachment that the earlier process knew of.
-    pub learnt_since: Option<TableVersion>,
+    pub learner_state_since: Option<TableVersion>,
     /// True if the recovery report to the controller described `learner_state` instead of `staging`.
     reports_learner_state: bool,
     /// The parts received so far of an operation that spans several messages.
@@ -293,7 +293,7 @@ impl Partition {
             replica: None,
             staging: None,
             learner_state: None,
-            learnt_since: None,
+            learner_state_since: None,
             reports_learner_state: false,
             partial_group: PartialGroup::default(),
             took: false,
@@ -467,7 +467,7 @@ impl Partition {
     /// Drops the replica. Its memory is reclaimed in bounded steps.
     fn discard_replica(&mut self, lane: &mut LaneState) {
         if let Some(replica) = self.replica.take() {
-            lane.condemn(replica.shard);
+            lane.free_lazily(replica.shard);
             lane.journal_gone(self.id);
         }
     }
@@ -477,7 +477,7 @@ impl Partition {
         self.give_up_records(lane, Sequence::MAX);
         self.save_base(lane);
         if let Some(staging) = self.staging.take() {
-            lane.condemn(staging.replica.shard);
+            lane.free_lazily(staging.replica.shard);
             lane.journal_unlearned(self.id);
         }
     }

@@ -34,7 +34,7 @@ impl LaneState {
         if let Some(journal) = &mut self.journal {
             let &Records { partition, epoch, first, count, goes_on, records, .. } = message;
             journal.part(&Item::Records { partition, epoch, first, count, records }, goes_on);
-            if self.rewritten == Some(partition) {
+            if self.compacting == Some(partition) {
                 // The journal may lack the source key of a shared collection, so the collection is written later.
                 note_shared(&mut self.shared, records);
             }
@@ -67,7 +67,7 @@ impl LaneState {
     pub(super) fn journal_gone(&mut self, partition: PartitionId) {
         if let Some(journal) = &mut self.journal {
             journal.push(&Item::Gone { partition });
-            self.rewritten.take_if(|rewritten| *rewritten == partition);
+            self.compacting.take_if(|compacting| *compacting == partition);
         }
     }
 }
@@ -77,7 +77,7 @@ impl Partition {
     pub(super) fn journal_empty(&self, lane: &mut LaneState) {
         if let Some(journal) = &mut lane.journal {
             journal.push(&Item::Empty { partition: self.id });
-            lane.rewritten.take_if(|rewritten| *rewritten == self.id);
+            lane.compacting.take_if(|compacting| *compacting == self.id);
         }
     }
 
@@ -86,7 +86,7 @@ impl Partition {
         // If the old replica that supplied the reused entries is gone, the whole new replica must be written.
         replica.kept.take_if(|_| self.replica.as_ref().is_none_or(|old| !old.is_consumed));
         if let Some(old) = self.replica.take() {
-            lane.condemn(old.shard);
+            lane.free_lazily(old.shard);
         }
         replica.is_saved = lane.journal.is_none();
         if let Some(journal) = &mut lane.journal {
@@ -94,7 +94,7 @@ impl Partition {
                 Some(_) => Item::Replaced { partition: self.id },
                 None => Item::Gone { partition: self.id },
             });
-            lane.rewritten.take_if(|rewritten| *rewritten == self.id);
+            lane.compacting.take_if(|compacting| *compacting == self.id);
             lane.unsaved.push_back(self.id);
         } else {
             replica.kept = None;

@@ -389,10 +389,10 @@ impl Primary {
 
     /// Whether a write fits in memory and on disk on all nodes that hold a replica.
     #[inline(always)]
-    fn has_room(&self, lane: &LaneState, op: &Op<'_>) -> bool {
+    fn has_capacity(&self, lane: &LaneState, op: &Op<'_>) -> bool {
         let bytes = op.bytes();
         lane.fits_in_memory(bytes)
-            && (lane.has_made_room || lane.fits_without_freeing(bytes))
+            && (lane.has_freed_memory || lane.fits_without_freeing(bytes))
             && (!lane.view.is_tight || self.fits_other_limits(lane, op))
     }
 
@@ -443,8 +443,8 @@ impl Primary {
                     }
                 }
             }
-            if op.spec.flags.has(Flags::DENYOOM) && !self.has_room(cx.lane, op) {
-                if !cx.lane.has_made_room {
+            if op.spec.flags.has(Flags::DENYOOM) && !self.has_capacity(cx.lane, op) {
+                if !cx.lane.has_freed_memory {
                     return Ok(Executed::Full);
                 }
                 let error = self.out_of_disk(cx.lane, op).map(str::to_owned);
@@ -455,9 +455,9 @@ impl Primary {
         }
         cx.lane.stats.operations += 1;
         let (mut logged, ((lookups, hits), at_ms)) = self.with_keyspace(cx, |keys| {
-            let Op { args, map, proto, key_hash, long, .. } = *op;
-            command::execute(op.spec, Request { args, map, proto, key_hash, long, sources }, keys, out);
-            (keys.lookups_and_hits(), keys.look_again_ms())
+            let Op { args, map, proto, key_hash, large, .. } = *op;
+            command::execute(op.spec, Request { args, map, proto, key_hash, large, sources }, keys, out);
+            (keys.lookups_and_hits(), keys.retry_at_ms())
         });
         if at_ms != 0 && op.spec.flags.has(Flags::BLOCKING) && Primary::may_wait(cx.lane, deadline_us) {
             // The command may have deleted an expired entry.
@@ -627,7 +627,7 @@ impl Primary {
             let log = if is_alone { &mut lane.lone_log } else { &mut self.log };
             let (first, from) = (Sequence(replica.last.0 - logged as u64 + 1), log.count() - logged);
             journal.operation(id, epoch, first, log, from);
-            if lane.rewritten == Some(id) {
+            if lane.compacting == Some(id) {
                 note_shared(&mut lane.shared, log.records_since(from));
             }
         }

@@ -107,7 +107,7 @@ impl Partition {
 
     /// Sends the changes received as a learner to `to`, which has promised the same epoch. A repeated
     /// order starts again only if there was no progress for a while.
-    pub fn pass_delta(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
+    pub fn send_delta(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
         if epoch != self.promised || epoch <= self.epoch {
             return;
         }

@@ -46,7 +46,7 @@ impl Builds {
     }
 
     /// Whether `node` has reported its build on the current link, or runs a build that sends no such report.
-    pub fn has_told(&self, node: NodeId) -> bool {
+    pub fn has_reported(&self, node: NodeId) -> bool {
         let is_silent = |build: &Build| build.level_max == Level::FIRST || build.holds_level.is_some();
         self.0.get(&node).is_some_and(is_silent)
     }

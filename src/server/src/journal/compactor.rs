@@ -162,7 +162,7 @@ impl Journal {
             .after((headroom / 8).clamp(BUDGET_INTERVAL_BYTES.0, BUDGET_INTERVAL_BYTES.1) as usize);
         engine.set_disk_full(is_full);
         let space = headroom.saturating_add_unsigned(self.aside.bytes()).saturating_sub(DELETES_BYTES);
-        engine.set_disk_room((space < WRITE_BYTES_CHECKED).then_some(space.max(0).cast_unsigned()));
+        engine.set_disk_free_bytes((space < WRITE_BYTES_CHECKED).then_some(space.max(0).cast_unsigned()));
         self.plan_round(engine.bytes_used());
     }
 
@@ -329,7 +329,7 @@ impl Journal {
         }
         let is_long = self.surplus(engine) > 2 * engine.bytes_used() + RECEIVED_BYTES_MAX;
         if is_long || self.pacing.budget.is_pressing {
-            engine.let_segments_go();
+            engine.release_segments();
         }
         self.write_buffers(engine) && !engine.needs_segments()
     }

@@ -160,7 +160,7 @@ impl Directory {
     }
 
     /// What is known about the directory's previous use.
-    pub fn past(&self) -> &PreviousUse {
+    pub fn previous_use(&self) -> &PreviousUse {
         &self.previous_use
     }
 

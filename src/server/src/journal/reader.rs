@@ -256,8 +256,8 @@ pub fn read(
     skips_damage: bool,
     on_batch: impl FnMut(Vec<PositionedItems>),
 ) -> Result<ScanResult, DirectoryError> {
-    let found =
-        Source::of(directory.path(), directory.store(), directory.past())?.scan(skips_damage, on_batch)?;
+    let found = Source::of(directory.path(), directory.store(), directory.previous_use())?
+        .scan(skips_damage, on_batch)?;
     if let Some(mark) = SyncedMark::open(directory) {
         mark.rewind(found.end).map_err(failed(directory.path(), "write"))?;
     }

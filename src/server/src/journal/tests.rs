@@ -267,7 +267,7 @@ fn a_copied_directory_is_noticed_wherever_it_is() {
     let copy = |from: &Path, to: &Path| {
         assert!(Command::new("cp").arg("-a").arg(from.join(".")).arg(to).status().expect("cp").success());
     };
-    let is_copy = || Directory::open(&path).expect("a directory").past().is_copy;
+    let is_copy = || Directory::open(&path).expect("a directory").previous_use().is_copy;
     fs::create_dir(&backup).expect("a directory");
     Directory::open(&path).expect("a directory").record_use();
     assert!(!is_copy(), "it is where it was");

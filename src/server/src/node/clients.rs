@@ -163,7 +163,7 @@ impl AwaitedMaps {
     fn open(&mut self, table: &Table, session: &mut ClientSession) {
         self.0.retain(|name, requests| {
             let map = table.map_id(name);
-            if map.is_none() && table.takes_map(name) {
+            if map.is_none() && table.accepts_map(name) {
                 return true;
             }
             for request_id in requests.drain(..) {

@@ -43,8 +43,8 @@ pub(super) fn stats(core: &NodeCore) -> Option<JournalStats> {
     Some(core.journal_status().map_or(stats, |journal| JournalStats {
         bytes: journal.bytes,
         has_failed: journal.failure.is_some(),
-        rewriting_s: journal.compaction.running.map(|time| time.as_secs()),
-        rewritten_in_s: journal.compaction.last.map(|time| time.as_secs()),
+        current_compaction_s: journal.compaction.running.map(|time| time.as_secs()),
+        last_compaction_s: journal.compaction.last.map(|time| time.as_secs()),
         ..stats
     }))
 }

@@ -20,7 +20,7 @@ pub async fn open(core: NodeCore, name: &str, defaults: MapDefaults) -> Result<M
         let definition = MapDefinition { name: name.to_owned(), defaults };
         core.with(|engine, now| engine.define_map(now, definition));
     }
-    let opened = tables.wait_for(|table| table.map_id(name).is_some() || !table.takes_map(name));
+    let opened = tables.wait_for(|table| table.map_id(name).is_some() || !table.accepts_map(name));
     match tokio::time::timeout(TIMEOUT, opened).await {
         Ok(Ok(table)) => {
             table.map_id(name).ok_or_else(|| Error::MapRefused("there are too many maps".to_owned()))

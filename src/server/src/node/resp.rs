@@ -276,7 +276,7 @@ impl RespServer {
         if let Err(error) = served {
             tracing::debug!(%remote, %error, "RESP connection ended");
         }
-        if sink.connection.borrow().breach() == Some(ProtocolError::Http)
+        if sink.connection.borrow().protocol_error() == Some(ProtocolError::Http)
             && let Some(closed) = self.counters.http.note(self.core.now().mono_us)
         {
             tracing::warn!(closed, last_from = %remote, "closed RESP connections that spoke HTTP: this may be a cross-protocol attack from a web page");
@@ -409,7 +409,7 @@ impl RespServer {
     ) -> Poll<std::io::Result<usize>> {
         let mut connection = sink.connection.borrow_mut();
         let needed = connection.input_needed();
-        let room = connection.input_room().min(TURN_BYTES);
+        let room = connection.input_bytes_max().min(TURN_BYTES);
         let is_long = connection.receives_large();
         let input = connection.input();
         if !is_long {
@@ -464,7 +464,7 @@ impl RespServer {
         loop {
             let mut step = pin!(poll_fn(|context| {
                 let connection = sink.connection.borrow();
-                let piece = connection.output_piece(written);
+                let piece = connection.output_chunk(written);
                 let piece = &piece[..piece.len().min(turn_bytes)];
                 let delivered = poll_deliver(Pin::new(&mut *write), piece, context);
                 if delivered.is_pending() {

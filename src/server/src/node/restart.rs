@@ -26,11 +26,11 @@ impl NodeCore {
     /// The reason why the Raft log can't be used.
     pub(super) async fn examine(&self, directory: &Directory, findings: Findings) -> Result<Arrival, String> {
         let Findings { is_damaged, is_torn, is_moved, end } = findings;
-        let is_copy = directory.past().is_copy || self.inspect(|engine, _| engine.is_copied());
+        let is_copy = directory.previous_use().is_copy || self.inspect(|engine, _| engine.is_copied());
         let condition = match () {
             () if is_damaged || (is_copy && !is_moved) => Condition::Copied,
             // A torn last write can't be distinguished from a corrupted one, so the journal may be incomplete.
-            () if directory.past().is_same_boot && !is_torn => Condition::Whole,
+            () if directory.previous_use().is_same_boot && !is_torn => Condition::Whole,
             () => Condition::AfterBoot,
         };
         let failed = |error| {

@@ -6,7 +6,7 @@ use crate::config::{HostPort, NodeConfig};
 use crate::quic::Mesh;
 use futures_util::future::join_all;
 use ringdove_client::quic::DialError;
-use ringdove_engine::node::bootstrap::{Outlook, Reason};
+use ringdove_engine::node::bootstrap::{BootstrapStep, Reason};
 use ringdove_engine::node::{DialResult, Seeds};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -75,18 +75,18 @@ pub(super) async fn follow(core: NodeCore, mesh: Mesh, config: NodeConfig) {
         }
         let outlook = core.with(|engine, now| engine.seeds_answered(now, &round.seeds, config.cluster));
         match outlook {
-            Outlook::Form { needed } => {
+            BootstrapStep::Form { needed } => {
                 tracing::info!(needed, "no seed is in a cluster: forming a new one");
                 reported = Some(Instant::now());
             }
-            Outlook::Wait(reason)
+            BootstrapStep::Wait(reason)
                 if started.elapsed() >= QUIET_PERIOD
                     && reported.is_none_or(|at: Instant| at.elapsed() >= REPORT_PERIOD) =>
             {
                 reported = Some(Instant::now());
                 report(reason, &round, &core.inspect(|engine, _| engine.missing_members()));
             }
-            Outlook::Wait(_) => {}
+            BootstrapStep::Wait(_) => {}
         }
         tokio::time::sleep(SEED_PERIOD).await;
     }

@@ -314,7 +314,7 @@ impl RunningNode {
             }
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
-        self.core.with(|engine, now| engine.says_goodbye(now));
+        self.core.with(|engine, now| engine.announce_stop(now));
     }
 
     /// Stops the node once Redis clients have received the replies to their commands, or after a timeout. Without a
@@ -326,7 +326,7 @@ impl RunningNode {
         match self.core.has_failed() {
             // The journal has failed, so no reply can be sent. Let the other nodes take over immediately.
             true => {
-                self.core.with(|engine, now| engine.says_goodbye(now));
+                self.core.with(|engine, now| engine.announce_stop(now));
                 tokio::time::sleep(GOODBYE_TIME).await;
             }
             false => self.front.close().await,

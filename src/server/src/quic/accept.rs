@@ -104,7 +104,7 @@ async fn run_handshake(shared: &Shared, incoming: Incoming) -> Result<Opened, Do
         return Err(DownReason::Closed(Some(code), reason.into()));
     }
     if opened.hello.role == Role::Node
-        && let Some(reason) = handshake::of_other_clusters(&shared.config.cluster, &opened.cluster)
+        && let Some(reason) = handshake::cluster_mismatch(&shared.config.cluster, &opened.cluster)
     {
         handshake::close(&connection, CloseCode::OtherCluster, &reason);
         return Err(DownReason::Failed(reason));

@@ -555,7 +555,7 @@ impl Shared {
             handshake::close(&connection, CloseCode::WrongNode, "another node was expected");
             return Err(DialError::WrongNode);
         }
-        if let Some(reason) = handshake::of_other_clusters(&cluster, &self.config.cluster) {
+        if let Some(reason) = handshake::cluster_mismatch(&cluster, &self.config.cluster) {
             handshake::close(&connection, CloseCode::OtherCluster, &reason);
             return Err(DialError::OtherCluster(reason));
         }

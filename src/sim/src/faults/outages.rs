@@ -117,7 +117,7 @@ impl Faults {
                 continue;
             }
             cluster.input(node, |engine, now| {
-                engine.says_goodbye(now);
+                engine.announce_stop(now);
                 engine.end_journal();
             });
             self.kill_temporarily(cluster, node);

@@ -74,7 +74,7 @@ impl Faults {
 /// and neither of the two nodes can continue alone (`Table::replicas_needed`).
 fn may_leave(cluster: &Cluster, live: &[NodeId]) -> bool {
     let Some(table) = cluster.agreed() else { return false };
-    !table.goes_by_majority() || table.members.keys().all(|node| live.contains(node))
+    !table.requires_majority() || table.members.keys().all(|node| live.contains(node))
 }
 
 /// Whether all live nodes are in one cluster and none of them is leaving.

@@ -17,8 +17,8 @@ fn large_value(byte: u8, bytes: usize) -> LargeValue {
 /// SETs a key to a value that is shared instead of copied.
 fn set(cluster: &mut Cluster, node: NodeId, number: u64, key: &[u8], value: &LargeValue) {
     let args: [&[u8]; 3] = [b"SET", key, value.bytes()];
-    let long = LargeArgs::of(vec![value.clone()]);
-    let out = submit_large(cluster, node, number, &args, Some(&long));
+    let large = LargeArgs::of(vec![value.clone()]);
+    let out = submit_large(cluster, node, number, &args, Some(&large));
     let out = out.or_else(|| arrived(cluster, number)).expect("it arrives");
     assert_eq!(out, b"+OK\r\n");
 }
@@ -59,9 +59,9 @@ fn a_long_value_is_not_read_before_it_is_committed() {
     let value = large_value(7, 300_000);
     let args: [&[u8]; 2] = [b"GET", b"key"];
     let read = |cluster: &mut Cluster, node, number| {
-        let long = LargeArgs::default();
-        long.open(true);
-        (submit_large(cluster, node, number, &args, Some(&long)), long.take())
+        let large = LargeArgs::default();
+        large.open(true);
+        (submit_large(cluster, node, number, &args, Some(&large)), large.take())
     };
     let primary = cluster.engine(nodes[0]).table().partitions[0].primary;
     set(&mut cluster, primary, 1, b"key", &value);
@@ -74,10 +74,10 @@ fn a_long_value_is_not_read_before_it_is_committed() {
         let request_id = |number| RequestId { sink: 1, number };
         let append: [&[u8]; 3] = [b"APPEND", b"key", b"more"];
         let written = engine.submit(now, request_id(3), &op_of(engine, &append, None), &mut Vec::new());
-        let long = LargeArgs::default();
-        long.open(true);
-        let read = engine.submit(now, request_id(4), &op_of(engine, &args, Some(&long)), &mut Vec::new());
-        assert!(long.take().is_none());
+        let large = LargeArgs::default();
+        large.open(true);
+        let read = engine.submit(now, request_id(4), &op_of(engine, &args, Some(&large)), &mut Vec::new());
+        assert!(large.take().is_none());
         Some((written, read))
     });
     // The waiting replies are complete: `:300004` and the value.

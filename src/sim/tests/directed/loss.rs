@@ -100,7 +100,7 @@ fn a_surviving_minority_continues_with_all_its_data() {
         assert!(accept_loss(&mut cluster, left[0], Loss::Partitions).is_ok());
         assert!(cluster.run_until(60 * SECOND_US, whole), "{:?}", cluster.agreed());
         assert_eq!(counts(&mut cluster, left[0]), [held, KEYS as usize - held, 0], "seed {seed}");
-        assert!(cluster.agreed().expect("a table").goes_by_majority());
+        assert!(cluster.agreed().expect("a table").requires_majority());
     }
 }
 

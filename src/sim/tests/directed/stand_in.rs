@@ -322,7 +322,7 @@ fn a_stand_in_whose_journal_gives_up_its_records_is_rebuilt_at_once() {
                 engine.rewrite(Position(u64::MAX / 2 + step), 1 << 20);
             }
             assert!(engine.needs_segments());
-            engine.let_segments_go();
+            engine.release_segments();
         });
         absence.cluster.run(5 * SECOND_US);
         assert_eq!(absence.short().len(), before - 1, "seed {seed}");

@@ -56,7 +56,7 @@ fn clients_of_other_nodes_see_no_error_and_no_long_pause_when_a_node_stops() {
                 writers.step(&mut cluster);
                 assert!(writers.sent * STEP_US < 20 * SECOND_US, "{case}: it never may stop");
             }
-            cluster.input(stops, |engine, now| engine.says_goodbye(now));
+            cluster.input(stops, |engine, now| engine.announce_stop(now));
             cluster.crash(stops);
             cluster.close_links(stops);
             (0..20).for_each(|_| writers.step(&mut cluster));

@@ -19,7 +19,7 @@ pub const EXPIRY_MS_MAX: u64 = (1 << 46) - 1;
 /// The number of hash bits that order elements. It is limited so that every client can represent a scan cursor exactly.
 const ORDER_BITS: u32 = 48;
 /// The most bytes that an element takes besides its name and value.
-pub const AROUND_BYTES_MAX: usize = 5 + 5 + EXPIRY_BYTES;
+pub const OVERHEAD_BYTES_MAX: usize = 5 + 5 + EXPIRY_BYTES;
 
 /// An element of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -140,7 +140,7 @@ pub fn position_of(order: Order, bytes: &[u8], new: &Element<'_>) -> usize {
 }
 
 /// The bytes of a change before its name.
-pub type Header = ArrayVec<u8, AROUND_BYTES_MAX>;
+pub type Header = ArrayVec<u8, OVERHEAD_BYTES_MAX>;
 
 #[inline]
 fn push_number(mut number: usize, out: &mut Header) {

@@ -115,7 +115,7 @@ fn push_entry_chunk(entry: &EntryView<'_>, chunk: Chunk, out: &mut Vec<u8>) -> O
 /// first chunk also contains the entry's header. Returns the position of the next chunk, 0 after the last chunk, or
 /// `None` if the entry is not a collection. All chunks must be taken from the same version of the entry, with the same
 /// `now_ms`.
-pub fn push_piece(
+pub fn push_chunk(
     entry: &EntryView<'_>,
     from: usize,
     bytes_max: usize,

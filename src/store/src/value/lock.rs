@@ -23,7 +23,7 @@ pub struct Lock<'a> {
 
 impl<'a> Lock<'a> {
     /// The size of a lock's value without the owner's name, in bytes.
-    pub const AROUND_BYTES: usize = TOKEN_BYTES;
+    pub const OVERHEAD_BYTES: usize = TOKEN_BYTES;
 
     /// Decodes a lock; `None` if the value is of another kind.
     pub fn of(value: &Value<'a>) -> Option<Lock<'a>> {

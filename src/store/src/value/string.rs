@@ -44,7 +44,7 @@ pub struct StringValue<'a> {
     /// The bytes of the string.
     pub bytes: &'a [u8],
     /// The same bytes, if the string is large and can be shared.
-    pub long: Option<&'a LargeValue>,
+    pub large: Option<&'a LargeValue>,
 }
 
 impl<'a> Value<'a> {
@@ -58,13 +58,13 @@ impl<'a> Value<'a> {
     #[inline]
     pub fn as_string(&self) -> Option<StringValue<'a>> {
         let bytes = self.bytes_of(EntryKind::String)?;
-        Some(StringValue { bytes, long: self.long })
+        Some(StringValue { bytes, large: self.large })
     }
 }
 
 impl<'a> From<StringValue<'a>> for Value<'a> {
     #[inline]
     fn from(string: StringValue<'a>) -> Value<'a> {
-        Value { kind: EntryKind::String, bytes: string.bytes, long: string.long, elements: None }
+        Value { kind: EntryKind::String, bytes: string.bytes, large: string.large, elements: None }
     }
 }

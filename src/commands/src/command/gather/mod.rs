@@ -37,7 +37,7 @@ pub struct PartRequest<'g> {
 pub enum Step {
     /// Other parts are in progress.
     Wait,
-    /// [`Gather::next_sub`] has more parts.
+    /// [`Gather::next_request`] has more parts.
     Submit,
     /// [`Gather::write_reply`] has the reply.
     Done,
@@ -45,7 +45,7 @@ pub enum Step {
 
 /// The state of a command that is split into parts, from its first part to its combined reply.
 ///
-/// Call [`Gather::next_sub`] until it returns none, pass each reply to [`Gather::on_reply`] exactly once, and follow
+/// Call [`Gather::next_request`] until it returns none, pass each reply to [`Gather::on_reply`] exactly once, and follow
 /// the returned [`Step`]. If a part replies with an error, the first such error becomes the reply, once all parts in
 /// progress have ended.
 #[derive(Debug)]
@@ -220,7 +220,7 @@ impl Gather {
     }
 
     /// The next part to run, if one can run now.
-    pub fn next_sub(&mut self) -> Option<PartRequest<'_>> {
+    pub fn next_request(&mut self) -> Option<PartRequest<'_>> {
         let index = self.submitted;
         let in_flight = (self.submitted - self.replied) as usize;
         let window = match &self.parts {

@@ -60,7 +60,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 
 /// The size bound of HSETEX, which may store an expiry with each field in addition to its name and value.
 fn fields_with_expiry(args: &[&[u8]], _: usize) -> usize {
-    arguments(args, 0) + args.len() * packed::AROUND_BYTES_MAX
+    arguments(args, 0) + args.len() * packed::OVERHEAD_BYTES_MAX
 }
 
 /// A view of a hash that includes the command's pending changes. It is needed because a command may name a field twice.

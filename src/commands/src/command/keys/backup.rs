@@ -9,7 +9,7 @@ use ringdove_core::ids::MapId;
 use ringdove_core::number::parse_integer;
 use ringdove_core::resp::ReplyWriter;
 use ringdove_store::ScanLimit;
-use ringdove_store::rdb::file::{LARGE, NamedMap, push_entry, push_piece};
+use ringdove_store::rdb::file::{LARGE, NamedMap, push_chunk, push_entry};
 use std::collections::BTreeMap;
 
 const FLAGS: Flags = Flags::READONLY.and(Flags::RETURNS_VALUES).and(Flags::UNBOUNDED);
@@ -84,7 +84,7 @@ fn piece(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     };
     let mut piece = Vec::new();
     let bytes = (bytes as usize).min(REPLY_BYTES_MAX / 2);
-    let next = push_piece(&view, from as usize, bytes, now_ms, &mut piece).ok_or(CommandError::WrongType)?;
+    let next = push_chunk(&view, from as usize, bytes, now_ms, &mut piece).ok_or(CommandError::WrongType)?;
     let version = view.version.0;
     e.reply.array(4);
     [next as u64, version, now_ms].into_iter().for_each(|number| e.reply.count(number));

@@ -69,7 +69,7 @@ fn lock(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let (key, owner) = (e.key(1), e.args[2]);
     let expire_at_ms = lease_end(e, 3)?;
     let waits = lock_wait_ms(e.args)? > 0;
-    e.check_value_len(owner.len().saturating_add(Lock::AROUND_BYTES))?;
+    e.check_value_len(owner.len().saturating_add(Lock::OVERHEAD_BYTES))?;
     let found = e.keys.peek(key).map(|view| {
         let lock = Lock::of(&view.value).map(|lock| (lock.token, lock.owner == owner));
         (lock, view.expire_at_ms)

@@ -51,7 +51,7 @@ pub(in crate::command) const SPECS: &[CommandSpec] = &[
 pub(super) fn get(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     match string_at(e.keys, key)? {
-        Some(view) => reply_value(&mut e.reply, e.long, &view),
+        Some(view) => reply_value(&mut e.reply, e.large, &view),
         None => e.reply.null(),
     }
     Ok(())
@@ -74,7 +74,7 @@ fn set(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let kept_ms = match (options.get || options.keep_ttl).then(|| e.keys.get(key)).flatten() {
         Some(view) => {
             if options.get {
-                reply_value(&mut e.reply, e.long, &StringEntry::of(&view)?);
+                reply_value(&mut e.reply, e.large, &StringEntry::of(&view)?);
             }
             options.keep_ttl.then_some(view.expire_at_ms)
         }
@@ -132,7 +132,7 @@ fn getset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     e.check_value_len(e.args[2].len())?;
     match string_at(e.keys, key)? {
-        Some(view) => reply_value(&mut e.reply, e.long, &view),
+        Some(view) => reply_value(&mut e.reply, e.large, &view),
         None => e.reply.null(),
     }
     e.put_string(key, e.value(2), e.default_expiry());
@@ -142,7 +142,7 @@ fn getset(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
 fn getdel(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
     let key = e.key(1);
     match string_at(e.keys, key)? {
-        Some(view) => reply_value(&mut e.reply, e.long, &view),
+        Some(view) => reply_value(&mut e.reply, e.large, &view),
         None => {
             e.reply.null();
             return Ok(());
@@ -161,7 +161,7 @@ fn getex(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         return Ok(());
     };
     let expire_at_ms = options.expire_at(now_ms, "getex")?;
-    reply_value(&mut e.reply, e.long, &view);
+    reply_value(&mut e.reply, e.large, &view);
     let expires = view.expire_at_ms != 0;
     match expire_at_ms {
         Some(at_ms) if at_ms <= now_ms => {

@@ -180,12 +180,12 @@ fn run(e: &mut Execution<'_, '_>) -> Result<(), CommandError> {
         let expected = parse_integer(pair[1]).ok_or(CommandError::NotInteger)?;
         let version = e.keys.peek(KeyRef::new(e.map, pair[0])).map_or(0, |view| view.version.0);
         if u64::try_from(expected) != Ok(version) {
-            e.keys.count_as(counted);
+            e.keys.set_lookups_and_hits(counted);
             e.reply.null_array();
             return Ok(());
         }
     }
-    e.keys.count_as(counted);
+    e.keys.set_lookups_and_hits(counted);
     e.reply.array(parts.len());
     let (mut unbounded, mut is_full) = (Size::default(), false);
     for part in parts {
@@ -226,10 +226,10 @@ fn run_part(e: &mut Execution<'_, '_>, spec: &'static CommandSpec, args: &[&[u8]
     }
     let (counted, logged) = (e.keys.lookups_and_hits(), e.keys.logged());
     let request =
-        Request { args, map: e.map, proto, key_hash: None, long: None, sources: Sources::NonBlocking };
+        Request { args, map: e.map, proto, key_hash: None, large: None, sources: Sources::NonBlocking };
     execute(spec, request, e.keys, e.reply.out);
     if !spec.flags.has(Flags::READONLY) {
-        e.keys.count_as(counted);
+        e.keys.set_lookups_and_hits(counted);
     }
     // Fencing tokens of one key have to grow, even if one transaction locks it twice.
     e.keys.advance_token(e.keys.logged() - logged);

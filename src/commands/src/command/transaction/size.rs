@@ -12,7 +12,7 @@ use ringdove_core::ids::MapId;
 use ringdove_core::key::KeyRef;
 use ringdove_core::key_spec::{Access, Changes};
 use ringdove_core::limits::OPERATION_BYTES_MAX;
-use ringdove_store::record::TOGETHER_BYTES_MAX;
+use ringdove_store::record::OPERATION_RECORDS_BYTES_MAX;
 use ringdove_store::{Keyspace, ReplyLen};
 
 /// An upper bound on the overhead of a record, a lock or a reply, excluding keys and values. It also bounds the length
@@ -23,7 +23,7 @@ const OVERHEAD_BYTES: usize = 128;
 const KEY_OVERHEAD_BYTES: usize = 64;
 /// The maximum bytes of records that a transaction may write. It leaves room for the deduplication record of an
 /// exactly-once write.
-const WRITTEN_BYTES_MAX: usize = TOGETHER_BYTES_MAX - (128 << 10);
+const WRITTEN_BYTES_MAX: usize = OPERATION_RECORDS_BYTES_MAX - (128 << 10);
 /// Estimated lengths are capped at this value, which is far above the limits, so that their sums can't overflow.
 const LEN_MAX: usize = 1 << 30;
 

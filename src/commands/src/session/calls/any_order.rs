@@ -60,7 +60,7 @@ impl Calls {
     ) -> Result<Submitted, CommandError> {
         let &Call { number, map, exactly_once, args } = call;
         let spec = resolve(args)?;
-        let command = Command { spec, map, proto: PROTO, long: None, args };
+        let command = Command { spec, map, proto: PROTO, large: None, args };
         let (op_id, first) = (OpId(number), OpId(PART | self.fanned_out << INDEX_BITS));
         let outcome = match super::begin(&command, first, backend, out)? {
             Dispatch::One { partition, .. } => {

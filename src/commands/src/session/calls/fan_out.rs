@@ -61,7 +61,7 @@ impl FanOut {
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Dispatch {
-        let &Command { spec, map, proto, long, args, .. } = command;
+        let &Command { spec, map, proto, large, args, .. } = command;
         let (start, partition_count) = (out.len(), backend.partition_count());
         let parts = args[usize::from(spec.keys.first)..].chunks_exact(usize::from(spec.keys.step));
         let mut inline = InlineGather::begin(gathering, parts.len(), proto, out);
@@ -76,7 +76,7 @@ impl FanOut {
             let (partition, hash) = keys[index % PREFETCH_KEYS];
             let mut words = SmallVec::<[&[u8]; 3]>::from_slice(&args[..1]);
             words.extend_from_slice(part);
-            let op = Op { key_hash: Some(hash), long, ..Op::new(spec, partition, map, proto, &words) };
+            let op = Op { key_hash: Some(hash), large, ..Op::new(spec, partition, map, proto, &words) };
             let at = out.len();
             let submitted = backend.submit(OpId(first.0 + index as u64), op, out);
             if submitted == Submitted::Done && inline.take(at, out) {
@@ -149,7 +149,7 @@ impl FanOut {
         let start = out.len();
         loop {
             let (index, submitted) = {
-                let Some(part) = self.gather.next_sub() else { break };
+                let Some(part) = self.gather.next_request() else { break };
                 let op = Op::new(part.spec, part.partition, self.map, self.proto, &part.args);
                 (part.index, backend.submit(OpId(self.first.0 + u64::from(part.index)), op, out))
             };

@@ -53,21 +53,21 @@ mod tests {
 
     #[test]
     fn output_can_be_read_from_every_offset() {
-        let mut long = LargeOutput::default();
+        let mut large = LargeOutput::default();
         for (at, bytes) in [(0, "AB"), (2, "CDE"), (2, "F"), (4, "G")] {
-            long.push(Splice { at, bytes: bytes.into() });
+            large.push(Splice { at, bytes: bytes.into() });
         }
         let (output, whole) = (b"abcd", b"ABabCDEFcdG");
         for from in 0..=whole.len() {
             let (mut at, mut taken) = (from, Vec::new());
-            while !long.piece(output, at).is_empty() {
-                taken.extend_from_slice(long.piece(output, at));
+            while !large.piece(output, at).is_empty() {
+                taken.extend_from_slice(large.piece(output, at));
                 at = from + taken.len();
             }
             assert_eq!(taken, whole[from..]);
         }
-        assert_eq!(long.bytes(), 7);
-        long.clear();
-        assert_eq!(long.piece(output, 1), b"bcd");
+        assert_eq!(large.bytes(), 7);
+        large.clear();
+        assert_eq!(large.piece(output, 1), b"bcd");
     }
 }

@@ -41,7 +41,7 @@ impl Connection {
             writer.bulk(payload);
         } else {
             // All subscribers share the payload, also while it is being sent.
-            let at = writer.bulk_around(payload.len());
+            let at = writer.bulk_framing(payload.len());
             large_output.push(Splice { at, bytes: payload.clone() });
         }
         *is_due = true;

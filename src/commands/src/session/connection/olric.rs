@@ -48,7 +48,7 @@ impl Pipeline {
         let mut translation = Translation::new(op, args, proto, first, host.backend())?;
         let map = host.table().map_id(name);
         let progress = match map {
-            Some(map) => translation.begin(map, args, Some(&self.long), host.backend(), &mut self.scratch),
+            Some(map) => translation.begin(map, args, Some(&self.large), host.backend(), &mut self.scratch),
             None => {
                 host.open_map(first, name);
                 Progress::Waiting(0)

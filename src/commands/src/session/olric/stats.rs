@@ -37,7 +37,7 @@ pub(in crate::session) fn stats(
     };
     let (mut partitions, mut backups, mut entries) = (Map::new(), Map::new(), 0);
     let mut maps_shown = 0;
-    node_info.holdings(&mut |replica: &LocalReplica<'_>| {
+    node_info.local_replicas(&mut |replica: &LocalReplica<'_>| {
         let assignment = table.assignment(replica.partition);
         let replicas = assignment.map(|assignment| &assignment.isr[..]).unwrap_or_default();
         let others = replicas.iter().filter(|&&node| node != node_info.me());

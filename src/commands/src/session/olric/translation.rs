@@ -56,7 +56,7 @@ pub(in crate::session) fn map_name<'a>(
     let name = name.ok().filter(|name| (1..=NAME_BYTES_MAX).contains(&name.len()));
     let name =
         name.ok_or_else(|| refuse(format!("the name of a map has 1 to {NAME_BYTES_MAX} bytes of UTF-8")))?;
-    if !table.takes_map(name) {
+    if !table.accepts_map(name) {
         let count = table.maps.len();
         return Err(refuse(format!("there are {count} maps already, and no more are possible")));
     }
@@ -114,7 +114,7 @@ impl Translation {
         let (Some(words), Some(map)) = (self.work.give_up(args), map) else { return };
         let (args, mut reply) = (words.args(), Vec::new());
         let Ok(spec) = resolve(&args) else { return };
-        let command = Command { spec, map, proto: REQUEST_PROTO, long: None, args: &args };
+        let command = Command { spec, map, proto: REQUEST_PROTO, large: None, args: &args };
         if let Ok(Dispatch::One { partition, .. }) = calls::begin(&command, discarded, backend, &mut reply) {
             backend.submit(discarded, Op::new(spec, partition, map, REQUEST_PROTO, &args), &mut reply);
         }
@@ -125,12 +125,12 @@ impl Translation {
         &mut self,
         map: MapId,
         args: &[&[u8]],
-        long: Option<&LargeArgs>,
+        large: Option<&LargeArgs>,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Progress {
         let next = self.work.begin(args, &mut ReplyWriter::new(out, self.proto));
-        self.resume(next, map, args, long, backend, out)
+        self.resume(next, map, args, large, backend, out)
     }
 
     /// Takes a reply, and sends the next request if there is one.
@@ -174,7 +174,7 @@ impl Translation {
         mut next: Next<'a>,
         map: MapId,
         args: &[&'a [u8]],
-        long: Option<&LargeArgs>,
+        large: Option<&LargeArgs>,
         backend: &mut impl Backend,
         out: &mut Vec<u8>,
     ) -> Progress {
@@ -195,7 +195,7 @@ impl Translation {
             }
             self.request_count += 1;
             reply.clear();
-            match self.send(&words, map, long, backend, &mut reply) {
+            match self.send(&words, map, large, backend, &mut reply) {
                 Ok(Progress::Done) => next = self.answered(args, &reply, out),
                 Ok(waiting) => return waiting,
                 Err(error) => {
@@ -210,7 +210,7 @@ impl Translation {
         &mut self,
         words: &Words<'_>,
         map: MapId,
-        long: Option<&LargeArgs>,
+        large: Option<&LargeArgs>,
         backend: &mut impl Backend,
         reply: &mut Vec<u8>,
     ) -> Result<Progress, CommandError> {
@@ -220,7 +220,7 @@ impl Translation {
         let partition = match self.work.partition() {
             Some(partition) => partition,
             None => {
-                let command = Command { spec, map, proto: REQUEST_PROTO, long, args: &args };
+                let command = Command { spec, map, proto: REQUEST_PROTO, large, args: &args };
                 match calls::begin(&command, op_id, backend, reply)? {
                     Dispatch::One { partition, .. } => partition,
                     Dispatch::Answered(_) => return Ok(Progress::Done),
@@ -232,7 +232,7 @@ impl Translation {
                 }
             }
         };
-        let op = Op { long, ..Op::new(spec, partition, map, REQUEST_PROTO, &args) };
+        let op = Op { large, ..Op::new(spec, partition, map, REQUEST_PROTO, &args) };
         Ok(match backend.submit(op_id, op, reply) {
             Submitted::Done | Submitted::Failed(_) => Progress::Done,
             Submitted::Pending(bytes) => Progress::Waiting(bytes),

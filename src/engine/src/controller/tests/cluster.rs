@@ -129,7 +129,7 @@ impl Cluster {
         let node = member.node;
         self.nodes.insert(node, Fake { alive: true, ..Fake::default() });
         self.controller.link(self.now, node, true);
-        self.controller.member_heard(self.now, node, true);
+        self.controller.set_gossip_status(self.now, node, true);
         self.controller.join(self.now, member);
         self.drain();
     }
@@ -168,7 +168,7 @@ impl Cluster {
         self.controller.set_voters(self.now, vec![self.config.me]);
         for (&node, fake) in &self.nodes {
             self.controller.link(self.now, node, fake.alive);
-            self.controller.member_heard(self.now, node, fake.alive);
+            self.controller.set_gossip_status(self.now, node, fake.alive);
         }
         self.controller.lead(self.now, Arc::new(self.table.clone()));
         // Nodes repeat their join request until the table shows them.
@@ -252,7 +252,7 @@ impl Cluster {
             Event::Order(to, order) => self.obey(to, order),
             Event::Report(from, report) => self.controller.report(self.now, from, report),
             Event::Sealed(from, sealed) => self.controller.sealed(self.now, from, sealed),
-            Event::Gossip(node, alive) => self.controller.member_heard(self.now, node, alive),
+            Event::Gossip(node, alive) => self.controller.set_gossip_status(self.now, node, alive),
             Event::Link(node, live) => self.controller.link(self.now, node, live),
         }
     }

@@ -60,7 +60,7 @@ fn replicas_for_balance_are_attached_a_few_at_a_time() {
 #[test]
 fn neither_gossip_nor_a_lost_link_alone_marks_a_member_down() {
     let mut cluster = Cluster::formed(settings(16, 2), 3);
-    cluster.controller.member_heard(cluster.now, NodeId(2), false);
+    cluster.controller.set_gossip_status(cluster.now, NodeId(2), false);
     cluster.controller.link(cluster.now, NodeId(3), false);
     cluster.run(20_000);
     assert_eq!(cluster.status(2), Some(MemberStatus::Up));
@@ -200,9 +200,9 @@ fn a_returning_backup_of_a_dead_primary_is_sealed_and_promoted() {
     for id in [3, 2] {
         cluster.controller.link(cluster.now, NodeId(id), false);
     }
-    cluster.controller.member_heard(cluster.now, NodeId(3), false);
+    cluster.controller.set_gossip_status(cluster.now, NodeId(3), false);
     cluster.run(1_000);
-    cluster.controller.member_heard(cluster.now, NodeId(2), false);
+    cluster.controller.set_gossip_status(cluster.now, NodeId(2), false);
     cluster.run(3_000);
     let dead = cluster.controller.status().dead.len();
     assert!(dead > 0);

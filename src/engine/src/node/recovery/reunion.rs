@@ -224,7 +224,7 @@ impl Node {
         self.join_log(incarnation, former.level);
         let is_own = |node: &NodeId| self.directories.processes().contains(node);
         let mut members =
-            former.members.keys().filter(|&&node| former.goes_by_majority() || former.is_live(node));
+            former.members.keys().filter(|&&node| former.requires_majority() || former.is_live(node));
         let is_alone = members.all(is_own)
             && former.partitions.iter().all(|held| held.epoch.0 == 0 || held.isr.iter().any(is_own));
         let table = match is_alone {
@@ -329,7 +329,7 @@ impl Node {
         self.takeover.begin_incarnation(
             &self.view,
             &mut self.queues,
-            (*table).clone().carried_on(incarnation, self.view.me, |node| reachable.contains(&node)),
+            (*table).clone().continued_by(incarnation, self.view.me, |node| reachable.contains(&node)),
         );
         true
     }

@@ -95,7 +95,7 @@ impl Partition {
     }
 
     /// Starts the lag timer of each follower that has no link, even if the partition is idle.
-    pub fn look_for_links(&mut self, lane: &mut LaneState) {
+    pub fn check_links(&mut self, lane: &mut LaneState) {
         if lane.view.config.mutation.is(Mutant::IdleReplicasStay) {
             return;
         }

@@ -118,9 +118,9 @@ impl Primary {
         sources: Sources,
         out: &mut Vec<u8>,
     ) -> Result<Executed, Recheck> {
-        cx.lane.has_made_room = true;
+        cx.lane.has_freed_memory = true;
         let executed = self.run(cx, op, reply_to, deadline_us, sources, out);
-        cx.lane.has_made_room = false;
+        cx.lane.has_freed_memory = false;
         executed
     }
 

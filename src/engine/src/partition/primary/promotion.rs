@@ -96,7 +96,7 @@ impl Partition {
         }
         self.advance_commit(lane);
         self.advance_handover(lane);
-        self.look_for_links(lane);
+        self.check_links(lane);
         lane.outbox.wake(self.id);
     }
 

@@ -90,7 +90,7 @@ impl Partition {
         let reason = if primary.is_short(lane) { Unavailable::NoReplicas } else { Unavailable::NoPrimary };
         let before_us = match primary.gives_up && !primary.leased(lane) {
             true => u64::MAX,
-            false => now_us.saturating_sub(lane.view.present_timeout_us()),
+            false => now_us.saturating_sub(lane.view.current_timeout_us()),
         };
         while lane.waiters.front(&primary.waiters).is_some_and(|waiter| waiter.since_us < before_us) {
             let Some(waiter) = next_waiter(lane, &mut primary.waiters) else { break };
@@ -188,7 +188,7 @@ impl Primary {
         // Write the reply directly into its slot. Moving it right after writing it byte by byte would stall the CPU
         // until those stores complete.
         let reply = &mut lane.waiters.push_back(&mut self.waiters, waiter).reply;
-        match op.and_then(|op| op.long).and_then(LargeArgs::take) {
+        match op.and_then(|op| op.large).and_then(LargeArgs::take) {
             None => reply.extend_from_slice(&out[start..]),
             // A large value is copied if its reply has to wait.
             Some(Splice { at, bytes }) => {

@@ -207,7 +207,7 @@ impl NodeInfo for RespHost<'_> {
         self.sink.engine.peers().leader
     }
 
-    fn holdings(&self, visit: &mut dyn FnMut(&LocalReplica<'_>)) {
+    fn local_replicas(&self, visit: &mut dyn FnMut(&LocalReplica<'_>)) {
         for partition in self.sink.engine.partitions().iter() {
             let Some(replica) = &partition.replica else { continue };
             let maps: Vec<_> =
