@@ -436,7 +436,7 @@ impl Arena {
         let large = self.large(id);
         let head = entry::read(large.map_or(&[], |large| &large.head));
         let value = match large.map(|large| &large.value) {
-            Some(LargeBody::Bytes(large)) => Value { bytes: large.bytes(), large: Some(large), ..head.value },
+            Some(LargeBody::Bytes(value)) => Value { bytes: value.bytes(), large: Some(value), ..head.value },
             Some(LargeBody::Elements(elements)) => Value { elements: Some(elements), ..head.value },
             None => head.value,
         };

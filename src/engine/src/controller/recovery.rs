@@ -274,8 +274,8 @@ impl OfflineRecovery {
         if !lost.is_empty() {
             tracing::error!(
                 partitions = lost.len(),
-                "data loss: every process with a complete copy of these partitions was restarted; they continue from \
-                 the best remaining copy, or empty"
+                "data loss: every process with a complete replica of these partitions was restarted; they continue from \
+                 the best remaining replica, or start empty"
             );
             self.accept(now, table, |id| lost.contains(&id));
         }
@@ -368,7 +368,7 @@ impl OfflineRecovery {
             tracing::error!(
                 partitions = died.len(),
                 %first,
-                "partitions offline: no node with a complete copy is up; if none returns, see \
+                "partitions offline: no node with a complete replica is up; if none returns, see \
                  `ringdove accept-loss --help`"
             );
         }
@@ -377,7 +377,7 @@ impl OfflineRecovery {
                 partitions = stuck.len(),
                 %first,
                 answers = ?self.asked[&first].answers,
-                "partitions stay offline: no remaining copy is certain to be complete; reconnect a node that held one, \
+                "partitions stay offline: no remaining replica is certain to be complete; reconnect a node that held one, \
                  or see `ringdove accept-loss --help`"
             );
         }
@@ -475,7 +475,7 @@ impl OfflineRecovery {
             }
         }
         if recovered > 0 {
-            tracing::warn!(partitions = recovered, "recovering offline partitions from remaining copies");
+            tracing::warn!(partitions = recovered, "recovering offline partitions from remaining replicas");
         }
         if returned > 0 {
             tracing::info!(partitions = returned, "nodes have returned with the data of offline partitions");

@@ -95,7 +95,8 @@ pub fn pending_voters(table: &Table) -> Option<String> {
     let up = table.members.values().filter(|member| is_up(member)).count();
     // An even number of members leaves one without a vote, unless it stands in for a voter that is down.
     let wanted = quorum_size(up).max(voters.len()).min(up);
-    (voting < wanted).then(|| format!("only {voting} of the {wanted} members that should vote do so yet"))
+    (voting < wanted)
+        .then(|| format!("only {voting} of the {wanted} members that should vote are voters so far"))
 }
 
 fn quorum_size(members: usize) -> usize {

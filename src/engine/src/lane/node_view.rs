@@ -115,7 +115,7 @@ impl NodeView {
                  are gone for good, see `ringdove accept-loss --help`"
             }
             Unavailable::NoPrimary if self.is_led_here(partition) => {
-                "CLUSTERDOWN The other nodes with a copy of this key don't answer, and are not replaced yet"
+                "CLUSTERDOWN The other nodes with a replica of this key don't answer, and have not been replaced yet"
             }
             _ => reason.resp_error(),
         };
@@ -202,13 +202,13 @@ impl NodeView {
     ) -> Option<&'static str> {
         if self.is_disk_full || self.disk_free_bytes.is_some_and(|room| bytes as u64 > room) {
             return Some(
-                "MISCONF The disk with the data directory is full: only commands that need no room are executed. Free some \
-                 room there; writes then continue by themselves",
+                "MISCONF The disk with the data directory is full: only commands that need no disk space are executed. Free some \
+                 disk space; writes then resume automatically",
             );
         }
         followers.any(|follower| self.full_disks.iter().any(|(node, _)| *node == follower)).then_some(
             "MISCONF The disk with the data directory is full on a node with a replica of this key: only commands that need \
-             no room are executed. Free some room there; writes then continue by themselves",
+             no disk space are executed. Free some disk space; writes then resume automatically",
         )
     }
 
@@ -216,8 +216,8 @@ impl NodeView {
     pub fn out_of_memory(&self, map: MapId) -> String {
         if self.outgrown.contains(&map) {
             return format!(
-                "OOM database {} has outgrown its node: no other one has room for it if this one is lost. Delete keys, \
-                 raise maxmemory on all nodes, or use database 0 for a part of them",
+                "OOM database {} has outgrown its node: it would not fit on another node if this node were lost. Delete keys, \
+                 raise maxmemory on all nodes, or use database 0 for some keys",
                 self.table.places.number_of(map).unwrap_or_default()
             );
         }
@@ -227,7 +227,7 @@ impl NodeView {
             // Writing to a string doesn't fail.
             let _ = write!(
                 error,
-                " Writes may fill {}/{part} of it: the rest is for the copies of a node that is lost.",
+                " Writes may fill {}/{part} of the limit; the rest is reserved for a lost node's replicas.",
                 part - 1
             );
         }
@@ -236,7 +236,7 @@ impl NodeView {
             && spread.together().is_some()
         {
             let _ =
-                write!(error, " All of database {number} is kept on this node: more nodes give it no room.");
+                write!(error, " All of database {number} is kept on this node: adding nodes will not help.");
         }
         error
     }

@@ -15,7 +15,7 @@ use std::collections::{BTreeSet, VecDeque};
 
 /// Held-back replies shorter than this are not counted towards a peer's limit. Longer replies are rare.
 const HELD_BACK_BYTES_MIN: usize = 4 << 10;
-const REPLY_TOO_LONG: &[u8] = b"-ERR The reply is too long to be passed on; ask for fewer keys at a time\r\n";
+const REPLY_TOO_LONG: &[u8] = b"-ERR The reply is too long to be forwarded; ask for fewer keys at a time\r\n";
 
 /// An operation that cannot run yet.
 #[derive(Clone, Debug)]

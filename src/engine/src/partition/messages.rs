@@ -43,7 +43,7 @@ impl Partition {
                         lane.stats.digest_mismatches += 1;
                         tracing::warn!(
                             partition = %self.id, primary = %from, %sequence,
-                            "this node's copy of a partition differs from its primary's; it will be rebuilt"
+                            "this node's replica of a partition differs from its primary's; it will be rebuilt"
                         );
                         lane.outbox
                             .send(from, &Message::DigestMismatch { partition: self.id, epoch, sequence });
@@ -61,7 +61,7 @@ impl Partition {
                 lane.stats.digest_mismatches += 1;
                 tracing::warn!(
                     partition = %self.id, backup = %from, %sequence,
-                    "a backup's copy differs from this primary's; it will be rebuilt from here"
+                    "a backup's replica differs from this primary's; it will be rebuilt from here"
                 );
                 let sound = false;
                 lane.outbox.report(Report::Lagging { partition: self.id, epoch, node: from, sound });

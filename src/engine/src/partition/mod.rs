@@ -374,7 +374,7 @@ impl Partition {
                 tracing::error!(
                     partition = %self.id,
                     epoch = %assignment.epoch,
-                    "this node has no copy of a partition that it is an in-sync replica of; starting empty"
+                    "this node is listed as an in-sync replica of a partition, but has no data for it; starting empty"
                 );
                 lane.stats.invariant_alarms += 1;
             }

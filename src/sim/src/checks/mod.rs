@@ -165,7 +165,7 @@ impl Checks {
         named("(d) a new primary has every committed write", self.commits.promoted(seen))?;
         named("(c) all in-sync replicas have every committed write", self.commits.check(seen))?;
         named("(j) no read lease is valid after a later epoch commits", self.leases.check(seen))?;
-        named("(f) no complete copy is given up early", self.replicas.check(seen, &self.commits))?;
+        named("(f) no complete replica is dropped early", self.replicas.check(seen, &self.commits))?;
         named("(k) a stand-in keeps its records or is rebuilt", self.stand_ins.check(seen))?;
         named("(i) clocks never go back", self.clocks.check(seen))
     }

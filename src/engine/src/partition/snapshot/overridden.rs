@@ -232,7 +232,7 @@ mod tests {
             let entries = delta.push_back_mut(Vec::new());
             staging.delta_entries(&lane.memory.arena, &mut Reader::default(), 1 << 20, entries);
             delta.iter().for_each(|part| eligible.replay(&mut arena, now, part).expect("records"));
-            assert_eq!(eligible.shard.digest(), primary.shard.digest(), "the overlay of seed {seed}");
+            assert_eq!(eligible.shard.digest(), primary.shard.digest(), "the delta of seed {seed}");
             reader.read(&primary.shard, &arena, 1 << 20, |_| true, chunks.push_back_mut(Vec::new()));
             chunks.iter().for_each(|chunk| staging.chunk(&mut lane, chunk).expect("a chunk"));
             assert_eq!(staging.replica.shard.digest(), primary.shard.digest(), "the learner of seed {seed}");

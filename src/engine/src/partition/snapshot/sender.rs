@@ -352,7 +352,7 @@ impl Partition {
             SnapshotVerdict::Different => {
                 tracing::warn!(
                     partition = %cx.id, learner = %from,
-                    "a learner's copy differs from its primary's after a snapshot; sending it again"
+                    "a learner's replica differs from its primary's after a snapshot; sending it again"
                 );
                 cx.lane.stats.snapshot_mismatches += 1;
                 sending.is_urgent = true;
