@@ -1,8 +1,9 @@
 //! The messages that nodes exchange, and their wire format.
 //!
-//! A frame consists of the sender's incarnation (u64, little-endian), followed by one or more messages. [`Records`]
-//! have a custom layout, because there may be one such message per write. All other messages are encoded with postcard.
-//! Decoded messages borrow bulk bytes (records, requests, replies) from the frame.
+//! A frame consists of the sender's incarnation (the identity and generation of its cluster, as a little-endian u64),
+//! followed by one or more messages. [`Records`] have a custom layout, because there may be one such message per write.
+//! All other messages are encoded with postcard. Decoded messages borrow bulk bytes (records, requests, replies) from
+//! the frame.
 //!
 //! If a message cannot be decoded, the rest of its frame is dropped and counted, and its batch is not acknowledged. The
 //! transport limits the length of a frame before reading it.
@@ -18,8 +19,8 @@ use ringdove_store::record::{RecordError, take, take_slice};
 use serde::{Deserialize, Serialize, Serializer};
 use std::sync::Arc;
 
-/// A message between two engines. Add a new variant directly before [`Message::Records`], and give it a level in
-/// [`Message::since`].
+/// A message between two engines. Add a new variant directly before [`Message::Records`], and state the protocol level
+/// that introduces it in [`Message::since`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub enum Message<'a> {
     /// Opens a batch: the [`Message::Records`] after it in the same frame are answered by one [`Message::Ack`].
@@ -47,14 +48,14 @@ pub enum Message<'a> {
         #[serde(serialize_with = "at_once")]
         reply: &'a [u8],
     },
-    /// The primary asks a learner to attach. The learner will receive all records after the sequence number
+    /// The primary asks a learner to attach, that is, to receive and acknowledge all records after the sequence number
     /// `after`.
     Attach {
         /// The partition.
         partition: PartitionId,
         /// The primary's epoch.
         epoch: Epoch,
-        /// The number of the attempt. Later attempts have higher numbers.
+        /// Identifies this attempt to build the learner's replica. Later attempts have higher numbers.
         attempt: u64,
         /// The learner receives the writes up to this sequence only through the snapshot.
         after: Sequence,
@@ -63,14 +64,14 @@ pub enum Message<'a> {
     Attached {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
     },
     /// Part of a snapshot: entries as records, in any order.
     SnapshotChunk {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
         /// The number of the chunk within the attempt, starting at 0.
         number: u32,
@@ -81,7 +82,7 @@ pub enum Message<'a> {
         /// Records ([`ringdove_store::record`]).
         #[serde(serialize_with = "at_once")]
         entries: &'a [u8],
-        /// Exactly-once state to merge; usually empty.
+        /// Stored replies to exactly-once writes, which the learner adds to its own; usually empty.
         #[serde(serialize_with = "at_once")]
         dedup: &'a [u8],
     },
@@ -89,7 +90,7 @@ pub enum Message<'a> {
     SnapshotAck {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
         /// The chunk.
         number: u32,
@@ -98,7 +99,7 @@ pub enum Message<'a> {
     SnapshotEnd {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
         /// The sequence at which the count and digest were taken.
         sequence: Sequence,
@@ -113,7 +114,7 @@ pub enum Message<'a> {
     SnapshotDone {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
         /// The verdict.
         verdict: SnapshotVerdict,
@@ -138,11 +139,12 @@ pub enum Message<'a> {
         /// The sequence at which the digests differ.
         sequence: Sequence,
     },
-    /// Part of the records that a learner received before its primary died, for an eligible replica that lacks them.
+    /// Part of a delta: the writes that a learner received before its primary died. The receiver is a formerly in-sync
+    /// (eligible) replica that lacks these writes.
     Delta {
         /// The partition.
         partition: PartitionId,
-        /// The epoch promised for its recovery.
+        /// The epoch that both nodes have promised for the partition's recovery.
         epoch: Epoch,
         /// The number of the part, starting at 0.
         number: u32,
@@ -154,13 +156,13 @@ pub enum Message<'a> {
         /// Set only in the last part: the state that the eligible replica reaches.
         end: Option<DeltaEnd<'a>>,
     },
-    /// Acknowledges a part of a delta.
+    /// Acknowledges one `Delta` message.
     DeltaAck {
         /// The partition.
         partition: PartitionId,
-        /// The epoch promised for its recovery.
+        /// The `epoch` of the `Delta` message.
         epoch: Epoch,
-        /// The part.
+        /// The `number` of the `Delta` message.
         number: u32,
     },
     /// The whole partition table.
@@ -169,9 +171,9 @@ pub enum Message<'a> {
     TableStep(TableStep),
     /// Asks for the receiver's partition table, if it is newer than the sender's.
     TablePull {
-        /// The sender's incarnation.
+        /// The identity and generation of the sender's cluster.
         incarnation: Incarnation,
-        /// The sender's version.
+        /// The version of the sender's partition table.
         version: TableVersion,
     },
     /// A node asks to become a member, or reports changes to its description.
@@ -197,7 +199,7 @@ pub enum Message<'a> {
         /// True if a member has already relayed this report. A report is relayed at most once.
         relayed: bool,
     },
-    /// A member's answer to the controller's [`Order::Seal`].
+    /// A member's answer to the controller's [`Order::Seal`], which tells it to accept no more records of an epoch.
     Sealed(Sealed),
     /// A publication, for the receiving node's subscribers.
     Publish {
@@ -228,7 +230,8 @@ pub enum Message<'a> {
     Time {
         /// The `asked_us` of the [`Message::TimePull`].
         asked_us: u64,
-        /// The answering node's incarnation; 0 if that node belongs to no cluster and sends its own wall clock.
+        /// The identity and generation of the answering node's cluster; 0 if that node belongs to no cluster and sends
+        /// its own wall clock.
         incarnation: Incarnation,
         /// The time, in milliseconds since the Unix epoch.
         wall_ms: u64,
@@ -237,7 +240,7 @@ pub enum Message<'a> {
     Build {
         /// The program's version.
         version: &'a str,
-        /// True if the sender prevents the cluster's level from being raised.
+        /// True if the sender prevents the cluster's protocol level from being raised.
         holds_level: bool,
     },
     /// The client of a [`Message::Forward`] is gone. If the operation is blocked on a key, it is cancelled.
@@ -257,19 +260,19 @@ pub enum Message<'a> {
     },
     /// The sizes of the databases of which the sender is a primary.
     Databases(Vec<DatabaseLoad>),
-    /// The learner asks for its snapshot at once. If sent before [`Message::Attached`], this also asks for manifests,
-    /// because the learner may already have some of the entries.
+    /// The learner asks for its snapshot at once. If sent before [`Message::Attached`], this also asks for manifests
+    /// (lists of key hashes and versions) instead of entries, because the learner may already have some of the entries.
     Base {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
     },
     /// Part of a snapshot for a learner with an old replica. Lists the key hash and version of each entry.
     Manifest {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
         /// The chunk number. Manifests and chunks share one numbering.
         number: u32,
@@ -283,7 +286,7 @@ pub enum Message<'a> {
     MissingKeys {
         /// The partition.
         partition: PartitionId,
-        /// The attempt.
+        /// The `attempt` of the `Attach` message.
         attempt: u64,
         /// The number of the manifest.
         number: u32,
@@ -295,7 +298,8 @@ pub enum Message<'a> {
     Returned(Box<Returned>),
     /// Whether the sender's journal writes are falling behind.
     DiskLate(bool),
-    /// Proposes a new incarnation to a node that has returned with its data directory, or accepts that proposal.
+    /// Proposes a new incarnation (generation) of the cluster to a node that has returned with its data directory, or
+    /// accepts that proposal.
     ProposeIncarnation {
         /// When the proposal was sent, on the proposer's clock.
         asked_us: u64,
@@ -316,7 +320,7 @@ pub enum Message<'a> {
         /// The `id` of the [`Message::Forward`].
         id: u64,
     },
-    /// Information about the data directory of the sender or of the receiver. From level 4 on.
+    /// Information about the data directory of the sender or of the receiver. From protocol level 4 on.
     Store(DirectoryMessage),
     /// Whether the sender's disk is full. If so, primaries refuse writes that the sender would have to store. A node
     /// repeats this message while its disk stays full.
@@ -328,8 +332,8 @@ pub enum Message<'a> {
 }
 
 impl Message<'_> {
-    /// The first level that has this message. A node that supports only earlier levels cannot read a frame that
-    /// contains it.
+    /// The first level (protocol feature version) that has this message. A node that supports only earlier levels
+    /// cannot read a frame that contains the message.
     pub fn since(&self) -> Level {
         match self {
             Message::TimePull { .. }
@@ -359,7 +363,8 @@ impl Message<'_> {
 /// `Message` values are moved in memory for every write, so the type must stay small.
 const _: () = assert!(size_of::<Message<'_>>() <= 88);
 
-/// The changes from one partition table to a later one of the same incarnation, when only assignments change.
+/// The changes from one partition table to a later one of the same incarnation (generation) of the cluster, when only
+/// assignments change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TableStep {
     /// The version of the table to which the changes apply.
@@ -413,14 +418,14 @@ impl TableStep {
     }
 }
 
-/// The end of a delta.
+/// The state that a replica reaches once it has applied all parts of a `Message::Delta`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeltaEnd<'a> {
     /// The last record that the learner received.
     pub last: Sequence,
     /// The learner's clock.
     pub clock: Version,
-    /// Exactly-once state to merge.
+    /// The learner's stored replies to exactly-once writes, which the receiver adds to its own.
     #[serde(serialize_with = "at_once")]
     pub dedup: &'a [u8],
 }
@@ -509,9 +514,10 @@ pub struct Ack {
 pub enum AppendError {
     /// Earlier records are missing: send again from this sequence.
     Gap(Sequence),
-    /// A later epoch was promised.
+    /// The receiver has promised this later epoch, and accepts no records of earlier ones.
     Fenced(Epoch),
-    /// The replica is not attached, or this node's partition table is older.
+    /// Any other reason. Usually the receiver is a learner that has not attached yet, or has an older partition table
+    /// than the sender.
     Unknown,
 }
 
@@ -530,7 +536,7 @@ pub struct Records<'a> {
     pub first: Sequence,
     /// The number of records.
     pub count: u32,
-    /// Whether the operation of the last record continues in the next message; from level 3 on.
+    /// Whether the operation of the last record continues in the next message; from protocol level 3 on.
     pub goes_on: bool,
     /// All records up to this sequence number are committed.
     pub commit: Sequence,
@@ -595,7 +601,8 @@ pub enum SnapshotVerdict {
     Equal,
     /// The count or the digest differs, so the snapshot must start over.
     Different,
-    /// The learner is not at that sequence, or its replica is not on disk yet. The primary should ask again.
+    /// The learner is not at the sequence given in `SnapshotEnd`, or its replica is not on disk yet. The primary should
+    /// ask again.
     NotYet,
 }
 

@@ -45,7 +45,8 @@ pub struct PeerConfig {
     pub lease_margin_us: u64,
     /// A peer gets a batch at least this often.
     pub heartbeat_us: u64,
-    /// The newest level that this node supports. Only the simulator sets it, to run an earlier build.
+    /// The newest level (protocol feature version) that this node supports. Only the simulator sets it, to run an
+    /// earlier build.
     pub level_max: Level,
 }
 
@@ -74,9 +75,9 @@ pub struct Mark {
     pub epoch: Epoch,
     /// The follower has all records up to this sequence number.
     pub sequence: Sequence,
-    /// The attempt to attach the follower that the records belong to (see `Follower::attempt`).
+    /// The follower's snapshot attempt when the records were sent (see `Follower::attempt`).
     pub attempt: u64,
-    /// The round of fenced reads that the ack answers; 0 for none.
+    /// The round of epoch confirmations that the ack answers (see `Primary::fence_round`); 0 for none.
     pub fence: u64,
 }
 
@@ -111,14 +112,15 @@ pub struct Peer {
     pub began_by_us: Option<u64>,
     /// Whether the peer reports that it is the Raft leader and has a quorum.
     pub leads: bool,
-    /// The incarnation in the peer's latest frame on this link. It is 0 if the peer belongs to no cluster.
+    /// The incarnation (cluster identity and generation) in the peer's latest frame on this link. It is 0 if the peer
+    /// belongs to no cluster.
     pub stated: Option<Incarnation>,
-    /// Since when the peer's frames have named a different cluster than this node's, or no cluster.
+    /// Since when the peer's frames have named a different cluster than the local node's, or no cluster.
     pub foreign_since_us: Option<u64>,
     /// Smoothed time between a batch and its ack, in microseconds; 0 is unknown.
     pub rtt_us: u64,
     urgent: Vec<u8>,
-    /// Urgent bytes that were sent and may not have arrived yet.
+    /// Bytes of urgent messages (answers and forwarded operations) that were sent and may not have arrived yet.
     backlog: Backlog,
     /// True if keyspace notifications for the peer were dropped because too many bytes were in flight.
     misses_events: bool,
@@ -132,7 +134,7 @@ pub struct Peer {
     batch_sent_us: u64,
     /// The send time of the latest batch that the peer has acknowledged.
     answered_us: u64,
-    /// When this node last evicted entries because the peer was nearly full.
+    /// When the local node last evicted entries because the peer's memory was nearly full.
     evicted_for_us: u64,
     /// When the last heartbeat was sent. A valid ack of a heartbeat cannot echo a later time.
     heartbeat_sent_us: u64,
@@ -140,8 +142,8 @@ pub struct Peer {
     table_sent_us: Option<u64>,
     lease_until_us: u64,
     granted_until_us: u64,
-    /// Partitions of which the peer was the primary, and for which this node has promised a later epoch. Each stays
-    /// here until the partition table shows the change.
+    /// Partitions of which the peer was the primary, and for which the local node has promised a later epoch. Each
+    /// stays here until the partition table shows the change.
     sealed: BTreeMap<PartitionId, Epoch>,
     /// The ids of the operations that the peer has forwarded. They keep a duplicated operation from running twice.
     forwards: Arrivals,
@@ -222,12 +224,12 @@ pub struct Peers {
     peers: BTreeMap<NodeId, Peer>,
     /// The builds of the nodes that have been linked. A member's build is remembered while the member is away.
     pub builds: Builds,
-    /// This node's incarnation, which is written at the start of every frame.
+    /// The identity and generation of this node's cluster, which is written at the start of every frame.
     pub incarnation: Incarnation,
     /// The version of this node's partition table, which is sent in every batch.
     pub table_version: TableVersion,
     /// The version of the latest partition table that ended an epoch. A peer with an older table gets no lease, because
-    /// it may still consider itself primary in that epoch, even if this node's table no longer lists it.
+    /// it may still consider itself primary in that epoch, even if the local table no longer lists it.
     epochs_version: TableVersion,
     /// The highest Raft term that this node knows, which is sent in every batch.
     pub term: u64,
@@ -241,7 +243,7 @@ pub struct Peers {
     /// Acks of batches sent before this time renew no leases. See [`Peers::distrust_leases`].
     trusted_from_us: u64,
     outgoing: VecDeque<(NodeId, Class, Bytes)>,
-    /// Peers whose views have changed since they were last passed to the lanes.
+    /// Peers whose `PeerView` has changed since it was last copied to the lanes (the groups of partitions).
     changed: SmallVec<[NodeId; 4]>,
 }
 
@@ -285,13 +287,13 @@ impl Peers {
         self.peers.get(&node).is_some_and(|peer| peer.linked)
     }
 
-    /// Whether the bytes in flight to `node` are [below the limit](Peer::has_capacity), so that another operation may
-    /// run for it.
+    /// Whether the bytes in flight to `node` are [below the limit](Peer::has_capacity), so that another operation
+    /// forwarded by `node` may run.
     pub fn has_capacity(&self, node: NodeId) -> bool {
         self.peers.get(&node).is_none_or(Peer::has_capacity)
     }
 
-    /// The newest level that both `node` and this node support.
+    /// The newest protocol level that both `node` and the local node support.
     pub fn level(&self, node: NodeId) -> Level {
         self.builds.level(node).min(self.config.level_max)
     }
@@ -324,7 +326,8 @@ impl Peers {
         }
     }
 
-    /// Forgets the peers that `keep` rejects, unless they are still linked or hold an unexpired lease from this node.
+    /// Forgets the peers for which `keep` returns false. A peer that is still linked, or that holds an unexpired lease
+    /// from the local node, is always kept.
     pub fn retain(&mut self, now_us: u64, mut keep: impl FnMut(NodeId) -> bool) {
         let Peers { peers, changed, .. } = self;
         peers.retain(|&node, peer| {
@@ -337,7 +340,7 @@ impl Peers {
         self.builds.retain(|node| self.peers.contains_key(&node) || keep(node));
     }
 
-    /// Notes that operation `number` of `node` has arrived, and returns how to treat it.
+    /// Notes that `node` has forwarded the operation with the id `number`, and returns how to treat the operation.
     pub fn arrived(&mut self, node: NodeId, number: u64) -> Arrival {
         let peer = self.peers.entry(node).or_default();
         match peer.forwards.note(number) {
@@ -370,7 +373,7 @@ impl Peers {
         }
     }
 
-    /// Notes the incarnation of a frame of `node`.
+    /// Notes the incarnation in a frame from `node`, which tells whether `node` belongs to the local node's cluster.
     pub fn stated(&mut self, node: NodeId, now_us: u64, incarnation: Incarnation) {
         let is_ours = incarnation.same_lineage(self.incarnation);
         if let Some(peer) = self.peers.get_mut(&node) {
@@ -425,8 +428,8 @@ impl Peers {
         self.send(node, &forward_reply(id, outcome, reply));
     }
 
-    /// Moves a lane's output for `node` into the send queues, or drops the output if the link is down. Returns
-    /// false if the peer is unknown.
+    /// Moves the messages that partitions have produced for `node` into the send queues, or drops them if the link is
+    /// down. Returns false if the peer is unknown.
     pub fn take_output(&mut self, node: NodeId, to: &mut ToPeer) -> bool {
         let Some(peer) = self.peers.get_mut(&node) else { return false };
         peer.held_back = peer.held_back.saturating_add_signed(std::mem::take(&mut to.held_back));
@@ -455,13 +458,14 @@ impl Peers {
         true
     }
 
-    /// Whether the view of any peer has changed since the views were last passed to the lanes.
+    /// Whether any `PeerView` has changed since the last call of `take_changed_views`.
     #[inline(always)]
     pub fn has_news(&self) -> bool {
         !self.changed.is_empty()
     }
 
-    /// Takes the changed peer views, to be passed to the lanes. The view is `None` for a peer that was removed.
+    /// Takes the changed peer views, so that each lane (group of partitions) can update its copy. The view is `None`
+    /// for a peer that was removed.
     pub fn take_changed_views(&mut self) -> SmallVec<[(NodeId, Option<PeerView>); 4]> {
         let peer_view = |node: NodeId| (node, self.peers.get(&node).map(Peer::peer_view));
         self.changed.drain(..).map(peer_view).collect()
@@ -484,8 +488,8 @@ impl Peers {
         self.changed = self.peers.keys().copied().collect();
     }
 
-    /// Queues a message on the control stream, apart from bulk and hot traffic. Does nothing if the peer can't read
-    /// such a message yet.
+    /// Queues a message on the control stream, which is separate from the streams for snapshots, records and
+    /// operations. Does nothing if the peer's build does not support the message.
     pub fn send_control(&mut self, node: NodeId, message: &Message<'_>) {
         if message.since() > self.level(node) {
             return;
@@ -578,7 +582,7 @@ impl Peers {
         self.peers.values().any(|peer| !peer.records.is_empty())
     }
 
-    /// Handles an ack: renews the lease, and returns the marks of the acknowledged batch.
+    /// Handles an ack: renews the lease, and returns what the ack confirms for each `Records` message in the batch.
     ///
     /// # Errors
     /// Fails if the ack cannot match anything that was sent, or if its batch is no longer in flight. The ack then has
@@ -658,9 +662,9 @@ impl Peers {
         self.peers.values_mut().for_each(|peer| peer.batch_sent_us = 0);
     }
 
-    /// Whether this node may evict entries for a full peer now. The peer must first have answered a batch sent after
-    /// the last eviction. Otherwise its reported load may not reflect the deletes in flight, and this node would evict
-    /// twice for the same bytes.
+    /// Whether the local node may now evict entries to free memory on the peer `node`. The peer must first have
+    /// answered a batch sent after the last eviction. Otherwise its reported load may not reflect the deletes in
+    /// flight, and the local node would evict twice for the same bytes.
     pub fn may_evict_for(&mut self, node: NodeId, now_us: u64) -> bool {
         self.note(node);
         let peer = self.peers.entry(node).or_default();
@@ -671,7 +675,8 @@ impl Peers {
         is_load_current
     }
 
-    /// Starts a new incarnation. Table versions restart, and earlier promises no longer apply.
+    /// Switches to a new incarnation (generation) of the cluster. Table versions restart, and the epochs promised
+    /// earlier no longer apply.
     pub fn new_incarnation(&mut self, incarnation: Incarnation) {
         self.incarnation = incarnation;
         self.epochs_version = TableVersion(0);
@@ -697,7 +702,7 @@ fn move_bytes(from: &mut Vec<u8>, to: &mut Vec<u8>) {
 }
 
 impl Peer {
-    /// The part of this peer's state that is passed to the lanes.
+    /// Copies the fields of this peer that the partitions need for replication and reads.
     fn peer_view(&self) -> PeerView {
         let &Peer { linked, returns, table_version, answered_us, lease_until_us, granted_until_us, .. } =
             self;
@@ -716,7 +721,7 @@ impl Peer {
             let mut rest = self.records.as_slice();
             let (mut marked, mut length) = (0, 0);
             while !rest.is_empty() && length < bytes_max {
-                // Other messages between the records have no mark.
+                // Only `Records` messages have an entry in `marks`, so count those.
                 let message = message::next(&mut rest);
                 debug_assert!(message.is_ok(), "what was encoded here can be decoded");
                 if message.is_err() {
@@ -748,7 +753,8 @@ impl Peer {
         frame.into()
     }
 
-    /// Whether the bytes in flight are below the limit, so that more operations may be sent to this peer or run for it.
+    /// Whether the bytes in flight are below the limit, so that more operations may be forwarded to this peer, and
+    /// operations forwarded by it may run.
     #[inline]
     pub fn has_capacity(&self) -> bool {
         self.urgent.len() + self.backlog.bytes() + self.held_back < URGENT_BYTES_MAX

@@ -1,4 +1,4 @@
-//! Collects journal items into frames until the driver writes them to disk.
+//! Collects journal items into frames until the driver (the server or the simulator) writes them to disk.
 
 use super::frame::{self, FRAME_HEAD_BYTES, Position, StoreId};
 use super::item::Item;
@@ -20,11 +20,11 @@ pub struct Buffer {
     /// True if the frames contain changes that other nodes may rely on. Notes about peers, compaction and other
     /// housekeeping don't count, because two idle nodes would otherwise keep reporting them to each other.
     has_changes: bool,
-    /// The end of the frames that were sealed last.
+    /// The journal position at the end of the frames that `seal` last returned for writing.
     sealed: Position,
-    /// The end of the last sealed frames that had changes.
+    /// Like `sealed`, but advanced only by frames for which `ends_with_change` was true.
     changed: Position,
-    /// How far the journal was synced when frames were sealed last.
+    /// How far the journal had been synced to disk at the last call of `seal`.
     synced: Position,
 }
 
@@ -86,7 +86,7 @@ impl Buffer {
         }
     }
 
-    /// Everything before this position was on the disk when frames were sealed last.
+    /// The position up to which the journal had been synced to disk at the last call of `seal`.
     pub fn synced(&self) -> Position {
         self.synced
     }

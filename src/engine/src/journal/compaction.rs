@@ -1,5 +1,5 @@
 //! Compaction: rewrites the partitions into the journal, one at a time and in small steps, so that old segments can be
-//! removed. The driver decides when to take a step.
+//! removed. The driver (the server or the simulator) decides when to take a step.
 
 use super::{Buffer, Item, Position};
 use crate::partition::Partition;
@@ -12,7 +12,7 @@ use ringdove_store::{Arena, EntryView};
 /// The size of one entry in an `Item::Kept`: a key hash and a version.
 pub const KEPT_BYTES: usize = 16;
 
-/// One partition in a round of compaction.
+/// The planned rewrite of one partition. A round of compaction rewrites each partition once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Turn {
     /// Bytes of the partition, estimated.
@@ -38,8 +38,8 @@ pub struct Compaction {
 }
 
 impl Compaction {
-    /// Takes the earliest journal position that each partition needs. Compaction starts with the partition that was
-    /// rewritten least recently.
+    /// Creates the state from the earliest journal position that each partition needs. Compaction starts with the
+    /// partition that was rewritten least recently.
     pub fn new(needed_from: Vec<Position>) -> Compaction {
         let turn = (0..needed_from.len()).min_by_key(|&index| needed_from[index]).unwrap_or_default();
         Compaction { turn, reading: None, done_bytes: 0, needed_from }
@@ -141,8 +141,8 @@ impl Compaction {
             return false;
         };
         if replica.is_consumed || (!self.reads() && partition.needs_segments()) {
-            // The old segments must stay: the next replica refers to this replica's entries in them, or they hold a
-            // learner's records, which are never rewritten.
+            // Skip the partition and keep its old segments. They hold data that compaction cannot rewrite: entries that
+            // a new replica has reused from this one, or records that the node received as a learner.
             self.end_turn(None);
             return false;
         }

@@ -25,7 +25,7 @@ pub struct ExportBuilder {
 /// How much of its cluster's data a journal has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
-    /// The partitions of the cluster.
+    /// The number of partitions in the cluster.
     pub partitions: usize,
     /// The number of partitions for which the journal has a complete replica.
     pub held: usize,

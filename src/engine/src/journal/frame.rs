@@ -68,7 +68,7 @@ impl fmt::Display for Position {
 /// The header of a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SegmentHead {
-    /// The level of the cluster when the segment began.
+    /// The cluster's level (its protocol feature version) when the segment began.
     pub level: Level,
     /// The data directory that the segment belongs to.
     pub store: StoreId,
@@ -89,7 +89,7 @@ pub enum SegmentFault {
         "its format is {0}, and this program reads formats up to {FORMAT}: install the version that wrote it"
     )]
     Newer(u16),
-    /// The segment was written at a cluster level that this build does not support.
+    /// The segment was written at a cluster level (protocol feature version) that this build does not support.
     #[error(
         "it belongs to a cluster at level {0}, but this program supports levels up to {max}: install the version that wrote it",
         max = Level::NEWEST
@@ -139,7 +139,7 @@ impl SegmentHead {
     }
 }
 
-/// The number at an offset that is known to be within the bytes.
+/// Decodes the little-endian `u64` at offset `at`, which must be within `bytes`.
 fn number_at(bytes: &[u8], at: usize) -> u64 {
     bytes.get(at..).and_then(<[u8]>::first_chunk).map_or(0, |number| u64::from_le_bytes(*number))
 }

@@ -97,7 +97,7 @@ pub enum Item<'a> {
         /// The entries as records.
         records: &'a [u8],
     },
-    /// The exactly-once state of a partition, which replaces the previous state.
+    /// A partition's stored replies to exactly-once writes. They replace the replies stored so far.
     Replies {
         /// The partition.
         partition: PartitionId,
@@ -150,12 +150,12 @@ pub enum Item<'a> {
         /// The node id of the process.
         node: NodeId,
     },
-    /// The directory was copied, and the preceding items may be outdated: their processes may have written more to the
-    /// original.
+    /// The data directory is a copy. The preceding items may be outdated, because the processes that wrote them may
+    /// have continued to write to the original directory.
     Copied,
     /// The segments before a position are no longer needed and may have been removed. All later segments must exist.
     Removed {
-        /// The base of the first segment that is needed.
+        /// The position of the first byte of the oldest segment that is still needed.
         before: Position,
     },
     /// A new replica replaces the current one. Entries that both replicas have are listed in `Kept` items instead of
@@ -177,7 +177,7 @@ pub enum Item<'a> {
         /// The partition.
         partition: PartitionId,
         /// The last record before those that the learner receives. [`Sequence::MAX`] until the primary has attached the
-        /// learner.
+        /// learner, that is, asked it to receive records.
         after: Sequence,
     },
     /// Records that a learner has received: see [`Item::Records`].
@@ -202,8 +202,8 @@ pub enum Item<'a> {
     Own(OwnNote),
     /// How far another node's journal reaches.
     Peer(PeerNote),
-    /// This node has allowed another node to start this incarnation. This node will only start or accept higher
-    /// incarnations.
+    /// The local node has agreed that another node may start a new incarnation (generation) of the cluster. From now
+    /// on, the local node starts or agrees to only higher incarnations.
     Promised {
         /// The incarnation.
         incarnation: Incarnation,
@@ -222,8 +222,9 @@ pub enum ItemError {
 }
 
 impl<'a> Item<'a> {
-    /// A marker for a replica whose collections may lack elements that their versions imply, so that learners must not
-    /// reuse its entries. The marker applies until the next [`Item::Reached`] or [`Item::Ends`].
+    /// Creates a marker that forbids learners to reuse the replica's entries, because a collection may have a recent
+    /// version but only some of that version's elements. The marker applies until the next [`Item::Reached`] or
+    /// [`Item::Ends`].
     pub fn inconsistent(partition: PartitionId, as_of: Sequence) -> Item<'a> {
         Item::Entries { partition, as_of, records: &[] }
     }

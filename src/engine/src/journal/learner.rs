@@ -10,14 +10,16 @@ use ringdove_core::ids::{Epoch, NodeId, Sequence, TableVersion};
 #[derive(Default)]
 pub(super) struct LearnerReplay {
     learner_state: Option<LearnerState>,
-    /// True if the learner's replica has replaced an earlier one, and the replay has not reached its end yet.
+    /// True if the learner's replica has replaced an earlier one, and the replay has not reached the end of the new
+    /// replica yet.
     is_written: bool,
-    /// The table version that identifies the learner's attachment.
+    /// The version of the partition table that made the node a learner.
     since: Option<TableVersion>,
 }
 
 impl LearnerReplay {
-    /// Starts collecting the records that follow `after`. `Sequence::MAX` means that the learner is not attached yet.
+    /// Starts collecting the records that follow `after`. `Sequence::MAX` means that the primary has not asked the
+    /// learner to receive records yet.
     pub fn begin(&mut self, state: &mut LaneState, epoch: Epoch, after: Sequence) {
         self.end(state);
         self.is_written = false;
@@ -61,7 +63,8 @@ impl LearnerReplay {
         }
     }
 
-    /// Notes the learner's attachment according to the partition table. A change of attachment discards the records.
+    /// Notes which table version made the node a learner, or `None` if it is not a learner. If this value has changed,
+    /// the collected records are discarded.
     pub fn attached(&mut self, state: &mut LaneState, since: Option<TableVersion>) {
         if self.since != since {
             self.end(state);
@@ -69,7 +72,7 @@ impl LearnerReplay {
         }
     }
 
-    /// Returns the learner's records, and the table version that identifies its attachment.
+    /// Returns the learner's records, and the table version that made the node a learner.
     pub fn into_state(self) -> (Option<LearnerState>, Option<TableVersion>) {
         (self.learner_state, self.since)
     }

@@ -1,4 +1,4 @@
-//! Marks record how far the journal of a data directory reaches, so that peers can detect an outdated directory.
+//! Marks: points in the journal of a data directory, which peers compare to detect an outdated directory.
 //!
 //! A node can't tell by itself whether its directory was restored from a backup. Each node therefore reports its
 //! journal position ([`Progress`]) along with the records and acknowledgements that it sends, and its peers store that
@@ -63,8 +63,9 @@ pub struct OwnNote {
     /// The number of changes that the Raft log has synced under this voter id. A Raft log with fewer changes is older
     /// than the journal.
     pub log_writes: u64,
-    /// The standing that the process started with. It is kept until the node has rejoined its cluster and a peer has
-    /// checked the directory, so that restarts without a peer don't advance the standing.
+    /// How far the journal reached when the process started. This value is kept until the node has rejoined its cluster
+    /// and a peer has checked the directory. Otherwise restarts without a peer could make an outdated directory look
+    /// current.
     pub waits_with: Option<Standing>,
     /// Whether a peer has found the directory stale.
     pub is_stale: bool,

@@ -29,11 +29,11 @@ pub struct Replay {
     pub originals: Vec<NodeId>,
     /// How far the cluster's time was ahead of the machine's wall clock, in milliseconds.
     pub ahead_ms: i64,
-    /// The latest incarnation that another node was allowed to begin.
+    /// The latest incarnation (generation) of the cluster that the local node has allowed another node to start.
     pub promised: Incarnation,
-    /// The last note about this directory; `None` below level 4.
+    /// The node's last note about its own data directory; `None` if the cluster's protocol level is below 4.
     pub own: Option<OwnNote>,
-    /// The last note about each other directory.
+    /// The last note about how far each peer's journal reaches.
     pub peers: BTreeMap<VoterId, PeerNote>,
     /// The position before which segments may have been removed, if the journal says so.
     pub removed_before: Option<Position>,
@@ -59,7 +59,7 @@ struct Restored {
     is_whole: bool,
     /// The position of the `Begins` item of the rewrite in progress, if that item has been read.
     begun_at: Option<Position>,
-    /// The partition's `Assignment::origin` at the time when that rewrite began.
+    /// The last epoch in which the partition started empty (`Assignment::origin`), as of the start of that rewrite.
     origin: Epoch,
     /// The partition needs no part of the journal before this position.
     needed_from: Position,
@@ -81,7 +81,7 @@ impl Restored {
     }
 }
 
-/// Records as their primary sent them.
+/// Rebuilds the message in which the primary sent these records.
 fn received(
     partition: PartitionId,
     epoch: Epoch,
@@ -267,7 +267,7 @@ impl Replay {
                     (*is_whole, *is_known) = (is_equal, is_equal);
                     replica.is_inconsistent = false;
                     // The items don't record the replica's epoch. Unless the node is in sync, we only know that the
-                    // replica is not older than the partition's origin.
+                    // replica is not older than the epoch in which the partition last started empty.
                     replica.epoch = replica.epoch.max(*origin);
                     if is_equal {
                         learning.complete(&mut lanes.lane_of(partition).state);
@@ -296,7 +296,7 @@ impl Replay {
     }
 
     fn used_by(&mut self, node: NodeId) {
-        // If this process counted as an original, the directory was moved rather than copied.
+        // If this process is listed in `originals`, the directory was moved rather than copied.
         self.originals.retain(|&original| original != node);
         if !self.processes.contains(&node) {
             self.processes.push(node);
@@ -411,7 +411,8 @@ impl Replay {
         Ok(())
     }
 
-    /// Updates learner attachments and replica epochs from the table's assignments to this directory's processes.
+    /// Applies the table to the processes that have used this data directory: notes since when each was a learner, and
+    /// gives each in-sync replica its partition's epoch.
     fn take_assignments(&mut self, lanes: &mut Lanes) {
         let Some(table) = &self.table else { return };
         for (id, assignment) in table.partition_ids().zip(&table.partitions) {

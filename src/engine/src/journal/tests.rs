@@ -22,7 +22,7 @@ use std::sync::Arc;
 const STORE: StoreId = StoreId(0x5707_E000);
 const PARTITIONS: u16 = 4;
 
-/// For each partition, its entries and its digest.
+/// For each partition, its entry count and its digest.
 type Contents = Vec<(usize, u64)>;
 
 /// A node alone, with its journal.
@@ -35,7 +35,7 @@ struct SingleNode {
     base: usize,
     /// Where segments begin.
     segments: Vec<usize>,
-    /// Everything before `synced` is on disk, and that synced part needs nothing before `needed_from`.
+    /// The journal is on disk up to position `synced`. Replaying that part needs nothing before `needed_from`.
     synced: usize,
     needed_from: usize,
     /// The contents after each write, with the position at which they are complete.
@@ -43,7 +43,7 @@ struct SingleNode {
     random: u64,
 }
 
-/// A directory without a Raft log: its only node continues as a new incarnation.
+/// Describes an intact data directory without a Raft log, from which the only node forms its cluster anew.
 fn whole() -> Arrival {
     Arrival { condition: Condition::Whole, end: Position(0), log: None, is_moved: false }
 }
@@ -210,7 +210,7 @@ impl SingleNode {
         (frames, complete.1)
     }
 
-    /// The process dies, and some bytes that were not synced are lost; another one continues.
+    /// Simulates a crash that loses some unsynced bytes, and restarts the node from the remaining journal.
     fn restart(&mut self) {
         let lost = self.random(1 + (self.end() - self.synced) as u64) as usize;
         self.disk.truncate(self.disk.len() - lost);
@@ -343,13 +343,13 @@ fn entry(now: Now) -> (Vec<u8>, Item<'static>) {
     (records, Item::Ends { partition, last, entries: 1, digest, clock })
 }
 
-/// Regression: a segment begins with the partition table, and then names the earlier processes of the node.
+/// A replica must get its epoch although a segment names the node's earlier processes only after the partition table.
 #[test]
 fn a_replica_of_an_earlier_process_has_its_epoch() {
     let lone = SingleNode::new(1);
     let assignment = &lone.engine.table().partitions[0];
     assert_eq!(epoch_of_replica(&lone, NodeId(1)), assignment.epoch);
-    // Regression: the replica of an out-of-sync node was discarded as void, although it might be the only one left.
+    // Regression: the replica of an out-of-sync node was discarded as invalid, although it might be the only one left.
     assert_eq!(epoch_of_replica(&lone, NodeId(4)), assignment.origin);
 }
 
@@ -376,8 +376,8 @@ fn epoch_of_replica(lone: &SingleNode, process: NodeId) -> Epoch {
     replica.epoch
 }
 
-/// Regression: a replica that had applied part of a delta was compacted. After a restart, a learner reused a hash
-/// from it that had the latest version but only half of the fields.
+/// Regression: a replica that had applied only part of a delta (the writes that it had missed) was compacted. After a
+/// restart, a learner reused a hash from it that had the latest version but only half of the fields.
 #[test]
 fn an_inconsistent_replica_is_still_inconsistent_after_a_restart() {
     let lone = SingleNode::new(1);

@@ -1,5 +1,6 @@
-//! Frees memory for writes, on this node and on the nodes that hold its replicas. Cleared and expired entries are
-//! freed first, and then other entries are evicted. Some memory is kept free for rebuilding a lost node's replicas.
+//! Frees memory for writes, both on the local node and on the nodes that hold replicas of the same partitions. Cleared
+//! entries (deleted but not yet freed) and expired entries go first, and then other entries are evicted. Some memory is
+//! kept free for rebuilding a lost node's replicas.
 
 use super::Lane;
 use crate::partition::Partition;
@@ -15,8 +16,8 @@ impl Lane {
         self.evict_for(bytes);
     }
 
-    /// Frees memory for a part of a replica that is being built here. The sender cannot do this, because it does
-    /// not know what else this node receives.
+    /// Frees memory for a part of a replica that is being built here. The sender cannot do this, because it does not
+    /// know what else the local node receives.
     pub fn free_memory_for_replica(&mut self, bytes: usize) {
         let bytes_max = self.state.view.config.bytes_max;
         if bytes_max > 0 && self.state.memory.bytes_held() + bytes as u64 > bytes_max {
@@ -97,8 +98,8 @@ impl Lane {
         }
     }
 
-    /// Whether `bytes` would fit after evicting all entries of this node's primaries. Without this check, a large value
-    /// could evict everything and still be refused.
+    /// Whether `bytes` would fit after evicting all entries in the partitions of which this node is the primary.
+    /// Without this check, a large value could evict everything and still be refused.
     fn can_fit_after_eviction(&self, bytes: usize) -> bool {
         let bytes_max = self.state.view.config.bytes_max;
         if bytes as u64 <= bytes_max / 64 {

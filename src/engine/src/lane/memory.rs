@@ -1,4 +1,4 @@
-//! A lane's part of the node's memory.
+//! The memory that holds the entries of one lane (a group of partitions).
 
 use ringdove_store::{Arena, Shard};
 use std::collections::VecDeque;
@@ -38,7 +38,7 @@ impl Memory {
         }
     }
 
-    /// Frees about `budget` entries of discarded replicas, or as many leaves of deleted collections. Returns
+    /// Frees about `budget` entries of discarded replicas, or as many tree leaves of deleted collections. Returns
     /// whether there was anything to free.
     pub fn reclaim(&mut self, budget: usize) -> bool {
         let Some(shard) = self.to_free.front_mut() else { return self.arena.free_some(budget) };

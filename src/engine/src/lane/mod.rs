@@ -104,8 +104,8 @@ impl Lane {
         self.release_notifications();
         self.observe(table.notifications);
         self.state.view.set_table(table.clone());
-        // From level `STAND_INS` on, a primary completes no replica before the learners of earlier epochs have
-        // attached.
+        // Skipped tables matter only below protocol level `STAND_INS`. From that level on, a primary lets no new
+        // replica complete until it has reattached the learners of earlier epochs.
         let is_known = table.version == before.version.next() || before.level >= Level::STAND_INS;
         self.state.may_have_missed_rebuilds = !is_known || before.incarnation != table.incarnation;
         self.journal_table();

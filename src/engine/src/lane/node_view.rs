@@ -1,4 +1,5 @@
-//! The node-wide state that lanes need: time, configuration, the partition table, and memory and disk pressure.
+//! The node-wide state that each lane (group of partitions) needs: time, configuration, the partition table, and memory
+//! and disk pressure.
 
 use crate::config::EngineConfig;
 use ringdove_commands::op::Failure;
@@ -32,7 +33,8 @@ pub struct NodeView {
     pub full: SmallVec<[NodeId; 4]>,
     /// The databases on this node that would not fit on any other node.
     pub outgrown: SmallVec<[MapId; 2]>,
-    /// The earlier processes that used this node's data directory. All of them have ended.
+    /// The node ids of the processes that used this node's data directory before the current one. All of them have
+    /// ended.
     pub processes: Arc<[NodeId]>,
     /// Whether the disk that holds the data directory is full.
     pub is_disk_full: bool,
@@ -82,7 +84,8 @@ impl NodeView {
         before
     }
 
-    /// Copies all fields from the node's own view except the time and the table, which are set separately.
+    /// Updates this copy from `others`, the original that the node maintains, except for the time and the table, which
+    /// are set separately.
     pub fn learn(&mut self, others: &NodeView) {
         self.config = others.config;
         self.majority_until_us = others.majority_until_us;
@@ -167,7 +170,7 @@ impl NodeView {
     }
 
     /// Whether the table lists the full number of in-sync replicas on live nodes, so that this node's replica is not
-    /// needed. This node counts itself as an available member even if the table does not list it as up yet.
+    /// needed. This node counts itself as an available member even before the table lists it as up.
     pub fn enough_replicas(&self, assignment: &Assignment) -> bool {
         // If the table still lists an earlier process of this node, it may list other dead processes too.
         if assignment.isr.iter().any(|node| self.processes.contains(node)) {

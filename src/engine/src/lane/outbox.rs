@@ -1,4 +1,4 @@
-//! Outgoing messages of a lane's partitions: to peers, the controller and clients.
+//! The messages that a lane (a group of partitions) has queued for peers, the controller and clients.
 
 use crate::controller::Report;
 use crate::message::{self, ForwardOutcome, Message, Records};
@@ -13,7 +13,8 @@ use ringdove_core::notifications::Event;
 use ringdove_core::outcome::{RequestId, Unavailable};
 use std::collections::{BTreeSet, VecDeque};
 
-/// Held-back replies shorter than this are not counted towards a peer's limit. Longer replies are rare.
+/// Replies that wait for a commit or a lease count towards the limit on a peer's bytes in flight only from this size
+/// on. Such long replies are rare.
 const HELD_BACK_BYTES_MIN: usize = 4 << 10;
 const REPLY_TOO_LONG: &[u8] = b"-ERR The reply is too long to be forwarded; ask for fewer keys at a time\r\n";
 
@@ -40,7 +41,7 @@ impl Parked {
 /// Outgoing messages of partitions. The node collects them before anything is sent.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// The incarnation written at the start of bulk frames.
+    /// The cluster's identity and generation, which is written at the start of bulk frames.
     pub incarnation: Incarnation,
     /// The messages for each peer, sorted by node id.
     to_peers: Vec<(NodeId, ToPeer)>,
@@ -53,7 +54,7 @@ pub struct Outbox {
     has_output: bool,
 }
 
-/// Requests to the node itself.
+/// Work that the partitions pass to the node-wide part of the engine.
 #[derive(Debug, Default)]
 pub struct ForNode {
     /// Operations to retry, because their primary's term ended before they were answered.
@@ -81,7 +82,8 @@ pub struct ToPeer {
     pub marks: Vec<Mark>,
     /// Encoded frames for the bulk stream.
     pub bulk: Vec<Bytes>,
-    /// The change, since the last collection, in the bytes of replies to this peer that wait for a commit or a lease.
+    /// How much the total size of the replies to this peer that wait for a commit or a lease has changed since the last
+    /// call of `Outbox::collect`, in bytes.
     pub held_back: isize,
     /// Whether to send this peer a heartbeat with the next flush.
     pub sends_heartbeat_now: bool,
@@ -133,7 +135,7 @@ impl Outbox {
         self.send(node, &forward_reply(id, outcome, reply));
     }
 
-    /// Notes that a reply of `bytes` to `node` is being held back.
+    /// Notes that a reply of `bytes` to `node` is held back until a commit or a lease allows it.
     #[inline]
     pub fn reply_waits(&mut self, node: NodeId, bytes: usize) {
         if bytes >= HELD_BACK_BYTES_MIN {

@@ -1,4 +1,4 @@
-//! A lane's knowledge of the other nodes.
+//! The information about other nodes of which each lane (group of partitions) has a copy.
 
 use ringdove_core::ids::{NodeId, TableVersion};
 
@@ -19,7 +19,7 @@ pub enum Returns {
     },
 }
 
-/// A lane's knowledge of another node.
+/// What the local partitions need to know about one peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeerView {
     /// Whether the link to the peer is up.
@@ -30,20 +30,20 @@ pub struct PeerView {
     pub table_version: TableVersion,
     /// The send time of the latest batch that the peer has acknowledged.
     pub answered_us: u64,
-    /// When the read lease that the peer granted to this node expires.
+    /// When the read lease that the peer granted to the local node expires.
     pub lease_until_us: u64,
-    /// Until when the peer may believe that it holds a read lease from this node.
+    /// Until when the peer may believe that it holds a read lease from the local node.
     pub granted_until_us: u64,
 }
 
-/// A lane's knowledge of the other nodes, as received from the node.
+/// The views of all peers. The node-wide part of the engine keeps them up to date.
 #[derive(Clone, Debug, Default)]
 pub struct PeerViews {
     /// The peers, sorted by node id.
     peers: Vec<(NodeId, PeerView)>,
     /// The Raft leader.
     pub leader: Option<NodeId>,
-    /// The latest partition table that ended an epoch.
+    /// The version of the latest partition table that ended an epoch of any partition.
     pub epochs_version: TableVersion,
 }
 
@@ -89,13 +89,13 @@ impl PeerViews {
         self.get(node).map_or(0, |peer| peer.answered_us)
     }
 
-    /// Until when this node holds a read lease from `node`.
+    /// Until when the local node holds a read lease from `node`.
     #[inline]
     pub fn lease_until_us(&self, node: NodeId) -> u64 {
         self.get(node).map_or(0, |peer| peer.lease_until_us)
     }
 
-    /// Until when `node` may believe that it holds a read lease from this node.
+    /// Until when `node` may believe that it holds a read lease from the local node.
     pub fn granted_until_us(&self, node: NodeId) -> u64 {
         self.get(node).map_or(0, |peer| peer.granted_until_us)
     }

@@ -1,6 +1,6 @@
 //! Rate limits and scheduling for outgoing snapshots.
 //!
-//! Each receiving node has a window of unacknowledged bytes, and all receivers share a budget of bytes per second.
+//! Each receiving node has a window of unacknowledged bytes, and all receivers share a limit on the bytes per second.
 //! Snapshots take turns, and send one chunk per turn.
 
 use super::Lane;
@@ -8,11 +8,11 @@ use crate::config::EngineConfig;
 use ringdove_core::ids::{NodeId, PartitionId};
 use std::collections::{BTreeMap, VecDeque};
 
-/// The send windows, the rate budget, and the queues of snapshots that wait for a turn.
+/// The send windows, the state of the rate limit, and the queues of snapshots that wait for a turn.
 #[derive(Debug, Default)]
 pub struct SnapshotPace {
     in_flight: BTreeMap<NodeId, usize>,
-    /// The time at which the rate budget will cover everything sent so far.
+    /// The time at which all chunks sent so far would have finished if they were sent at exactly the rate limit.
     paid_us: u64,
     /// For each node, the partitions that have chunks to send to it. The first partition stays at the front until it is
     /// done, so that snapshots finish one after another instead of all at the end.
@@ -47,7 +47,7 @@ impl Lane {
 impl SnapshotPace {
     /// Whether both the rate limit and the send window allow another chunk to `node`.
     fn has_capacity(&self, now_us: u64, config: &EngineConfig, node: NodeId) -> bool {
-        // The budget may not be checked again before the next tick, so the budget until then may be spent now.
+        // The next check may not come before the next tick, so allow sending that far ahead of the rate limit.
         const AHEAD_US: u64 = 20_000;
         let is_affordable = self.paid_us <= now_us + AHEAD_US;
         let in_flight = self.in_flight.get(&node).copied().unwrap_or(0);
@@ -86,8 +86,8 @@ impl SnapshotPace {
         self.is_turn
     }
 
-    /// Like [`SnapshotPace::may_send`], but for a delta. A delta goes before all snapshots, because its partition
-    /// is offline until it completes.
+    /// Like [`SnapshotPace::may_send`], but for a delta (the writes that an outdated replica needs for recovery). A
+    /// delta goes before all snapshots, because its partition is offline until the delta completes.
     pub fn may_send_delta(&mut self, node: NodeId, partition: PartitionId) -> bool {
         if !self.is_turn {
             let queue = self.waiting.entry(node).or_default();
@@ -135,7 +135,7 @@ mod tests {
         let (mut sent, chunk, mut now_us) = (0u64, 10_000usize, 0);
         for tick in 0..100 {
             now_us = 1_000_000 + tick * 20_000;
-            // Two receivers share the budget.
+            // Two receivers share the rate limit.
             for node in [NodeId(2), NodeId(3)] {
                 while pace.has_capacity(now_us, &config, node) {
                     pace.sent(now_us, &config, node, 2 * chunk, chunk);

@@ -1,4 +1,4 @@
-//! State that the partitions of a lane share.
+//! State that is shared within a lane, which is a group of partitions that one thread works on at a time.
 
 use super::{Memory, NodeView, Outbox, PeerView, PeerViews, Returns, SnapshotPace};
 use crate::config::EngineConfig;
@@ -40,19 +40,20 @@ pub struct LaneState {
     pub journal: Option<Box<Buffer>>,
     /// The partition that journal compaction is currently rewriting.
     pub(crate) compacting: Option<PartitionId>,
-    /// Keys that were given another key's collection while their partition was being compacted. The journal may
-    /// lack those collections.
+    /// Keys to which a collection was renamed or copied while their partition was being compacted. The journal may lack
+    /// those collections.
     pub(crate) shared: Vec<SharedKey>,
     /// Partitions whose replicas were received from other nodes and still have to be written to the journal.
     pub(crate) unsaved: VecDeque<PartitionId>,
-    /// The start of the current rate-limit period, and the number of entries returned to old replicas in it.
+    /// The start of the current rate-limit period of `entries_to_restore`, and the number of entries allowed in that
+    /// period so far.
     restored: (u64, usize),
     /// True if no more memory can be freed for the current write, so it must run or fail now.
     pub(crate) has_freed_memory: bool,
     /// Keyspace notifications waiting to be published; `None` if notifications are off.
     pub notifications: Option<Box<Notifications>>,
-    /// True if this node skipped partition tables during which a replica may have been rebuilt without this node's
-    /// learners being attached.
+    /// True if this node has skipped some partition tables, and a replica may have been rebuilt meanwhile without the
+    /// learners on this node noticing.
     pub(crate) may_have_missed_rebuilds: bool,
     /// The time of the last tick.
     pub(super) ticked_us: u64,
@@ -69,8 +70,8 @@ pub struct LaneState {
 }
 
 impl LaneState {
-    /// How many of `wanted` entries may be returned to old replicas now. The rate is limited so that clients are not
-    /// delayed.
+    /// How many of `wanted` entries a learner may now move back to the old replica from which it took them. The rate is
+    /// limited so that clients are not delayed.
     pub(crate) fn entries_to_restore(&mut self, wanted: usize) -> usize {
         const PERIOD_US: u64 = 100_000;
         const PER_PERIOD_MAX: usize = 50_000;
@@ -156,8 +157,8 @@ impl LaneState {
         self.needs_tick.insert(partition);
     }
 
-    /// Whether reports can reach the controller, if there is one: either directly, or through the majority that answers
-    /// this node.
+    /// Whether the local node's reports can reach the controller, if there is one. That requires either a link to the
+    /// Raft leader, or contact with a majority of the members, which can relay the reports.
     pub fn reaches_controller(&self) -> bool {
         let linked =
             self.peers.leader.is_some_and(|leader| leader == self.view.me || self.peers.linked(leader));
@@ -169,8 +170,8 @@ impl LaneState {
         self.memory.free_lazily(shard);
     }
 
-    /// Whether an eligible replica of the partition is expected to return on a node other than `learner`. `since_us` is
-    /// when the replica left the in-sync set.
+    /// Whether a replica that has left the partition's in-sync set is expected to return, on a node other than
+    /// `learner`. `since_us` is when the replica left.
     pub fn expects_return(&self, partition: PartitionId, learner: NodeId, since_us: u64) -> bool {
         let Some(assignment) = self.view.table.assignment(partition) else { return false };
         let (now_us, config) = (self.view.now.mono_us, &self.view.config);

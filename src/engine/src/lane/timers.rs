@@ -1,5 +1,5 @@
-//! A lane's periodic work: partition timers, flushing, expiry, digests and freeing memory. The work is done in bounded
-//! steps, because requests wait while it runs.
+//! The periodic work of a lane (a group of partitions): partition timers, flushing, expiry, digests and freeing memory.
+//! The work is done in bounded steps, because requests wait while it runs.
 
 use super::Lane;
 use crate::partition::{Partition, Role};
@@ -9,7 +9,7 @@ use ringdove_core::mutants::Mutant;
 /// The maximum number of idle clients per partition whose exactly-once replies are dropped in one step.
 const FORGET_AT_A_TIME: usize = 64;
 
-/// The number of steps of freeing memory per tick. Drivers run more steps between requests.
+/// The number of steps of freeing memory per tick. The engine's caller runs more steps between requests.
 const FREED_STEPS: usize = 4;
 
 /// If there was no tick for this long, the process is assumed to have been paused.
@@ -120,7 +120,7 @@ impl Lane {
                 replica.dedup.forget_idle(now_ms, FORGET_AT_A_TIME);
             }
             if partition.is_primary() {
-                // Later partitions may use the budget that earlier ones leave.
+                // Later partitions may use the part of the work limit that earlier ones leave unused.
                 left = left.saturating_sub(partition.sweep(state, left / (slice - turn)));
                 if maps_bounded {
                     partition.evict(state, 0);

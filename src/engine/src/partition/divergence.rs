@@ -1,4 +1,5 @@
-//! Divergent writes: writes that a primary executed after another node had left its ack set and taken over the cluster.
+//! Divergent writes: writes that a primary executed after another node had left its ack set (the replicas that must
+//! acknowledge each write) and taken over the cluster.
 //!
 //! The surviving cluster never received these writes. They are never merged. This module counts them and logs their
 //! keys before they are dropped.
@@ -41,7 +42,7 @@ impl Replica {
         }
     }
 
-    /// Notes that `node` has every record up to `acked`, and receives no more writes from this node.
+    /// Notes that `node` has every record up to `acked`, and receives no more writes from the local node.
     pub(super) fn note_divergence(&mut self, node: NodeId, acked: Sequence) {
         let divergence = self.divergence_point(acked);
         self.divergence.entry(node).or_insert(divergence);
@@ -58,13 +59,13 @@ impl Replica {
 }
 
 impl Partition {
-    /// Counts the records that this node executed and `survivor` never acknowledged, and logs their keys. `survivor` is
-    /// the node that took over the cluster without this node. If it is unknown, every record that some other replica
-    /// lacks is counted.
+    /// Counts the records that the local node executed and `survivor` never acknowledged, and logs their keys.
+    /// `survivor` is the node that took over the cluster without the local node. If `survivor` is `None`, every record
+    /// that some other replica lacks is counted.
     pub fn divergent_writes(&self, lane: &LaneState, survivor: Option<NodeId>) -> u64 {
         let Some(replica) = &self.replica else { return 0 };
         let Some(led) = replica.led else { return 0 };
-        // A node that never followed this one has none of the records executed here.
+        // A node that was never a follower of the local node has none of the records executed here.
         let apart = DivergencePoint { sequence: led.from, version: led.version };
         let is_meant = |node: NodeId| survivor.is_none_or(|survivor| survivor == node);
         let known =

@@ -1,5 +1,5 @@
 //! The follower's side of replication: how an in-sync replica or a learner accepts records, and how a node seals an
-//! epoch.
+//! epoch (promises to accept no more of its records).
 
 use super::log::Group;
 use super::{Partition, Role, check_records};
@@ -87,7 +87,8 @@ impl Partition {
             return Err(AppendError::Gap(replica.last.next()));
         }
         if last < replica.last && message.count == 0 {
-            // The probe shows that the primary's log is shorter than this replica's, so the logs have diverged.
+            // The probe (a message without records) shows that the primary's log is shorter than this replica's, so the
+            // logs have diverged.
             return Err(AppendError::Gap(replica.last.next()));
         }
         if message.count > 0 && last > replica.last {
@@ -156,8 +157,8 @@ impl Partition {
 
     /// Promises `epoch` to the controller. From now on, this node accepts no records of an earlier epoch.
     ///
-    /// Returns the last sequence held, if this node has a complete replica of the ending epoch and no earlier primary
-    /// can still be serving reads.
+    /// Returns the sequence of the local replica's last record. Returns `None` if this node has no complete replica of
+    /// the ending epoch, or if an earlier primary may still be serving reads.
     pub fn seal(&mut self, lane: &mut LaneState, epoch: Epoch) -> Option<Sequence> {
         if epoch <= self.epoch {
             return None;

@@ -1,4 +1,5 @@
-//! Handover: the primary drains its writes, and an in-sync replica becomes the next primary.
+//! Handover, a planned change of primary: the primary waits until its writes are committed, and an in-sync replica then
+//! takes over.
 //!
 //! The old primary continues to serve reads until it receives the new partition table. This is safe because the new
 //! primary's first write needs the old primary's ack in the new epoch, and the old primary gives that ack only once it
@@ -120,8 +121,8 @@ impl Partition {
         }
     }
 
-    /// Withdraws a handover that takes too long. Writes resume only in the new epoch that the committed withdrawal
-    /// starts, so a late `HandoverReady` cannot overtake the withdrawal.
+    /// Withdraws a handover that takes too long. The controller answers the withdrawal by starting a new epoch, and
+    /// writes resume only in that epoch. A late `HandoverReady` of the old epoch then has no effect.
     pub(super) fn tick_handover(&mut self, lane: &mut LaneState) {
         let (partition, epoch) = (self.id, self.epoch);
         let now_us = lane.view.now.mono_us;

@@ -1,7 +1,8 @@
-//! The records that an earlier process of this node received as a learner, restored from the journal.
+//! The records that this node received as a learner before it restarted (in an *earlier process*), restored from the
+//! journal.
 //!
-//! If the primary and all in-sync replicas are lost, these records can be combined with an eligible replica to form
-//! a complete replica. See `controller/recovery.rs`.
+//! If the primary and all in-sync replicas are lost, these records can be combined with an eligible (formerly in-sync)
+//! replica to form a complete replica. See `controller/recovery.rs`.
 
 use super::snapshot::Staging;
 use super::{Partition, Role};
@@ -12,7 +13,7 @@ use ringdove_core::table::Assignment;
 
 /// The state of a learner at the time its process ended.
 pub enum LearnerState {
-    /// The primary had not attached the learner yet.
+    /// The primary had not asked the learner to receive records yet.
     Nothing,
     /// The records that the learner had received since it attached.
     Records(Box<Staging>),
@@ -20,15 +21,15 @@ pub enum LearnerState {
     All,
 }
 
-/// The attachment versions of those earlier processes of this node that `assignment` lists as learners.
+/// For each earlier process of this node that `assignment` lists as a learner, the table version that added it.
 fn attachments(lane: &LaneState, assignment: &Assignment) -> impl Iterator<Item = TableVersion> {
     lane.view.processes.iter().filter_map(|&process| assignment.attachment(process))
 }
 
 /// Whether this node reports the records that its `earlier` process received as a learner, instead of its `own`.
 ///
-/// A node gives only one answer, and the reported range must not end before any acknowledged write. If both ranges end
-/// at the same sequence, the longer one wins, because it can complete more eligible replicas.
+/// A node reports only one range of records, and that range must not end before any acknowledged write. If both ranges
+/// end at the same sequence, the longer one wins, because it can bring older replicas up to date.
 pub(super) fn counts_instead(earlier: Taken, own: Taken) -> bool {
     match (earlier, own) {
         (Taken::Lost, _) | (_, Taken::Nothing) => true,
@@ -73,7 +74,8 @@ impl Partition {
         })
     }
 
-    /// The records that this learner has received or, without a staging replica, those of an earlier process.
+    /// The records that this learner has received. If it is not building a replica now, returns the records that it
+    /// received before the node restarted.
     pub(crate) fn received(&self) -> Option<&Staging> {
         reported(&self.staging, &self.learner_state, self.staging.is_none())
     }
@@ -104,7 +106,7 @@ impl Partition {
         }
     }
 
-    /// Whether this node is listed as a learner, and has never been attached.
+    /// Whether this node is listed as a learner, but no primary has asked it to receive records yet.
     pub(crate) fn is_unattached(&self) -> bool {
         let learns = matches!(self.role, Role::Follower { in_sync: false, .. });
         matches!(self.learner_state, Some(LearnerState::Nothing)) || (learns && !self.took)

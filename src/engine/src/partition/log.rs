@@ -26,9 +26,9 @@ pub struct GroupLimits {
 
 /// Splits the records of `log` into groups, and leaves the log empty. `first` is the sequence of the first record.
 ///
-/// [Joined](RecordLog::join_last) records stay in one group, as does a write with its exactly-once reply. The
-/// exception is an operation that is too large for one group. Its groups are marked to [continue](Group::goes_on)
-/// in the next group, if all receivers support that.
+/// The [joined](RecordLog::join_last) records of one operation stay in one group, as does a write with its exactly-once
+/// reply. The exception is an operation that is too large for one group. Its groups are marked to
+/// [continue](Group::goes_on) in the next group, if all receivers support that.
 pub fn take_groups(log: &mut RecordLog, first: Sequence, limits: GroupLimits) -> SmallVec<[Group; 1]> {
     let rest = Bytes::from(log.take_bytes());
     let boundaries = log.boundaries();
@@ -130,7 +130,8 @@ impl Group {
         Records { partition, epoch, first: *first, count: *count, goes_on: *goes_on, commit, records }
     }
 
-    /// Describes what an ack of this group confirms: its last record, and the attempt in which it was sent.
+    /// Describes what an ack of this group confirms: its last record, and the follower's snapshot attempt
+    /// (`Follower::attempt`) at the time of sending.
     pub(super) fn mark(&self, partition: PartitionId, epoch: Epoch, attempt: u64) -> AckMark {
         AckMark { partition, epoch, sequence: self.last(), attempt, fence: 0 }
     }

@@ -56,7 +56,8 @@ use std::collections::BTreeMap;
 pub struct Partition {
     /// The partition's epoch in this node's current partition table.
     pub epoch: Epoch,
-    /// The highest epoch that this node has promised to a controller. It never decreases within an incarnation.
+    /// The highest epoch that this node has promised to a controller. It never decreases within an incarnation
+    /// (generation) of the cluster.
     pub promised: Epoch,
     /// This node's role.
     pub role: Role,
@@ -69,19 +70,20 @@ pub struct Partition {
     pub staging: Option<Box<Staging>>,
     /// What an earlier process of this node received as a learner, restored from the journal.
     pub learner_state: Option<LearnerState>,
-    /// The table version that identifies the learner attachment that the earlier process knew of.
+    /// The table version that had made the earlier process a learner, according to the journal.
     pub learner_state_since: Option<TableVersion>,
     /// True if the recovery report to the controller described `learner_state` instead of `staging`.
     reports_learner_state: bool,
     /// The parts received so far of an operation that spans several messages.
     partial_group: PartialGroup,
-    /// True if this node has attached since the table made it a learner, so writes may have depended on its acks.
+    /// True if this node has agreed to receive records since the table made it a learner. If so, writes may have
+    /// depended on its acks.
     took: bool,
     /// What this learner knows about the records that it has received.
     attachment: Attachment,
-    /// When each eligible replica left the in-sync set.
+    /// When each eligible (formerly in-sync) replica left the in-sync set.
     absences: Absences,
-    /// The delta that this eligible replica is receiving.
+    /// The progress of an incoming delta: the writes that the local replica has missed and needs for recovery.
     delta_receiver: Option<DeltaReceiver>,
     /// Delta parts that arrived out of order, by part number.
     early_parts: BTreeMap<u32, EarlyPart>,
@@ -89,7 +91,7 @@ pub struct Partition {
     delta_sender: Option<Box<DeltaSender>>,
     /// The primary according to this node's current partition table.
     primary: NodeId,
-    /// Earlier primaries that may not know yet that their epoch is over, and may hold leases from this node.
+    /// Earlier primaries that may not know yet that their epoch is over, and may hold leases from the local node.
     earlier_leases: Vec<OldLease>,
 }
 
@@ -148,7 +150,8 @@ pub struct Replica {
     pub dedup: DedupTable,
     /// The last epoch in which this replica took part in replication.
     pub epoch: Epoch,
-    /// The snapshot attempt that built this replica; 0 if the replica was already complete when the epoch began.
+    /// The number of the snapshot attempt that built this replica; 0 if the replica was already complete when the epoch
+    /// began.
     pub attempt: u64,
     /// True if this replica no longer receives writes, whatever its epoch. It is kept until it is replaced.
     pub eligible: bool,
@@ -156,7 +159,7 @@ pub struct Replica {
     pub is_back: bool,
     /// True if a learner has moved entries out of this old replica, which is therefore incomplete.
     pub is_consumed: bool,
-    /// True if some of the entries that were moved out can no longer be returned.
+    /// True if some of the entries that were moved out can no longer be moved back.
     pub has_lost: bool,
     /// True if a learner must not reuse entries of this old replica, because their values may not match their versions.
     pub is_inconsistent: bool,
@@ -165,8 +168,8 @@ pub struct Replica {
     /// Entries that the journal already contains from the previous replica. Set until the other entries have been
     /// written.
     pub kept: Option<Box<Kept>>,
-    /// In-sync replicas that were removed from this primary's ack set, each with the last record
-    /// that it acknowledged.
+    /// For each node that this primary stopped replicating to after it had been in sync, the last record that it
+    /// acknowledged.
     divergence: BTreeMap<NodeId, DivergencePoint>,
     /// The records that this node executed as primary, from the start of its first term with this replica to the end of
     /// its last term.
@@ -352,8 +355,8 @@ impl Partition {
         self.partial_group.clear();
     }
 
-    /// Keeps, retires or discards the local replica according to the new assignment. An in-sync node without a replica
-    /// gets an empty one.
+    /// Keeps the local replica, marks it as out of sync or discards it, according to the new assignment. An in-sync
+    /// node without a replica gets an empty one.
     fn keep_or_void_replica(&mut self, lane: &mut LaneState, assignment: &Assignment, is_new_origin: bool) {
         // If the partition has restarted empty, replicas from earlier epochs are invalid.
         if self.replica.as_ref().is_some_and(|replica| replica.epoch < assignment.origin) {
@@ -389,7 +392,7 @@ impl Partition {
         let in_sync = assignment.isr.contains(&lane.view.me);
         if in_sync && assignment.primary == lane.view.me {
             if let Some(replica) = &mut self.replica {
-                // This eligible replica was chosen for recovery.
+                // If the replica was out of sync, the controller has chosen to recover the partition from it.
                 lane.stats.recovered += u64::from(replica.eligible);
                 replica.eligible = false;
             }
@@ -420,7 +423,7 @@ impl Partition {
         }
         if in_sync && let Some(replica) = &mut self.replica {
             if replica.epoch != assignment.epoch {
-                // Each primary numbers its own attempts, so an earlier primary's number is meaningless now.
+                // Each primary numbers its own snapshot attempts, so an earlier primary's number is meaningless now.
                 replica.attempt = 0;
             }
             replica.epoch = assignment.epoch;
@@ -443,9 +446,9 @@ impl Partition {
 
     /// Remembers the primaries whose epochs are ending. Call it before the new table takes effect.
     ///
-    /// Leases are granted per node, not per partition. An old primary keeps serving reads under its lease from this
-    /// node until it receives the new table, even if its replica is obsolete, and regardless of which node is primary
-    /// by then.
+    /// Leases are granted per node, not per partition. An old primary therefore keeps serving reads under its lease
+    /// from the local node until it receives the new table. It does so even if its replica is obsolete, and whichever
+    /// node is primary by then.
     fn note_earlier_leases(&mut self, lane: &LaneState, assignment: &Assignment) {
         self.earlier_leases.retain(|old_lease| old_lease.may_read(lane));
         let nobody = self.epoch == Epoch(0) && assignment.epoch == assignment.origin;
@@ -472,7 +475,7 @@ impl Partition {
         }
     }
 
-    /// Drops a learner's staging replica.
+    /// Drops the replica that this learner is still building.
     fn drop_staging(&mut self, lane: &mut LaneState) {
         self.give_up_records(lane, Sequence::MAX);
         self.save_base(lane);
@@ -494,7 +497,8 @@ impl Partition {
         }
     }
 
-    /// Drops all state, because the node is joining another incarnation.
+    /// Drops all state, because the node is joining another cluster, or another incarnation (generation) of its
+    /// cluster.
     pub fn reset(&mut self, lane: &mut LaneState) {
         self.partial_group.clear();
         self.step_down(lane);

@@ -1,4 +1,5 @@
-//! The code of injected bugs that need more than a changed condition.
+//! Deliberate bugs (mutants) that the simulations must detect. Only those that need more code than a changed condition
+//! are here.
 
 use super::Partition;
 use crate::lane::LaneState;

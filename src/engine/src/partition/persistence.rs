@@ -1,5 +1,5 @@
-//! Writes a partition's replication events to the journal: records received from the primary, and the fact that the
-//! replica started empty, was dropped, or was received from another node and still has to be written.
+//! Writes a partition's replication events to the journal. These are the records received from the primary, and notes
+//! that the replica started empty, was dropped, or was replaced by one from another node.
 //!
 //! A learner with a journal reports its replica as complete only once the whole replica is on disk, because the report
 //! allows other replicas to be dropped.
@@ -11,8 +11,8 @@ use crate::message::Records;
 use ringdove_core::ids::{MapId, PartitionId, Sequence};
 use ringdove_store::record::{self, Effect};
 
-/// A key that was given another key's collection while the journal was being compacted. The collection must be written
-/// under this key too, because the journal may lack the source key.
+/// A key to which a collection was renamed or copied while the journal was being compacted. The collection must be
+/// written under this key too, because the journal may lack the source key.
 pub type SharedKey = (MapId, Box<[u8]>);
 
 /// Appends the destination key of each `Effect::Share` in `records` to `keys`.
@@ -35,7 +35,8 @@ impl LaneState {
             let &Records { partition, epoch, first, count, goes_on, records, .. } = message;
             journal.part(&Item::Records { partition, epoch, first, count, records }, goes_on);
             if self.compacting == Some(partition) {
-                // The journal may lack the source key of a shared collection, so the collection is written later.
+                // The journal may lack the source key of a renamed or copied collection, so the collection is written
+                // later.
                 note_shared(&mut self.shared, records);
             }
         }

@@ -61,12 +61,12 @@ pub enum ReplyTo {
 pub struct Primary {
     /// The other replicas, learners included.
     pub followers: SmallVec<[Follower; 1]>,
-    /// Earlier primaries that may still serve reads on a lease from this node.
+    /// Earlier primaries that may still serve reads on a lease from the local node.
     old_leases: Vec<OldLease>,
     /// The handover in progress.
     pub handover: Option<Box<Handover>>,
-    /// True if the partition table lists eligible replicas, from which the partition could be recovered without this
-    /// replica.
+    /// True if the partition table lists eligible (formerly in-sync) replicas, from which the partition could be
+    /// recovered without the local replica.
     replaceable: bool,
     /// True if the other replicas have not answered for longer than the operation timeout.
     gives_up: bool,
@@ -75,8 +75,8 @@ pub struct Primary {
     waiters: Queue,
     /// Effects executed and not yet sent.
     log: RecordLog,
-    /// The number of fence rounds sent so far. In a fence round, the followers confirm the epoch. A fenced read
-    /// waits for the next round, which the next flush sends.
+    /// The number of fence rounds sent so far. In a fence round, the followers confirm that the epoch is still current.
+    /// A fenced read relies on this instead of leases, and waits for the round that the next flush sends.
     fence_round: u64,
     /// True if fenced reads are waiting for the next round.
     fence_due: bool,
@@ -85,11 +85,13 @@ pub struct Primary {
     blocked: Option<Box<Blocked>>,
     /// When this node promised the next epoch.
     pub(super) sealed_us: Option<u64>,
-    /// Since when the eligible replicas have been away, if snapshots may wait for their return.
+    /// When the first absent replica left the in-sync set; `None` if snapshots must not wait for absent replicas to
+    /// return.
     pub(super) absent_since_us: Option<u64>,
 }
 
-/// What the methods of `Primary` work on: the lane, the replica, and the partition's id and epoch.
+/// What the methods of `Primary` work on: the state shared with other partitions (`lane`), the replica, and the
+/// partition's id and epoch.
 pub(super) struct Context<'a> {
     pub lane: &'a mut LaneState,
     pub replica: &'a mut Replica,
@@ -97,7 +99,7 @@ pub(super) struct Context<'a> {
     pub epoch: Epoch,
 }
 
-/// An earlier primary, or a node that may have been one, which may still hold a lease from this node.
+/// An earlier primary, or a node that may have been one, which may still hold a lease from the local node.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OldLease {
     pub(super) node: NodeId,
@@ -105,8 +107,8 @@ pub(super) struct OldLease {
     pub(super) until_us: u64,
     /// Once `node` has this table version, it no longer serves reads under the lease.
     pub(super) version: TableVersion,
-    /// True if `node` is in sync, so that commits wait for its ack anyway. While an earlier primary that is not in sync
-    /// may still serve reads, nothing commits.
+    /// True if `node` is in sync, so that commits wait for its ack anyway. If false, nothing commits as long as `node`
+    /// may still serve reads.
     pub(super) in_sync: bool,
 }
 
@@ -195,7 +197,7 @@ impl Partition {
         executed
     }
 
-    /// Removes expired entries and elements, up to about `budget`. Returns the amount of work done.
+    /// Removes up to about `budget` expired entries and elements. Returns the amount of work done.
     pub fn sweep(&mut self, lane: &mut LaneState, budget: usize) -> usize {
         let Some((primary, mut cx)) = self.as_writable_primary(lane) else { return 0 };
         let (logged, (entries, elements)) = primary.with_keyspace(&mut cx, |keys| {
@@ -243,7 +245,7 @@ impl Partition {
             .fold(u64::from(primary.pending.is_empty()), |read, follower| read ^ follower.acked.0)
     }
 
-    /// Sends the effects executed since the last flush to the ack set, and advances the commit.
+    /// Sends the effects executed since the last flush to the followers, and advances the commit position.
     pub fn flush(&mut self, lane: &mut LaneState) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         if primary.log.count() > 0 {
@@ -292,7 +294,8 @@ impl Partition {
 }
 
 /// Whether a read would log a record: the delete of an expired entry, or an access time that the other replicas need. A
-/// primary that has drained for a handover must not log one, because its successor's log would lack the record.
+/// primary that is handing its role to another replica must not log one, because its successor's log would lack the
+/// record.
 fn read_would_write(lane: &LaneState, replica: &Replica, op: &Op<'_>) -> bool {
     let expired = |key| {
         let entry = replica.shard.get(&lane.memory.arena, KeyRef::new(op.map, key));
@@ -409,7 +412,7 @@ impl Primary {
         lane.view.out_of_disk(op.bytes(), self.followers.iter().map(|follower| follower.node))
     }
 
-    /// Runs an operation, and logs its effects. A pop takes only from its `sources`.
+    /// Runs an operation, and logs its effects. A blocking pop takes elements only from the keys that `sources` allows.
     ///
     /// # Errors
     /// Returns `Recheck` if a blocking command found nothing and may wait for its key.
@@ -506,7 +509,7 @@ impl Primary {
         self.log.count()
     }
 
-    /// Whether records that the whole ack set has may be committed.
+    /// Whether records that the whole ack set (the in-sync replicas and attached learners) has may be committed.
     ///
     /// - Commits wait until no earlier primary can still serve reads that would miss these records.
     /// - With too few replicas, commits wait for the learners that are about to attach. If there are no such learners,
@@ -527,28 +530,28 @@ impl Primary {
         self.old_leases.iter().all(|old_lease| old_lease.in_sync) && !self.followers.iter().any(is_awaited)
     }
 
-    /// Whether an earlier primary may still serve reads under a lease from this node. While that is so, no learner may
-    /// become complete. A complete replica could be the next primary, and would commit without waiting for leases that
-    /// it did not grant itself.
+    /// Whether an earlier primary may still serve reads under a lease from the local node. While that is so, no learner
+    /// may become complete. A complete replica could be the next primary, and would commit without waiting for leases
+    /// that it did not grant itself.
     pub(super) fn has_old_leases(&mut self, lane: &LaneState) -> bool {
         self.drop_expired_leases(lane);
         !self.old_leases.is_empty()
     }
 
-    /// Drops the earlier primaries that can no longer read on a lease from this node.
+    /// Drops the earlier primaries that can no longer read on a lease from the local node.
     fn drop_expired_leases(&mut self, lane: &LaneState) {
         self.old_leases.retain(|old_lease| old_lease.may_read(lane));
     }
 
-    /// Whether the ack set has fewer replicas than a write needs.
+    /// Whether fewer replicas take part in writes than the required minimum.
     #[inline]
     fn is_short(&self, lane: &LaneState) -> bool {
         self.ack_set_len() < lane.view.replicas_min()
     }
 
-    /// Whether this node holds a valid lease from the whole ack set, and sees the majority that it needs. While there
-    /// are eligible replicas, it also needs a lease from every learner, attached or not, because an eligible replica
-    /// could be recovered with a learner's help.
+    /// Whether this node has a quorum, and holds a valid lease from every replica that must acknowledge writes. While
+    /// the table lists eligible (formerly in-sync) replicas, learners that are not attached must grant a lease too. Any
+    /// learner could help to recover the partition from an eligible replica.
     #[inline(always)]
     fn leased(&self, lane: &LaneState) -> bool {
         let now_us = lane.view.now.mono_us;
@@ -613,8 +616,9 @@ impl Primary {
         log.push(&Effect::Remember(update));
     }
 
-    /// Assigns sequences to the last `logged` effects, and writes them to the journal. Without attached followers they
-    /// are normally committed at once; otherwise their keys become pending. Returns whether there were any effects.
+    /// Assigns sequences to the last `logged` effects, and writes them to the journal. If no follower has to
+    /// acknowledge them, they are normally committed at once. Otherwise their keys are marked as pending, so that reads
+    /// wait for the commit. Returns whether there were any effects.
     #[inline(always)]
     fn account(&mut self, cx: &mut Context<'_>, logged: usize) -> bool {
         if logged == 0 {
@@ -653,7 +657,7 @@ impl Primary {
     }
 
     /// The sequence that must be committed before a read of the operation's keys may be answered. If none of the keys
-    /// is pending, this is the current commit.
+    /// has uncommitted writes, this is the current commit position.
     #[inline]
     fn pending_sequence(&self, op: &Op<'_>, replica: &Replica) -> Sequence {
         if self.pending.is_empty() {

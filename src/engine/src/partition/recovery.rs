@@ -1,5 +1,6 @@
 //! Recovery of a partition that has lost all in-sync replicas. Each node reports the replica that it still has. An
-//! eligible replica is then brought up to date with the *delta*: the changes that a learner has received since.
+//! *eligible* replica (one that was in sync earlier) is then brought up to date with the *delta*: the changes that a
+//! learner has received since.
 //!
 //! The controller chooses the new primary, and `controller/recovery.rs` explains why no write is lost. This module
 //! carries out the controller's orders. It is safe to apply a delta twice or only in part: the delta only
@@ -18,7 +19,7 @@ use ringdove_core::ids::{Epoch, NodeId, PartitionId, Sequence, Version};
 use ringdove_store::record;
 use std::collections::{BTreeMap, VecDeque};
 
-/// A delta being received.
+/// The progress of an incoming delta (the writes that the local replica has missed).
 #[derive(Clone, Copy, Debug)]
 pub struct DeltaReceiver {
     from: NodeId,
@@ -60,12 +61,12 @@ pub struct DeltaSender {
     progress_us: u64,
 }
 
-/// Time without progress after which a repeated order starts the delta from the beginning.
+/// If a delta has made no progress for this long, a repeated order from the controller restarts it.
 const REPEAT_US: u64 = 1_000_000;
 
 impl Partition {
-    /// Promises `epoch` and describes the data that this node holds. Returns `None` if this node has already reached
-    /// that epoch, or is still restoring its old replica.
+    /// Promises to accept no records from before `epoch`, and describes the data that this node holds. Returns `None`
+    /// if this node has already reached that epoch, or is still moving reused entries back to its old replica.
     pub fn recovery(&mut self, lane: &mut LaneState, epoch: Epoch) -> Option<Held> {
         if epoch <= self.epoch {
             return None;
@@ -105,8 +106,8 @@ impl Partition {
         })
     }
 
-    /// Sends the changes received as a learner to `to`, which has promised the same epoch. A repeated
-    /// order starts again only if there was no progress for a while.
+    /// Starts sending the delta (the changes received as a learner) to `to`, which has promised the same epoch. If the
+    /// controller repeats its order, the delta restarts only after `REPEAT_US` without progress.
     pub fn send_delta(&mut self, lane: &mut LaneState, epoch: Epoch, to: NodeId) {
         if epoch != self.promised || epoch <= self.epoch {
             return;
@@ -137,8 +138,8 @@ impl Partition {
         self.pump_delta(lane, to);
     }
 
-    /// Sends the next part of the delta if the delta has a turn to send, and otherwise queues for a turn. If the
-    /// receiver is this node's own replica, all parts are applied at once.
+    /// Sends the next part of the delta if `SnapshotPace` allows it now, and otherwise queues the delta there. If the
+    /// receiver is the local node's own replica, all parts are applied at once.
     pub(super) fn pump_delta(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some(delta_sender) = self.delta_sender.as_mut().filter(|delta_sender| delta_sender.to == node)
         else {
@@ -226,7 +227,7 @@ impl Partition {
         }
     }
 
-    /// Applies a part of a delta to the eligible replica kept here.
+    /// Applies a part of a learner's delta to the outdated local replica, from which the partition will be recovered.
     pub fn delta(&mut self, lane: &mut LaneState, from: NodeId, epoch: Epoch, part: DeltaPart<'_>) {
         let expected = epoch == self.promised && epoch > self.epoch && !self.is_primary();
         if !expected {
@@ -295,7 +296,8 @@ impl Replica {
     }
 }
 
-/// Applies one part of a delta. Returns whether it was the last part, or `None` if the part was refused.
+/// Applies one part of a delta (the writes that the replica has missed). Returns whether it was the last part, or
+/// `None` if the part was refused.
 fn merge_into(
     id: PartitionId,
     replica: &mut Option<Replica>,
@@ -325,8 +327,8 @@ fn merge_into(
         return None;
     }
     if number == 0 {
-        // From now on, the replica no longer matches its own tail, even if the other parts never arrive. Its stored
-        // exactly-once replies are invalid too, because the delta may overwrite those writes.
+        // From now on, the replica no longer matches the uncommitted records in `tail`, even if the other parts never
+        // arrive. Its stored exactly-once replies are invalid too, because the delta may overwrite those writes.
         replica.commit = replica.last;
         replica.tail.trim(replica.last);
         replica.dedup.forget_replies();
@@ -372,8 +374,8 @@ mod tests {
         RequestTag { client: ClientId(client), request: 0, acknowledged_below: 0, age_ms: 0 }
     }
 
-    /// The eligible replica stored the reply 53 for an increment that no other replica acknowledged. The delta
-    /// contains another client's increment, which also returned 53.
+    /// The outdated replica stored the reply 53 for an increment that no other replica acknowledged. The writes that it
+    /// receives from the learner contain another client's increment, which also returned 53.
     #[test]
     fn a_reply_to_a_write_that_a_delta_overwrites_is_in_doubt() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
@@ -398,8 +400,8 @@ mod tests {
         assert_eq!(replica.dedup.check(&tag(3), 8), Verdict::Forgotten);
         assert_eq!(replica.dedup.check(&tag(1), 8), Verdict::Duplicate(b":53\r\n"));
     }
-    /// Regression: the node became a learner again in the same epoch in which its earlier process had ended, and had
-    /// not been attached yet.
+    /// A replica restored from disk must not count as current, even if the restarted node becomes a learner in the same
+    /// epoch in which it stopped.
     #[test]
     fn a_replica_from_the_disk_is_not_current() {
         let mut lane = LaneState::new(NodeId(1), EngineConfig::default(), 1);
@@ -413,7 +415,8 @@ mod tests {
         }
     }
 
-    /// Regression: the node reported its earlier process's records, but then sent its own records, which were empty.
+    /// Regression: the node reported the records that it had received before its restart, but then sent those received
+    /// since, of which there were none.
     #[test]
     fn a_node_that_is_a_learner_twice_reports_the_latest_records() {
         let records = |after, last| Taken::Records { after: Sequence(after), last: Sequence(last) };

@@ -6,8 +6,8 @@
 //!
 //! The learner keeps any entry that is newer than the one in a chunk. Until the snapshot ends, it also remembers
 //! deletes and expiry changes of keys that it does not have yet, so that no chunk restores old data. If a chunk arrives
-//! before the records of the writes that it contains, the chunk waits for those records. Otherwise an eligible replica
-//! that is recovered from this learner could receive writes without their exactly-once replies.
+//! before the records of the writes that it contains, the chunk waits for those records. Otherwise an outdated replica
+//! that is brought up to date from this learner could receive writes without their exactly-once replies.
 //!
 //! - [`source`]: reads a replica as records.
 //! - [`base`]: incremental snapshots for learners that have an old replica.

@@ -1,7 +1,8 @@
 //! Stand-ins: learners that receive a partition's writes while a member with a data directory is away.
 //!
-//! The snapshot for a stand-in is deferred, because the absent member may return with its replica. Until then, that
-//! eligible replica and the records that the stand-in has received together serve as the second replica.
+//! The snapshot for a stand-in is deferred, because the absent member may return with its replica. The absent replica
+//! is called *eligible*. Combined with the records that the stand-in has received, it serves as the second replica
+//! meanwhile.
 //!
 //! **Invariant.** A snapshot is deferred only while the learner has every record that it has acknowledged since the
 //! partition table made it a learner. Three rules maintain this:
@@ -26,13 +27,13 @@ pub(super) struct Attachment {
     /// True if the learner's records belong to a prefix of the current primary's log. The records are in the staging
     /// replica if there is one, and otherwise in the complete replica.
     pub(super) is_prefix: bool,
-    /// The last record that this learner dropped although the record may have been acknowledged to a client and the
-    /// eligible replicas lack it.
+    /// The last record that this learner has dropped while a replica was absent. The absent replica lacks the record,
+    /// and the write may have been acknowledged to a client.
     dropped_until: Option<Sequence>,
 }
 
-/// When this node saw each eligible replica of a partition leave the in-sync set. Every node keeps track of this,
-/// so the delay before a rebuild does not begin again with a new primary.
+/// When this node saw each absent (eligible) replica of a partition leave the in-sync set. Every node keeps track of
+/// this, so the delay before a rebuild does not begin again with a new primary.
 #[derive(Debug, Default)]
 pub(super) struct Absences {
     /// The time is `None` for a replica that is not worth waiting for.
@@ -42,9 +43,9 @@ pub(super) struct Absences {
 impl Absences {
     /// Applies a new assignment. `has_restarted` is true if the partition is resuming from this node's data directory.
     ///
-    /// After a restart, the primary has no log from which to send a stand-in the last records that the eligible
-    /// replicas may lack. The stand-in and an eligible replica would not form a complete replica, so the snapshot is
-    /// not deferred.
+    /// After a restart, the primary has no log from which to send a learner the last records that the absent replicas
+    /// may lack. The learner's records and an absent replica would not add up to a complete replica, so the learner's
+    /// snapshot is not deferred.
     pub(super) fn update(&mut self, assignment: &Assignment, now_us: u64, has_restarted: bool) {
         let since_us = |node: NodeId| {
             let known = self.since_us.iter().find(|(known, _)| *known == node);
@@ -61,7 +62,7 @@ impl Absences {
 }
 
 impl Partition {
-    /// The replica, staging or complete, whose records a new attempt could continue from.
+    /// The learner's replica, whether complete or not, if a new snapshot attempt could continue from its records.
     fn continuable(&self) -> Option<&Replica> {
         let complete = || self.replica.as_ref().filter(|replica| !replica.eligible && !replica.is_back);
         let staged = self.staging.as_ref().map(|staging| &staging.replica);
@@ -79,7 +80,8 @@ impl Partition {
         self.staging.is_none() && self.continuable().is_some()
     }
 
-    /// Forgets an attachment that a new assignment has ended. Call it before the assignment takes effect.
+    /// Resets `attachment` if the new assignment removes this learner or adds it anew. Call it before the assignment
+    /// takes effect.
     pub(super) fn follow_attachment(&mut self, lane: &LaneState, assignment: &Assignment) {
         let since = assignment.attachment(lane.view.me);
         if since != self.attachment.since {
@@ -89,7 +91,8 @@ impl Partition {
             self.attachment.dropped_until = None;
         }
         if self.delta_receiver.is_some() && self.staging.is_none() {
-            // A delta has changed the complete replica, so it no longer corresponds to a prefix of any log.
+            // Another learner's writes were merged into the complete replica during recovery, so the replica no longer
+            // corresponds to a prefix of any log.
             self.give_up_records(lane, Sequence::MAX);
         }
     }
@@ -145,7 +148,8 @@ impl Partition {
             || self.staging.as_ref().is_some_and(|staging| !staging.is_journaled)
     }
 
-    /// Whether the partition has eligible replicas, which lack the records of its learners.
+    /// Whether the table lists formerly in-sync replicas of the partition, which lack the records that its learners
+    /// have received.
     fn stands_in(&self, lane: &LaneState) -> bool {
         lane.view.table.assignment(self.id).is_some_and(|assignment| !assignment.eligible.is_empty())
     }

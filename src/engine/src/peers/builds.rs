@@ -11,9 +11,9 @@ const VERSION_BYTES_MAX: usize = 64;
 pub struct Build {
     /// The program version. It is empty until the node has reported it.
     pub version: String,
-    /// The newest level that the build supports.
+    /// The newest level (protocol feature version) that the build supports.
     pub level_max: Level,
-    /// Whether the node keeps the cluster at its level; `None` until it has reported that.
+    /// Whether the node prevents the cluster's level from being raised; `None` until the node has reported its build.
     pub holds_level: Option<bool>,
 }
 
@@ -24,7 +24,7 @@ pub struct Builds(BTreeMap<NodeId, Build>);
 impl Builds {
     /// Records a new link to `node`, whose build supports levels up to `level_max`.
     pub fn met(&mut self, node: NodeId, level_max: Level) {
-        // Only release 0.1.0 stops at the first level, and that release doesn't report its version.
+        // Only release 0.1.0 is limited to the first protocol level, and that release doesn't report its version.
         let version = if level_max == Level::FIRST { "0.1.0" } else { "" };
         self.0.insert(node, Build { version: version.to_owned(), level_max, holds_level: None });
     }

@@ -8,15 +8,15 @@ use crate::message::{self, Ack, AppendError, Batch, Message};
 use ringdove_core::ids::{Epoch, NodeId, PartitionId, TableVersion};
 
 impl Peer {
-    /// Whether the peer is denied leases because this node has promised a later epoch of the partition.
+    /// Whether the peer is denied leases because the local node has promised a later epoch of the partition.
     pub fn is_sealed(&self, partition: PartitionId) -> bool {
         self.sealed.contains_key(&partition)
     }
 }
 
 impl Peers {
-    /// Acknowledges a batch from `node`. The ack grants a read lease, unless `node` may still consider itself the
-    /// primary of an epoch that is sealed or has ended.
+    /// Acknowledges a batch from `node`, normally with a read lease. No lease is granted if `node` may still consider
+    /// itself the primary of an epoch that has ended, or whose records the local node has promised to refuse.
     pub fn grant(
         &mut self,
         node: NodeId,
@@ -65,12 +65,12 @@ impl Peers {
         }
     }
 
-    /// Until when this node holds a read lease from `node`.
+    /// Until when the local node holds a read lease from `node`.
     pub fn lease_until_us(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.lease_until_us)
     }
 
-    /// Until when `node` may believe that it holds a read lease from this node.
+    /// Until when `node` may believe that it holds a read lease from the local node.
     pub fn granted_until_us(&self, node: NodeId) -> u64 {
         self.peers.get(&node).map_or(0, |peer| peer.granted_until_us)
     }
@@ -92,8 +92,8 @@ impl Peers {
         }
     }
 
-    /// Removes the seals whose promised epoch has begun. `epoch_of` returns a partition's epoch in the current
-    /// table.
+    /// Undoes `seal` for each partition whose promised epoch has begun. `epoch_of` returns a partition's epoch in the
+    /// current table.
     pub fn unseal(&mut self, epoch_of: impl Fn(PartitionId) -> Epoch) {
         for peer in self.peers.values_mut() {
             peer.sealed.retain(|&partition, promised| *promised > epoch_of(partition));
@@ -107,8 +107,8 @@ mod tests {
     use crate::peers::PeerConfig;
     use ringdove_core::ids::Incarnation;
 
-    /// Regression: a node was sealed just before both nodes moved to an incarnation that had started from an older
-    /// table. The seal was never removed, so reads at that node failed permanently.
+    /// Regression: `seal` stopped the leases for a peer just before both nodes moved to a new incarnation (generation)
+    /// of the cluster with lower epochs. The promised epoch never began, so reads at the peer failed permanently.
     #[test]
     fn a_seal_of_an_earlier_incarnation_withholds_no_lease() {
         let peer = NodeId(7);

@@ -59,12 +59,14 @@ impl Partition {
                 cx.lane.stats.fenced += 1;
                 cx.lane.outbox.pull_table(node);
                 if promised > cx.epoch {
-                    // The seal is either in progress or abandoned. A new epoch resolves both cases.
+                    // The follower promised a later epoch for a failover that is either in progress or abandoned.
+                    // Asking the controller for a new epoch resolves both cases.
                     cx.lane.outbox.report(Report::HandoverCancel { partition: cx.id, epoch: cx.epoch });
                 }
             }
             AppendError::Unknown => {
-                // The follower lacks the table, or has lost its attachment. The timer resends the records.
+                // The follower lacks the current partition table, or has dropped the replica that it was building. An
+                // incomplete learner restarts its snapshot. For other followers, the timer resends the records.
                 let follower = &mut primary.followers[index];
                 if !follower.is_bound() {
                     return primary.restart_snapshot(&mut cx, index);
@@ -106,8 +108,8 @@ impl Partition {
         }
     }
 
-    /// Handles a new link to `node`. Records sent over the old link may have been lost, so they are resent, or a
-    /// learner's snapshot restarts.
+    /// Handles a new link to `node`. Records sent over the old link may have been lost. They are resent if the follower
+    /// has a complete replica; otherwise its snapshot restarts.
     pub fn relinked(&mut self, lane: &mut LaneState, node: NodeId) {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         let Some(index) = primary.follower_index(node) else { return };
@@ -121,7 +123,8 @@ impl Partition {
         }
     }
 
-    /// Commits the records that the whole ack set has, and releases the replies that waited for them.
+    /// Commits the records that the whole ack set (the in-sync replicas and attached learners) has, and releases the
+    /// replies that waited for them.
     pub(in crate::partition) fn advance_commit(&mut self, lane: &mut LaneState) {
         if self.promised > self.epoch {
             return;
@@ -210,7 +213,7 @@ impl Primary {
         self.tick_snapshot(cx, index);
     }
 
-    /// Commits the records that the whole ack set has.
+    /// Commits the records that all in-sync replicas and attached learners have acknowledged.
     fn commit(&mut self, cx: &mut Context<'_>) {
         let Context { lane, replica, .. } = cx;
         let ack_set = || self.followers.iter().filter(|follower| follower.is_attached());

@@ -11,10 +11,10 @@ pub struct Follower {
     pub node: NodeId,
     /// The follower's progress towards being in sync.
     pub stage: Stage,
-    /// The table version that made the node a learner. It identifies the attachment.
+    /// The table version that made the node a learner. It changes if the learner is removed and added again.
     pub(in crate::partition) since: TableVersion,
-    /// The attach attempt that built the follower's replica; 0 if the follower was in sync from the start. Acks for an
-    /// earlier attempt are ignored, because the follower may have dropped those records.
+    /// The number of the snapshot attempt that built the follower's replica; 0 if the follower was in sync from the
+    /// start. Acks for an earlier attempt are ignored, because the follower may have dropped those records.
     pub attempt: u64,
     /// The follower has acknowledged every record up to this sequence.
     pub acked: Sequence,
@@ -31,7 +31,7 @@ pub struct Follower {
     pub(super) sent_again_for: TableVersion,
     /// The last commit position that was sent to the follower.
     pub commit_sent: Sequence,
-    /// The last round of fenced reads in which the follower confirmed the epoch.
+    /// The last round in which the follower confirmed that the epoch is still current (see `Primary::fence_round`).
     pub(super) confirmed: u64,
 }
 
@@ -39,9 +39,9 @@ pub struct Follower {
 /// restart at any time before it is complete.
 #[derive(Debug)]
 pub enum Stage {
-    /// A learner that was asked to attach, and acknowledges nothing yet.
+    /// A learner that was asked to attach (to start receiving records), and acknowledges nothing yet.
     Attaching(Box<SnapshotSender>),
-    /// A learner that acknowledges records, while it receives a snapshot of the entries before them.
+    /// A learner that acknowledges records, while it receives a snapshot of the older entries.
     Copying(Box<SnapshotSender>),
     /// A learner with a complete replica. The primary repeats its report to the controller until the partition table
     /// lists the learner as in sync.
@@ -62,7 +62,8 @@ impl Stage {
 }
 
 impl Follower {
-    /// Since when the follower has lagged, ignoring any time before this node's last pause.
+    /// Since when the follower has lagged. Time before `runs_since_us`, when the local process last resumed from a
+    /// pause, does not count.
     pub(super) fn lagging_since(&mut self, now_us: u64, runs_since_us: u64) -> u64 {
         (*self.lagging_since_us.get_or_insert(now_us)).max(runs_since_us)
     }
@@ -97,7 +98,8 @@ impl Follower {
         matches!(self.stage, Stage::InSync)
     }
 
-    /// Whether the follower is in the ack set, either as an in-sync replica or as an attached learner.
+    /// Whether the follower is in the ack set, which means that writes wait for its acknowledgement. This holds for
+    /// in-sync replicas and attached learners.
     #[inline]
     pub fn is_attached(&self) -> bool {
         !matches!(self.stage, Stage::Attaching(_))

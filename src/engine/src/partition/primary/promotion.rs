@@ -1,5 +1,5 @@
-//! The lifecycle of a primary: promotion, continuing in a later epoch, updating the ack set from the partition table,
-//! and stepping down.
+//! The lifecycle of a primary: promotion, continuing in a later epoch, updating the ack set (the replicas that must
+//! acknowledge each write) from the partition table, and stepping down.
 
 use super::replies::{ReleaseCondition, next_waiter, refuse_waiter};
 use super::sharing::Shared;
@@ -54,7 +54,7 @@ impl Partition {
         for follower in std::mem::take(&mut primary.followers) {
             cx.lane.abandon_snapshot(&follower);
         }
-        // Moves the log into the tail, from which it is sent to the followers in the new epoch.
+        // Move the unsent records to `replica.tail`, from which they are sent to the followers in the new epoch.
         primary.send_log(&mut cx);
         cx.replica.tail.trim(cx.replica.commit);
         self.update_ack_set(lane, assignment, true);
@@ -73,7 +73,8 @@ impl Partition {
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };
         primary.replaceable = !assignment.eligible.is_empty();
         primary.absent_since_us = absent_since_us;
-        // Send the executed effects before the set changes: all records of a group go to the same replicas.
+        // Send the executed effects before the set of followers changes: all records of a group go to the same
+        // replicas.
         if primary.log.count() > 0 && primary.has_subscribers() {
             primary.send_log(&mut cx);
         } else {
@@ -146,7 +147,8 @@ impl Primary {
                 replica.note_divergence(follower.node, follower.acked);
             }
         }
-        // A learner that was removed and added again meanwhile has lost the records of its earlier attachment.
+        // A learner that was removed and added again meanwhile has lost the records that it received before its
+        // removal.
         let stays = |follower: &Follower| {
             assignment.isr.contains(&follower.node)
                 || (!follower.is_in_sync() && assignment.attachment(follower.node) == Some(follower.since))
@@ -179,7 +181,8 @@ impl Primary {
         follower.stage = Stage::InSync;
     }
 
-    /// Starts attaching `node`, which the table lists as a learner, unless it is already a follower.
+    /// Adds `node`, which the table lists as a learner, to the followers and asks it to receive records. Does nothing
+    /// if it is already a follower.
     fn follow_learner(
         &mut self,
         cx: &mut Context<'_>,
@@ -193,7 +196,8 @@ impl Primary {
         }
         let shared = Shared::uncommitted(cx.replica);
         if is_sealed && shared.is_some() {
-            // A sealed primary cannot log the shared elements. The primary of the next epoch adds the learner.
+            // The learner would need extra records with the elements of renamed or copied collections. A primary that
+            // has promised a later epoch cannot log any, so the primary of that epoch adds the learner.
             return;
         }
         let since = assignment.attachment(node).unwrap_or_default();

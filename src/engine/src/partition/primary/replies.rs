@@ -1,4 +1,5 @@
-//! Replies that are held back until their writes are committed, or until leases or fences allow a read.
+//! Replies that are held back. The reply to a write waits for the commit. The reply to a read also needs valid leases,
+//! or a fence round, in which the followers confirm that the epoch is still current.
 
 use super::blocked::deliver;
 use super::{Context, Executed, Primary, ReplyTo};
@@ -26,9 +27,9 @@ pub(super) enum ReleaseCondition {
     Commit,
     /// For a read: the leases must be valid when the reply is released.
     Leases,
-    /// For a fenced read, which relies on no clock: the whole ack set must have confirmed the epoch in this round or a
-    /// later one. Lease renewals cannot serve this purpose, because a lane learns too late which of them answer
-    /// messages sent after the read.
+    /// For a fenced read, which relies on no clock: every replica that acknowledges writes must have confirmed the
+    /// epoch in this round or a later one. Lease renewals cannot serve this purpose, because the partition learns too
+    /// late whether a renewal answers a message that was sent after the read.
     Fence(u64),
 }
 
@@ -83,7 +84,7 @@ impl Partition {
         let fenced = cx.lane.waiters.iter(&primary.waiters).any(is_fenced);
         let now_us = cx.lane.view.now.mono_us;
         if fenced && now_us >= primary.fence_sent_us + cx.lane.view.config.resend_us {
-            // The probe may have been lost, or sent to an earlier ack set.
+            // The request to confirm the epoch may have been lost, or the followers may have changed since it was sent.
             primary.send_fence(&mut cx);
         }
         let Context { lane, id, .. } = cx;
@@ -115,8 +116,9 @@ impl Primary {
         }
     }
 
-    /// Whether the whole ack set has confirmed the epoch in this round or a later one, which proves that no other node
-    /// was primary when the round began. While there are eligible replicas, at least one follower has to confirm.
+    /// Whether every replica that acknowledges writes has confirmed the epoch in this round or a later one. That proves
+    /// that no other node was primary when the round began. If the partition could be recovered from a formerly in-sync
+    /// replica, at least one follower has to confirm.
     fn is_confirmed(&self, round: u64) -> bool {
         let mut attached = self.followers.iter().filter(|follower| follower.is_attached()).peekable();
         (!self.replaceable || attached.peek().is_some())

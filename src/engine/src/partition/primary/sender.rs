@@ -1,4 +1,4 @@
-//! Sends a primary's records, probes, digests and snapshots to the other replicas.
+//! Sends a primary's records, probes (`Records` messages without records), digests and snapshots to the other replicas.
 
 use super::{Context, Primary};
 use crate::lane::LaneState;
@@ -17,7 +17,8 @@ impl Primary {
         Sequence(replica.last.0 - self.log.count() as u64)
     }
 
-    /// Moves the log into the tail, and sends it to each follower that has been sent all earlier records.
+    /// Moves the unsent records to `replica.tail`, which keeps them until they are committed. Sends them to each
+    /// attached follower that has been sent all earlier records.
     pub(super) fn send_log(&mut self, cx: &mut Context<'_>) {
         let Context { lane, replica, id, epoch } = cx;
         let config = &lane.view.config;
@@ -48,7 +49,7 @@ impl Primary {
         debug_assert_eq!(first, replica.last.next());
     }
 
-    /// Sends a follower the records that it lacks, if the tail has them; otherwise sends a probe.
+    /// Sends a follower the records that it lacks, if `replica.tail` still has them. Otherwise calls `probe`.
     pub(in crate::partition) fn resend(&mut self, cx: &mut Context<'_>, index: usize) {
         let sendable = self.sent_last(cx.replica);
         let follower = &mut self.followers[index];
@@ -70,7 +71,8 @@ impl Primary {
         }
     }
 
-    /// Sends a follower an empty `Records` message, which checks its last sequence and tells it the commit.
+    /// Sends a follower an empty `Records` message, which checks the follower's last sequence and carries the commit
+    /// position.
     pub(in crate::partition) fn probe(&mut self, cx: &mut Context<'_>, index: usize) {
         let &mut Context { ref mut lane, ref replica, id: partition, epoch } = cx;
         let (follower, fence) = (&self.followers[index], self.fence_round);
@@ -109,7 +111,7 @@ impl Partition {
         }
     }
 
-    /// Continues the delta or the snapshot for `node`.
+    /// Sends `node` the next part of its snapshot, or of its delta (the writes that it needs to recover the partition).
     pub fn pump_to(&mut self, lane: &mut LaneState, node: NodeId) {
         self.pump_delta(lane, node);
         let Some((primary, mut cx)) = self.as_primary(lane) else { return };

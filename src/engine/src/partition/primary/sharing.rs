@@ -17,7 +17,7 @@ use ringdove_core::mutants::Mutant;
 use ringdove_store::record::{self, Effect};
 use std::collections::BTreeSet;
 
-/// The collections that uncommitted records share.
+/// The collections that uncommitted records have renamed or copied by referring to the source key.
 pub(super) struct Shared {
     /// The start of the first group that contains such a record.
     from: Sequence,

@@ -46,8 +46,8 @@ impl ManifestSender {
         self.missing_keys.pop_front()
     }
 
-    /// Builds a manifest for about `bytes_max` bytes of entries. Returns the manifest, and the size of the keys and
-    /// values that it covers.
+    /// Builds a manifest (a list of key hashes and versions) for about `bytes_max` bytes of entries. Returns the
+    /// manifest, and the size of the keys and values that it covers.
     pub fn next(&mut self, shard: &Shard, arena: &Arena, bytes_max: usize) -> (Vec<u8>, usize) {
         let (mut manifest, mut bytes) = (Vec::new(), 0);
         if self.cursor != Shard::CURSOR_END {
@@ -76,7 +76,7 @@ impl Replica {
 }
 
 impl Partition {
-    /// Returns reused entries to the old replica before the staging replica is dropped.
+    /// Moves reused entries back to the old replica. Call it before dropping the staging replica (the one being built).
     ///
     /// If some entries cannot be returned, the partition cannot be recovered from the old replica until the next
     /// restart, which restores the whole replica from the journal. A learner can still reuse the remaining entries.
@@ -92,8 +92,8 @@ impl Partition {
         base.is_consumed = base.has_lost;
     }
 
-    /// Makes the old replica complete again, because the partition may have to be recovered from it. Returns the reused
-    /// entries to it, and then applies the changes that this learner has received since.
+    /// Makes the old replica complete again, because the partition may have to be recovered from it. Moves the reused
+    /// entries back to it, and then applies the changes that this learner has received since.
     ///
     /// Each call moves a limited number of entries. Returns false if another call is needed.
     pub(in crate::partition) fn restore_base(&mut self, lane: &mut LaneState) -> bool {
@@ -118,14 +118,16 @@ impl Partition {
             staging.delta_entries(&lane.memory.arena, &mut reader, part_bytes, &mut part);
             base.delta(lane, self.id, &part);
         }
-        // After a gap, a collection may have the latest version without the changes in between.
+        // If records are missing between the old replica's last one and the learner's first, a collection may have the
+        // latest version without the missing changes.
         base.is_inconsistent = staging.first_version.is_some() && base.last < staging.after();
         base.is_consumed = false;
         true
     }
 
-    /// Asks the primary for manifests, which the primary never defers. A learner asks if it already has entries,
-    /// from an old replica or an earlier attempt, or if it cannot wait for its snapshot.
+    /// Asks the primary to start the snapshot at once, and to send manifests (lists of key hashes and versions) instead
+    /// of entries. A learner asks in two cases: it already has entries from an old replica or an earlier attempt, or it
+    /// cannot wait for its snapshot.
     pub(in crate::partition) fn offer_base(&self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         let has_entries = self.replica.as_ref().is_some_and(Replica::is_base)
             || self.staging.as_ref().is_some_and(|staging| staging.has_chunks)
@@ -143,7 +145,8 @@ impl Partition {
         }
     }
 
-    /// Applies a part of the primary's manifest, or buffers it until the records that it depends on have arrived.
+    /// Handles a manifest, which lists the key hashes and versions of some of the primary's entries. If the records up
+    /// to `as_of` have not arrived yet, the manifest is buffered until they have.
     pub fn manifest(
         &mut self,
         lane: &mut LaneState,
@@ -208,8 +211,8 @@ impl Staging {
         is_whole
     }
 
-    /// Moves the entries that the manifest lists from `base` to the staging replica, and asks the primary for the
-    /// entries that are missing.
+    /// Moves the entries whose key hashes and versions match `manifest` from the old replica `base` to the replica
+    /// being built. Asks the primary for the listed entries that are still missing.
     pub(super) fn take_manifest(
         &mut self,
         lane: &mut LaneState,

@@ -1,5 +1,6 @@
 //! Tracks the elements of one collection that a learner's records have removed or overridden. An older state of these
-//! elements must not reappear, either from a late chunk or from the eligible replica to which a delta is applied.
+//! elements must not reappear, either from a late snapshot chunk or from an outdated replica that receives the
+//! learner's changes (the *delta*) during recovery.
 
 use ringdove_core::ids::{MapId, Version};
 use ringdove_store::EntryKind;
@@ -13,8 +14,8 @@ use std::ops::Range;
 /// The names and the ranges that records have removed from a collection.
 pub(super) struct Overridden {
     pub kind: EntryKind,
-    /// The names of removed elements. For a sorted set, this includes members that were set, because a later range
-    /// delete may have removed them by a score that older states do not have.
+    /// The names of removed elements. For a sorted set, this also includes members whose score was set. A later range
+    /// delete may remove such a member by its new score, and that range would not match the old score in a chunk.
     names: HashSet<Box<[u8]>>,
     /// The deleted ranges, as a map from start to end. The ranges do not overlap.
     deleted_ranges: BTreeMap<Box<[u8]>, Box<[u8]>>,
@@ -98,8 +99,7 @@ impl Overridden {
             visit(&[Effect::Change { map, key, changes, kind, expire_at_ms, version }]);
         }
         // Elements may have been added to a range after it was deleted, as on a stack. Send them together with the
-        // range delete, because the other replica may have them and must not lose them if the delta is
-        // interrupted.
+        // range delete, because the other replica may have them and must not lose them if the transfer is interrupted.
         let (held, sort_key_of) =
             (held.unwrap_or(Collection::EMPTY), |it: &Element<'_>| kind.order().range_key(it));
         for (from, until) in &self.deleted_ranges {
@@ -197,8 +197,8 @@ mod tests {
         record
     }
 
-    /// Chunks arrive late, and the primary may die at any time. The learner's delta must then bring up to date a
-    /// replica that stopped when the learner attached.
+    /// Chunks arrive late, and the primary may die at any time. The changes that the learner has received (its delta)
+    /// must then bring up to date a replica that stopped when the learner attached.
     #[test]
     fn a_learner_and_its_delta_end_with_the_elements_of_the_primary() {
         let now = Now { mono_us: 0, wall_ms: 0 };

@@ -1,5 +1,5 @@
-//! The primary's side of a snapshot: attaches a learner, sends it chunks, and reports its completion to the controller.
-//! The unacknowledged bytes per node are limited.
+//! The primary's side of a snapshot: attaches a learner (starts replicating new writes to it), sends it chunks, and
+//! reports its completion to the controller. The unacknowledged bytes per node are limited.
 
 use super::source::{Chunk, Source};
 use crate::controller::Report;
@@ -27,13 +27,13 @@ pub struct SnapshotSender {
     unacked: BTreeMap<u32, usize>,
     last_progress_us: u64,
     end_sent_us: Option<u64>,
-    /// True once `SnapshotEnd` has been sent in this attempt. A verdict that arrives before that is invalid.
+    /// True once `SnapshotEnd` has been sent in this attempt. A `SnapshotDone` that arrives before that is invalid.
     has_sent_end: bool,
     /// Whether the learner may have acknowledged records in an earlier attempt.
     is_repeated: bool,
-    /// Whether the snapshot must not wait for the return of an eligible replica.
+    /// Whether the snapshot must be sent now, even if an absent replica may still return.
     is_urgent: bool,
-    /// Whether the snapshot waits for the return of an eligible replica.
+    /// Whether the snapshot is postponed, because an absent replica may return and make it unnecessary.
     pub is_deferred: bool,
     /// Bytes sent, for progress reports.
     pub bytes_sent: u64,
@@ -82,12 +82,12 @@ impl Primary {
         follower.acked = Sequence(0);
         follower.lagging_since_us = None;
         // Send the learner the uncommitted records too, so that it has a record of every write that is acknowledged
-        // from now on. Its records never start before the commit, because a learner's last record is used as an upper
-        // bound on the acknowledged writes.
+        // from now on. The learner's records never start before the commit position, because a learner's last record is
+        // used as an upper bound on the acknowledged writes.
         let kept_from = replica.tail.first().map(|first| Sequence(first.0.saturating_sub(1)));
         follower.sent = kept_from.filter(|&after| after >= replica.commit).unwrap_or(executed);
         let now_us = lane.view.now.mono_us;
-        // Below this level, the learner may be a build that drops its records without saying so.
+        // Below this protocol level, the learner may run a build that drops its records without saying so.
         let may_forget = is_repeated && lane.view.table.level < Level::STAND_INS;
         let is_urgent = may_forget || follower.sending().is_some_and(|earlier| earlier.is_urgent);
         let sending = SnapshotSender {
@@ -147,11 +147,12 @@ impl Primary {
         }
     }
 
-    /// Sends a chunk if this snapshot has a turn to send, and otherwise queues for a turn. After the last chunk, sends
-    /// `SnapshotEnd`.
+    /// Sends a chunk if `SnapshotPace` allows it now, and otherwise queues the snapshot there. After the last chunk,
+    /// sends `SnapshotEnd`.
     pub(in crate::partition) fn pump(&mut self, cx: &mut Context<'_>, index: usize) {
         let (unsent, has_old_leases) = (self.unsent(), self.has_old_leases(cx.lane));
-        // No replica may complete while a learner is reattaching. A learner that has missed tables relies on this.
+        // No replica may complete while a learner is reattaching. A learner that has missed partition tables can
+        // therefore assume that no replica was rebuilt meanwhile.
         let awaits_learner = self.followers.iter().any(Follower::is_reattaching);
         let absent_since_us = self.absent_since_us;
         let Follower { node, attempt, sent, .. } = self.followers[index];
@@ -221,7 +222,8 @@ impl Follower {
         matches!(&self.stage, Stage::Attaching(sending) if sending.is_repeated)
     }
 
-    /// Handles the learner's request for an immediate snapshot. A learner that asks while attaching is sent manifests.
+    /// Handles the learner's request for an immediate snapshot. A learner that asks while attaching is first sent only
+    /// the key hashes and versions of the entries.
     pub(super) fn mark_urgent(&mut self) {
         match &mut self.stage {
             Stage::Attaching(sending) => {
@@ -271,8 +273,8 @@ impl Partition {
             return;
         };
         let follower = &mut primary.followers[index];
-        // A learner with an older table may still be in an earlier attachment. When it installed the tables in between,
-        // it would end that attachment and drop records that it had acknowledged.
+        // A learner with an older table may not know that it was removed and added again. On installing the missing
+        // tables, it would drop records that it had acknowledged.
         if follower.is_attached() || !cx.lane.peers.has_table(from, follower.since) {
             return;
         }
@@ -291,8 +293,8 @@ impl Partition {
             // The learner has answered in this epoch and cannot continue from its records, so the attempt does not
             // count as repeated.
             primary.begin_attempt(&mut cx, index, false);
-            // Hold commits, or a busy partition would commit during every attempt. Holding them for a slow learner
-            // would not help.
+            // Hold commits until the learner has attached. Otherwise a busy partition would commit during every
+            // attempt, and each attempt would fail like this one. This helps only if the learner answers quickly.
             if is_prompt && let Stage::Attaching(sending) = &mut primary.followers[index].stage {
                 sending.holds_commits_until_us = now_us + COMMITS_HELD_US;
             }
@@ -370,8 +372,8 @@ mod tests {
     use ringdove_core::ids::{Epoch, PartitionId};
     use ringdove_core::table::Assignment;
 
-    /// Regression: a node that had been paused completed its replica under an outdated attachment, and then dropped the
-    /// replica when it installed the partition tables that it had missed.
+    /// Regression: a paused learner was removed and added again. It completed its replica under its outdated partition
+    /// table, and then dropped the replica when it installed the tables that it had missed.
     #[test]
     fn a_learner_attaches_only_under_the_table_that_made_it_one() {
         let (me, learner, since) = (NodeId(1), NodeId(2), TableVersion(13));

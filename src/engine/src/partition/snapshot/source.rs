@@ -8,8 +8,8 @@ use ringdove_store::elements::SortKey;
 use ringdove_store::record::{self, Effect};
 use ringdove_store::{Arena, EntryView, ScanLimit, Shard};
 
-/// A chunk ends after the leaf that brings it to this many elements of large collections. The learner applies a
-/// chunk in one step, and an element takes as long to apply as an entry.
+/// A chunk ends once it has this many elements of large collections, rounded up to a whole tree leaf. The learner
+/// applies a chunk in one step, and an element takes as long to apply as an entry.
 const ELEMENTS_PER_CHUNK: usize = 32;
 /// A chunk that ends early because of `ELEMENTS_PER_CHUNK` still occupies at least `chunk_bytes / SHORT_CHUNKS_MAX`
 /// of the send window.
@@ -85,7 +85,7 @@ impl Reader {
         while out.len() < end && unwanted < unwanted_max && self.elements_left != Some(0) && !self.is_at_end()
         {
             if let Some(mut unread) = self.large.pop() {
-                // If the collection has been deleted or replaced since, the records carry that change.
+                // If the collection has been deleted or replaced since, the replication log carries that change.
                 let entry = shard.get(arena, KeyRef::new(unread.map, &unread.key));
                 let next = entry.and_then(|entry| self.read_part(&entry, &mut unread, end - out.len(), out));
                 self.large.extend(next.map(|from| Unread { from, ..unread }));
@@ -151,7 +151,8 @@ fn whole<'a>(entry: &EntryView<'a>) -> Effect<'a> {
 #[derive(Debug, Default)]
 pub struct Source {
     reader: Reader,
-    /// Set if the learner is sent manifests, because it may already have some entries.
+    /// Set if the learner is sent manifests (lists of key hashes and versions), because it may already have some
+    /// entries.
     manifest_sender: Option<ManifestSender>,
     entries: u64,
     has_dedup: bool,
@@ -161,9 +162,9 @@ pub struct Source {
 pub struct Chunk {
     /// Entries as records.
     pub entries: Vec<u8>,
-    /// Exactly-once state; usually empty.
+    /// Stored replies to exactly-once writes; usually empty.
     pub dedup: Vec<u8>,
-    /// A manifest of entries. If it is not empty, `entries` and `dedup` are empty.
+    /// The key hashes and versions of some entries. If this is not empty, `entries` and `dedup` are empty.
     pub manifest: Vec<u8>,
     /// The learner's cost of applying the chunk, expressed in bytes of entries.
     pub bytes: usize,
@@ -177,7 +178,8 @@ impl Source {
             && self.manifest_sender.as_ref().is_none_or(ManifestSender::is_at_end)
     }
 
-    /// Switches to sending manifests, for a learner that has an old replica. Has no effect once entries have been read.
+    /// Switches to sending manifests (lists of key hashes and versions), so that a learner with an old replica can
+    /// request only the entries that it lacks. Has no effect once entries have been read.
     pub fn manifest(&mut self) {
         if self.entries == 0 && self.manifest_sender.is_none() {
             self.reader.skip_all();

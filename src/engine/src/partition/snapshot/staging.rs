@@ -1,5 +1,5 @@
-//! The learner's side of a snapshot: builds a staging replica from the primary's chunks and from the records that
-//! arrive meanwhile.
+//! The learner's side of a snapshot: builds a new (*staging*) replica from the primary's chunks and from the records
+//! that arrive meanwhile.
 
 use super::overridden::Overridden;
 use super::source::Reader;
@@ -52,7 +52,7 @@ struct EarlyChunk {
     as_of: Sequence,
     entries: Vec<u8>,
     dedup: Vec<u8>,
-    /// Whether `entries` is a manifest.
+    /// Whether `entries` lists only key hashes and versions, instead of whole entries.
     is_manifest: bool,
 }
 
@@ -63,7 +63,8 @@ enum Override {
 }
 
 impl Partition {
-    /// Handles the primary's request to attach this node as a learner.
+    /// Handles the primary's request that this learner attach, that is, receive and acknowledge the records after
+    /// `after`.
     pub fn attach(
         &mut self,
         lane: &mut LaneState,
@@ -83,7 +84,7 @@ impl Partition {
         if matches!(self.role, Role::Follower { in_sync: true, .. }) {
             return;
         }
-        // Each primary numbers its own attempts, so only those of one epoch can be compared.
+        // Each primary numbers its own snapshot attempts, so only those of one epoch can be compared.
         let known = match &self.staging {
             Some(staging) => (staging.replica.epoch == epoch).then_some(staging.attempt),
             None => self
@@ -120,8 +121,8 @@ impl Partition {
         lane.journal_learns(self.id, after);
     }
 
-    /// Carries the learner's replica, staging or complete, over to a new attempt. This needs no journal item, because
-    /// the next records directly follow those already in the journal.
+    /// Keeps the learner's replica, whether complete or not, for a new snapshot attempt. This needs no journal item,
+    /// because the next records directly follow those already in the journal.
     fn continue_replica(&mut self, lane: &mut LaneState, primary: NodeId, attempt: u64) {
         if let Some(staging) = &mut self.staging {
             (staging.replica.epoch, staging.primary, staging.attempt) = (self.epoch, primary, attempt);
@@ -144,8 +145,8 @@ impl Partition {
         replica.filter(|replica| replica.is_current(self.epoch) && replica.attempt == attempt)
     }
 
-    /// Handles a chunk or a manifest that arrives when there is no staging replica. If the attempt continues from a
-    /// complete replica, the data is not needed and `answer` is sent. Otherwise the message is counted as refused.
+    /// Handles snapshot data that arrives when no replica is being built. If the learner already has a complete replica
+    /// for this attempt, the data is not needed and `answer` is sent. Otherwise the message is counted as refused.
     pub(super) fn skip_chunk(&self, lane: &mut LaneState, from: NodeId, attempt: u64, answer: &Message<'_>) {
         match self.has_completed() && self.completed_in(from, attempt).is_some() {
             true => lane.outbox.send(from, answer),
@@ -208,8 +209,8 @@ impl Partition {
             lane.outbox.send(from, &Message::SnapshotDone { partition: id, attempt, verdict });
         };
         let Some(staging) = &mut self.staging else {
-            // The replica is already complete. Either the verdict was lost or was waiting for the disk, or an earlier
-            // attempt completed the replica.
+            // The replica is already complete, possibly from an earlier attempt. The primary also repeats `SnapshotEnd`
+            // if the verdict was lost, or if the replica was not on disk yet.
             let Some(replica) = self.completed_in(from, attempt) else {
                 lane.stats.refused.unasked += 1;
                 return;
@@ -312,7 +313,7 @@ impl Staging {
         is_current
     }
 
-    /// Keeps a chunk or a manifest until its records have arrived.
+    /// Buffers a chunk or a manifest (a list of key hashes and versions) until the records up to `as_of` have arrived.
     pub(super) fn keep_early(
         &mut self,
         lane: &mut LaneState,
@@ -360,7 +361,7 @@ impl Staging {
         lane.outbox.send(self.primary, &ack);
     }
 
-    /// Applies the chunks that waited for records which have arrived.
+    /// Applies the buffered chunks for which all earlier records have now arrived.
     pub(in crate::partition) fn take_early_chunks(
         &mut self,
         lane: &mut LaneState,
@@ -608,7 +609,7 @@ mod tests {
     use ringdove_core::limits::VALUE_BYTES_MAX;
     use ringdove_store::record::{Limits, RecordLog};
 
-    /// Creates a partition that `primary` has attached as a learner, and its lane.
+    /// Creates a partition that `primary` has attached as a learner, and the shared state that its methods need.
     fn learner(primary: NodeId, epoch: Epoch, attempt: u64, config: EngineConfig) -> (LaneState, Partition) {
         let mut lane = LaneState::new(NodeId(2), config, 1);
         let mut partition = Partition::new(PartitionId(0));
@@ -618,8 +619,8 @@ mod tests {
         (lane, partition)
     }
 
-    /// A recovered eligible replica must get both the write and its reply, or neither. It gets neither if the primary
-    /// dies before the record reaches the learner, and both afterwards.
+    /// A replica that is recovered from this learner must get both a write and its stored reply, or neither. It gets
+    /// neither if the primary dies before the record reaches the learner, and both if the primary dies later.
     #[test]
     fn a_chunk_waits_for_the_records_that_it_reflects() {
         let (primary, epoch, attempt) = (NodeId(1), Epoch(1), 7);

@@ -98,7 +98,7 @@ impl Blocked {
             .map(|&(_, position)| position)
     }
 
-    /// The operation that `node` has forwarded under this number.
+    /// The position of the operation that `node` forwarded with this id.
     pub(super) fn forwarded(&self, node: NodeId, id: u64) -> Option<Position> {
         self.forwarded.get(&(node, id)).copied()
     }

@@ -1,4 +1,4 @@
-//! Decides which blocked pop gets an element.
+//! Decides which blocked pop (a waiting command such as `BLPOP`) gets an element.
 //!
 //! An element that is popped for a client of a dead node is lost, and a dead link takes seconds to detect. The primary
 //! therefore first asks the client's node ([`Message::Wake`]), and pops only when that node has answered
@@ -15,17 +15,18 @@ use smallvec::SmallVec;
 
 /// How long an element stays reserved for a node that does not answer.
 const RESERVED_US: u64 = 250_000;
-/// How long a node's answer stays valid while earlier pops are still waiting for their answers.
+/// How long a node's confirmation that its client still waits stays valid. The pop may not run at once, because pops
+/// ahead of it may still be unconfirmed.
 const CLAIMED_US: u64 = 100_000;
-/// The pause before a silent node is asked again.
+/// The pause before `Message::Wake` is sent again to a node that did not answer.
 const ASK_AGAIN_US: u64 = 1_000_000;
-/// The maximum number of pops per key whose nodes are asked at the same time.
+/// The maximum number of pops per key for which elements are reserved while their clients' nodes are asked to confirm.
 const ASKED_MAX: usize = 64;
 
 /// Whether the node of a pop's client is known to be alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Presence {
-    /// The node has not been asked.
+    /// The node has not been asked whether its client still waits.
     Unknown,
     /// The node was asked because `key` has elements. They are reserved for the pop until `until_us`.
     Asked { key: u64, until_us: u64 },
@@ -66,8 +67,9 @@ impl Blocked {
         collection(cx, key).is_some_and(|(kind, _)| self.wait_queue(key, Some(kind)).next().is_some())
     }
 
-    /// Returns the pop that may take an element from `key` now. If the next pop in the queue is not confirmed yet, asks
-    /// the nodes of as many pops as there are elements.
+    /// Returns the blocked pop that may take an element from `key` now. A pop from another node must first be
+    /// confirmed, so this method asks that node whether the client still waits. It asks for the pops at the front of
+    /// the queue, one pop per available element.
     pub(super) fn next_pop(&mut self, cx: &mut Context<'_>, key: u64) -> Option<Position> {
         let (kind, elements) = collection(cx, key)?;
         let now_us = cx.lane.view.now.mono_us;
@@ -97,7 +99,7 @@ impl Blocked {
         next
     }
 
-    /// Asks the node of a pop whether its client still waits.
+    /// Asks the node that forwarded a pop whether the client still waits.
     fn ask(&mut self, lane: &mut LaneState, position: Position, presence: Presence) {
         let Some(blocked) = self.ops.get_mut(&position) else { return };
         if let ReplyTo::Node(node, id) = blocked.reply_to {
@@ -109,7 +111,8 @@ impl Blocked {
         }
     }
 
-    /// Handles the answer from `node` for its operation `id`. Returns false if that operation is not blocked here.
+    /// Handles the confirmation from `node` that the client of operation `id` still waits. Returns false if that
+    /// operation is not blocked here.
     pub(super) fn claim(&mut self, node: NodeId, id: u64, now_us: u64) -> bool {
         let Some(position) = self.forwarded(node, id) else { return false };
         let Some(blocked) = self.ops.get_mut(&position) else { return false };
@@ -122,8 +125,8 @@ impl Blocked {
         true
     }
 
-    /// Checks a pop whose timer has expired before its timeout. Either its node has been silent for too long, or the
-    /// pop could not run earlier.
+    /// Checks a pop that is due for a recheck but has not timed out. Either the client's node has not answered in time,
+    /// or the pop could not run earlier.
     pub(super) fn recheck_pop(&mut self, lane: &mut LaneState, position: Position) {
         let Some(blocked) = self.ops.get_mut(&position) else { return };
         let (now_us, ends_us) = (lane.view.now.mono_us, lane.view.waits_until_us(blocked.deadline_us));
